@@ -76,7 +76,7 @@ def test_the_locks_agree_about_what_runs() -> None:
 
 def test_what_setup_cfg_requires_is_locked() -> None:
     requirements, lock = required("options", "install_requires"), locked("requirements.lock")
-    assert len(requirements) == 16
+    assert len(requirements) == 17
     assert {name for name, versions in requirements.items() if lock[name] not in SpecifierSet(versions)} == set()
     assert {name for name, versions in requirements.items() if "==" in versions} == {"autobahn", "twisted", "pysyncobj"}
 

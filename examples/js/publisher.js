@@ -1,5 +1,11 @@
 // Publishes one event and leaves.    node publisher.js [ws://127.0.0.1:8082/ws [text]]
-globalThis.WebSocket ??= require("websocket").w3cwebsocket; // Node.js has its own since version 22
+
+// Node.js before 22 has no WebSocket.
+globalThis.WebSocket ??= class extends require("websocket").w3cwebsocket {
+  send(data) {
+    if (this.readyState === 1) super.send(data); // sending on a closed socket would end the program
+  }
+};
 
 const autobahn = require("autobahn");
 

@@ -1,19 +1,22 @@
-"""What the documents show to somebody new does what they say, word by word but for the ports."""
+"""Run the examples of the README and the guide as they are printed, with other ports."""
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
+import pytest
 import yaml
 
 from tests.integration.test_authentication import prove, ticket
+from tests.support.browser import HOW, browser, program
 from tests.support.commands import LIMIT_S, commands, environment
 from tests.support.nodes import Cluster, NodeProcess, eventually, free_ports
 from tests.support.wampclient import WELCOME, AnsweredError, Session, connect
@@ -24,14 +27,14 @@ JS: Final = ROOT / "tests" / "integration" / "js"
 
 
 def blocks(document: str, language: str) -> list[str]:
-    """The blocks of a language, as they stand there."""
+    """Return a page's code blocks in one language."""
     text = (ROOT / document).read_text()
     return re.findall(rf"^```{language}\n(.*?)^```$", text, flags=re.MULTILINE | re.DOTALL)
 
 
 @contextmanager
 def running(command: list[str], folder: Path) -> Iterator[Path]:
-    """A program that goes on until it is ended; gives the file with what it prints."""
+    """Run a program in the background, and yield the file with its output."""
     said = folder / "said"
     with (
         said.open("wb") as out,
@@ -51,7 +54,7 @@ def running(command: list[str], folder: Path) -> Iterator[Path]:
 
 
 def offered(session: Session) -> bool:
-    """Whether the program has registered what it offers."""
+    """Return True if the backend has registered its procedure."""
     try:
         return bool(session.call("com.example.add", [2, 3]) == [[5]])
     except AnsweredError:
@@ -63,11 +66,11 @@ def says(said: Path, words: str) -> None:
 
 
 def commands_of(document: str, name: str) -> list[str]:
-    """The lines of a document that run `wampha NAME`."""
+    """Return the lines of a page that run `wampha NAME`."""
     return re.findall(rf"^\$ wampha ({name} .*)$", (ROOT / document).read_text(), flags=re.MULTILINE)
 
 
-def test_the_configuration_of_the_quickstart_lets_the_backend_offer_what_guests_call(tmp_path: Path) -> None:
+def test_the_quickstart_configuration_lets_the_backend_register_and_guests_call(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     ticket = "0123456789abcdef"
     text = blocks("docs/quickstart.md", "yaml")[0].replace("{env: BACKEND_TICKET}", ticket)
@@ -86,53 +89,55 @@ def test_the_configuration_of_the_quickstart_lets_the_backend_offer_what_guests_
         node.end()
 
 
-def test_clients_in_two_languages_talk_to_each_other_through_two_nodes(cluster: Cluster, tmp_path: Path) -> None:
-    (python,), (javascript, _) = blocks("README.md", "python"), blocks("docs/quickstart.md", "javascript")
-    first, second = tmp_path / "first", tmp_path / "second"
-    for folder in (first, second):
-        folder.mkdir()
-    (first / "hello.py").write_text(python.replace("127.0.0.1:8081", f"127.0.0.1:{cluster['a'].port}"))
-    (second / "hello.js").write_text(javascript.replace("127.0.0.1:8082", f"127.0.0.1:{cluster['b'].port}"))
-    with running([sys.executable, "hello.py"], first) as heard, cluster["c"].session() as session:
-        eventually(lambda: offered(session), LIMIT_S, "the procedure is there", heard.read_text)
-        with running(["node", "hello.js"], second) as said:
-            says(said, "2 + 3 = 5")
-            says(heard, "event: hello from JavaScript")
+def test_the_clients_of_the_quickstart_fail_over(fresh_cluster, tmp_path: Path) -> None:
+    if program() is None:
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(HOW)
+    cluster = fresh_cluster().start()
+    ports = {shown: str(node.port) for shown, node in zip(("8081", "8082", "8083"), cluster, strict=True)}
+
+    def with_real_ports(text: str) -> str:
+        return re.sub(r"\b808[123]\b", lambda shown: ports[shown[0]], text)
+
+    def save(name: str, document: str, language: str) -> Path:
+        directory = tmp_path / name.replace(".", "-")
+        directory.mkdir()
+        (directory / name).write_text(with_real_ports(*blocks(document, language)))
+        return directory
+
+    site = save("index.html", "docs/quickstart.md", "html")
+    (site / "node_modules").symlink_to(JS / "node_modules")
+    (web_port,) = free_ports(1)
+    with ExitStack() as stack:
+        enter = stack.enter_context
+        session = enter(cluster["c"].session())
+        backend = enter(running([sys.executable, "hello.py"], save("hello.py", "README.md", "python")))
+        enter(running([sys.executable, "-m", "http.server", "--bind", "127.0.0.1", str(web_port)], site))
+        eventually(lambda: offered(session), LIMIT_S, "the procedure is registered", backend.read_text)
+        caller = enter(running([sys.executable, "caller.py"], save("caller.py", "docs/quickstart.md", "python")))
+        javascript = enter(running(["node", "hello.js"], save("hello.js", "docs/quickstart.md", "javascript")))
+        page = enter(enter(browser(tmp_path))())
+        page.show(f"http://127.0.0.1:{web_port}/")
+        page.wait_for(f"document.body.innerText.includes('connected to {cluster['a'].url}')")
+        says(javascript, "2 + 3 = 5")
+        says(backend, "event: hello from JavaScript")
+        says(caller, "total: 1")
         (call,) = re.findall(r"^\$ \.venv/bin/wampha (call .*)$", (ROOT / "README.md").read_text(), flags=re.MULTILINE)
         with commands(tmp_path) as run:
-            assert run(*call.replace("8082", str(cluster["b"].port)).split()).lines == [{"args": [5], "kwargs": {}}]
+            assert run(*with_real_ports(call).split()).lines == [{"args": [5], "kwargs": {}}]
+
+        cluster["a"].kill()
+
+        def all_clients_get_an_event() -> bool:
+            session.publish("com.example.hello", ["after the kill"])
+            outputs = backend.read_text(), javascript.read_text(), page.value("document.body.innerText")
+            return all("event: after the kill" in output for output in outputs)
+
+        next_total = caller.read_text().count("total:") + 2  # one result may have been on its way
+        eventually(all_clients_get_an_event, LIMIT_S, "all clients fail over", backend.read_text)
+        says(caller, f"total: {next_total}")
 
 
-def test_a_program_in_javascript_goes_on_to_the_next_node(cluster: Cluster, tmp_path: Path) -> None:
-    (port,) = free_ports(1)
-    first_program, program = blocks("docs/quickstart.md", "javascript")
-    for shown, real in (("8081", port), ("8082", cluster["b"].port), ("8083", cluster["c"].port)):
-        program = program.replace(f"127.0.0.1:{shown}", f"127.0.0.1:{real}")
-    libraries = first_program.partition("\n\n")[0]
-    (tmp_path / "program.js").write_text(f"{libraries}\n{program}")
-    settings = yaml.safe_load((ROOT / "config" / "single.yaml").read_text().replace("tcp:8080", f"tcp:{port}"))
-    first = NodeProcess(tmp_path, "first", port, settings | {"monitoring": None})
-
-    def hears(session: Session, text: str) -> None:
-        def heard() -> bool:
-            session.publish("com.example.hello", [text])
-            return f"event: {text}" in said.read_text()
-
-        eventually(heard, LIMIT_S, f"the program hears {text!r}", said.read_text)
-
-    try:
-        first.launch().wait_until_serving()
-        with running(["node", "program.js"], tmp_path) as said:
-            with first.session() as session:
-                hears(session, "at the first")
-            first.kill()
-            with cluster["a"].session() as session:
-                hears(session, "at the next")
-    finally:
-        first.end()
-
-
-def test_what_the_readme_shows_of_three_nodes_crosses_them(cluster: Cluster, tmp_path: Path) -> None:
+def test_the_event_of_the_readme_crosses_nodes(cluster: Cluster, tmp_path: Path) -> None:
     text = (ROOT / "README.md").read_text()
     lines = re.findall(r"^\$ \.venv/bin/wampha ((?:sub|pub) .*)$", text, flags=re.MULTILINE)
     there = {"8081": cluster["a"], "8083": cluster["c"]}

@@ -1,6 +1,6 @@
-"""Certificates for trying out and for the chart: an authority of one's own, and what it signs.
+"""Private certificate authorities (CAs) and the certificates that they sign: one CA for clients, one for nodes.
 
-Ed25519 would be smaller, but browsers do not take it: ECDSA P-256 throughout.
+All keys are ECDSA P-256. Ed25519 would be smaller, but browsers do not accept it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,11 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-CA: Final = "ca"  # name of the authority's two files
+from wampha.cluster.authorities import CLIENT_CA, NODE_CA, name_of
+
+CA: Final = "ca"  # file name of the CA for clients and listeners, without .pem or .key
+CA_OF_NODES: Final = "node-ca"
+_NODE: Final = x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, "wampha node")  # labels a node's certificate
 _BACKDATED: Final = datetime.timedelta(hours=1)  # clocks differ
 
 
@@ -27,9 +31,10 @@ class Authority:
     def __init__(self, key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> None:
         self.key: Final = key
         self.certificate: Final = certificate
+        self.for_nodes: Final = name_of(certificate) == NODE_CA
 
     @classmethod
-    def new(cls, days: int, name: str = "wampha CA") -> Authority:
+    def new(cls, days: int, name: str = CLIENT_CA) -> Authority:
         """A new authority that signs itself."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _name(name)
@@ -40,17 +45,31 @@ class Authority:
         return cls(key, builder.sign(key, hashes.SHA256()))
 
     @classmethod
-    def load(cls, folder: Path) -> Authority:
-        """The authority whose files stand in a folder; OSError or ValueError if they cannot be read."""
-        key = serialization.load_pem_private_key((folder / f"{CA}.key").read_bytes(), None)
+    def load(cls, folder: Path, file: str = CA) -> Authority:
+        """Read the CA in FILE.pem and FILE.key. Raises OSError or ValueError."""
+        key = serialization.load_pem_private_key((folder / f"{file}.key").read_bytes(), None)
         if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise ValueError(f"{folder / CA}.key holds no ECDSA key")
-        return cls(key, x509.load_pem_x509_certificate((folder / f"{CA}.pem").read_bytes()))
+            raise ValueError(f"{folder / file}.key holds no ECDSA key")
+        return cls(key, x509.load_pem_x509_certificate((folder / f"{file}.pem").read_bytes()))
+
+    @classmethod
+    def of(cls, folder: Path, days: int, *, nodes: bool) -> Authority:
+        """Read the directory's CA for nodes or for clients, and create it first if needed. Raises like `load`."""
+        file, name = (CA_OF_NODES, NODE_CA) if nodes else (CA, CLIENT_CA)
+        if not (folder / f"{file}.pem").exists():
+            made = cls.new(days, name)
+            write(folder, file, made.key, made.certificate)
+        authority = cls.load(folder, file)
+        if authority.for_nodes != nodes:
+            wrong = "is not a node CA" if nodes else "is a node CA, which must not sign clients"
+            raise ValueError(f"{folder / file}.pem {wrong}; rename it and its key, or use another directory")
+        return authority
 
     def sign(self, name: str, hosts: Sequence[str], days: int) -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
         """A key and certificate for `name`, which may serve at, and connect from, `hosts` (names or addresses)."""
         key = ec.generate_private_key(ec.SECP256R1())
-        builder = _builder(_name(name), self.certificate.subject, key, days)
+        subject = x509.Name([_NODE, *_name(name)]) if self.for_nodes else _name(name)
+        builder = _builder(subject, self.certificate.subject, key, days)
         builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         builder = builder.add_extension(_usage(signs=False), critical=True)
         purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]

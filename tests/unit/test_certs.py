@@ -11,7 +11,9 @@ import pytest
 from click.testing import CliRunner
 from cryptography import x509
 
+from wampha.certs import Authority, write
 from wampha.cli import main
+from wampha.cluster.authorities import CLIENT_CA, NODE_CA
 
 
 def test_certificates_are_signed_by_the_authority_and_name_their_hosts(tmp_path: Path) -> None:
@@ -66,3 +68,40 @@ def test_on_a_full_disk_no_half_file_is_left(
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
     assert done.exit_code == 1 and "File too large" in done.stderr and "standard output" not in done.stderr
     assert [each.name for each in tmp_path.iterdir()] == ["in.json"]
+
+
+def certificate(path: Path) -> x509.Certificate:
+    return x509.load_pem_x509_certificate(path.read_bytes())
+
+
+def test_nodes_and_clients_get_separate_cas(tmp_path: Path) -> None:
+    for arguments in (["joe"], ["--node", "a"], ["--node", "b"]):
+        assert CliRunner().invoke(main, ["certs", str(tmp_path), *arguments]).exit_code == 0
+    clients, nodes = certificate(tmp_path / "ca.pem"), certificate(tmp_path / "node-ca.pem")
+    assert clients.public_key() != nodes.public_key()
+    certificate(tmp_path / "joe.pem").verify_directly_issued_by(clients)
+    assert certificate(tmp_path / "joe.pem").subject.rfc4514_string() == "CN=joe"
+    for name in "ab":
+        certificate(tmp_path / f"{name}.pem").verify_directly_issued_by(nodes)
+        assert certificate(tmp_path / f"{name}.pem").subject.rfc4514_string() == f"CN={name},OU=wampha node"
+
+
+def test_the_ca_of_an_earlier_release_still_signs(tmp_path: Path) -> None:
+    old = Authority.new(1, "wampha CA")
+    write(tmp_path, "ca", old.key, old.certificate)
+    assert CliRunner().invoke(main, ["certs", str(tmp_path), "node-3"]).exit_code == 0
+    certificate(tmp_path / "node-3.pem").verify_directly_issued_by(old.certificate)
+
+
+@pytest.mark.parametrize(
+    ("file", "name", "options", "words"),
+    [("ca", NODE_CA, [], "must not sign clients"), ("node-ca", CLIENT_CA, ["--node"], "is not a node CA")],
+)
+def test_a_renamed_ca_does_not_sign_the_other_kind(
+    tmp_path: Path, file: str, name: str, options: list[str], words: str
+) -> None:
+    authority = Authority.new(1, name)
+    write(tmp_path, file, authority.key, authority.certificate)
+    done = CliRunner().invoke(main, ["certs", *options, str(tmp_path), "a"])
+    assert done.exit_code == 1 and words in done.stderr
+    assert not (tmp_path / "a.pem").exists()

@@ -10,7 +10,7 @@ from typing import Final
 import click
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from wampha.certs import CA, Authority, write, write_new
+from wampha.certs import Authority, write, write_new
 
 _SECRET_BYTES: Final = 32
 _NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@*-]*")  # also that of a user, or of all hosts of a domain
@@ -55,14 +55,18 @@ def _keep(file: Path, secret: str) -> None:
 @click.command()
 @click.argument("folder", type=click.Path(path_type=Path))
 @click.argument("names", nargs=-1, required=True)
+@click.option("--node", is_flag=True, help="make certificates for cluster nodes, signed by their own CA")
 @click.option("--host", "hosts", multiple=True, help="a further name or address of each; default: localhost, 127.0.0.1")
 @click.option("--days", default=365, show_default=True, type=click.IntRange(1, 3650), help="how long they are valid")
-def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: int) -> None:
-    """Make certificates for NAMES in FOLDER, and an authority (ca.pem, ca.key) if there is none.
+def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: int, node: bool) -> None:
+    """Make certificates for NAMES in FOLDER, and a certificate authority (CA) if there is none.
 
     \b
-    For trying out, and for clusters of one's own. Who has ca.key can be anybody: keep it elsewhere.
-        wampha certs tls/ node-0 node-1 node-2
+    ca.pem signs clients and listeners. With --node, node-ca.pem signs instead, so that no client can join
+    the cluster. Anyone with ca.key or node-ca.key can make certificates: keep these files off the nodes.
+
+    \b
+        wampha certs --node nodes/ node-0 node-1 node-2
         wampha certs tls/ router.example.org --host 192.0.2.7
     """
     for name in names:
@@ -70,10 +74,7 @@ def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: in
             raise click.UsageError(f'"{name}" cannot be the name of a file; use letters, digits, dots and -')
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        if not (folder / f"{CA}.pem").exists():
-            authority = Authority.new(days)
-            write(folder, CA, authority.key, authority.certificate)
-        authority = Authority.load(folder)
+        authority = Authority.of(folder, days, nodes=node)
         for name in names:
             write(folder, name, *authority.sign(name, hosts or ("localhost", "127.0.0.1"), days))
             click.echo(f"{folder / name}.pem, {folder / name}.key")

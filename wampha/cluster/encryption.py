@@ -15,6 +15,7 @@ from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from wampha.cluster.authorities import Admission, name_of
 from wampha.cluster.handshake import HandshakeRefused, Refusal, RefusedByPeer
 from wampha.errors import LinkRefused
 from wampha.names.workers import node_of
@@ -39,27 +40,28 @@ _WRONG: Final = {
 class Encryption:
     """The TLS side of a node's links. Sessions are never resumed: so each peer is judged by the present files."""
 
-    def __init__(self, tls: Any, name: str, reactor: Any) -> None:
+    def __init__(self, tls: Any, name: str, reactor: Any, admission: Admission | None = None) -> None:
         """`tls`: a `config.tls.ClusterTls`; `name`: this node's. Raises CertificateError."""
         self._tls: Final = tls
         self._name: Final = name
         self._reactor: Final = reactor
         self._context = link_context(tls, name)
+        self.admission = admission or Admission()
         self.expires = expires(tls)
         self.digests = digests(tls)  # of the files that hold, by key
 
-    def prepare(self) -> Callable[[], None]:
+    def prepare(self, admission: Admission) -> Callable[[], None]:
         """Read the files again; raises CertificateError. What is returned makes them hold for links to come."""
         fresh, end, content = link_context(self._tls, self._name), expires(self._tls), digests(self._tls)
 
         def use() -> None:
-            self._context, self.expires, self.digests = fresh, end, content
+            self._context, self.admission, self.expires, self.digests = fresh, admission, end, content
 
         return use
 
     def around(self, factory: Any, *, dials: bool) -> Any:
         """The factory whose protocols are those of `factory`, encrypted."""
-        return _EncryptedFactory(cast(Any, self), dials, factory, self._reactor)
+        return _EncryptedFactory(self, dials, factory, self._reactor)
 
     def clientConnectionForTLS(self, tlsProtocol: Any) -> SSL.Connection:  # noqa: N802, N803 - Twisted's names
         """The TLS state of a dialled connection."""
@@ -135,9 +137,15 @@ class EncryptedTransport(TlsTransport):
             super().abortConnection()  # type: ignore[no-untyped-call]  # of Twisted
 
     def peer_names(self) -> frozenset[str]:
-        """The names in the certificate that the peer has shown and TLS has checked."""
+        """Return the names in the peer's verified certificate. Raises HandshakeRefused if it is a client's."""
         shown = self.getPeerCertificate()  # type: ignore[no-untyped-call]  # of Twisted
-        return _dns_names(shown.to_cryptography()) if shown is not None else frozenset()
+        if shown is None:
+            return frozenset()
+        certificate = shown.to_cryptography()
+        names = _dns_names(certificate)
+        if cast(_EncryptedFactory, self.factory).encryption.admission.is_client(certificate, names):
+            raise HandshakeRefused(Refusal.CLIENT, f"{name_of(certificate)!r} is not a voter")
+        return names
 
     def refusal(self, reason: Failure) -> LinkRefused | None:
         """What TLS found wrong, if that has ended the connection for `reason`."""
@@ -151,6 +159,10 @@ class EncryptedTransport(TlsTransport):
 
 class _EncryptedFactory(TLSMemoryBIOFactory):
     protocol = EncryptedTransport
+
+    def __init__(self, encryption: Encryption, dials: bool, factory: Any, reactor: Any) -> None:
+        super().__init__(cast(Any, encryption), dials, factory, reactor)
+        self.encryption: Final = encryption
 
     def logPrefix(self) -> str:  # noqa: N802 - Twisted's name
         prefix: str = self.wrappedFactory.logPrefix()

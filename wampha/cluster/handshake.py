@@ -70,6 +70,7 @@ class Refusal(enum.Enum):
     ENCRYPTION = "one of the two nodes has cluster.tls and the other one has not"
     TLS = "the TLS handshake failed"
     CERTIFICATE = "the certificate is that of another node"
+    CLIENT = "the certificate is from the CA for clients; an observer needs one from: wampha certs --node"
     PROOF = "the proof of membership is wrong: the secrets differ"
     TWIN = "another process of that name is linked: two nodes have the same node.name"
     DEAD = "the cluster holds this incarnation for dead, and another one of its name is linked"

@@ -414,7 +414,7 @@ def _secret(data: Any) -> Iterator[tuple[PathInFile, str]]:
         yield (
             ("cluster", "secret"),
             "is missing, and so is cluster.tls; a cluster beyond 127.0.0.1 needs one of both: a secret, e.g. "
-            "{env: WAMPHA_SECRET} made by: openssl rand -hex 32, or certificates, e.g. made by: wampha certs",
+            "{env: WAMPHA_SECRET} made by: openssl rand -hex 32, or certificates, e.g. made by: wampha certs --node",
         )
 
 

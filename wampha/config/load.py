@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
+from wampha.cluster import authorities
 from wampha.cluster.encryption import link_context
 from wampha.config import consistency, error_messages, lookalikes, precedence
 from wampha.config.archives import flaws
@@ -229,6 +230,8 @@ def _try_certificates(document: Document, settings: Settings) -> None:
         with _reported(document, ("cluster", "tls")):
             link_context(settings.cluster.tls, settings.node.name)
             _warn_of_files(document, ("cluster", "tls"), settings.cluster.tls)
+            if sentence := authorities.warning(settings):
+                document.warn(("cluster", "tls", "ca"), sentence)
 
 
 @contextlib.contextmanager

@@ -50,4 +50,7 @@ class ClusterTls(Section):
         min_length=1, description="this node's certificate, with node.name among its DNS names; behind it who signed it"
     )
     key: str = Field(min_length=1, description="the private key of the certificate, without a passphrase")
-    ca: str = Field(min_length=1, description="whose signature the certificates of all nodes must have")
+    ca: str = Field(
+        min_length=1,
+        description="the CAs that sign node certificates; without cluster.secret they must sign nothing else",
+    )

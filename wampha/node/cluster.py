@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol
 
 from wampha import __version__
 from wampha.clock import wall_ms
+from wampha.cluster.authorities import Admission
 from wampha.cluster.dialer import TcpEndpoints
 from wampha.cluster.encryption import Encryption
 from wampha.cluster.links import LinkOwner, Links, configuration_hash, configuration_terms
@@ -235,6 +236,7 @@ class ClusterConnection:
         counters: Counters,
         machine: Callable[[Counters], Machine],
         options: Options | None,
+        admission: Admission | None = None,
         endpoints: TcpEndpoints | None = None,
         fresh_ids: bool = False,
         wall_ms: Callable[[], int] = wall_ms,
@@ -254,7 +256,8 @@ class ClusterConnection:
         self._endpoints: Final = endpoints
         self._fresh_ids: Final = fresh_ids
         self.certificate: Final = DeathCertificate(Path(node.run_dir), node.name) if cluster and node.run_dir else None
-        self.encryption: Final = Encryption(cluster.tls, node.name, reactor) if cluster and cluster.tls else None
+        tls = cluster.tls if cluster else None
+        self.encryption: Final = Encryption(tls, node.name, reactor, admission) if tls else None
         self._data_dir: Final = node.data_dir
         self._wall_ms: Final = wall_ms
         self.links: Final = self._make_links(cluster) if cluster else None

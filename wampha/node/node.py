@@ -21,6 +21,7 @@ from twisted.internet import defer
 from wampha import __version__
 from wampha.auth.steps import RandomSource
 from wampha.clock import ReactorClock, wall_ms
+from wampha.cluster.authorities import Admission
 from wampha.cluster.dialer import TcpEndpoints
 from wampha.config.difference import fingerprint
 from wampha.config.load import Loaded
@@ -117,6 +118,7 @@ class Node:
         self.cluster_connection: Final = ClusterConnection(
             node=settings.node,
             cluster=settings.cluster,
+            admission=Admission.of(settings),
             parts=self,
             reactor=reactor,
             clock=self._clock,

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from twisted.internet import defer
 
+from wampha.cluster.authorities import Admission
 from wampha.cluster.encryption import Encryption
 from wampha.cluster.links import Links
 from wampha.config.consistency import missing_roles
@@ -236,9 +237,9 @@ class LinkCertificates:
     def __init__(self, encryption: Encryption) -> None:
         self._encryption: Final = encryption
 
-    def prepare(self, _: Settings) -> Callable[[], None]:
+    def prepare(self, settings: Settings) -> Callable[[], None]:
         """Read the certificates again."""
-        use = self._encryption.prepare()
+        use = self._encryption.prepare(Admission.of(settings))
 
         def tell() -> None:
             use()

@@ -17,6 +17,7 @@ from twisted.internet.task import Clock
 from twisted.logger import LogEvent, globalLogPublisher
 
 from wampha.certs import CA, Authority, write
+from wampha.cluster.authorities import CLIENT_CA
 from wampha.config.tls import Tls
 from wampha.logger import Seldom
 from wampha.metrics import Counters
@@ -84,7 +85,7 @@ def test_a_chain_may_stand_in_files_of_its_own(folder: Path) -> None:
     assert [common_name(each) for each in shown_chain(context_of(chained))] == ["a", "middle", "root"]
     with (folder / "a.pem").open("ab") as more:
         more.write((folder / "ca.pem").read_bytes())
-    assert [common_name(each) for each in shown_chain(context_of(chained))] == ["a", "wampha CA", "middle", "root"]
+    assert [common_name(each) for each in shown_chain(context_of(chained))] == ["a", CLIENT_CA, "middle", "root"]
     assert expires(chained).ends == root.certificate.not_valid_after_utc.timestamp()
     assert set(digests(chained)) >= {"certificate", "key", "chain_certificates"}
     with pytest.raises(CertificateError, match="text holds no certificate"):

@@ -13,7 +13,7 @@ from wampha.auth.cryptosign import Cryptosign, KeyHolder, KeyHolders
 from wampha.auth.dynamic import Dynamic, Said
 from wampha.auth.principals import Principal, Principals, PrincipalSource
 from wampha.auth.scram import Scram, Verifier
-from wampha.auth.standing import Same
+from wampha.auth.standing import Same, standing
 from wampha.auth.steps import AUTHENTICATION_FAILED, LoginRequest, Proved, RandomSource, Steps
 from wampha.auth.ticket import Ticket, TicketHolder
 from wampha.auth.tls import CertificateHolder, PresentedCertificate, Tls
@@ -47,17 +47,17 @@ class ListenerAuth:
         self,
         methods: Mapping[str, Method],
         *,
-        asking: Iterable[str] = (),
+        authenticators: Mapping[str, bytes] = MappingProxyType({}),
         sending: Iterable[str] = (),
         reasons: Mapping[str, str] = MappingProxyType({}),
     ) -> None:
-        """`asking`: the methods whose principals an authenticator knows.
+        """`authenticators`: for each method that asks an authenticator, a digest of its procedure and realm.
 
-        `sending`: those that may send a client to another realm than it asks for, even if there is none of that name.
+        `sending`: the methods that may send a client to another realm, even if the one it asks for does not exist.
         `reasons`: what clients are told in the place of our reasons for ABORT.
         """
         self._methods = dict(methods)
-        self._asking = frozenset(asking)
+        self.authenticators = authenticators
         self._sending = frozenset(sending)
         self._reasons = reasons
         self.edition = 1  # another one with each `become`
@@ -65,13 +65,13 @@ class ListenerAuth:
     def become(self, other: ListenerAuth) -> None:
         """Whoever says HELLO from now on is let in as by the other one."""
         self._methods = other._methods
-        self._asking, self._sending, self._reasons = other._asking, other._sending, other._reasons
+        self.authenticators, self._sending, self._reasons = other.authenticators, other._sending, other._reasons
         self.edition += 1
 
     @property
     def asks(self) -> bool:
         """Whether an authenticator is told of clients that come."""
-        return bool(self._asking)
+        return bool(self.authenticators)
 
     def needs_realm(self, authmethods: Sequence[str] | None) -> bool:
         """Whether the realm that HELLO names must be there."""
@@ -79,7 +79,7 @@ class ListenerAuth:
 
     def asks_about(self, authmethods: Sequence[str] | None) -> bool:
         """Whether an authenticator is asked, to whom one authid may be somebody else in each realm."""
-        return self._proving(authmethods) in self._asking
+        return self._proving(authmethods) in self.authenticators
 
     def _proving(self, authmethods: Sequence[str] | None) -> str:
         """The method by which a client has to prove something, if its cookie does not do."""
@@ -143,11 +143,15 @@ def listener_auth(auth: Any, key: bytes) -> ListenerAuth:
             tells_first=auth.cookie.authmethod == "first",
         )
     sections = {name: getattr(auth, _SECTIONS.get(name, name)) for name in methods if name != cookie.METHOD}
-    asking = {name for name, section in sections.items() if section.type == dynamic.DYNAMIC}
+    authenticators = {
+        name: standing((section.authenticator, section.authenticator_realm))
+        for name, section in sections.items()
+        if section.type == dynamic.DYNAMIC
+    }
     sending = {name for name, section in sections.items() if _sends(section)}
     return ListenerAuth(
         methods,
-        asking=asking,
+        authenticators=authenticators,
         sending={*sending, cookie.METHOD} if sending else (),
         reasons=_CROSSBAR_REASONS if auth.reasons == "crossbar" else {},
     )

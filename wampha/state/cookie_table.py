@@ -15,6 +15,8 @@ from wampha.state.commands import Identity
 
 PERIOD_S: Final = 10.0
 IDENTITY_COOKIES_MAX: Final = 32  # of one identity: somebody with so many browsers logs in again in the oldest
+# The realm of a binding starts with this. A binding is a row that names the authenticator behind a cookie.
+BINDING: Final = "authenticator "
 
 
 class Cookie(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -29,10 +31,11 @@ class Cookie(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Cookies:
     """All of them, in the order of the log."""
 
-    __slots__ = ("_by_digest", "_by_identity", "period")
+    __slots__ = ("_by_digest", "_by_identity", "bindings", "period")
 
     def __init__(self) -> None:
         self.period = 0  # how many have ended
+        self.bindings = 0  # the number of rows that are bindings
         self._by_digest: Final[dict[bytes, Cookie]] = {}
         self._by_identity: Final[dict[tuple[str, str], dict[bytes, None]]] = {}  # (realm, name) -> digests
 
@@ -69,6 +72,7 @@ class Cookies:
         """Add a cookie; one with the same digest is replaced, and counts as new."""
         self.drop(cookie.digest)
         self._by_digest[cookie.digest] = cookie
+        self.bindings += cookie.identity.realm.startswith(BINDING)
         self._by_identity.setdefault(_key(cookie.identity), {})[cookie.digest] = None
 
     def drop(self, digest: bytes) -> None:
@@ -76,6 +80,7 @@ class Cookies:
         cookie = self._by_digest.pop(digest, None)
         if cookie is None:
             return
+        self.bindings -= cookie.identity.realm.startswith(BINDING)
         key = _key(cookie.identity)
         digests = self._by_identity[key]
         del digests[digest]

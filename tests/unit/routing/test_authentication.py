@@ -145,7 +145,7 @@ def test_to_come_in_without_a_proof_makes_no_name_known() -> None:
 
 def test_visitors_whom_an_authenticator_sends_to_the_login_page_keep_nobody_out() -> None:
     asked = ListenerAuth(
-        {"ticket": Ticket(Dynamic("com.example.authenticate", None, ticket_holder))}, asking=["ticket"]
+        {"ticket": Ticket(Dynamic("com.example.authenticate", None, ticket_holder))}, authenticators={"ticket": b"1"}
     )
     node = Node(limits=Limits(address_failures_max=2))
     authenticator = node.join()

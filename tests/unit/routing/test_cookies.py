@@ -4,19 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from autobahn.wamp import message as autobahn
 
 from tests.support.core import ALL, MEANT, Cluster, Node, RecorderClient, SentBack, hello
 from tests.unit.routing.test_resumption import RULES
 from tests.unit.routing.test_takeover import run
-from wampha.auth.cookie import LOGOUT, METHOD, Cookie
-from wampha.auth.listener_methods import ListenerAuth
+from wampha.auth.cookie import LOGOUT, METHOD, Cookie, digest_of
+from wampha.auth.listener_methods import ListenerAuth, listener_auth
 from wampha.auth.principals import Principals
-from wampha.auth.steps import BrowserCookie
+from wampha.auth.standing import evidence, standing
+from wampha.auth.steps import BrowserCookie, ProcedureResult
 from wampha.auth.ticket import Ticket, TicketHolder, stranger
+from wampha.config.authentication import Auth
 from wampha.limits import Limits
 from wampha.messages.model import Abort, Challenge, Goodbye, Welcome
-from wampha.state.commands import EndPeriod, ForgetCookie, Outcome, RememberCookie
+from wampha.state.commands import EndPeriod, ForgetCookie, Identity, Outcome, RememberCookie
 from wampha.state.cookie_table import PERIOD_S
 
 TICKETS = Ticket(
@@ -88,6 +91,66 @@ def test_who_is_sent_to_a_realm_is_known_again_if_it_asks_as_before() -> None:
         windows[0].log_out()
         assert isinstance(windows[1].last, Goodbye)
         assert isinstance(Browser(node, cookie, realm=realm, by=by).last, Abort)
+
+
+def path(authenticator: str, realm: str = "realm1") -> ListenerAuth:
+    """Return the authentication of a path with cookies and this authenticator."""
+    ticket = {"type": "dynamic", "authenticator": authenticator, "authenticator-realm": realm}
+    return listener_auth(Auth.model_validate({"ticket": ticket, "cookie": {}}), b"k" * 32)
+
+
+def approve_everybody(*nodes: Node) -> None:
+    """Let every authenticator answer with the role `user`."""
+    for node in nodes:
+        questions: Any = node.router.session_manager.authentication.questions
+        questions.ask = lambda question: question._told(ProcedureResult("user"))
+
+
+# The row that every release writes for joe's cookie, and the only row that older releases read.
+JOE = Identity("realm1", "joe", "ticket", evidence(FIRST.value, standing(TicketHolder("user"))))
+
+
+@pytest.mark.parametrize("other", [path("staff"), path("customers", "realm2")], ids=["procedure", "realm"])
+def test_a_cookie_opens_only_paths_with_the_same_authenticator_on_every_node(other: ListenerAuth) -> None:
+    cluster = Cluster("a", "b")
+    approve_everybody(*cluster.nodes.values())
+    assert Browser(cluster["a"], authid="joe", by=path("customers")).method == "ticket"
+    cluster.settle()
+    for node in cluster.nodes.values():
+        assert isinstance(Browser(node, by=other, methods=("cookie",)).last, Abort)
+        assert Browser(node, by=path("customers")).method == "cookie"
+        assert node.ledger.tables.cookies.identity(digest_of(FIRST.value)) == JOE
+
+
+def test_the_same_name_at_another_authenticator_is_another_user() -> None:
+    node = Node()
+    approve_everybody(node)
+    customer = Browser(node, authid="joe", by=path("customers"))
+    assert Browser(node, authid="joe", by=path("staff")).method == "ticket"
+    assert isinstance(customer.last, Goodbye) and not node.router.session_manager.recognises(FIRST.value)
+
+
+@pytest.mark.parametrize(("second", "method"), [("customers", "cookie"), ("staff", "ticket")])
+def test_a_cookie_of_an_older_release_works_if_only_one_authenticator_can_be_its_source(
+    second: str, method: str
+) -> None:
+    node = Node()
+    approve_everybody(node)
+    node.listener_auths[:] = [path("customers"), path(second), LISTENER_AUTH]
+    node.ledger.propose(RememberCookie(node.owner, digest_of(FIRST.value), JOE, 9, 9), lambda _: None)
+    assert Browser(node, authid="joe", by=node.listener_auths[1]).method == method
+
+
+def test_bindings_do_not_count_against_the_limit_of_cookies() -> None:
+    node = Node(limits=Limits(cookies_max=3))
+    approve_everybody(node)
+    cookies = [BrowserCookie(letter * 24, 60.0) for letter in "abcdefghij"]
+    for cookie in cookies:
+        Browser(node, cookie, authid="joe", by=path("customers"))
+    known = [cookie for cookie in cookies if node.router.session_manager.recognises(cookie.value)]
+    assert known == cookies[-3:]
+    for cookie in known:
+        assert isinstance(Browser(node, cookie, by=path("staff"), methods=("cookie",)).last, Abort)
 
 
 def test_a_cookie_is_known_in_its_realm_only() -> None:
@@ -202,10 +265,10 @@ def test_a_cookie_whose_principal_has_changed_is_followed_by_the_next_method_and
     node = Node()
     Browser(node, authid="joe")
     changed = Ticket(Principals({"joe": TicketHolder("user", ticket="new")}, b"k" * 32, stranger))
-    listener_auth = ListenerAuth({"ticket": changed, METHOD: Cookie({"ticket": changed.source})})
+    by = ListenerAuth({"ticket": changed, METHOD: Cookie({"ticket": changed.source})})
     client = RecorderClient()
     client.brought = FIRST
-    client_handler = node.router.connected(client, listener_auth)
+    client_handler = node.router.connected(client, by)
     client_handler.receive(hello(authmethods=["cookie", "ticket"], authid="joe"))
     client_handler.receive(autobahn.Authenticate("new"))
     assert client.sent[-1].details["authmethod"] == "ticket"

@@ -81,7 +81,7 @@ class Authentication:
         cookie, realm = client.cookie(), hello.realm or ""
         if listener_auth.needs_realm(hello.authmethods):  # some methods find it themselves
             self._realms.check(realm)
-        identity = self._cookies.identity(cookie, realm) if cookie is not None else None
+        identity = self._cookies.identity(cookie, realm, listener_auth) if cookie is not None else None
         method = listener_auth.choose(hello.authmethods, identity is not None)
         proves = not isinstance(method, Anonymous)
         claim = LoginRequest(
@@ -167,8 +167,6 @@ class Authentication:
 
     def granted(self, claim: LoginRequest, grant: Grant, session: Session) -> None:
         """The client is in."""
-        if claim.cookie is not None:
-            self._cookies.came_in(session, claim, grant)
         if claim.authid is not None and grant.authmethod != ANONYMOUS:
             if not self._knows(claim):
                 self.proved(_identity(claim), _address(claim))

@@ -6,21 +6,27 @@
 
 A logout is stated again until it has taken effect. A cookie that could not be remembered is no harm: its user is asked
 for a proof once more.
+
+Two authenticators may use one name for different people. So a cookie that an authenticator approved gets a second row,
+its *binding*, which names that authenticator. Older releases ignore the binding and still accept the cookie.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from wampha.auth.cookie import came_by_cookie, digest_of
-from wampha.auth.standing import evidence
+from wampha.auth.listener_methods import ListenerAuth
+from wampha.auth.standing import evidence, standing
 from wampha.auth.steps import BrowserCookie, Grant, LoginRequest
+from wampha.auth.ticket import METHOD as TICKET
 from wampha.routing.ports import Ports
 from wampha.routing.sessions.session import Session, who
 from wampha.state.commands import EndPeriod, ForgetCookie, Identity, Outcome, RememberCookie
-from wampha.state.cookie_table import PERIOD_S
+from wampha.state.cookie_table import BINDING, PERIOD_S
 
 
 class _Held(NamedTuple):
@@ -34,7 +40,8 @@ class _Held(NamedTuple):
 class KnownCookies:
     """One per node."""
 
-    def __init__(self, ports: Ports) -> None:
+    def __init__(self, ports: Ports, listener_auths: Sequence[ListenerAuth]) -> None:
+        self._listener_auths: Final = listener_auths
         self._ledger: Final = ports.ledger
         self._cookies_max: Final = ports.limits.cookies_max
         self._counters: Final = ports.counters
@@ -47,12 +54,26 @@ class KnownCookies:
         self._period = -1  # the last one seen
         self._since = 0.0  # when it was seen first
 
-    def identity(self, cookie: BrowserCookie | None, realm: str) -> Identity | None:
-        """Who has proved something with this cookie, in this realm."""
+    def identity(self, cookie: BrowserCookie | None, realm: str, listener_auth: ListenerAuth) -> Identity | None:
+        """Return the user of a cookie, if it is valid in this realm and at this listener or path."""
         if cookie is None:
             return None
-        identity = self._ledger.tables.cookies.identity(digest_of(cookie.value))
-        return identity if identity is not None and identity.realm == realm else None
+        digest = digest_of(cookie.value)
+        identity = self._ledger.tables.cookies.identity(digest)
+        if identity is None or identity.realm != realm:
+            return None
+        return identity if self._same_authenticator(digest, identity, listener_auth) else None
+
+    def _same_authenticator(self, digest: bytes, identity: Identity, listener_auth: ListenerAuth) -> bool:
+        method = identity.authmethod
+        binding = self._ledger.tables.cookies.identity(_binding_digest(digest, identity))
+        if binding is not None:
+            return binding.proof == listener_auth.authenticators.get(method)
+        # The principal is static, or an older release issued the cookie. `Identity.proof` covers the secret, except
+        # for a ticket that only an authenticator saw. Accept that cookie if no other authenticator can be its source.
+        if method != TICKET or method not in listener_auth.authenticators:
+            return True
+        return len({each.authenticators[method] for each in self._listener_auths if method in each.authenticators}) <= 1
 
     def knows(self, cookie: str) -> bool:
         """Whether somebody has proved something with this cookie; else a browser is given another one.
@@ -61,29 +82,47 @@ class KnownCookies:
         """
         return self._ledger.tables.cookies.identity(digest_of(cookie)) is not None
 
-    def came_in(self, session: Session, claim: LoginRequest, grant: Grant) -> None:
-        """A session has been opened."""
-        if claim.cookie is None:
-            return
+    def came_in(self, session: Session, claim: LoginRequest, grant: Grant, listener_auth: ListenerAuth) -> None:
+        """Link a new session to its cookie, and remember the cookie if the user gave credentials."""
+        assert claim.cookie is not None, "the client has a cookie"
         if came_by_cookie(grant):
             assert claim.identity is not None, "who comes by a cookie is known"
             self._hold(session, _held(claim.cookie, claim.identity))
         elif grant.standing:
             name = claim.authid or grant.authid
             proof = evidence(claim.cookie.value, grant.standing)
-            self._prove(session, _held(claim.cookie, Identity(claim.realm, name, grant.authmethod, proof)))
+            identity = Identity(claim.realm, name, grant.authmethod, proof)
+            self._prove(session, _held(claim.cookie, identity), listener_auth)
 
-    def _prove(self, session: Session, held: _Held) -> None:
-        known = self._ledger.tables.cookies.get(held.digest)
+    def _prove(self, session: Session, held: _Held, listener_auth: ListenerAuth) -> None:
+        known, identity = self._ledger.tables.cookies.get(held.digest), held.identity
         if known is None:
             self._hold(session, held)
-            remember = RememberCookie(self._ledger.owner, held.digest, held.identity, held.periods, self._cookies_max)
-            self._ledger.propose(remember, self._remembered)
-        elif known.identity == held.identity and not known.void:
+            self._remember(held, listener_auth.authenticators.get(identity.authmethod))
+        elif known.void or known.identity.realm != identity.realm:
+            return
+        elif known.identity == identity and self._same_authenticator(held.digest, identity, listener_auth):
             self._hold(session, held)  # who has proved it once more may log out here, too
-        elif known.identity.realm == held.identity.realm and not known.void:
+        else:
             # Another user, or one whose principal has changed meanwhile: it stands for nobody from now on.
             self._forget(_Held(held.digest, known.identity, held.periods))
+
+    def _remember(self, held: _Held, authenticator: bytes | None) -> None:
+        ledger, identity, rows_max = self._ledger, held.identity, self._rows_max()
+        cookies = ledger.tables.cookies
+        drops_binding = len(cookies) >= rows_max and cookies.oldest().identity.realm.startswith(BINDING)
+        if authenticator is not None:  # the binding comes first and expires last
+            rows_max += 1
+            binding = Identity(BINDING + identity.realm, identity.name, identity.authmethod, authenticator)
+            digest = _binding_digest(held.digest, identity)
+            ledger.propose(RememberCookie(ledger.owner, digest, binding, held.periods + 1, rows_max), _whatever)
+        if drops_binding:
+            rows_max -= 1  # its cookie goes with it
+        ledger.propose(RememberCookie(ledger.owner, held.digest, identity, held.periods, rows_max), self._remembered)
+
+    def _rows_max(self) -> int:
+        """Return the limit for the table; bindings do not count as cookies."""
+        return self._cookies_max + min(self._ledger.tables.cookies.bindings, self._cookies_max)
 
     def _remembered(self, outcome: Outcome) -> None:
         if outcome is Outcome.OK:
@@ -93,8 +132,30 @@ class KnownCookies:
         self._held[session.id] = held
         self._sessions.setdefault(held.digest, {})[session.id] = session
 
+    def digest(self, session: Session) -> bytes:
+        """Return the digest of the cookie whose logout ends this session, or nothing."""
+        held = self._held.get(session.id)
+        return b"" if held is None else held.digest
+
+    def is_logged_out(self, digest: bytes, *, if_unknown: bool = False) -> bool:
+        known = self._ledger.tables.cookies.get(digest)
+        return if_unknown if known is None else known.void
+
+    def logged_out(self) -> list[bytes]:
+        """Return the digests of cookies that are logged out and still have sessions here."""
+        return list(filter(self.is_logged_out, self._sessions))
+
+    def arrived(self, session: Session, digest: bytes) -> None:
+        """Link a session from another node to the cookie that its token names."""
+        cookies = self._ledger.tables.cookies
+        known = cookies.get(digest)
+        if known is not None:
+            self._hold(session, _Held(digest, known.identity, known.ends - cookies.period + 1))
+        elif digest:  # the cookie has expired, but a logout still ends its sessions
+            self._hold(session, _Held(digest, Identity(session.realm, session.authid, "", b""), 2))
+
     def came_back(self, session: Session, cookie: BrowserCookie | None) -> None:
-        """A session goes on with another connection, perhaps after it was at another node: a logout ends it too."""
+        """Link a resumed session that has no cookie yet to the cookie of its new connection."""
         if cookie is None or session.id in self._held:
             return
         identity, proved = self._ledger.tables.cookies.identity(digest_of(cookie.value)), session.grant.proved
@@ -122,6 +183,14 @@ class KnownCookies:
             self._audit("logged_out", who(session))
             self._forget(held)
 
+    def log_out_users(self, realm: str, users: Collection[tuple[str, str]]) -> None:
+        """Forget all cookies of these users, given as (method, name), except those for other realms."""
+        cookies = self._ledger.tables.cookies
+        for cookie in list(cookies):
+            identity = cookie.identity
+            if not cookie.void and identity.realm in (realm, "") and (identity.authmethod, identity.name) in users:
+                self._forget(_Held(cookie.digest, identity, cookie.ends - cookies.period + 1))
+
     def let_in_by(self, digest: bytes) -> list[Session]:
         """The sessions of this node that came with a cookie, to be ended."""
         return list(self._sessions.get(digest, {}).values())
@@ -137,7 +206,7 @@ class KnownCookies:
 
     def _state(self, held: _Held) -> None:
         self._doubtful.pop(held.digest, None)
-        forget = ForgetCookie(self._ledger.owner, held.digest, held.identity, held.periods, self._cookies_max)
+        forget = ForgetCookie(self._ledger.owner, held.digest, held.identity, held.periods, self._rows_max())
         self._ledger.propose(forget, partial(self._forgotten, held.digest))
 
     def _forgotten(self, digest: bytes, outcome: Outcome) -> None:
@@ -177,5 +246,9 @@ def _held(cookie: BrowserCookie, identity: Identity) -> _Held:
     return _Held(digest_of(cookie.value), identity, math.ceil(cookie.lifetime_s / PERIOD_S) + 1)
 
 
+def _binding_digest(digest: bytes, identity: Identity) -> bytes:
+    return standing((digest, identity))
+
+
 def _whatever(outcome: Outcome) -> None:
-    """If it was not applied, the next tick but some is."""
+    """Ignore the outcome of a proposal."""

@@ -136,7 +136,7 @@ class SessionManager:
         self._session_drain: SessionDrain | None = None  # once the node stops
         self._session_killer: Final = SessionKiller(clock=ports.clock, over=self.over, log_out=self.log_out)
         self.session_registry: Final = SessionRegistry(ports, session_killer=self._session_killer)
-        self._cookies: Final = KnownCookies(ports)
+        self._cookies: Final = KnownCookies(ports, listener_auths)
         self.authentication: Final = Authentication(
             ports,
             workers=workers,
@@ -228,7 +228,7 @@ class SessionManager:
         listener_auth = connection.listener_auth
         if claim.edition != listener_auth.edition and not holds(grant, name, listener_auth):
             raise postponed("the configuration has changed meanwhile")
-        if came_by_cookie(grant) and self._cookies.identity(claim.cookie, claim.realm) != claim.identity:
+        if came_by_cookie(grant) and self._cookies.identity(claim.cookie, claim.realm, listener_auth) != claim.identity:
             raise postponed("the user of the cookie has logged out meanwhile")
         realm = self._realms.room(name, grant.authrole)
         if claim.session in self.sessions:
@@ -251,6 +251,8 @@ class SessionManager:
         self._newcomers.pop(connection, None)
         realm.enter(session)
         session.connection = connection
+        if claim.cookie is not None:
+            self._cookies.came_in(session, claim, grant, listener_auth)
         details = self._details_of(realm, session, claim.peer)
         if resumption is not None:
             details |= self._resumes.opened(session, resumption)

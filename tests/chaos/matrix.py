@@ -1,4 +1,4 @@
-"""The fault matrix: each fault with the tests that make it. `report.py` adds the figures that were reached."""
+"""The fault matrix: each fault with the tests that inject it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _RANDOM: Final = "tests/simulation/test_nodes_random.py::test_three_voters_and_a
 
 @dataclass(frozen=True)
 class Row:
-    """One fault. A row without tests says in `note` why there is none."""
+    """A fault. If it has no tests, `note` says why."""
 
     number: int
     fault: str
@@ -21,7 +21,7 @@ class Row:
 
 
 def _nothing_on_disk(number: int, fault: str) -> Row:
-    return Row(number, fault, note="does not apply: nothing is on disk")
+    return Row(number, fault, note="does not apply to a cluster")
 
 
 ROWS: Final = (
@@ -35,7 +35,7 @@ ROWS: Final = (
         3,
         "kill -9 at every point",
         (_RANDOM, "tests/simulation/test_snapshots.py::test_under_random_faults"),
-        "there is no journal: what is left are crashes between any two events, and while a snapshot is under way",
+        "between any two simulated events, and during a snapshot transfer",
     ),
     Row(
         4,
@@ -96,7 +96,7 @@ ROWS: Final = (
     ),
     Row(
         17,
-        "a thousand of them on a hot topic",
+        "a thousand slow subscribers of a busy topic",
         (
             "tests/integration/test_slow_clients.py"
             "::test_a_thousand_slow_subscribers_of_a_hot_topic_stay_within_the_bound_of_all",
@@ -132,7 +132,7 @@ ROWS: Final = (
     ),
     Row(
         23,
-        "rolling upgrade and back",
+        "rolling upgrade and rollback",
         (
             "tests/simulation/test_versions.py::test_nothing_newer_is_proposed_than_every_node_that_is_up_can_read",
             "tests/simulation/test_versions.py::test_a_node_that_is_too_old_for_the_log_serves_nobody_and_disturbs_nobody",
@@ -142,7 +142,6 @@ ROWS: Final = (
             "::test_a_node_that_speaks_no_version_of_the_others_stays_outside_and_all_say_why",
             "tests/helm/test_install.py::test_it_began_with_the_image_and_the_chart_of_an_earlier_commit",
         ),
-        "there is no earlier release yet: what is installed first is the commit before, with its own chart; "
         "`tests.helm.install --earlier` takes any commit with a chart, and `rolling_restart --earlier` any checkout",
     ),
     Row(
@@ -164,7 +163,7 @@ ROWS: Final = (
     Row(28, "oversized frames", (f"{_FAULTS}::test_frames_promise_too_much",)),
     Row(
         38,
-        "commands that nobody can read or apply",
+        "log commands that a node cannot read or apply",
         (
             "tests/simulation/test_versions.py::test_what_was_proposed_before_an_older_node_came_up_is_refused_on_every_node",
         ),
@@ -179,7 +178,7 @@ ROWS: Final = (
     ),
     Row(
         41,
-        "CANCEL, INTERRUPT and progressive results between nodes that lose one another",
+        "CANCEL, INTERRUPT and progressive results between nodes that lose their link",
         (
             "tests/model/test_calls.py::test_every_call_ends_once_and_nothing_is_left_of_any",
             "tests/unit/routing/test_call_options.py"
@@ -189,7 +188,7 @@ ROWS: Final = (
     ),
     Row(
         42,
-        "callees of a shared procedure come, go and die",
+        "callees of a shared procedure join, leave and die",
         (
             "tests/model/test_shared_calls.py"
             "::test_every_call_ends_once_and_is_delivered_again_only_where_that_is_allowed",

@@ -1,105 +1,109 @@
-"""Write `RESULTS.md` from the fault matrix and the figures that chaos commands have recorded.
+"""Write `RESULTS.md` from the fault matrix and the figures that the chaos commands recorded.
 
     python -m tests.chaos.report
 
-Of each command and case the last recorded run counts.
+The page shows the latest run of each command and case.
 """
 
 from __future__ import annotations
 
-import itertools
 import json
 import re
+import shlex
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from tests.chaos.matrix import ROWS, Row
+from tests.chaos.matrix import ROWS
+from tests.chaos.measurements import MEASUREMENTS, Line
 from tests.chaos.results import FILE, Figure
 
-_COUNT: Final = re.compile(r"\d+")
+Run = dict[str, Any]  # a line of results.jsonl
+
 PAGE: Final = Path(__file__).with_name("RESULTS.md")
 _INTRODUCTION: Final = """\
-# Faults, and what happened
+# Chaos tests: failover times and message loss
 
-The faults that a data centre can produce, the tests that make each, and the figures that were reached. Written by
-`make reliability` from `matrix.py` and from `results.jsonl`, where the commands append what they measure. The
-figures that matter to users are in [Reliability](../../docs/reliability.md).
+Real nodes run in network namespaces. Signals kill and pause them, firewall rules drop packets, and a proxy adds delay.
+Random clients record what they see, and `tests/checkers` checks that against promises P1 to P7, P9 and P10 of
+[the protocol](../../docs/protocol.md). It read {operations:,.0f} operations and found {violations} violations.
 
-Real nodes run in network namespaces: kills and stops are signals, cuts and losses are rules of a bridge, delays and
-half-open connections come from a proxy. Random clients on all nodes write down what they ask for and see, and the
-checkers (`tests/checkers`) read that for promises P1 to P7, P9 and P10 of [the protocol](../../docs/protocol.md).
+Each table shows the worst case of the latest runs, and every missed goal. `results.jsonl` has all figures.
+`make chaos` repeats the measurements, and `make reliability` writes this page. Machine: {machines}.
 """
 
 
-def runs(lines: Iterable[str]) -> list[dict[str, Any]]:
-    """The last run of each command and case, in the order of their first ones."""
-    last: dict[tuple[str, str], dict[str, Any]] = {}
+def runs(lines: Iterable[str]) -> list[Run]:
+    """Return the latest run of each command and case."""
+    last: dict[tuple[str, str], Run] = {}
     for line in lines:
         run = json.loads(line)
         last[run["command"], run["case"]] = run
     return list(last.values())
 
 
-def page(found: list[dict[str, Any]]) -> str:
-    """The whole page."""
-    return "\n".join([_INTRODUCTION, *_table(found), "", *_figures(found), *_runs(found)]) + "\n"
-
-
-def _table(found: list[dict[str, Any]]) -> Iterator[str]:
-    yield "## Faults"
-    yield ""
-    yield "| row | fault | tests | figures |"
-    yield "| --- | --- | --- | --- |"
-    for row in ROWS:
-        tests = "<br>".join(f"`{test}`" for test in row.tests) or "none"
-        yield f"| {row.number} | {row.fault} | {tests} | {'; '.join(_cell(row, found))} |"
-
-
-def _cell(row: Row, found: list[dict[str, Any]]) -> Iterator[str]:
-    if row.note:
-        yield row.note
-    measured = [run["command"] for run in found if any(row.number in figure["rows"] for figure in run["figures"])]
-    if measured:
-        yield ", ".join(f"[{command}](#{command})" for command in dict.fromkeys(measured))
-
-
-def _figures(found: list[dict[str, Any]]) -> Iterator[str]:
-    """What the cases of each command reached, those of one kind below each other."""
-    yield "## Figures"
-    yield ""
-    for command in dict.fromkeys(run["command"] for run in found):
-        cases: dict[str, list[str]] = {}
-        for run in found:
-            for figure in map(_figure, run["figures"] if run["command"] == command else ()):
-                row = f"| {figure.name} | {run['case']} | {figure.reached} | {figure.bound} |"
-                cases.setdefault(_COUNT.sub("", figure.name), []).append(row)
-        yield f"### {command}"
-        yield ""
-        yield "| figure | case | reached | goal |"
-        yield "| --- | --- | --- | --- |"
-        yield from itertools.chain(*cases.values())
-        yield ""
-
-
-def _figure(fields: dict[str, Any]) -> Figure:
-    return Figure(**{**fields, "rows": tuple(fields["rows"])})
-
-
-def _runs(found: list[dict[str, Any]]) -> Iterator[str]:
-    yield "## Runs"
-    yield ""
-    yield "`load` is that of the machine in the minute before the end of the run; `+` after a commit: with changes."
-    yield ""
-    yield "| command | case | date | commit | machine | load | verdict |"
-    yield "| --- | --- | --- | --- | --- | --- | --- |"
-    for run in found:
-        command = " ".join(["python -m tests.chaos." + run["command"], *run["arguments"]])
-        machine = f"{run['cores']} cores, {run['memory_gib']} GiB, Python {run['python']}"
-        yield (
-            f"| `{command}` | {run['case']} | {run['date'][:16]} | {run['commit']} | {machine} | {run['load'][0]} "
-            f"| {run['verdict']} |"
+def page(found: list[Run]) -> str:
+    """Return the text of `RESULTS.md`."""
+    machines = dict.fromkeys(f"{run['cores']} cores, {run['memory_gib']} GiB, Python {run['python']}" for run in found)
+    lines = [
+        _INTRODUCTION.format(
+            operations=sum(figure.value for figure in matching(Line("", "operations of random clients"), found)),
+            violations=sum(len(run["violations"]) for run in found),
+            machines="; ".join(machines),
         )
+    ]
+    for command in dict.fromkeys(run["command"] for run in found):
+        lines += _section(command, [run for run in found if run["command"] == command])
+    return "\n".join([*lines, *_other_faults(found)]) + "\n"
+
+
+def matching(line: Line, found: list[Run]) -> list[Figure]:
+    """Return the recorded figures that a table row summarizes."""
+    figures = (figure for run in found if re.match(line.case, run["case"]) for figure in _figures(run))
+    return [figure for figure in figures if re.match(line.figure, figure.name)]
+
+
+def _figures(run: Run) -> list[Figure]:
+    return [Figure(**{**fields, "rows": tuple(fields["rows"])}) for fields in run["figures"]]
+
+
+def _section(command: str, found: list[Run]) -> Iterator[str]:
+    measurement = MEASUREMENTS[command]
+    yield from (f"## {measurement.title}", "", measurement.method, "", "| figure | result | goal |", "|---|---|---|")
+    shown = []
+    for line in measurement.lines:
+        if figures := matching(line, found):
+            worst = min if any(each.least for each in figures) else max
+            figure = worst(figures, key=lambda each: each.value)
+            if line.total:
+                figure = replace(figure, value=sum(each.value for each in figures))
+            shown.append(figure)
+            yield f"| {line.label} | {figure.reached} | {figure.bound} |"
+    for run in found:
+        for figure in _figures(run):
+            if not figure.kept and figure not in shown:
+                yield f"| {figure.name} ({run['case']}) | {figure.reached} | {figure.bound} |"
+    yield ""
+    yield from (f"* **Broken promise:** {violation}" for run in found for violation in run["violations"])
+    yield from dict.fromkeys(map(_command, found))
+    yield ""
+
+
+def _command(run: Run) -> str:
+    command = shlex.join([f"tests.chaos.{run['command']}", *(each for each in run["arguments"] if each != "--record")])
+    return f"* `python -m {command}` ({run['date'][:10]}, {run['commit']}, load {run['load'][0]})"
+
+
+def _other_faults(found: list[Run]) -> Iterator[str]:
+    measured = {row for run in found for figure in run["figures"] for row in figure["rows"]}
+    yield from (
+        "## Faults without measurements",
+        "",
+        "`matrix.py` lists every fault with its tests, including these:",
+        "",
+    )
+    yield from (f"* {row.fault}{row.note and ': '}{row.note}" for row in ROWS if row.number not in measured)
 
 
 def main() -> None:

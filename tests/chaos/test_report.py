@@ -9,16 +9,31 @@ from pathlib import Path
 import pytest
 
 from tests.chaos.matrix import ROWS
-from tests.chaos.report import PAGE, page, runs
+from tests.chaos.measurements import MEASUREMENTS
+from tests.chaos.report import PAGE, matching, page, runs
 from tests.chaos.results import FILE, Figure, Report
 
 pytestmark = pytest.mark.needs_no_hosts
 ROOT = Path(__file__).parents[2]
-ASKED_FOR = {*range(1, 12), *range(15, 29), 38, 40}  # by the issue; 12 to 14 are told to not apply
+ASKED_FOR = {*range(1, 12), *range(15, 29), 38, 40}  # 12 to 14 are disk faults, which do not apply
 
 
 def test_the_page_is_what_the_results_say() -> None:
     assert PAGE.read_text() == page(runs(FILE.read_text().splitlines())), "run: make reliability"
+
+
+def test_every_table_row_matches_a_recorded_figure() -> None:
+    found = runs(FILE.read_text().splitlines())
+    for command, measurement in MEASUREMENTS.items():
+        own = [run for run in found if run["command"] == command]
+        assert [line.label for line in measurement.lines if not matching(line, own)] == []
+
+
+def test_the_worst_rate_is_the_lowest_even_if_some_cases_have_no_goal(tmp_path: Path) -> None:
+    file = tmp_path / "results.jsonl"
+    Report("weather", "flapping", [Figure((9,), "events heard", 99.0, "%")]).record(file)
+    Report("weather", "5% loss", [Figure((10,), "events heard", 80.0, "%", 30.0, least=True)]).record(file)
+    assert "| 80 % | at least 30 % |" in page(runs(file.read_text().splitlines()))
 
 
 def test_every_row_that_is_asked_for_is_there_once_and_has_a_test() -> None:
@@ -42,5 +57,5 @@ def test_the_last_run_of_a_case_counts(tmp_path: Path) -> None:
     found = runs(file.read_text().splitlines())
     assert [(run["case"], run["figures"][0]["value"]) for run in found] == [("leader", 3.0), ("follower", 1.0)]
     text = page(found)
-    assert "| worst | leader | 3 s | at most 2 s: MISSED |" in text and "7 s" not in text
+    assert "| worst (leader) | 3 s | at most 2 s: MISSED |" in text and "| 7 s" not in text
     assert json.loads(file.read_text().splitlines()[0])["cores"] > 0

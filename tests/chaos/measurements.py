@@ -1,0 +1,181 @@
+"""The sections of `RESULTS.md`: the method of each chaos command, and the figures that the page shows."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+
+@dataclass(frozen=True)
+class Line:
+    """A table row. It shows the worst of the recorded figures that match, or their sum if `total` is set.
+
+    `figure` and `case` are regular expressions for the start of a figure's name and case in `results.jsonl`.
+    """
+
+    label: str
+    figure: str
+    case: str = ""
+    total: bool = False
+
+
+@dataclass(frozen=True)
+class Measurement:
+    """The section of one chaos command."""
+
+    title: str
+    method: str
+    lines: tuple[Line, ...]
+
+
+_KILLED: Final = "(?!leaving)"
+_PAUSE: Final = "longest pause of publishing"
+_CALLERS: Final = "callers of the dead node.*worst"
+
+MEASUREMENTS: Final = {
+    "kills": Measurement(
+        "Node failover",
+        "Three voters and an observer carry 2,000 events a second. One node at a time is killed or stopped cleanly.",
+        (
+            Line("SUBSCRIBE latency after a kill, median", "SUBSCRIBED on a survivor, median", _KILLED),
+            Line("SUBSCRIBE latency after a kill", "SUBSCRIBED on a survivor, worst", _KILLED),
+            Line("SUBSCRIBE latency during a clean stop", "SUBSCRIBED on a survivor, worst", "leaving"),
+            Line("pause in events between surviving nodes", _PAUSE),
+            Line("events between surviving nodes", "events between survivors", total=True),
+            Line("events lost, duplicated or reordered", "events (lost|doubled)", total=True),
+            Line("time until calls to a killed node end", _CALLERS, _KILLED),
+        ),
+    ),
+    "availability": Measurement(
+        "Availability",
+        "One of five voters is killed every 30 s. Fifty clients each open a session every second.",
+        (
+            Line("sessions opened within 1 s", "attempts that succeeded"),
+            Line("sessions interrupted on surviving nodes", "of these, not explained"),
+        ),
+    ),
+    "partitions": Measurement(
+        "Network partitions",
+        "Clusters of three and five voters are partitioned in both directions, in one, or between two nodes only.",
+        (
+            Line("time until the minority stops serving", "the minority serves after the cut, worst"),
+            Line("time until all nodes agree after healing", "tables are equal after healing, worst"),
+            Line("elections per partition", "elections in one cut"),
+        ),
+    ),
+    "pauses": Measurement(
+        "Paused nodes",
+        "SIGSTOP pauses the leader or a follower of three voters while requests wait in its sockets.",
+        (
+            Line("sessions ended by a pause under 5 s", "its sessions that ended after less"),
+            Line("SUBSCRIBE latency on other nodes", "SUBSCRIBED elsewhere, worst"),
+            Line("pause in events between other nodes", _PAUSE),
+            Line("memory of a node that sends to the paused one", "memory of the node that sends"),
+        ),
+    ),
+    "reconnects": Measurement(
+        "Reconnect storm",
+        "A node with 5,000 subscribers is killed. Each client reconnects after a random delay of up to 1 s.",
+        (
+            Line("time until 95 % have subscribed again", "95% are back"),
+            Line("clients that missed their event or got it twice", "clients that did not get"),
+            Line("pause in events between surviving nodes", _PAUSE),
+            Line("memory, last storm / first storm", "memory after the last storm"),
+        ),
+    ),
+    "churn": Measurement(
+        "Memory leaks",
+        "Clients of three voters join, subscribe, register, publish, call and leave, for 200,000 operations.",
+        (
+            Line("peak memory / memory after the first quarter", "highest memory"),
+            Line("leaked rows, sessions and file descriptors", "rows, sessions or descriptors"),
+        ),
+    ),
+    "weather": Measurement(
+        "Packet loss and slow links",
+        "Three voters carry 2,000 events a second. Links flap, lose 1 to 20 % of packets, or have 200 ms of delay.",
+        (
+            Line("event rate compared with a healthy network", "events heard", "(?!1 kB)"),
+            Line("events lost", "events lost", "(?!1 kB)", total=True),
+            Line("events lost on a link of 1 kB/s", "events lost", "1 kB"),
+            Line("nodes fenced on that link", "nodes fenced", "1 kB"),
+            Line("events duplicated or reordered", "events doubled", total=True),
+            Line("time to detect a half-open link", ". notices"),
+        ),
+    ),
+    "restarts": Measurement(
+        "Cluster restart and membership changes",
+        "All three voters are killed and restarted after 0.5 s. Then nodes join, leave and change address.",
+        (
+            Line("time from the kill to SUBSCRIBED", "kill of all nodes.*worst"),
+            Line("time until a new node's clients reach others", ".*its clients reach others after, worst"),
+        ),
+    ),
+    "clocks": Measurement(
+        "Clock jumps",
+        "libfaketime moves the wall clocks of nodes by an hour, back and forth.",
+        (Line("suspensions, elections, lost sessions and events", "nodes|elections|sessions|events lost", total=True),),
+    ),
+    "rude": Measurement(
+        "Half-open clients and oversized frames",
+        "A firewall drops all packets of 20 clients. Other connections announce frames of up to an exabyte.",
+        (
+            Line("time until others can register their procedures", "others have the procedures"),
+            Line("time until their sessions end, if no client wants those", "half-open clients are noticed"),
+            Line("memory for 20 oversized frames", "memory while"),
+        ),
+    ),
+    "borrowed": Measurement(
+        "Rolling restart and slow clients",
+        "Nodes restart in turn while 60 clients publish. Then 100 subscribers stop reading, under each policy.",
+        (
+            Line("publications lost, duplicated or refused", "problems"),
+            Line("time to stop a node", "a node stops after, worst"),
+            Line("memory for the slow clients", "memory"),
+            Line("p99 latency of others, with / without them", "p99 of the others"),
+        ),
+    ),
+    "mixture": Measurement(
+        "Random faults",
+        "Kills, pauses, partitions and packet loss hit three voters and an observer, several at a time.",
+        (Line("faults", "faults of all kinds"), Line("recovery time", "the cluster is whole.*worst")),
+    ),
+    "leavers": Measurement(
+        "Meta events and testaments",
+        "Nodes are killed with 2,500 sessions in total. Watchers on the other nodes count the events.",
+        (
+            Line("events missing, duplicated or reordered", "on_|testaments|told in", total=True),
+            Line("time until the last `on_leave`", "kill of the node.*worst"),
+        ),
+    ),
+    "components": Measurement(
+        "Components",
+        "A component with `run: one` publishes every 20 ms while its node fails.",
+        (
+            Line("failover time after a kill", "another one.*worst", "killed"),
+            Line("failover time after a pause or partition", "another one.*worst", "silent|cut off"),
+            Line("failover time after a clean stop", "another one.*worst", "leaving"),
+            Line("times that two instances were active", "times that", total=True),
+        ),
+    ),
+    "against": Measurement(
+        "Comparison with the first release",
+        "Two clusters of three voters run side by side and get the same faults.",
+        (
+            Line("CPU time per idle minute, 0d2ede2", "CPU time.*mean", "idle, 0d2ede2"),
+            Line("CPU time per idle minute, this code", "CPU time.*mean", "idle, this code"),
+            Line("SUBSCRIBE latency, follower killed, 0d2ede2", "SUBSCRIBED.*worst", "follower, 0d2ede2"),
+            Line("SUBSCRIBE latency, follower killed, this code", "SUBSCRIBED.*worst", "follower, this code"),
+        ),
+    ),
+    "workers": Measurement(
+        "Worker failover",
+        "The three workers of a standalone node are killed in turn, under 2,000 events a second.",
+        (
+            Line("SUBSCRIBE latency on other workers", "SUBSCRIBED.*worst"),
+            Line("pause in events between other workers", _PAUSE),
+            Line("their lost sessions and events", "sessions of other|events lost", total=True),
+            Line("time until calls to a killed worker end", _CALLERS),
+        ),
+    ),
+}

@@ -103,9 +103,9 @@ chaos: $(READY) chaos-tools ## break real nodes at full length (two hours, as ro
 		$(BIN)/python -m tests.chaos.$$command --record || failed="$$failed $$command"; done; \
 	$(MAKE) --no-print-directory reliability; [ -z "$$failed" ] || { echo "promises were broken in:$$failed" >&2; exit 1; }
 
-reliability: $(READY) ## write the figures that were recorded into tests/chaos/RESULTS.md and docs/reliability.md
+reliability: $(READY) ## write the recorded figures into tests/chaos/RESULTS.md and docs/evaluation.md
 	@$(BIN)/python -m tests.chaos.report
-	@$(BIN)/python -m docs.figures
+	@$(BIN)/python -m bench.scenarios.page
 
 .PHONY: websocket
 websocket: $(READY) .venv-websocket/.ready ## run the public test cases for WebSocket and its compression (three minutes)

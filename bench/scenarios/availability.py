@@ -1,13 +1,10 @@
-"""Availability: what clients get while a node is killed, paused, cut off or restarted every 20 seconds.
+"""Availability: every 20 seconds a node is killed, paused, partitioned or restarted.
 
-Each of 40 clients opens a session once a second, and in three of four cases wants something in it: an acknowledged
-publication, a call, or a subscription to a fresh topic. It knows all nodes, begins at its own, and takes the next one
-when it is refused, has no session after a quarter of a second, or no answer after two; whenever none was any good, it
-becomes twice as patient. After ten seconds it gives up. What came due meanwhile is late. Every eighth client knows one
-node only, and tries once. Beside them, pairs of sessions stay open: an event goes from one to the other fifty times a
-second.
+Each of 40 clients opens a session every second. In three of four sessions it also publishes, calls or subscribes.
+It fails over to the next node after a refusal, 0.25 s without a session, or 2 s without an answer. It doubles these
+timeouts after each failed round, and gives up after 10 s. Every eighth client knows only one node and tries once.
 
-Nodes that are well are judged, too: a client relies on what another one, at another node, has just been told.
+Long-lived pairs of sessions exchange 50 events a second. The last three rows test races between two healthy nodes.
 """
 
 from __future__ import annotations
@@ -43,12 +40,10 @@ CLIENTS: Final = 40
 LATE_S: Final = 0.1  # beyond this, times are not those of the router alone
 LINKED_S: Final = 5.0  # router links are there within a second or two
 LIMITS: Final = (
-    "A cluster has one node broken at a time. Of a router that is alone it is the only one, so that nobody is served "
-    "until it is back; it cannot be cut off from others.",
-    "Everything runs on one machine. `make chaos` measures lost packets, slow links, and clocks that jump.",
-    "In the paper of 2019, on a machine with one core: sessions only, within a second, while a random node was killed "
-    "every 30 s. Its own router with 5 nodes served 1.2 % of 3,675 tries, Crossbar.io with one node 88.4 % of 3,650, "
-    "emitter with 5 nodes 100.0 % of 3,646.",
+    "One node fails at a time. A standalone router cannot be partitioned, and serves no clients until it is back.",
+    "All nodes run on one machine.",
+    "The 2019 paper killed a node every 30 s on one core, and counted sessions opened within 1 s. Its own router (5 "
+    "nodes) served 1.2 %, Crossbar.io (1 node) 88.4 %, and emitter (5 nodes) 100.0 %.",
 )
 FAULTS: Final = ("kill", "pause", "cut", "restart")
 
@@ -159,18 +154,18 @@ def _note(record: Recorder, router: str, visitors: Visitors, faults: list[dict[s
     count = sum(kind != PLAIN for _, kind, _ in tries.all)
     note = "the clients themselves were late: other work ran on the machine" if visitors.late_s > LATE_S else ""
     record.add(router, "faults", "", len(faults))
-    record.add(router, "tries", "", count)
+    record.add(router, "attempts", "", count)
     record.add(router, f"served within {PATIENCE_S:g} s", "%", tries.share(PATIENCE_S))
     record.add(router, f"served within {PROMPT_S:g} s", "%", tries.share(PROMPT_S), note=note)
     for kind in KINDS:
         record.add(router, f"{kind}: within {PROMPT_S:g} s", "%", tries.share(PROMPT_S, [kind]))
     record.add(router, f"{PLAIN}: within {PROMPT_S:g} s", "%", tries.share(PROMPT_S, [PLAIN]))
-    record.add(router, "slowest try that was served", "s", tries.slowest_s())
-    record.add(router, "the clients were late themselves by at most", "ms", 1000 * visitors.late_s)
-    record.add(router, "events between sessions that stayed", "", kept.events)
-    record.add(router, "of these, lost without a word", "", kept.lost)
-    record.add(router, "lost, and the subscriber was told so", "", kept.announced)
-    record.add(router, "doubled or out of order", "", kept.doubled + kept.swapped)
+    record.add(router, "slowest successful attempt", "s", tries.slowest_s())
+    record.add(router, "client scheduling delay, maximum", "ms", 1000 * visitors.late_s)
+    record.add(router, "events between long-lived sessions", "", kept.events)
+    record.add(router, "lost without notice", "", kept.lost)
+    record.add(router, "lost in an announced gap", "", kept.announced)
+    record.add(router, "duplicated or reordered", "", kept.doubled + kept.swapped)
     record.results.series[router] = {"served": tries.by_second(began, PROMPT_S), "faults": faults}
     failed = [f"{kind} at {at - began:.1f} s" for at, kind, took in tries.all if took is None and kind != PLAIN]
     record.results.series[router]["failed"] = failed[:100]

@@ -9,8 +9,8 @@ from bench.scenarios.results import Figure, Results, number
 
 LESS: Final = ("s", "ms", "µs", "KiB", "MiB", "MB", "GB")  # units of which less is better
 MORE: Final = ("/s", "MB/s", "%")
-BAD: Final = ("lost", "failed", "doubled", "not exactly one")  # what is counted, and better not there
-NOT_THEIRS: Final = "the clients were late themselves"
+BAD: Final = ("lost", "failed", "duplicated", "not exactly one")  # what is counted, and better not there
+NOT_THEIRS: Final = "client scheduling delay"
 FACTOR_MIN: Final = 1.1  # smaller differences are noise
 PROFILE: Final = "where wampha's CPU time goes"  # in a scenario's series: load -> part -> share
 PART_MIN: Final = 0.04  # smaller parts are not named
@@ -29,7 +29,7 @@ def told(results: Results) -> str:
             lines.append(f"* {peer.replace('crossbar', 'Crossbar.io')}: {'; '.join(found)}")
     if not lines:
         return ""
-    return "\n\n".join(["**Where wampha is behind** (by which factor):", "\n".join(lines), *_explained(results)])
+    return "\n\n".join(["**Where others do better**, and by what factor:", "\n".join(lines), *_explained(results)])
 
 
 def _ahead(results: Results, peer: str) -> Iterator[str]:
@@ -65,7 +65,7 @@ def behind(ours: Figure, theirs: Figure) -> float:
 
 def _explained(results: Results) -> Iterator[str]:
     if profile := results.series.get(PROFILE):
-        lines = ["| wampha, by `python -m bench.samples` | its CPU time |", "| --- | --- |"]
+        lines = ["| operation | wampha's CPU profile (`python -m bench.samples`) |", "| --- | --- |"]
         yield "\n".join([*lines, *(f"| {what} | {shares(parts)} |" for what, parts in profile.items())])
     if results.scenario == "container_size" and (packages := results.series.get("wampha")):
         largest = ", ".join(f"{name} {mb:g}" for name, mb in packages.items())

@@ -1,8 +1,7 @@
-"""Container size: what has to be fetched, unpacked, started and kept in memory before the first client comes.
+"""Container size: download size, startup time and idle memory.
 
-For each router the files of its packages are counted, without Python, the C library and compiled bytecode. Of wampha
-the whole image is built, too. Then each is started alone, five times, and asked for a session until it gives one; a
-second later its memory is read, of all its processes.
+Package sizes exclude Python, the C library and bytecode. Each router starts five times. The memory of all its
+processes is read one second after its first session opens.
 """
 
 from __future__ import annotations
@@ -16,7 +15,9 @@ from bench.scenarios.setup import Setup, each, part
 from tests.helm import containers, images
 
 TITLE: Final = "Container size"
-LIMITS: Final = ("In the paper of 2019, images unpacked: its own router 9.0 MB, emitter 35.3 MB, Crossbar.io 483 MB.",)
+LIMITS: Final = (
+    "The 2019 paper reports unpacked images of 9.0 MB (its own router), 35.3 MB (emitter) and 483 MB (Crossbar.io).",
+)
 STARTS: Final = 5
 
 

@@ -1,9 +1,8 @@
-"""High load: how soon messages arrive as there are more and more of them, until a router cannot keep up.
+"""High load: one publisher sends to 1 or 1,000 subscribers, and one caller calls one callee.
 
-Publications and calls have a schedule, evenly spaced, that does not wait for the router; the time of each counts from
-the moment at which it was due. All publications are acknowledged, and receivers check each event for order, loss,
-duplicates and damage. The rate rises step by step, until less than nine tenths of it are delivered or there is no
-further step. Router and load have a processor each. A figure in whose run the load source itself was late is not used.
+The load generator sends on a fixed schedule, and latency counts from the scheduled time. The rate rises until the
+router delivers less than 90 %. Publications are acknowledged, and receivers check for loss, order, duplicates and
+damage. Runs in which the generator was late are discarded.
 """
 
 from __future__ import annotations
@@ -21,18 +20,18 @@ from bench.scenarios.behind import PROFILE
 from bench.scenarios.results import Recorder
 from bench.scenarios.setup import TRANSPORTS, Setup, each, part
 
-TITLE: Final = "High load"
+TITLE: Final = "Throughput and latency"
 LIMITS: Final = (
-    "One process of each router, since the machine has two processors and the load needs one.",
-    "nats-server and mosquitto speak protocols of their own over TCP. NATS has no acknowledgement of a publication.",
-    "wampha and Crossbar.io run in Python; nats-server and mosquitto are compiled.",
-    "WAMP over WebSocket and JSON, no compression; `python -m bench` has RawSocket and MessagePack, too.",
+    "Each router runs as one process on one core. The load generator uses the other core.",
+    "WAMP runs over WebSocket and JSON, without compression.",
+    "nats-server and mosquitto are compiled programs and use their own protocols. NATS does not acknowledge "
+    "publications.",
 )
 KEEPS_UP: Final = 0.9  # part of the scheduled messages that must have arrived by the end
 LATE_MS: Final = 1.0  # the load source may be late by so much, or by a tenth of the latency
-MORE: Final = "at least so many: no higher rate was tried"
+MORE: Final = "lower bound: no higher rate was tried"
 RUNS: Final = 3  # of each step
-TRIES: Final = 3  # of a step in which the load source was late
+TRIES: Final = 3  # of a step in which the load generator was late
 
 
 @dataclass(frozen=True)
@@ -88,7 +87,7 @@ def _climb(setup: Setup, record: Recorder, router: str, node: RouterProcess, cou
             break
         used = [reading for reading in readings if reading is not None]
         if not used:
-            record.absent(f"{router}, {course.name}, {rate:,}/s", "the load source was late")
+            record.absent(f"{router}, {course.name}, {rate:,}/s", "the load generator was late")
             continue
         delivered = [reading.operations / reading.seconds for reading in used]
         record.add(router, f"{course.name}: delivered", "/s", *delivered, at=rate)
@@ -103,9 +102,9 @@ def _climb(setup: Setup, record: Recorder, router: str, node: RouterProcess, cou
             break
     if most:
         note = "" if ended else MORE
-        in_time = f"{course.name}: most delivered with 99 % within {course.prompt_ms:g} ms"
+        in_time = f"{course.name}: maximum rate with p99 under {course.prompt_ms:g} ms"
         record.add(router, in_time, "/s", prompt, note=note if prompt == most else "")
-        record.add(router, f"{course.name}: most delivered at all", "/s", most, note=note)
+        record.add(router, f"{course.name}: maximum rate", "/s", most, note=note)
 
 
 def _step(setup: Setup, node: RouterProcess, course: Course, rate: int) -> load.Reading | None:
@@ -127,8 +126,8 @@ def _payloads(setup: Setup, record: Recorder, router: str, node: RouterProcess) 
         options = {"window": 64 if size < 65_536 else 4, "payload": size, **times}
         readings = [setup.drive("pubsub", [node], options) for _ in range(1 if setup.short else RUNS)]
         busy = max(reading.load_cpu_s / reading.seconds for reading in readings)
-        note = "the load source was busy for more than 0.8 of the time: at least so many" if busy > 0.8 else ""
+        note = "lower bound: the load generator was more than 80 % busy" if busy > 0.8 else ""
         moved = [reading.operations * size / reading.seconds / 1e6 for reading in readings]
-        record.add(router, f"payloads of {size:,} bytes, moved", "MB/s", *moved, note=note)
+        record.add(router, f"{size:,}-byte payload", "MB/s", *moved, note=note)
         cpu = [sum(reading.router_cpu_s) / reading.operations * 1e6 for reading in readings]
-        record.add(router, f"payloads of {size:,} bytes, CPU time of each", "µs", *cpu)
+        record.add(router, f"{size:,}-byte payload, CPU time", "µs", *cpu)

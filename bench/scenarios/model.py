@@ -11,10 +11,10 @@ from statistics import linear_regression
 from typing import Final
 
 ASSUMPTIONS: Final = (
-    "costs grow in a straight line with the number of nodes",
-    "clients are spread evenly, and each node has a processor of its own as fast as this machine's",
-    "each session has one subscription to a topic that nobody else has",
-    "the network between the nodes is no limit",
+    "costs grow linearly with the number of nodes",
+    "clients are spread evenly, and each node has its own core of this speed",
+    "each session subscribes to one topic of its own",
+    "the network is not a bottleneck",
 )
 
 

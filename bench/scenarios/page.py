@@ -1,16 +1,15 @@
-"""Write docs/evaluation.md from what was measured: `python -m bench.scenarios --page`."""
+"""Write docs/evaluation.md from the recorded results: `python -m bench.scenarios.page`."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from importlib import import_module
 from pathlib import Path
 from typing import Final
 
 from bench.scenarios import behind
-from bench.scenarios.results import FOLDER, ROOT, Figure, Results, number, read_all
-from docs.figures import tables
+from bench.scenarios.results import FOLDER, ROOT, Figure, Results, read_all
 
 PAGE: Final = ROOT / "docs" / "evaluation.md"
 PICTURES: Final = ROOT / "docs" / "evaluation"
@@ -18,109 +17,92 @@ NAMES: Final = ("availability", "container_size", "high_load", "ram", "scaling_o
 QUIET: Final = 0.2  # processors that other work may keep busy
 QUIET_LOAD: Final = 0.5  # load average for each core, likewise, where nothing better is known
 BEGIN: Final = """\
-# Evaluation: five scenarios
+# Evaluation: availability, performance and scaling
 
-Whoever chooses a router wants to know what clients see when a node dies, how large it is, what it bears, what it holds
-in memory, and what more nodes bring. Each scenario measures that with real processes, for wampha and for what one would
-take instead: Crossbar.io, and nats-server and mosquitto, which are no WAMP routers, as references. Measure it yourself
-with `make scenarios`, or one with `make scenarios ONLY=availability`.
+Five scenarios compare wampha with Crossbar.io, using real processes. nats-server and mosquitto are not WAMP routers,
+and serve as references. The scenarios come from a 2019 paper (`fin-ger/building-a-distributed-wamp-router`).
+Other pages have [failover times and message loss](../tests/chaos/RESULTS.md),
+[CPU time per message](../bench/README.md) and [upgrades on Kubernetes](../tests/helm/RESULTS.md).
 
-The scenarios are those of a paper of 2019 that proposed a replicated WAMP router
-(`fin-ger/building-a-distributed-wamp-router`). Its figures of other routers stand beside ours where nobody can install
-them today, and are marked.
-"""
-
-
-MORE: Final = """\
-## Single faults, speed and size
-
-Each fault is made with real processes in `make chaos`, and thousands of seeds of whole clusters are simulated
-([tests](../tests/README.md)). Full tables with each run: [faults](../tests/chaos/RESULTS.md),
-[speed](../bench/README.md), [Kubernetes](../tests/helm/RESULTS.md).
+Run all scenarios with `make scenarios`, or one with `make scenarios ONLY=availability`. A cell shows the median of
+several runs, with their range in brackets. `bench/scenarios/results/` has every recorded value.
 """
 
 
 def page(results: Mapping[str, Results], pictures: Path = PICTURES) -> str:
-    """The whole page."""
-    parts = [BEGIN]
+    """Return the text of the page."""
+    parts = [BEGIN, *dict.fromkeys(map(_setup, results.values()))]
     for name in NAMES:
         scenario = import_module(f"bench.scenarios.{name}")
         parts += [f"## {scenario.TITLE}", _about(scenario.__doc__ or "")]
         if name not in results:
-            parts.append(f"There are no figures of a whole run on a quiet machine yet: `make scenarios ONLY={name}`.")
+            parts.append(f"This scenario has no results yet: `make scenarios ONLY={name}`.")
             continue
         if (pictures / f"{name}.svg").exists():
-            parts.append(f"![{scenario.TITLE}, as in the table below](evaluation/{name}.svg)")
-        parts += [part for part in _parts(results[name]) if part]
-        if limits := getattr(scenario, "LIMITS", ()):
-            parts.append("Limits of the measurement:\n\n" + "\n".join(f"* {limit}" for limit in limits))
-    parts += [MORE, tables()]
+            parts.append(f"![{scenario.TITLE}](evaluation/{name}.svg)")
+        parts += [part for part in _parts(results[name], getattr(scenario, "LIMITS", ())) if part]
     return "\n\n".join(part.strip("\n") for part in parts) + "\n"
 
 
 def _about(docstring: str) -> str:
-    """A module's docstring without its first words, which are the title."""
+    """Return a module's docstring without the title at its start."""
     first, _, rest = docstring.strip().partition("\n\n")
     question = first.partition(": ")[2]
     return f"{question[0].upper()}{question[1:]}\n\n{rest}"
 
 
-def _parts(results: Results) -> Iterator[str]:
-    yield _warning(results)
+def _parts(results: Results, limits: Sequence[str]) -> Iterator[str]:
     yield table(results)
-    yield _steps(results)
-    notes = list(dict.fromkeys(figure.note for figure in results.figures if figure.note and figure.at is None))
-    yield "\n".join(f"\\* {note}" for note in notes)
-    yield "\n".join(f"* No figures of {what}: {why}" for what, why in results.absent.items())
-    yield "\n".join(f"* **Went wrong:** {problem.splitlines()[0]}" for problem in results.problems)
+    yield from dict.fromkeys(f"\\* {figure.note}" for figure in results.figures if figure.note and figure.at is None)
     yield behind.told(results)
-    yield _circumstances(results)
+    absent: dict[str, list[str]] = {}  # reason -> routers or steps
+    for what, why in results.absent.items():
+        absent.setdefault(why, []).append(what)
+    caveats = [
+        *_warnings(results),
+        *(f"**Failed:** {problem.splitlines()[0]}" for problem in results.problems),
+        *limits,
+        *(f"No figures for {'; '.join(whats)}: {why}." for why, whats in absent.items()),
+    ]
+    if caveats:
+        yield "Limitations:\n\n" + "\n".join(f"* {caveat}" for caveat in caveats)
+    if results.configurations:
+        given = json.dumps(results.configurations, indent=1)
+        yield f"<details><summary>Configurations</summary>\n\n```json\n{given}\n```\n\n</details>"
 
 
-def _warning(results: Results) -> str:
-    """What forbids to take the figures for more than they are."""
-    reasons = []
+def _warnings(results: Results) -> Iterator[str]:
+    """Yield the reasons to distrust the figures of a run."""
     if results.form != "full":
-        reasons.append("in the short form, which only shows that the measurement works")
+        yield "**Short run:** it only shows that the measurement works."
     if not results.complete:
-        reasons.append("until it was interrupted")
+        yield "**Incomplete:** the run was interrupted."
+    cores = results.machine["cores"]
     if results.others:
         if max(results.others) > QUIET:
-            reasons.append(
-                f"while other work ran on the machine ({max(results.others):.1f} of {results.machine['cores']} cores "
-                "were busy before or after it): times are longer than on a quiet one"
-            )
-    elif results.load_average[0] > QUIET_LOAD * results.machine["cores"]:
-        reasons.append(
-            f"while other work ran on the machine (load average {results.load_average[0]} before it began, "
-            f"{results.machine['cores']} cores): times are longer than on a quiet one"
-        )
-    return f"**Measured {'; '.join(reasons)}.**" if reasons else ""
+            yield f"**Busy machine:** other work used {max(results.others):.1f} of {cores} cores, so times are longer."
+    elif results.load_average[0] > QUIET_LOAD * cores:
+        yield f"**Busy machine:** the load average was {results.load_average[0]} at the start, so times are longer."
 
 
 def table(results: Results) -> str:
-    """A row for each figure, a column for each router."""
-    routers = [router for router in results.routers() if any(results.find(what, router) for what in results.whats())]
-    lines = ["| | " + " | ".join(_named(router) for router in routers) + " |", "| --- " * (len(routers) + 1) + "|"]
+    """Return a row for each figure and a column for each router. Routers that share no figure get separate tables."""
+    groups: list[set[str]] = []
+    for what in results.whats():
+        measured = {router for router in results.routers() if results.find(what, router)}
+        overlapping = [group for group in groups if group & measured]
+        groups = [*(group for group in groups if group not in overlapping), measured.union(*overlapping)]
+    return "\n\n".join(_table(results, [each for each in results.routers() if each in group]) for group in groups)
+
+
+def _table(results: Results, routers: list[str]) -> str:
+    lines = ["| | " + " | ".join(map(_named, routers)) + " |", "|---" * (len(routers) + 1) + "|"]
     for what in results.whats():
         cells = [_cell(results.find(what, router)) for router in routers]
         unit = next(figure.unit for figure in results.figures if figure.what == what)
-        lines.append(f"| {what}{f', {unit}' if unit else ''} | " + " | ".join(cells) + " |")
+        if any(cells):
+            lines.append(f"| {what}{f', {unit}' if unit else ''} | " + " | ".join(cells) + " |")
     return "\n".join(lines)
-
-
-def _steps(results: Results) -> str:
-    """The points of the plots, folded away."""
-    points = sorted({(figure.what, figure.at) for figure in results.figures if figure.at is not None})
-    routers = list(dict.fromkeys(figure.router for figure in results.figures if figure.at is not None))
-    if not points:
-        return ""
-    lines = ["| | at | " + " | ".join(map(_named, routers)) + " |", "| --- " * (len(routers) + 2) + "|"]
-    for what, at in points:
-        found = [[figure for figure in results.find(what, router) if figure.at == at] for router in routers]
-        unit = next(figure.unit for figure in results.figures if figure.what == what)
-        lines.append(f"| {what}, {unit} | {number(at)} | " + " | ".join(map(_cell, found)) + " |")
-    return "<details><summary>All steps</summary>\n\n" + "\n".join(lines) + "\n\n</details>"
 
 
 def _named(router: str) -> str:
@@ -131,31 +113,21 @@ def _cell(found: list[Figure]) -> str:
     return str(found[0]).replace("*", "\\*") if found else ""
 
 
-def _circumstances(results: Results) -> str:
-    """What it was measured on, with what."""
+def _setup(results: Results) -> str:
+    """Describe the command, the machine and the software of a run."""
     machine = results.machine
-    runs = max((len(figure.values) for figure in results.figures), default=1)
-    versions = "; ".join(f"{_named(name)}: {version}" for name, version in results.versions.items())
-    told = [
-        f"`{results.command}`, {results.began[:10]}, {results.seconds / 60:.0f} minutes, seed {results.seed}, commit "
-        f"{machine['commit']}. {machine['cores']} cores ({machine['processor']}), {machine['memory_gib']} GiB, "
-        f"{machine['system']}, Linux {machine['kernel']}; load average {results.load_average[0]} before and "
-        f"{results.load_average[-1]} after.",
-        f"{versions}.",
-    ]
-    if runs > 1:
-        told.append(f"Of up to {number(runs)} runs: the median (smallest to largest).")
-    if results.configurations:
-        given = json.dumps(results.configurations, indent=1)
-        told.append(f"<details><summary>Configurations</summary>\n\n```json\n{given}\n```\n\n</details>")
-    return "\n\n".join(told)
+    return (
+        f"Measured on {results.began[:10]} by `{results.command}`, seed {results.seed}, commit {machine['commit']}. "
+        f"Machine: {machine['cores']} cores ({machine['processor']}), {machine['memory_gib']} GiB, "
+        f"{machine['system']}, Linux {machine['kernel']}. Software: {'; '.join(results.versions.values())}."
+    )
 
 
 def current() -> str:
-    """The page as it follows from the results that are kept."""
+    """Return the page for the recorded results."""
     return page(read_all(FOLDER, NAMES))
 
 
-def write() -> None:
-    """Write it."""
+if __name__ == "__main__":
     PAGE.write_text(current())
+    print(f"written: {PAGE}")

@@ -102,7 +102,7 @@ def availability(results: Results) -> Picture | None:
         axes.set_yticks([0, 50, 100], ["0 %", "50 %", "100 %"])
         axes.set_xlim(0, len(series["served"]))
         axes.grid(axis="y")
-    panels[-1].set_xlabel("seconds; K killed, P paused, C cut off, R restarted")
+    panels[-1].set_xlabel("seconds; K killed, P paused, C partitioned, R restarted")
     return made
 
 
@@ -111,7 +111,7 @@ def container_size(results: Results) -> Picture | None:
     return bars_of(
         results,
         [
-            ("packages, compressed", "To fetch, without Python"),
+            ("packages, compressed", "Download size, without Python"),
             ("from start to first session", "From start to first session"),
             ("memory without clients", "Memory without clients"),
         ],
@@ -145,17 +145,17 @@ def high_load(results: Results) -> Picture | None:
         axes.minorticks_off()
         axes.xaxis.set_major_formatter(lambda value, _: number(value))
         axes.grid(axis="y")
-        axes.set_title(f"{course}: 99 % arrive within", loc="left")
+        axes.set_title(f"{course}: p99 latency", loc="left")
         for index, (text, tone) in enumerate(told):
             place = (0.02 + 0.5 * (index % 2), 0.96 - 0.13 * (index // 2))
             axes.text(*place, text, color=tone, transform=axes.transAxes, va="top", fontsize=8, weight="bold")
-    panels[-1].set_xlabel("delivered in a second\nin colour: the most below the dotted line")
+    panels[-1].set_xlabel("messages delivered per second\nin colour: the highest rate below the dotted line")
     return made
 
 
 def _in_time(results: Results, course: str) -> tuple[str, int]:
     """The name of the figure that tells what is delivered in time, and the milliseconds that this means."""
-    name = next(what for what in results.whats() if what.startswith(f"{course}: most delivered with 99 %"))
+    name = next(what for what in results.whats() if what.startswith(f"{course}: maximum rate with p99"))
     return name, int(name.split()[-2])
 
 

@@ -81,9 +81,9 @@ def both_own_it(one: Session, other: Session) -> bool:
 
 
 RACES: Final[dict[str, Callable[[Session, Session], bool]]] = {
-    "subscribed on one node, then published on another: events lost": event_is_lost,
-    "registered on one node, then called on another: calls failed": call_fails,
-    "registered on two nodes at once: not exactly one owner": both_own_it,
+    "subscribe, then publish elsewhere: events lost": event_is_lost,
+    "register, then call elsewhere: calls failed": call_fails,
+    "register on both: not exactly one owner": both_own_it,
 }
 
 

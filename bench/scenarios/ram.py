@@ -1,9 +1,7 @@
-"""Memory: what a router holds for each session, subscription, registration and retained event.
+"""Memory: the cost of a session, subscription, registration and retained event.
 
-The memory that a router's process has in use is read before and after many of a kind were added, and the difference
-divided by their number. Subscriptions are also made on one of three nodes, and counted at another one, which holds each
-without having its client. The cost of finding the subscribers of an event is measured without and with a million topics
-and 100,000 wildcard patterns beside its own. Growth is what is left after ten minutes in which sessions came and went.
+The scenario adds many objects of one kind, and divides the growth in resident memory by their number. It also measures
+topic matching with large tables, and memory growth during ten minutes of session churn.
 """
 
 from __future__ import annotations
@@ -22,11 +20,10 @@ from bench.scenarios import holders
 from bench.scenarios.results import Recorder
 from bench.scenarios.setup import Setup, each
 
-TITLE: Final = "Memory"
+TITLE: Final = "Memory usage"
 LIMITS: Final = (
-    "WAMP sessions are over WebSocket. Of nats-server and mosquitto only sessions are measured.",
-    "wampha: `realm_topics_max` (500,000), `retained_topics_max` (10,000) and `retained_bytes_max` (8 MiB) raised.",
-    "Memory that Python has freed and not given back counts as used.",
+    "WAMP sessions use WebSocket. Memory that Python has freed but not returned to the system counts as used.",
+    "wampha runs with raised `realm_topics_max`, `retained_topics_max` and `retained_bytes_max`.",
 )
 RAISED: Final = {"realm_topics_max": 2_000_000, "retained_topics_max": 200_000, "retained_bytes_max": 2**28}
 KINDS: Final = {
@@ -71,7 +68,7 @@ def _sessions(setup: Setup, record: Recorder, router: Router) -> None:
         reading = setup.drive("join", [node], {"sessions": count, "warm-sessions": 100 if setup.short else 500})
     kib = (reading.rss_end_kib[0] - reading.rss_start_kib[0]) / reading.operations
     record.add(router.name, "an idle session", "KiB", kib)
-    record.add(router.name, f"the process with {count:,} of them", "MB", reading.rss_end_kib[0] * 1024 / 1e6)
+    record.add(router.name, f"total with {count:,} sessions", "MB", reading.rss_end_kib[0] * 1024 / 1e6)
 
 
 def _kinds(setup: Setup, record: Recorder, router: Router) -> None:
@@ -112,7 +109,7 @@ def _matches(setup: Setup, record: Recorder, router: Router) -> None:
     topics, patterns = (2_000, 500) if setup.short else (1_000_000, 100_000)
     if isinstance(router, Crossbar) and not setup.short:
         topics, patterns = 100_000, 10_000
-        record.absent("Crossbar.io with a million topics", "it was given a tenth of each: subscribing takes it minutes")
+        record.absent("Crossbar.io with a million topics", "subscribing takes minutes, so it got a tenth")
     options = {"window": 64, "seconds": 0.3 if setup.short else 3.0, "warmup": 0.2}
     with setup.started(_launched(setup, router)) as node, holders.Holders(node.port) as held:
 
@@ -120,14 +117,14 @@ def _matches(setup: Setup, record: Recorder, router: Router) -> None:
             reading = setup.drive("pubsub", [node], options)
             return sum(reading.router_cpu_s) / reading.operations * 1e6
 
-        record.add(router.name, "CPU time of an event, nothing else subscribed", "µs", event_us())
+        record.add(router.name, "CPU per event, no other topics", "µs", event_us())
         began = time.monotonic()
         held.hold(topics, holders.subscription)
-        record.add(router.name, f"the process with {topics:,} topics", "MB", _settled_kib(setup, node) * 1024 / 1e6)
+        record.add(router.name, f"total with {topics:,} topics", "MB", _settled_kib(setup, node) * 1024 / 1e6)
         record.tell(f"{router.name}: {topics:,} topics after {time.monotonic() - began:.0f} s")
-        record.add(router.name, f"CPU time of an event beside {topics:,} topics", "µs", event_us())
+        record.add(router.name, f"CPU per event, {topics:,} topics", "µs", event_us())
         held.hold(patterns, holders.wildcard)
-        record.add(router.name, f"CPU time of an event beside {patterns:,} patterns as well", "µs", event_us())
+        record.add(router.name, f"CPU per event, {patterns:,} patterns too", "µs", event_us())
 
 
 def _growth(setup: Setup, record: Recorder, router: Router) -> None:
@@ -145,5 +142,5 @@ def _growth(setup: Setup, record: Recorder, router: Router) -> None:
         before = _settled_kib(setup, node)
         came = come_and_go(setup.growth_s)
         grown = (_settled_kib(setup, node) - before) / 1024
-    record.add(router.name, "growth while sessions come and go", "MiB", grown)
-    record.add(router.name, "sessions that came and went meanwhile", "", came)
+    record.add(router.name, "growth during churn", "MiB", grown)
+    record.add(router.name, "sessions during churn", "", came)

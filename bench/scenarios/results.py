@@ -46,7 +46,7 @@ class Figure:
     def __str__(self) -> str:
         show = percent if self.unit == "%" else number
         told, low, high = (show(value) for value in (self.middle, min(self.values), max(self.values)))
-        spread = f" ({low} to {high})" if low != high else ""
+        spread = f" ({low}-{high})" if low != high else ""
         return f"{told}{spread}{'*' if self.note else ''}"
 
 

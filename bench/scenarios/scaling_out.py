@@ -1,8 +1,7 @@
-"""Scaling out: what more nodes cost and bring.
+"""Horizontal scaling: the cost of more nodes and workers.
 
-Clusters of 1 to 7 nodes run on one processor, the load on another. An event goes from a client of the first node to one
-of the last; then topics that nobody had are subscribed to at the first node, one after the other and 64 at a time. The
-CPU time of all nodes is counted, so that it does not matter how many of them share the processor.
+Events go from a client of the first node to a client of the last. Then clients of the first node subscribe to new
+topics, one at a time and 64 at a time.
 """
 
 from __future__ import annotations
@@ -35,14 +34,14 @@ from bench.scenarios.setup import Setup, part
 from tests.support.ports import free_ports
 from tests.support.wampclient import Session
 
-TITLE: Final = "Scaling out"
+TITLE: Final = "Horizontal scaling"
 LIMITS: Final = (
-    "Of 2 nodes one decides, of 7 nodes five; the others hold the same and follow.",
-    "All nodes share one processor, so no throughput of several is measured, only what a message costs them together.",
+    "The cluster of 2 nodes has one voter, and the cluster of 7 has five. The other nodes are observers.",
+    "All nodes share one core, so the scenario measures their total CPU time, not cluster throughput.",
 )
 SIZES: Final = (1, 2, 3, 5, 7)
 ASSUMED: Final = "calculated, not measured. The model assumes that " + "; that ".join(ASSUMPTIONS)
-SHARED: Final = "the workers share this machine's processors with the load source"
+SHARED: Final = "the workers share two cores with the load generator"
 MISSED_MAX: Final = 25.0  # per cent by which the model may miss what was measured last
 MODELLED: Final = (50, 1_000_000)  # nodes, sessions
 COMMIT: Final = "wampha_raft_commit_seconds"
@@ -53,7 +52,7 @@ def measure(setup: Setup, record: Recorder) -> None:
     """Each size, then the model."""
     for peer in setup.peers:
         if not isinstance(peer, Crossbar):
-            record.absent(peer.name, "it is no WAMP router, and clusters of it promise something else")
+            record.absent(peer.name, "clusters of other brokers give different guarantees")
     busiest: dict[int, float] = {}
     for size in (2,) if setup.short else SIZES:
         with part(record, f"{size} nodes"):
@@ -114,11 +113,11 @@ def _cluster(setup: Setup, record: Recorder, size: int) -> float:
                 took.append(1000 * (time.perf_counter() - began))
         record.add(router, "SUBSCRIBED, when all nodes know it", "ms", median(took))
         seconds, count = (now - then for now, then in zip(_sum_and_count(metrics, COMMIT), before, strict=True))
-        record.add(router, "any command of the nodes, until it is decided (mean)", "ms", 1000 * seconds / max(1, count))
+        record.add(router, "mean commit latency", "ms", 1000 * seconds / max(1, count))
         asked = [setup.drive("subscribe", nodes, {"sessions": 8, "window": 64, **times}) for _ in range(runs)]
         record.add(router, "CPU time of a subscription, all nodes", "µs", *map(_all_us, asked))
         busiest = [max(reading.router_cpu_s) / reading.operations * 1e6 for reading in asked]
-        record.add(router, "of this, at the node that has most to do", "µs", *busiest)
+        record.add(router, "share of the busiest node", "µs", *busiest)
     return median(busiest)
 
 
@@ -131,7 +130,7 @@ def _workers(setup: Setup, record: Recorder, count: int) -> None:
         setup.settle()
         options = {"receivers": 100, "window": 16, **times}
         readings = [setup.drive("pubsub", [node], options, workers=True) for _ in range(1 if setup.short else 3)]
-        record.add(router, "CPU time of an event to one of 100 subscribers", "µs", *map(_all_us, readings))
+        record.add(router, "CPU per delivery to 100 subscribers", "µs", *map(_all_us, readings))
         moved = [reading.operations / reading.seconds for reading in readings]
         record.add(router, "delivered to 100 subscribers", "/s", *moved, note=SHARED)
 
@@ -151,12 +150,10 @@ def _model(setup: Setup, record: Recorder, busiest: dict[int, float]) -> None:
     name = f"model, {nodes} nodes and {sessions:,} sessions"
     parameters = _parameters(setup, busiest)
     record.add(name, "memory of each node", "GB", node_memory_gb(parameters, nodes, sessions), note=ASSUMED)
-    record.add(
-        name, "new subscriptions that the cluster takes", "/s", subscriptions_per_s(parameters, nodes), note=ASSUMED
-    )
+    record.add(name, "new subscriptions", "/s", subscriptions_per_s(parameters, nodes), note=ASSUMED)
     back = back_after_s(parameters, nodes, sessions)
-    record.add(name, "a node dies: its clients have subscribed again after at least", "s", back, note=ASSUMED)
-    record.add(name, f"the line through smaller clusters misses that of {max(busiest)} nodes by", "%", missed)
+    record.add(name, "minimum time to resubscribe after a node dies", "s", back, note=ASSUMED)
+    record.add(name, f"model error at {max(busiest)} nodes", "%", missed)
 
 
 def _parameters(setup: Setup, busiest: dict[int, float]) -> Parameters:

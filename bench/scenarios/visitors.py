@@ -35,7 +35,7 @@ LOOK_S: Final = 0.05  # between looks whether we are late ourselves
 PROCEDURE: Final = "scenario.echo"
 GAP: Final = "wampha.link.on_gap"
 KINDS: Final = ("open a session", "publish", "call", "subscribe")
-PLAIN: Final = "open a session, knowing one node only, in one attempt"
+PLAIN: Final = "open a session without failover"
 _FAILURES: Final = (OSError, ConnectionEndedError, TimeoutError, AnsweredError)
 
 
@@ -74,7 +74,7 @@ class Tries:
 
 @dataclass
 class Kept:
-    """What became of acknowledged events between sessions that stayed."""
+    """What became of acknowledged events between long-lived sessions."""
 
     events: int = 0
     lost: int = 0

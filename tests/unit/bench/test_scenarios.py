@@ -35,18 +35,18 @@ def results(**changes: Any) -> Results:
 
 
 def test_a_row_has_the_median_and_the_range_of_each_router() -> None:
-    assert page.table(results()).splitlines()[-1] == "| a session, KiB | 4 (3 to 5) | 20 |"
+    assert page.table(results()).splitlines()[-1] == "| a session, KiB | 4 (3-5) | 20 |"
 
 
 @pytest.mark.parametrize(
     ("changes", "sentence"),
     [
         ({"form": "short"}, "only shows that the measurement works"),
-        ({"complete": False}, "until it was interrupted"),
-        ({"load_average": [7.5, 1.0]}, "load average 7.5 before it began"),
-        ({"others": [0.0, 1.3]}, "1.3 of 2 cores were busy before or after it"),
-        ({"problems": ["crossbar: it has ended\nits log"]}, "**Went wrong:** crossbar: it has ended"),
-        ({"absent": {"mosquitto": "not at hand"}}, "No figures of mosquitto: not at hand"),
+        ({"complete": False}, "the run was interrupted"),
+        ({"load_average": [7.5, 1.0]}, "load average was 7.5 at the start"),
+        ({"others": [0.0, 1.3]}, "other work used 1.3 of 2 cores"),
+        ({"problems": ["crossbar: it has ended\nits log"]}, "**Failed:** crossbar: it has ended"),
+        ({"absent": {"mosquitto": "not at hand"}}, "No figures for mosquitto: not at hand"),
     ],
 )
 def test_the_page_says_what_forbids_to_trust_a_figure(changes: dict[str, Any], sentence: str) -> None:
@@ -55,7 +55,7 @@ def test_the_page_says_what_forbids_to_trust_a_figure(changes: dict[str, Any], s
 
 
 def test_what_the_run_itself_does_is_no_other_work() -> None:
-    assert "while other work ran" not in page.page({"ram": results(load_average=[7.5, 1.0], others=[0.1, 0.0])})
+    assert "Busy machine" not in page.page({"ram": results(load_average=[7.5, 1.0], others=[0.1, 0.0])})
 
 
 def compared(what: str, unit: str, ours: list[float], theirs: list[float]) -> str:
@@ -106,7 +106,7 @@ def test_what_is_not_all_does_not_look_like_it() -> None:
 
 
 def test_a_scenario_without_results_has_no_figure() -> None:
-    assert "quiet machine yet: `make scenarios ONLY=availability`." in page.page({"ram": results()})
+    assert "no results yet: `make scenarios ONLY=availability`." in page.page({"ram": results()})
 
 
 # ---- what is kept

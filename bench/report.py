@@ -15,7 +15,7 @@ END = "<!-- end of results -->"
 
 
 @dataclass(frozen=True, slots=True)
-class ApplyLag:
+class Spread:
     """Median, minimum and maximum of the rounds."""
 
     median: float
@@ -33,10 +33,10 @@ def _number(value: float) -> str:
     return f"{value:,.0f}" if value >= 99.95 else f"{value:#.3g}"
 
 
-def spread(values: Iterable[float]) -> ApplyLag | None:
+def spread(values: Iterable[float]) -> Spread | None:
     """Return the spread of the values, None if there are none."""
     listed = list(values)
-    return ApplyLag(median(listed), min(listed), max(listed)) if listed else None
+    return Spread(median(listed), min(listed), max(listed)) if listed else None
 
 
 def cpu_per_100k(reading: Reading) -> float:
@@ -61,20 +61,23 @@ def as_fraction(ratio: float) -> str:
     return f"1/{_short(1 / ratio)}" if 0 < ratio <= 0.5 else _short(ratio)
 
 
-def _verdict(reached: ApplyLag | None, goal: float, text: str) -> str:
+def _verdict(reached: Spread | None, goal: float, text: str) -> str:
     if reached is None:
         return text
     return f"{text} {'reached' if reached.median <= goal else '**missed**'}"
 
 
 def _table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    lines = [head, ["---"] * len(head), *rows]
-    return "\n".join("| " + " | ".join(line) + " |" for line in lines)
+    """Format a table. Leave out the column of faults if it is empty."""
+    if head[-1] == "faults" and not any(row[-1] for row in rows):
+        head, rows = head[:-1], [row[:-1] for row in rows]
+    first, *others = ("| " + " | ".join(line) + " |" for line in [head, *rows])
+    return "\n".join([first, "|---" * len(head) + "|", *others])
 
 
 def _faults(samples: Iterable[Sample]) -> str:
     found = [f"{sample.router}: {sample.reading.faults()}" for sample in samples if sample.reading.faults()]
-    return "; ".join(found).replace("|", "/") or "none"
+    return "; ".join(found).replace("|", "/")
 
 
 def _cell(samples: Iterable[Sample], router: str, figure: Callable[[Reading], float]) -> str:
@@ -82,8 +85,14 @@ def _cell(samples: Iterable[Sample], router: str, figure: Callable[[Reading], fl
     return "" if found is None else str(found)
 
 
-def _operations_per_s(reading: Reading) -> float:
-    return reading.operations / reading.seconds
+def _throughput(samples: Iterable[Sample], router: str) -> str:
+    found = spread(each.reading.operations / each.reading.seconds for each in samples if each.router == router)
+    return "" if found is None else _number(found.median)
+
+
+def _name(results: Results, case: Case, transport: str) -> str:
+    """Return the name of a case, with its title in the row of the first transport."""
+    return f"`{case.name}` {case.title}" if transport == _transports(results)[0] else f"`{case.name}`"
 
 
 def _load_cores(reading: Reading) -> float:
@@ -109,14 +118,14 @@ def _traffic_rows(results: Results) -> Iterable[list[str]]:
             ratio = spread(ratios(measured, cpu_per_100k))
             goal = case.goals.get(transport)
             yield [
-                f"`{case.name}` {case.title}",
+                _name(results, case, transport),
                 transport,
                 _cell(measured, REFERENCE, cpu_per_100k),
                 _cell(measured, SUBJECT, cpu_per_100k),
                 "" if ratio is None else as_fraction(ratio.median),
                 "" if goal is None else _verdict(ratio, float(goal), as_fraction(float(goal))),
-                _cell(measured, REFERENCE, _operations_per_s),
-                _cell(measured, SUBJECT, _operations_per_s),
+                _throughput(measured, REFERENCE),
+                _throughput(measured, SUBJECT),
                 f"{max((_load_cores(sample.reading) for sample in measured), default=0):.2f}",
                 _faults(samples),
             ]
@@ -136,7 +145,7 @@ def session_kib(reading: Reading) -> float:
     return (sum(reading.rss_end_kib) - sum(reading.rss_start_kib)) / reading.operations
 
 
-def _node_cell(nodes: Iterable[NodeSample], router: str, figure: Callable[[NodeSample], float]) -> ApplyLag | None:
+def _node_cell(nodes: Iterable[NodeSample], router: str, figure: Callable[[NodeSample], float]) -> Spread | None:
     return spread(figure(node) for node in nodes if node.router == router)
 
 
@@ -177,8 +186,8 @@ def _cluster_rows(results: Results) -> Iterable[list[str]]:
             samples, measured = _of(results, case, transport)
             if samples:
                 cells = [_cell(measured, SUBJECT, _cpu_of_node(index)) for index in range(3)]
-                cells += [_cell(measured, SUBJECT, figure) for figure in (cpu_per_100k, _operations_per_s)]
-                yield [f"`{case.name}` {case.title}", transport, *cells, _faults(samples)]
+                cells += [_cell(measured, SUBJECT, cpu_per_100k), _throughput(measured, SUBJECT)]
+                yield [_name(results, case, transport), transport, *cells, _faults(samples)]
 
 
 def cluster_table(results: Results) -> str:
@@ -191,9 +200,9 @@ def render(results: Results, about: Sequence[str]) -> str:
     """The whole results section in Markdown; `about` are lines on the machine, the routers and the command."""
     parts = ["\n".join(f"* {line}" for line in about)]
     if list(_traffic_rows(results)):
-        parts += ["### Traffic and joins, one node", traffic_table(results)]
+        parts += ["### CPU time and throughput, one node", traffic_table(results)]
     if results.nodes:
-        parts += ["### Memory and start, one node", memory_table(results)]
+        parts += ["### Memory and startup time, one node", memory_table(results)]
     if list(_cluster_rows(results)):
         parts += ["### Forwarded events, three nodes", cluster_table(results)]
     return "\n\n".join(parts)

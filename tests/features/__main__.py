@@ -18,12 +18,12 @@ from tests.features.rows import CLIENTS, FEATURES, NOT_YET, TRANSPORTS, Feature,
 PAGE: Final = Path(__file__).with_name("RESULTS.md")
 NEAR: Final = re.compile(r"one-node|one_node|a-to-a|\[a\]")
 FAR: Final = re.compile(r"across-nodes|across_nodes|a-to-b|c-to-a|\[b\]")
-HEAD: Final = """# Features, and how many tests hold each
+HEAD: Final = """# Test coverage of WAMP features
 
-Written by `make features` from the results of the tests that `rows.py` names, with raw messages or a client
-library. For users: [Features](../../docs/features.md).
+`make features` runs the tests that `rows.py` names and writes this page. The tests use raw messages or a client
+library. [Features](../../docs/features.md) describes the features for users.
 
-| feature | announced by | on one node | across nodes | when a home node dies |
+| feature | announced by | on one node | across nodes | when a client's node dies |
 | --- | --- | --- | --- | --- |
 """
 WAYS_HEAD: Final = """
@@ -32,7 +32,7 @@ WAYS_HEAD: Final = """
 | {} | on one node | across nodes | remark |
 | --- | --- | --- | --- |
 """
-NOT_THERE: Final = "not there"
+NOT_THERE: Final = "not implemented"
 
 
 class Outcomes:
@@ -52,9 +52,9 @@ def page(passed: dict[str, bool]) -> str:
     return (
         HEAD
         + "".join(f"{_row(feature, passed)}\n" for feature in FEATURES)
-        + WAYS_HEAD.format("Transports and serializers", "way to connect")
+        + WAYS_HEAD.format("Transports and serializers", "transport")
         + "".join(f"{_way_row(way, passed)}\n" for way in TRANSPORTS)
-        + WAYS_HEAD.format("Client libraries that the tests connect with", "library")
+        + WAYS_HEAD.format("Client libraries", "library")
         + "".join(f"{_way_row(way, passed)}\n" for way in CLIENTS)
     )
 

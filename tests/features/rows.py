@@ -31,9 +31,9 @@ META: Final = "tests/integration/test_meta_api.py"
 REGISTRATIONS: Final = "tests/unit/routing/meta/test_registrations.py"
 SUBSCRIPTIONS: Final = "tests/unit/routing/meta/test_subscriptions.py"
 
-NEITHER: Final = "nothing of it outlives a publication"
+NEITHER: Final = "no state to lose"
 ENDS: Final = (f"{CLUSTER}::test_calls_to_a_node_that_is_lost_end_once_with_unknown_outcome",)
-NOT_YET: Final = "not there yet, and not announced"
+NOT_YET: Final = "not implemented"
 
 
 @dataclass(frozen=True)
@@ -100,7 +100,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(EVENTS, "one_session_gets_the_event_once_for_each_of_its_subscriptions"),
             *_of(WIRE, "publisher_identification_and_patterns"),
         ),
-        "subscriptions end with their sessions; clients subscribe anew on another node",
+        "clients subscribe again on another node",
     ),
     Feature(
         "payload_passthru_mode",
@@ -392,7 +392,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(SUBSCRIPTIONS, "a_subscriber_can_be_removed_and_is_told_if_it_understands_that"),
             *_of(META, "subscription_revocation"),
         ),
-        "who is gone is told nothing",
+        "its clients get no revocation",
         remark="by `wamp.subscription.remove_subscriber`",
     ),
     Feature(
@@ -456,7 +456,7 @@ TRANSPORTS: Final[tuple[Way, ...]] = (
     Way(
         "HTTP long-poll",
         r"\[(one-node|across-nodes)\]",
-        "a path of type `longpoll`; formats as over WebSocket, batches too",
+        "a path of type `longpoll`; supports the same serializers as WebSocket",
         _of(
             LONGPOLL,
             "by_plain_requests_and_to_clients_of_websocket",
@@ -470,5 +470,5 @@ CLIENTS: Final[tuple[Way, ...]] = (
     Way("Autobahn Python", r"\[autobahn-python-"),
     Way("Autobahn JS", r"\[autobahn-js-"),
     Way("wampy.js", r"\[wampy-"),
-    Way("xconn (Python)", r"\[xconn-", "has neither progressive results nor CANCEL", (*Way.tests, *_FEWER)),
+    Way("xconn (Python)", r"\[xconn-", "lacks progressive results and CANCEL", (*Way.tests, *_FEWER)),
 )

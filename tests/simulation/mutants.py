@@ -25,17 +25,17 @@ from tests.simulation.runs import run
 from wampha.ledger import lease as lease_module
 from wampha.ledger.bootstrap import Bootstrap
 from wampha.ledger.cluster_identity import ClusterIdentity
-from wampha.ledger.death_certificate import DeathCertificate
 from wampha.ledger.election import Election
 from wampha.ledger.engine import Engine
 from wampha.ledger.frames import Answer, Found, Ping, PreVote, PreVoted, Reply, RequestVote, Vote
+from wampha.ledger.incarnation_lock import IncarnationLock
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.member import RaftMember
 from wampha.ledger.peers import Peers
 from wampha.ledger.pysyncobj_adapter import REPAIRS, Options
 from wampha.ledger.raft import RaftLedger
 from wampha.ledger.timing import Timing
-from wampha.ledger.voter_recovery import Note, VoterRecoveries
+from wampha.ledger.voter_recovery import RecoveryRequest, VoterRecoveries
 from wampha.routing.reconciler import REGISTRATIONS, TABLES, Rows
 from wampha.routing.rpc.dealer import Dealer
 from wampha.routing.rpc.invocation_policy import RoundRobin
@@ -95,7 +95,7 @@ for _repair in sorted(REPAIRS):
 
 @_mutant("1-cached")
 def _lease_is_looked_at_once_per_turn() -> Iterator[None]:
-    serving, tell = RaftLedger.serving, RaftLedger._tell_serving
+    serving, tell = RaftLedger.serving, RaftLedger._report_serving
     seen: dict[int, bool] = {}
 
     def look(self: RaftLedger) -> None:
@@ -104,7 +104,7 @@ def _lease_is_looked_at_once_per_turn() -> Iterator[None]:
 
     with (
         patch.object(RaftLedger, "serving", lambda self: seen.get(id(self), False)),
-        patch.object(RaftLedger, "_tell_serving", look),
+        patch.object(RaftLedger, "_report_serving", look),
     ):
         yield
 
@@ -172,19 +172,19 @@ def _leaving_is_no_state() -> Iterator[None]:
 _replaced("10-probe", Peers, "_probe", _nothing)
 
 
-@_wrapped("11-arrival", LeaseBook, "echoed")
+@_wrapped("11-arrival", LeaseBook, "record_echo")
 def _quorum_time_by_arrival(original: Any, self: LeaseBook, voter: str, stamp: float, now: float) -> None:
     original(self, voter, now, now)
 
 
-@_wrapped("12-own-lease", RaftMember, "take_office")
+@_wrapped("12-own-lease", RaftMember, "sync_lease_book")
 def _new_leader_keeps_its_lease(original: Any, self: RaftMember) -> None:
     kept = self.lease_end
     original(self)
     self.lease_end = max(kept, self.lease_end)
 
 
-_replaced("12-start", LeaseBook, "open", lambda self, now: now >= self._held_until)
+_replaced("12-start", LeaseBook, "may_grant", lambda self, now: now >= self._held_until)
 
 
 @_wrapped("13-applied", LeaseBook, "grant")
@@ -194,19 +194,19 @@ def _grant_to_those_who_lag(original: Any, self: LeaseBook, owner: Any, applied:
 
 @_wrapped("14-booking", LeaseBook, "grant")
 def _grants_are_not_booked(original: Any, self: LeaseBook, owner: Any, *rest: Any) -> Any:
-    end = self.bookings[owner].end if owner in self.bookings else -math.inf
+    end = self.records[owner].end if owner in self.records else -math.inf
     left = original(self, owner, *rest)
-    if owner in self.bookings:
-        self.bookings[owner].end = end
+    if owner in self.records:
+        self.records[owner].end = end
     return left
 
 
-@_wrapped("15-arrival", RaftMember, "replied")
+@_wrapped("15-arrival", RaftMember, "on_reply")
 def _lease_from_the_arrival_of_the_answer(original: Any, self: RaftMember, reply: Reply, owner: Any) -> Any:
     return original(self, msgspec.structs.replace(reply, sent=self._now()), owner)
 
 
-@_wrapped("15-match", RaftMember, "replied")
+@_wrapped("15-match", RaftMember, "on_reply")
 def _lease_of_any_term_and_incarnation(original: Any, self: RaftMember, reply: Reply, owner: Any) -> Any:
     return original(self, msgspec.structs.replace(reply, term=self.engine.term, incarnation=owner.incarnation), owner)
 
@@ -215,7 +215,7 @@ _replaced(
     "16-leader-lease",
     LeaseBook,
     "own_lease_end",
-    lambda self, now: self.quorum_time(now) + self._timing.lease_s if self.open(now) else -math.inf,
+    lambda self, now: self.quorum_time(now) + self._timing.lease_s if self.may_grant(now) else -math.inf,
 )
 _replaced("17-step-down", LeaseBook, "must_step_down", lambda self, now: False)
 
@@ -224,19 +224,19 @@ _replaced("17-step-down", LeaseBook, "must_step_down", lambda self, now: False)
 
 @_wrapped("20a-holders", LeaseBook, "_may_hold")
 def _holders_are_not_waited_for(original: Any, self: LeaseBook, owner: Any, tables: Any, now: float) -> Any:
-    booking = self.bookings.get(owner)
-    return not (booking and booking.end > now) and original(self, owner, tables, now)
+    record = self.records.get(owner)
+    return not (record and record.end > now) and original(self, owner, tables, now)
 
 
 @_wrapped("20b-young", LeaseBook, "_may_hold")
 def _a_young_leader_waits_for_nobody(original: Any, self: LeaseBook, owner: Any, tables: Any, now: float) -> Any:
-    booking = self.bookings.get(owner)
-    return owner not in self.dying and booking is not None and booking.end > now
+    record = self.records.get(owner)
+    return owner not in self.dying and record is not None and record.end > now
 
 
 @_wrapped("20c-unwaited", LeaseBook, "_may_hold")
 def _the_previous_leader_is_not_waited_for(original: Any, self: LeaseBook, owner: Any, tables: Any, now: float) -> Any:
-    previous = owner.name == tables.previous_leader and owner not in self.bookings
+    previous = owner.name == tables.previous_leader and owner not in self.records
     return not previous and original(self, owner, tables, now)
 
 
@@ -244,7 +244,7 @@ def _the_previous_leader_is_not_waited_for(original: Any, self: LeaseBook, owner
 def _the_previous_leader_is_waited_for_like_all(
     original: Any, self: LeaseBook, owner: Any, tables: Any, now: float
 ) -> Any:
-    if owner.name == tables.previous_leader and owner not in self.bookings and owner not in self.dying:
+    if owner.name == tables.previous_leader and owner not in self.records and owner not in self.dying:
         return now - self.since < self._timing.stretched_lease_s
     return original(self, owner, tables, now)
 
@@ -258,7 +258,7 @@ def _claims_may_fall(original: Any, self: LeaseBook, *args: Any) -> Any:
     return moved and self.claim != before
 
 
-_replaced("21-sent", Peers, "claim", _nothing)
+_replaced("21-sent", Peers, "send_claim", _nothing)
 
 
 @_wrapped("22-claim", Rows, "_tell")
@@ -282,7 +282,7 @@ def _rows_stand_without_a_lease(original: Any, self: Rows, row: Any, watcher: An
         original(self, row, watcher, standing)
 
 
-_replaced("24-due", LeaseBook, "_due", lambda self, now: 0)
+_replaced("24-due", LeaseBook, "_required_index", lambda self, now: 0)
 
 # ---- membership: rules 25-28
 
@@ -295,30 +295,30 @@ def _who_recovers_may_not_join(original: Any, self: RaftMember, command: Any, se
         original(self, command, settled)
 
 
-@_wrapped("26-lease", LeaseBook, "_is_over")
+@_wrapped("26-lease", LeaseBook, "_is_dead")
 def _down_while_a_lease_runs(original: Any, self: LeaseBook, owner: Any, youngest: Any, now: float, *more: Any) -> Any:
-    booking = self.bookings.get(owner)
-    if booking is None:
+    record = self.records.get(owner)
+    if record is None:
         return original(self, owner, youngest, now, *more)
     # Its silence alone counts, and half a second of it.
-    return owner != youngest or now - booking.seen >= 0.5
+    return owner != youngest or now - record.seen >= 0.5
 
 
-@_wrapped("26-silence", LeaseBook, "_is_over")
+@_wrapped("26-silence", LeaseBook, "_is_dead")
 def _down_as_soon_as_the_lease_is_over(
     original: Any, self: LeaseBook, owner: Any, youngest: Any, now: float, *_: Any
 ) -> Any:
-    booking = self.bookings.get(owner)
-    return not (booking and booking.end > now)
+    record = self.records.get(owner)
+    return not (record and record.end > now)
 
 
-_replaced("26-still", LeaseBook, "stood_still", _nothing)
+_replaced("26-still", LeaseBook, "discount_pause", _nothing)
 
 
-@_wrapped("26-young", LeaseBook, "condemn")
+@_wrapped("26-young", LeaseBook, "mark_dying")
 def _a_young_leader_declares_dead(original: Any, self: LeaseBook, own: Any, tables: Any, now: float, *more: Any) -> Any:
     for owner in tables.up:
-        if owner != own and owner not in self.bookings:
+        if owner != own and owner not in self.records:
             self.dying.add(owner)
     return original(self, own, tables, math.inf if self.start is not None else now, *more)
 
@@ -337,7 +337,7 @@ def _grants_to_the_dying(original: Any, self: LeaseBook, *args: Any) -> Any:
     return left
 
 
-_replaced("27-lock", DeathCertificate, "_lock", lambda self, path: True)
+_replaced("27-lock", IncarnationLock, "_lock", lambda self, path: True)
 
 
 @_wrapped("27-useless", NodeRules, "_up")
@@ -456,13 +456,13 @@ def _votes_without_memory() -> Iterator[None]:
         received(self, peer, body, recovering and not votes)
 
     with (
-        patch.object(Engine, "votes", property(lambda self: self._me is not None)),
+        patch.object(Engine, "may_vote", property(lambda self: self._me is not None)),
         patch.object(RaftMember, "received", believed),
     ):
         yield
 
 
-_replaced("40-match", Engine, "forget", _nothing)
+_replaced("40-match", Engine, "reset_match_index", _nothing)
 
 
 @_wrapped("41-answers", RaftMember, "received")
@@ -490,19 +490,24 @@ def _asked(
     quorum: bool = True,
     log: bool = True,
 ) -> int | None:
-    note = self._notes.get(voter)
+    note = self._requests.get(voter)
     if note is None or note.life != life:
-        note = self._notes[voter] = Note(life, now, last_index)
+        note = self._requests[voter] = RecoveryRequest(life, now, last_index)
     return life if (quorum_time > note.at or not quorum) and (applied >= note.last_index or not log) else None
 
 
 _replaced(
-    "43-quorum", VoterRecoveries, "asked", lambda self, *args, **kwargs: _asked(self, *args, quorum=False, **kwargs)
+    "43-quorum",
+    VoterRecoveries,
+    "on_request",
+    lambda self, *args, **kwargs: _asked(self, *args, quorum=False, **kwargs),
 )
-_replaced("43-log", VoterRecoveries, "asked", lambda self, *args, **kwargs: _asked(self, *args, log=False, **kwargs))
+_replaced(
+    "43-log", VoterRecoveries, "on_request", lambda self, *args, **kwargs: _asked(self, *args, log=False, **kwargs)
+)
 
 
-@_wrapped("44-pledge", ClusterIdentity, "open")
+@_wrapped("44-pledge", ClusterIdentity, "restore_vote")
 def _opened_in_spite_of_a_pledge(
     original: Any, self: ClusterIdentity, leader: str, reply: Reply, member: RaftMember
 ) -> None:
@@ -512,17 +517,17 @@ def _opened_in_spite_of_a_pledge(
         self.bootstrap.pledge = pledge
 
 
-@_wrapped("44-vote", Engine, "open")
+@_wrapped("44-vote", Engine, "restore_vote")
 def _opened_with_a_free_vote(original: Any, self: Engine, leader: str) -> None:
     self.recovering = False
 
 
-@_wrapped("44-life", RaftMember, "opened")
+@_wrapped("44-life", RaftMember, "restore_vote")
 def _opened_in_any_life(original: Any, self: RaftMember, leader: str, reply: Reply, life: int) -> Any:
     return original(self, leader, reply, reply.opens or life)
 
 
-@_wrapped("44-term", RaftMember, "opened")
+@_wrapped("44-term", RaftMember, "restore_vote")
 def _opened_in_any_term(original: Any, self: RaftMember, leader: str, reply: Reply, life: int) -> Any:
     return original(self, leader, msgspec.structs.replace(reply, term=self.engine.term), life)
 
@@ -534,7 +539,7 @@ def _late_votes_count(original: Any, self: Engine, *args: Any) -> None:
     self._candidate_since = since
 
 
-@_wrapped("45-postpone", Election, "asked")
+@_wrapped("45-postpone", Election, "on_pre_vote")
 def _who_said_yes_asks_soon_too(original: Any, self: Election, *args: Any) -> None:
     with patch.object(self._engine, "postpone", _nothing):
         original(self, *args)
@@ -542,13 +547,13 @@ def _who_said_yes_asks_soon_too(original: Any, self: Election, *args: Any) -> No
 
 # ---- founding: rules 50-57
 
-_replaced("50-told", Bootstrap, "told", _nothing)
+_replaced("50-told", Bootstrap, "on_state", _nothing)
 
 
 def _uptimes(self: Bootstrap, now: float) -> dict[str, float]:
-    heard = self._heard_now(now).items()
+    heard = self._fresh_states(now).items()
     free = {voter: state.uptime for voter, state in heard if state.recovering and state.pledge is None}
-    return {**free, self._name: now - self._born}
+    return {**free, self._name: now - self._started_at}
 
 
 @_mutant("51-grace")
@@ -576,21 +581,21 @@ def _founds_in_spite_of_a_leader() -> Iterator[None]:
 def _everybody_proposes() -> Iterator[None]:
     def may_propose(self: Bootstrap, leaderless_s: float, now: float) -> bool:
         free = _uptimes(self, now)
-        grace = self._least_uptime = 0.0 if len(free) == len(self._voters) else self._timing.grace_s
+        grace = self._min_uptime = 0.0 if len(free) == len(self._voters) else self._timing.grace_s
         return leaderless_s > grace and 2 * sum(uptime > grace for uptime in free.values()) > len(self._voters)
 
     with patch.object(Bootstrap, "_may_propose", may_propose):
         yield
 
 
-@_wrapped("52-exclusive", Bootstrap, "asked")
+@_wrapped("52-exclusive", Bootstrap, "on_found")
 def _pledges_are_taken_back(original: Any, self: Bootstrap, *args: Any) -> None:
     if self.recovering and not self._founder:
         self.pledge = None
     original(self, *args)
 
 
-@_wrapped("52-life", Bootstrap, "asked")
+@_wrapped("52-life", Bootstrap, "on_found")
 def _any_life_is_pledged(original: Any, self: Bootstrap, voter: str, found: Found, *args: Any) -> None:
     original(self, voter, msgspec.structs.replace(found, life=self._life), *args)
 
@@ -603,21 +608,21 @@ def _a_pledge_without_go_is_kept(original: Any, self: Bootstrap, cluster: Any, l
 
 @_wrapped("53-majority", Bootstrap, "_propose")
 def _founds_without_pledges(original: Any, self: Bootstrap, now: float) -> None:
-    for voter, state in self._heard_now(now).items():
-        self._send(voter, Found(self.pledge or 0, state.life))
+    for voter, state in self._fresh_states(now).items():
+        self._host.send(voter, Found(self.pledge or 0, state.life))
     self._join(now + self._timing.stretched_lease_s)
 
 
 @_mutant("53-late")
 def _late_pledges_are_not_answered() -> Iterator[None]:
-    told = Bootstrap.told
+    told = Bootstrap.on_state
 
     def mute(self: Bootstrap, voter: str, state: Any, now: float) -> None:
         founder, self._founder = self._founder, self._founder and self.recovering
         told(self, voter, state, now)
         self._founder = founder
 
-    with patch.object(Bootstrap, "told", mute):
+    with patch.object(Bootstrap, "on_state", mute):
         yield
 
 
@@ -626,18 +631,18 @@ def _a_new_cluster_is_served_at_once(original: Any, self: Bootstrap, held_until:
     original(self, -math.inf)
 
 
-@_wrapped("55-superseded", ClusterIdentity, "hear_of_another_cluster")
+@_wrapped("55-superseded", ClusterIdentity, "on_other_cluster")
 def _a_member_stays_what_it_is(original: Any, self: ClusterIdentity, reply: Reply) -> None:
     if self.member is None:
         original(self, reply)
 
 
-@_wrapped("55-quorate", ClusterIdentity, "hear_of_another_cluster")
+@_wrapped("55-quorate", ClusterIdentity, "on_other_cluster")
 def _any_leader_is_followed(original: Any, self: ClusterIdentity, reply: Reply) -> None:
     original(self, msgspec.structs.replace(reply, quorate=True))
 
 
-_replaced("56-lost", Bootstrap, "_is_lost", lambda self, cluster, now: False)
+_replaced("56-lost", Bootstrap, "_quorum_is_lost", lambda self, cluster, now: False)
 
 
 @_wrapped("56-live", RaftMember, "leaderless_s")

@@ -311,7 +311,7 @@ class TestFounding:
         def pledge(sender: str, receiver: str, data: bytes) -> bool:
             frame = decode(data)
             if isinstance(frame, Reply) and frame.opens == life:
-                bootstrap.asked(leader, Found(7, life), new.cluster, world.clock.time)
+                bootstrap.on_found(leader, Found(7, life), new.cluster, world.clock.time)
             return True
 
         world.network.filter = pledge

@@ -13,9 +13,9 @@ from unittest.mock import patch
 
 from tests.simulation.scenes import a_cluster, acknowledge
 from tests.simulation.world import REALM, Host, World, route
-from wampha.ledger.death_certificate import DeathCertificate
 from wampha.ledger.frames import Answer as RaftAnswer
 from wampha.ledger.frames import Append, Found, Frame, Piece, Ping, Raft, Reply, RequestVote, Vote, decode, encode
+from wampha.ledger.incarnation_lock import IncarnationLock
 from wampha.ledger.raft import RaftLedger
 from wampha.ledger.timing import RHO, K, Timing
 from wampha.state.commands import AddRoute, Down, Outcome, RemoveRoute, Up
@@ -242,10 +242,10 @@ def a_former_process_runs_on() -> None:
     with tempfile.TemporaryDirectory() as folder:
         world = a_cluster(observers=1)
         ghost = world.hosts["w0"]
-        held = DeathCertificate(Path(folder), "w0")
+        held = IncarnationLock(Path(folder), "w0")
         held.add(ghost.ledger.owner.incarnation)
         _ghost(world, "w0")
-        successor = DeathCertificate(Path(folder), "w0")
+        successor = IncarnationLock(Path(folder), "w0")
         world.incarnations["w0"] = list(successor.predecessors)
         held.close()
         successor.close()

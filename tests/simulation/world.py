@@ -94,6 +94,14 @@ class Want:
             self.host.world.invariants.violated(f"{self.host.name}: the acknowledged {self.key.uri} was taken away")
 
 
+class SimulatedIncarnationLog:
+    """Replaces the lock file in which a node records its incarnations."""
+
+    def __init__(self, world: World, name: str) -> None:
+        self.predecessors = tuple(world.incarnations.get(name, ())) if world.certified else ()
+        self.add = world.incarnations.setdefault(name, []).append
+
+
 class Host:
     """One process: a ledger, its rows, what it told, and whether it runs."""
 
@@ -118,16 +126,22 @@ class Host:
             machine_factory=lambda _: WatchedMachine(self),
             clock=HostClock(self, world.machine_clock(name)),
             random=random.Random(world.chance.getrandbits(64)),
-            send=lambda peer, data: world.network.send(self, peer, data),
-            identity_changed=lambda: world.network.drop_all_of(self),
+            links=self,
             events=self,
             counters=self.counters,
             version="1",
-            predecessors=tuple(world.incarnations.get(name, ())) if world.certified else (),
-            incarnated=lambda incarnation: world.incarnations.setdefault(name, []).append(incarnation),
+            incarnations=SimulatedIncarnationLog(world, name),
             options=Options(**options),
         )
         self.rows = Rows(ledger=self.ledger, counters=self.counters, wall_ms=lambda: 0)
+
+    # ---- the ledger's links
+
+    def send_control(self, peer: str, data: bytes) -> bool:
+        return self.world.network.send(self, peer, data)
+
+    def identity_changed(self) -> None:
+        self.world.network.drop_all_of(self)
 
     # ---- the process
 

@@ -58,18 +58,18 @@ def test_how_long_an_entry_takes_to_be_everywhere_is_measured_one_at_a_time() ->
     now = [10.0]
     counters = Counters(lambda: now[0])
     spread, measured = ApplyLag(counters), counters.distributions["raft_applied_everywhere_seconds"]
-    spread.look(applied=5, safe=5)
-    spread.look(applied=7, safe=5)
+    spread.update(applied=5, safe=5)
+    spread.update(applied=7, safe=5)
     now[0] = 10.25
-    spread.look(applied=9, safe=6)
+    spread.update(applied=9, safe=6)
     assert measured.sum == 0
     now[0] = 10.5
-    spread.look(applied=9, safe=7)
+    spread.update(applied=9, safe=7)
     assert (sum(measured.counts), measured.sum) == (1, 0.5)
     now[0] = 11.5
-    spread.look(applied=9, safe=9)
+    spread.update(applied=9, safe=9)
     assert (sum(measured.counts), measured.sum) == (2, 1.5)
-    spread.look(applied=9, safe=9)
+    spread.update(applied=9, safe=9)
     assert sum(measured.counts) == 2
 
 

@@ -16,7 +16,7 @@ class ApplyLag:
         self._index = 0  # of the entry that is waited for; 0: none
         self._since = 0.0
 
-    def look(self, applied: int, safe: int) -> None:
+    def update(self, applied: int, safe: int) -> None:
         """`applied` here, and by all who may serve up to `safe` (rule 21)."""
         if self._index and safe >= self._index:
             self._distribution.add(self._seconds() - self._since)

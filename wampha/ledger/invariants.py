@@ -15,7 +15,7 @@ class Invariants:
     def __init__(self) -> None:
         self._applied = 0
 
-    def broken(self, member: RaftMember, serving: bool) -> str | None:
+    def find_violation(self, member: RaftMember, serving: bool) -> str | None:
         """The sentence of one that does not hold. Such a state is not worth keeping."""
         engine = member.engine
         applied = engine.applied

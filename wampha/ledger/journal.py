@@ -30,7 +30,7 @@ from wampha.ledger.journal_file import (
     frames,
     open_private,
     pack,
-    sync_folder,
+    sync_directory,
 )
 from wampha.ledger.journal_replay import Replay
 from wampha.limits import MIB
@@ -42,15 +42,15 @@ from wampha.state.tables import Tables
 
 REWRITE_BYTES: Final = 16 * MIB  # of commands, and as much as the snapshot has, before the file is written anew
 WAITING_BYTES_MAX: Final = 64 * MIB  # for a disk that hangs; what comes then is written when it works again
-AGAIN_S: Final = 10.0  # from a failure to another try
-_ABREAST_BYTES: Final = 4 * MIB  # of a snapshot that wait for the disk: a few pieces
-_HURRY_BYTES: Final = 4 * MIB  # that came while a snapshot is written; each time as much, one more piece in a turn
+RETRY_S: Final = 10.0  # from a failure to another try
+_SNAPSHOT_QUEUE_BYTES: Final = 4 * MIB  # of a snapshot that wait for the disk: a few pieces
+_SPEED_UP_BYTES: Final = 4 * MIB  # that came while a snapshot is written; each time as much, one more piece in a turn
 _CLOSE_S: Final = 3.0  # for the disk to take the rest
 _POLL_S: Final = 0.001  # meanwhile
 _TORN_BYTES: Final = 1 * MIB  # that a power failure may have torn; more behind the last whole frame is damage
-_KEPT: Final = frozenset((Keep, RememberCookie, ForgetCookie, EndPeriod))
+_PERSISTED: Final = frozenset((Keep, RememberCookie, ForgetCookie, EndPeriod))
 _TOO_SLOW: Final = "the disk takes too long"
-_WAY_OUT: Final = "start the release that wrote it, or move the file away, and what it keeps is forgotten"
+_ADVICE: Final = "start the release that wrote it, or move the file away, and what it keeps is forgotten"
 
 
 class Journal:
@@ -58,37 +58,37 @@ class Journal:
 
     _log = Logger(namespace="wampha.ledger")
 
-    def __init__(self, folder: Path, machine: Machine, wall_ms: Callable[[], int]) -> None:
+    def __init__(self, directory: Path, machine: Machine, wall_ms: Callable[[], int]) -> None:
         """Make the folder if it is missing, and bring `machine`, which is new, to where the last one was.
 
         Raises StartError.
         """
-        self._path: Final = folder / "journal"
+        self._path: Final = directory / "journal"
         self._machine: Final = machine
         self._wall_ms: Final = wall_ms
         with ExitStack() as opened:
             try:
-                folder.mkdir(mode=0o700, exist_ok=True)
-                self._lock: Final = opened.enter_context(open_private(folder / "lock", "ab"))
+                directory.mkdir(mode=0o700, exist_ok=True)
+                self._lock: Final = opened.enter_context(open_private(directory / "lock", "ab"))
                 fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 self._file: Final = opened.enter_context(open_private(self._path, "a+b"))
                 replay = self._restore()
-                aged = replay.end(wall_ms())
+                expiry = replay.end(wall_ms())
                 self._writer: Final = JournalWriter(self._path, self._file, replay.snapshot_ends)
             except OSError as error:
-                raise StartError(f"node.data_dir: {_cannot(folder, error)}") from None
+                raise StartError(f"node.data_dir: {_directory_error(directory, error)}") from None
             except RuntimeError as error:  # as a container with too few processes says it
                 raise StartError(f"node.data_dir: {error}; allow this process more tasks") from None
             opened.pop_all()
         self.index: Final = replay.index  # up to which the log has gone
         self._encoder: Encoder | None = None  # of the snapshot with which another file begins
-        self._since = bytearray()  # frames that came since it was begun
+        self._frames_since_snapshot = bytearray()  # frames that came since it was begun
         self._gap = False  # something is in no file, and so nothing that follows may be
         self._replaced = 0  # what `_writer.replaced` is when nothing of the kind is under way
-        self._again_at = 0.0
+        self._retry_at = 0.0
         self._failing = False
-        if aged:
-            self.add(aged)
+        if expiry:
+            self.add(expiry)
 
     # ---- what a former process has left
 
@@ -100,22 +100,22 @@ class Journal:
         if head == HEAD:
             try:
                 for frame in frames(file):
-                    replay.take(frame, file.tell())
+                    replay.add(frame, file.tell())
             except UnreadableError as error:
-                raise StartError(f"node.data_dir: {self._path} cannot be read: {error} {_WAY_OUT}") from None
+                raise StartError(f"node.data_dir: {self._path} cannot be read: {error} {_ADVICE}") from None
         elif not HEAD.startswith(head):  # else it is new, or was torn as it began
-            whose = "a newer release wrote it" if head.startswith(NAME) else "it is no journal of wampha"
-            raise StartError(f"node.data_dir: {self._path} cannot be read: {whose}; {_WAY_OUT}")
+            cause = "a newer release wrote it" if head.startswith(NAME) else "it is no journal of wampha"
+            raise StartError(f"node.data_dir: {self._path} cannot be read: {cause}; {_ADVICE}")
         whole = file.tell() if head == HEAD and not replay.in_snapshot else 0
         torn = file.seek(0, os.SEEK_END) - whole
-        self._cut(whole, torn, damaged=replay.in_snapshot or torn > _TORN_BYTES)
+        self._truncate(whole, torn, damaged=replay.in_snapshot or torn > _TORN_BYTES)
         if not whole:
             file.write(HEAD)
             file.flush()
-            sync_folder(self._path.parent)
+            sync_directory(self._path.parent)
         return replay
 
-    def _cut(self, whole: int, torn: int, *, damaged: bool) -> None:
+    def _truncate(self, whole: int, torn: int, *, damaged: bool) -> None:
         """Take out what is behind the last whole frame: what is written behind it could not be read."""
         if damaged:
             copy = self._path.with_name("journal.damaged")
@@ -137,12 +137,12 @@ class Journal:
 
     def add(self, command: Command) -> None:
         """The machine has applied it. Nothing is written here, and nothing fails."""
-        if type(command) not in _KEPT:
+        if type(command) not in _PERSISTED:
             return
         frame = pack(Frame(COMMAND, self._wall_ms(), encode(command)))
         if self._encoder:
-            self._since += frame
-        if self._gap or self._writer.waiting > WAITING_BYTES_MAX:
+            self._frames_since_snapshot += frame
+        if self._gap or self._writer.queued_bytes > WAITING_BYTES_MAX:
             self._gap = True
         else:
             self._writer.append(frame)
@@ -151,61 +151,61 @@ class Journal:
         """Go on writing the file anew, or begin with it when that is due; `index`: of the last command applied."""
         writer = self._writer
         if self._encoder:
-            self._go_on(self._encoder)
+            self._continue_rewrite(self._encoder)
             return
         if writer.failure is None and writer.replaced < self._replaced:
             return  # the disk is about to have it
         failure = writer.failure or (_TOO_SLOW if self._gap else None)
-        self._tell(failure)
-        long = writer.length > REWRITE_BYTES + 2 * writer.least
-        if (failure or long) and now >= self._again_at and writer.waiting < _ABREAST_BYTES:
-            self._again_at = now + AGAIN_S
-            self._begin(index)
+        self._log_failure_change(failure)
+        long = writer.length > REWRITE_BYTES + 2 * writer.snapshot_bytes
+        if (failure or long) and now >= self._retry_at and writer.queued_bytes < _SNAPSHOT_QUEUE_BYTES:
+            self._retry_at = now + RETRY_S
+            self._begin_rewrite(index)
 
     def close(self, index: int) -> None:
         """Write the rest, and give the folder back; while the disk hangs it is ours until the process has ended."""
         writer, until = self._writer, time.monotonic() + _CLOSE_S
         if writer.failure or self._gap:  # who has made room on a full disk may well restart the node next
             self._gap = True
-            self._begin(index)
+            self._begin_rewrite(index)
             while self._encoder and time.monotonic() < until:
-                self._go_on(self._encoder)
+                self._continue_rewrite(self._encoder)
                 time.sleep(_POLL_S)
         ended = writer.close(max(0.0, until - time.monotonic()))
-        self._tell(writer.failure or (None if ended and not self._gap else _TOO_SLOW))
+        self._log_failure_change(writer.failure or (None if ended and not self._gap else _TOO_SLOW))
         if ended:
             self._lock.close()
 
-    def _begin(self, index: int) -> None:
+    def _begin_rewrite(self, index: int) -> None:
         """Begin another file, with a snapshot that has no sessions and nodes: those are new in each process."""
         present, kept = self._machine.tables, Tables()
         kept.newest, kept.cookies = present.newest, present.cookies
         kept.kept.archives.update(present.kept.archives)
         self._encoder = Encoder(kept)
-        self._since = bytearray(pack(Frame(END, self._wall_ms(), index.to_bytes(INDEX_BYTES, "big"))))
+        self._frames_since_snapshot = bytearray(pack(Frame(END, self._wall_ms(), index.to_bytes(INDEX_BYTES, "big"))))
         self._writer.begin()
 
-    def _go_on(self, encoder: Encoder) -> None:
+    def _continue_rewrite(self, encoder: Encoder) -> None:
         """One piece in a turn, and more the more has come meanwhile: else there would be no end under load.
 
         Behind the last one follows what came meanwhile, and the file takes the former one's place.
         """
         writer = self._writer
-        if writer.failure or len(self._since) > WAITING_BYTES_MAX:
+        if writer.failure or len(self._frames_since_snapshot) > WAITING_BYTES_MAX:
             self._encoder = None
             return
-        for _ in range(1 + len(self._since) // _HURRY_BYTES):
-            if writer.waiting > _ABREAST_BYTES:
+        for _ in range(1 + len(self._frames_since_snapshot) // _SPEED_UP_BYTES):
+            if writer.queued_bytes > _SNAPSHOT_QUEUE_BYTES:
                 return
             if not (piece := encoder.piece()):
-                writer.fill(self._since)
+                writer.fill(self._frames_since_snapshot)
                 self._replaced = writer.replaced + 1
                 writer.replace()
-                self._encoder, self._since, self._gap = None, bytearray(), False
+                self._encoder, self._frames_since_snapshot, self._gap = None, bytearray(), False
                 return
             writer.fill(pack(Frame(PIECE, self._wall_ms(), piece)))
 
-    def _tell(self, failure: str | None) -> None:
+    def _log_failure_change(self, failure: str | None) -> None:
         """Say that nothing is written, and when it is again."""
         if failure and not self._failing:
             self._log.error(
@@ -219,7 +219,9 @@ class Journal:
         self._failing = bool(failure)
 
 
-def _cannot(folder: Path, error: OSError) -> str:
+def _directory_error(directory: Path, error: OSError) -> str:
     if error.errno == errno.EWOULDBLOCK:
-        return f"another process has the folder {folder}; give each node its own"
-    return f"the folder {folder} cannot be used: {error.strerror}; make it, for the node's user, or choose another one"
+        return f"another process has the folder {directory}; give each node its own"
+    return (
+        f"the folder {directory} cannot be used: {error.strerror}; make it, for the node's user, or choose another one"
+    )

@@ -27,8 +27,8 @@ INDEX_BYTES: Final = 8
 
 _SYNC_S: Final = 1.0  # from what was written first to the command that brings it to the disk
 _FRAME_MAX: Final = 16 * 2**20  # far above the largest piece: more is damage
-_SUMMED: Final = struct.Struct(">BQ")
-_LENGTHS: Final = struct.Struct(">II")
+_KIND_AND_TIME: Final = struct.Struct(">BQ")
+_LENGTH_AND_CRC: Final = struct.Struct(">II")
 
 _Data = bytes | bytearray
 
@@ -43,21 +43,21 @@ class Frame(NamedTuple):
 
 def pack(frame: Frame) -> bytes:
     """Its bytes."""
-    summed = _SUMMED.pack(frame.kind, frame.time_ms) + frame.content
-    return _LENGTHS.pack(len(frame.content), zlib.crc32(summed)) + summed
+    checked = _KIND_AND_TIME.pack(frame.kind, frame.time_ms) + frame.content
+    return _LENGTH_AND_CRC.pack(len(frame.content), zlib.crc32(checked)) + checked
 
 
 def frames(file: IO[bytes]) -> Iterator[Frame]:
     """Those behind the head; afterwards the file stands behind the last one that is whole."""
     while True:
         begin = file.tell()
-        head = file.read(_LENGTHS.size)
-        if len(head) == _LENGTHS.size:
-            length, checksum = _LENGTHS.unpack(head)
-            summed = file.read(_SUMMED.size + length) if length <= _FRAME_MAX else b""
-            if len(summed) == _SUMMED.size + length and zlib.crc32(summed) == checksum:
-                kind, time_ms = _SUMMED.unpack_from(summed)
-                yield Frame(kind, time_ms, summed[_SUMMED.size :])
+        head = file.read(_LENGTH_AND_CRC.size)
+        if len(head) == _LENGTH_AND_CRC.size:
+            length, checksum = _LENGTH_AND_CRC.unpack(head)
+            checked = file.read(_KIND_AND_TIME.size + length) if length <= _FRAME_MAX else b""
+            if len(checked) == _KIND_AND_TIME.size + length and zlib.crc32(checked) == checksum:
+                kind, time_ms = _KIND_AND_TIME.unpack_from(checked)
+                yield Frame(kind, time_ms, checked[_KIND_AND_TIME.size :])
                 continue
         file.seek(begin)
         return
@@ -70,43 +70,43 @@ class JournalWriter:
     The attributes are for any thread to read.
     """
 
-    def __init__(self, path: Path, file: IO[bytes], least: int) -> None:
+    def __init__(self, path: Path, file: IO[bytes], snapshot_bytes: int) -> None:
         """`file` is the one at `path`, and stands at its end; raises RuntimeError if the system has no thread left."""
         self.length = file.tell()  # in bytes
-        self.least = least  # with how many the file began
+        self.snapshot_bytes = snapshot_bytes  # with how many the file began
         self.failure: str | None = None  # why nothing is written
         self.replaced = 0  # how often another file took the place
         self._path: Final = path
-        self._beside: Final = path.with_name(f"{path.name}.new")
-        self._beside.unlink(missing_ok=True)  # of a process that was killed
+        self._new_path: Final = path.with_name(f"{path.name}.new")
+        self._new_path.unlink(missing_ok=True)  # of a process that was killed
         self._file: IO[bytes] | None = file
         self._next: IO[bytes] | None = None
-        self._asked = self._done = 0  # bytes; each is written by one thread only
+        self._queued = self._written = 0  # bytes; each is written by one thread only
         self._tasks: Final[SimpleQueue[tuple[Callable[[_Data], None], _Data] | None]] = SimpleQueue()
         self._thread: Final = Thread(target=self._work, name="wampha_journal", daemon=True)
         self._thread.start()
 
     @property
-    def waiting(self) -> int:
+    def queued_bytes(self) -> int:
         """How many bytes are yet to be written."""
-        return self._asked - self._done
+        return self._queued - self._written
 
     def append(self, data: _Data) -> None:
         """Write behind what there is."""
-        self._ask(self._append, data)
+        self._queue(self._append, data)
 
     def begin(self) -> None:
         """Begin another file; whether that fails is to be seen from now on."""
         self.failure = None
-        self._ask(self._begin, HEAD)
+        self._queue(self._begin, HEAD)
 
     def fill(self, data: _Data) -> None:
         """Write into that one."""
-        self._ask(self._fill, data)
+        self._queue(self._fill, data)
 
     def replace(self) -> None:
         """Let it take the place of the former one."""
-        self._ask(self._replace, b"")
+        self._queue(self._replace, b"")
 
     def close(self, within_s: float) -> bool:
         """Write what is left; False if that takes too long, and then it may still be written."""
@@ -114,8 +114,8 @@ class JournalWriter:
         self._thread.join(within_s)
         return not self._thread.is_alive()
 
-    def _ask(self, task: Callable[[_Data], None], data: _Data) -> None:
-        self._asked += len(data)
+    def _queue(self, task: Callable[[_Data], None], data: _Data) -> None:
+        self._queued += len(data)
         self._tasks.put((task, data))
 
     # ---- in the thread
@@ -136,7 +136,7 @@ class JournalWriter:
                 self._close_files()
                 return
             self._guarded(*task)
-            self._done += len(task[1])
+            self._written += len(task[1])
             unsynced = unsynced or time.monotonic()
 
     def _guarded(self, task: Callable[[_Data], None], data: _Data) -> None:
@@ -153,7 +153,7 @@ class JournalWriter:
                     file.close()
         self._file = self._next = None
         with suppress(OSError):
-            self._beside.unlink(missing_ok=True)
+            self._new_path.unlink(missing_ok=True)
 
     def _append(self, data: _Data) -> None:
         if self._file is not None:
@@ -164,7 +164,7 @@ class JournalWriter:
     def _begin(self, data: _Data) -> None:
         if self._next is not None:  # it was given up; what it has not written yet would come into the new one
             self._next.close()
-        self._next = open_private(self._beside, "wb")
+        self._next = open_private(self._new_path, "wb")
         self._next.write(data)
 
     def _fill(self, data: _Data) -> None:
@@ -176,12 +176,12 @@ class JournalWriter:
             return
         self._next.flush()
         os.fsync(self._next.fileno())
-        self._beside.replace(self._path)
-        sync_folder(self._path.parent)
-        former, self._file, self._next = self._file, self._next, None
-        if former is not None:
-            former.close()
-        self.length = self.least = self._file.tell()
+        self._new_path.replace(self._path)
+        sync_directory(self._path.parent)
+        old, self._file, self._next = self._file, self._next, None
+        if old is not None:
+            old.close()
+        self.length = self.snapshot_bytes = self._file.tell()
         self.failure = None
         self.replaced += 1
 
@@ -189,8 +189,8 @@ class JournalWriter:
         if self._file is None:
             return
         os.fdatasync(self._file.fileno())
-        there, ours = os.stat(self._path), os.fstat(self._file.fileno())
-        if not os.path.samestat(there, ours) or ours.st_size != self.length:
+        on_disk, ours = os.stat(self._path), os.fstat(self._file.fileno())
+        if not os.path.samestat(on_disk, ours) or ours.st_size != self.length:
             raise OSError("somebody else has moved or changed it")
 
 
@@ -199,9 +199,9 @@ def open_private(path: Path, mode: str) -> IO[bytes]:
     return open(path, mode, opener=lambda name, flags: os.open(name, flags, 0o600))
 
 
-def sync_folder(folder: Path) -> None:
+def sync_directory(directory: Path) -> None:
     """Let the disk know which files there are."""
-    descriptor = os.open(folder, os.O_RDONLY)
+    descriptor = os.open(directory, os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:

@@ -11,7 +11,7 @@ from wampha.state.commands import Command, EndPeriod, Keep, Leave, Owner, Unread
 from wampha.state.cookie_table import PERIOD_S
 from wampha.state.machine import Machine, Restoring
 
-_PAST: Final = Owner("", 0)  # in whose name the commands of former processes are repeated
+_REPLAY_OWNER: Final = Owner("", 0)  # in whose name the commands of former processes are repeated
 
 
 class Replay:
@@ -22,11 +22,11 @@ class Replay:
         self._restoring: Restoring | None = None
         self.index = 0  # up to which the log went
         self.snapshot_ends = 0  # where in the file
-        self._kept = 0  # commands about kept events that have been repeated
+        self._keep_count = 0  # commands about kept events that have been repeated
         self._time_ms = 0  # of the latest frame: a clock may have been wrong for a while
-        self._came = False  # whether _PAST is up
+        self._owner_is_up = False  # whether _PAST is up
 
-    def take(self, frame: Frame, ends: int) -> None:
+    def add(self, frame: Frame, end_offset: int) -> None:
         """The next frame, and where it ends; raises UnreadableError if this release does not know what it says."""
         self._time_ms = max(self._time_ms, frame.time_ms)
         if frame.kind == PIECE:
@@ -37,9 +37,9 @@ class Replay:
                 self._restoring.install()
             self._restoring = None
             self.index = int.from_bytes(frame.content, "big")
-            self.snapshot_ends = ends
+            self.snapshot_ends = end_offset
         elif frame.kind == COMMAND:
-            self._repeat(decode(frame.content))
+            self._replay(decode(frame.content))
         else:
             raise UnreadableError(f"It has a frame of kind {frame.kind}.")
 
@@ -50,8 +50,8 @@ class Replay:
 
     def end(self, now_ms: int) -> EndPeriod | None:
         """Forget what has run out since the last frame; returns what the next process has to know of that."""
-        if self._came:
-            self._execute(Leave(_PAST))
+        if self._owner_is_up:
+            self._execute(Leave(_REPLAY_OWNER))
         self._machine.take_changes()
         self._machine.tables.dead.clear()
         cookies = self._machine.tables.cookies
@@ -59,19 +59,19 @@ class Replay:
         if periods <= 0 or not len(cookies):
             return None
         cookies.end_periods(periods)
-        return EndPeriod(_PAST, cookies.period - 1)
+        return EndPeriod(_REPLAY_OWNER, cookies.period - 1)
 
-    def _repeat(self, command: Command) -> None:
-        if not self._came:
-            self._came = True
-            self._execute(Up(_PAST, (), "", "", self._machine.reads))
+    def _replay(self, command: Command) -> None:
+        if not self._owner_is_up:
+            self._owner_is_up = True
+            self._execute(Up(_REPLAY_OWNER, (), "", "", self._machine.reads))
         if isinstance(command, EndPeriod):  # the last one of several, if no process was there to end them
             cookies = self._machine.tables.cookies
             cookies.end_periods(max(0, command.period - cookies.period))
         if isinstance(command, Keep):
-            self._kept += 1
-            command = msgspec.structs.replace(command, number=self._kept)
-        self._execute(msgspec.structs.replace(command, owner=_PAST))
+            self._keep_count += 1
+            command = msgspec.structs.replace(command, number=self._keep_count)
+        self._execute(msgspec.structs.replace(command, owner=_REPLAY_OWNER))
 
     def _execute(self, command: Command) -> None:
         self.index += 1

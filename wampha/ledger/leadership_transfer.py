@@ -14,39 +14,36 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
+from wampha.ledger.context import LedgerContext, RaftSender
 from wampha.ledger.engine import Engine
-from wampha.ledger.frames import RaftBody, TimeoutNow
+from wampha.ledger.frames import TimeoutNow
 from wampha.ledger.lease import LeaseBook
-from wampha.ledger.timing import Timing
 
 
 class LeadershipTransfer:
     """One leader's attempt in one term; over when it leads no longer, or after `Timing.hand_over_s`."""
 
-    def __init__(
-        self, *, engine: Engine, timing: Timing, now: float, send: Callable[[str, RaftBody], bool], others: int
-    ) -> None:
-        """`others` is the number of the other voters; without any there is nobody to hand over to."""
+    def __init__(self, context: LedgerContext, sender: RaftSender, engine: Engine, now: float) -> None:
         self._engine: Final = engine
-        self._timing: Final = timing
-        self._send: Final = send
+        self._timing: Final = context.timing
+        self._send: Final = sender.send_raft
         self._term: Final = engine.term
-        self._until: Final = now + (timing.hand_over_s if others else 0.0)
+        self._deadline: Final = now + (context.timing.hand_over_s if len(context.voters) > 1 else 0.0)
         self._asked: Final[Counter[str]] = Counter()
-        self._next = now
-        engine.hold(True)
+        self._next_request_at = now
+        engine.hold_commands(True)
 
-    def go_on(self, book: LeaseBook | None, now: float) -> bool:
+    def advance(self, book: LeaseBook | None, now: float) -> bool:
         """Ask whoever can lead, one after the other, the one heard last first; False when all is over."""
         engine = self._engine
-        if book is None or not engine.is_leader or engine.term != self._term or now >= self._until:
-            engine.hold(False)
+        if book is None or not engine.is_leader or engine.term != self._term or now >= self._deadline:
+            engine.hold_commands(False)
             return False
-        ready = engine.caught_up()
-        if ready and now >= self._next:
+        ready = engine.caught_up_voters()
+        if ready and now >= self._next_request_at:
             voter = min(ready, key=lambda name: (self._asked[name], -book.echo(name), name))
             self._asked[voter] += 1
-            self._next = now + self._timing.hand_over_step_s
+            self._next_request_at = now + self._timing.hand_over_step_s
             self._send(voter, TimeoutNow(self._term))
         return True
 
@@ -58,14 +55,14 @@ class LeadershipTransfers:
         self._attempt: LeadershipTransfer | None = None
         self._waiting: list[Callable[[], None]] = []
 
-    def ask(self, done: Callable[[], None], begin: Callable[[], LeadershipTransfer] | None) -> None:
-        """`done` is among those that `go_on` returns later; `begin` makes an attempt, if this node leads."""
+    def request(self, done: Callable[[], None], begin: Callable[[], LeadershipTransfer] | None) -> None:
+        """`done` is among those that `advance` returns later; `begin` makes an attempt, if this node leads."""
         self._waiting.append(done)
         if self._attempt is None and begin is not None:
             self._attempt = begin()
 
     @property
-    def under_way(self) -> bool:
+    def pending(self) -> bool:
         """Whether there is an attempt."""
         return self._attempt is not None
 
@@ -73,10 +70,10 @@ class LeadershipTransfers:
         """This node has left the cluster in which it led."""
         self._attempt = None
 
-    def go_on(self, book: LeaseBook | None, now: float) -> list[Callable[[], None]]:
+    def advance(self, book: LeaseBook | None, now: float) -> list[Callable[[], None]]:
         """Go on with the attempt; returns whom to tell that there is none, or none any more."""
-        if self._attempt is not None and self._attempt.go_on(book, now):
+        if self._attempt is not None and self._attempt.advance(book, now):
             return []
         self._attempt = None
-        over, self._waiting = self._waiting, []
-        return over
+        callbacks, self._waiting = self._waiting, []
+        return callbacks

@@ -22,7 +22,7 @@ from wampha.state.commands import (
 from wampha.state.machine import Machine
 
 RECONCILE_S: Final = 0.05  # as often as the ledger of a cluster
-_OF_ROWS: Final = frozenset((AddRoute, RemoveRoute, AddRegistration, RemoveRegistration))
+_BATCHED_COMMANDS: Final = frozenset((AddRoute, RemoveRoute, AddRegistration, RemoveRegistration))
 
 
 class LocalLedger:
@@ -53,9 +53,12 @@ class LocalLedger:
         self.safe = self.applied  # all that has been applied: nobody else serves
         self._serving = False
         self._timer: Cancellable | None = None
-        self._untold = False  # rows have changed
-        self._telling: Cancellable | None = None  # of that, in the next turn
+        self._unreported = False  # rows have changed
+        self._report_timer: Cancellable | None = None  # of that, in the next turn
         self._flush_follows: Final = flush_follows
+
+    def __repr__(self) -> str:
+        return f"<LocalLedger {self.owner.name} serving={self._serving} applied={self.applied}>"
 
     @property
     def recovering(self) -> bool:
@@ -71,39 +74,39 @@ class LocalLedger:
         change.
         """
         self.applied = self.safe = index = self.applied + 1
-        decided = self.machine.execute(index, command)
-        if type(command) not in _OF_ROWS:
-            if self._journal and decided is Outcome.OK:
+        result = self.machine.execute(index, command)
+        if type(command) not in _BATCHED_COMMANDS:
+            if self._journal and result is Outcome.OK:
                 self._journal.add(command)
-            self._tell()
+            self._report_changes()
         else:
-            self._untold = True
-            if self._telling is None and not self._flush_follows():
-                self._telling = self._clock.call_later(0, self._tell_late)
-        outcome(decided)
+            self._unreported = True
+            if self._report_timer is None and not self._flush_follows():
+                self._report_timer = self._clock.call_later(0, self._on_report_timer)
+        outcome(result)
 
     def flush(self) -> None:
         """Tell which rows have changed; at the latest done in the next turn. Raises nothing: whoever calls it is not
         to blame."""
-        if self._untold:
+        if self._unreported:
             try:
-                self._tell()
+                self._report_changes()
             except Exception:
                 self._log.failure("changes could not be told")
 
-    def _tell(self) -> None:
-        self._untold = False
+    def _report_changes(self) -> None:
+        self._unreported = False
         changes = self.machine.take_changes()
         if changes:
             self._events.applied(changes)
 
-    def _tell_late(self) -> None:
-        self._telling = None
+    def _on_report_timer(self) -> None:
+        self._report_timer = None
         self.flush()
 
     def start(self) -> None:
         """Come up and serve."""
-        self.propose(Up(self.owner, (), "", self._version, self.machine.reads), _as_expected)
+        self.propose(Up(self.owner, (), "", self._version, self.machine.reads), _assert_ok)
         self._serving = True
         self._events.serving_changed(True)
         self._tick()
@@ -116,13 +119,13 @@ class LocalLedger:
         """Serve no longer, leave, call `done()`; all at once."""
         if self._serving:
             self._serving = False
-            self.propose(Leave(self.owner), _as_expected)
+            self.propose(Leave(self.owner), _assert_ok)
         done()
 
     def stop(self) -> None:
         """Serve no longer; the next tick is cancelled."""
         self._serving = False
-        for timer in (self._timer, self._telling):
+        for timer in (self._timer, self._report_timer):
             if timer:
                 timer.cancel()
         if self._journal:
@@ -148,5 +151,5 @@ class LocalLedger:
             self._journal.ticked(self._clock.now(), self.applied)
 
 
-def _as_expected(outcome: Outcome) -> None:
+def _assert_ok(outcome: Outcome) -> None:
     assert outcome is Outcome.OK, f"a node alone was refused by its own table: {outcome}"

@@ -5,38 +5,36 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable
-from random import Random
 from typing import Any, Final
 
+import attrs
+
+from wampha.ledger.context import LedgerContext, RaftSender
 from wampha.ledger.election import Election
 from wampha.ledger.engine import SUCCESS, Engine
 from wampha.ledger.frames import Ping, PreVote, PreVoted, RaftBody, Reply, TimeoutNow
 from wampha.ledger.leadership_transfer import LeadershipTransfer
 from wampha.ledger.lease import LeaseBook
-from wampha.ledger.pysyncobj_adapter import Options
-from wampha.ledger.replica import Settled
-from wampha.ledger.timing import Timing
+from wampha.ledger.replica import ResultCallback
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.state.commands import Command, Lead, Outcome, Owner, encode, version_of
-from wampha.state.machine import Machine, Restoring
+from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 
-_DELAYS: Final = 32  # over which `late_s` is an average, about: some seconds
+_DELAY_SAMPLES: Final = 32  # over which `late_s` is an average, about: some seconds
 _LATE_SHARE: Final = 0.2  # of the election timeout
 
 
+@attrs.define(eq=False, repr=False)
 class _Proposal:
-    """It is called with the engine's result, any number of times; the first one counts."""
+    """A pending proposal. The engine may call it with a result several times; only the first call counts."""
 
-    __slots__ = ("_proposals", "began", "deadline", "settled", "tell")
-
-    def __init__(self, proposals: Proposals, tell: Callable[[Outcome], None], deadline: float, began: float) -> None:
-        self._proposals: Final = proposals
-        self.tell: Final = tell
-        self.deadline: Final = deadline
-        self.began: Final = began  # by the clock that only measures
-        self.settled = False
+    _proposals: Proposals
+    callback: Callable[[Outcome], None]
+    deadline: float
+    began: float  # on the metrics clock
+    settled: bool = False
 
     def __call__(self, result: Any, code: int) -> None:
         known = code == SUCCESS and isinstance(result, Outcome)
@@ -55,14 +53,14 @@ class Proposals:
         self._open: Final[deque[_Proposal]] = deque()  # by deadline; settled ones stay until their turn comes
         self._decided: list[tuple[_Proposal, Outcome]] = []
 
-    def add(self, tell: Callable[[Outcome], None], now: float) -> Settled:
+    def add(self, callback: Callable[[Outcome], None], now: float) -> ResultCallback:
         """A new proposal; what is returned takes the engine's result, any number of times, first one counts."""
-        proposal = _Proposal(self, tell, now + self._deadline_s, self._counters.seconds())
+        proposal = _Proposal(self, callback, now + self._deadline_s, self._counters.seconds())
         self._open.append(proposal)
         return proposal
 
     @property
-    def under_way(self) -> bool:
+    def pending(self) -> bool:
         """Whether an outcome is waited for, or was until now."""
         return bool(self._open)
 
@@ -78,12 +76,12 @@ class Proposals:
         while self._open:
             self.decide(self._open.popleft(), Outcome.UNKNOWN)
 
-    def tell(self) -> None:
+    def run_callbacks(self) -> None:
         """Call those whose outcome has been decided; they may propose again."""
         decided, self._decided = self._decided, []
         for proposal, outcome in decided:
             try:
-                proposal.tell(outcome)
+                proposal.callback(outcome)
             except Exception:
                 self._counters.add("ledger_failures")
                 self._log.failure("a proposal's callback failed")
@@ -100,61 +98,35 @@ class Proposals:
         self._decided.append((proposal, outcome))
 
 
-# A node's part in one cluster: engine, table, leases. Thrown away as a whole when the cluster changes (rule 57).
-
-
 class RaftMember:
     """Everything heard and decided in one cluster, by one life."""
 
     def __init__(
         self,
+        context: LedgerContext,
+        sender: RaftSender,
+        machine: Machine,
         *,
         cluster: int,
-        name: str,
-        voters: tuple[str, ...],
-        timing: Timing,
-        now: Callable[[], float],
-        chance: Random,
-        send: Callable[[str, RaftBody], bool],
-        machine: Machine,
-        counters: Counters,
         recovering: bool,
         held_until: float,
-        options: Options,
     ) -> None:
-        """`held_until`: as a leader, grant and claim nothing before (rule 54)."""
+        """As the leader, this member grants no lease and claims no index before `held_until` (rule 54)."""
         self.cluster: Final = cluster
         self.machine: Final = machine
-        self._name: Final = name
-        self._voters: Final = voters
-        self._timing: Final = timing
-        self._now: Final = now
-        self._counters: Final = counters
-        self._round_trips: Final = counters.distributions["lease_round_trip_seconds"]
-        self.late_s = 0.0  # by which the leader's answers come late here, lately; of the leader: by which it is late
-        self._send: Final = send
+        self._context: Final = context
+        self._sender: Final = sender
+        self._timing: Final = context.timing
+        self._now: Final = context.clock.now
+        self._round_trips: Final = context.counters.distributions["lease_round_trip_seconds"]
+        self.late_s = 0.0  # moving average of the delay of the leader's replies; on the leader, of its own ticks
         self._held_until: Final = held_until
-        self.engine: Final = Engine(
-            name=name,
-            voters=voters,
-            timing=timing,
-            now=now,
-            chance=chance,
-            send=send,
-            apply=machine.apply,
-            snapshot=machine.begin_snapshot,
-            restore=lambda: Restoring(machine),
-            counters=counters,
-            recovering=recovering,
-            options=options,
-        )
-        self._election: Final = Election(
-            name=name, voters=voters, engine=self.engine, timing=timing, now=now, send=send
-        )
+        self.engine: Final = Engine(context, sender, machine, recovering=recovering)
+        self._election: Final = Election(context, sender, self.engine)
         self.book: LeaseBook | None = None  # while this node leads
         self._lead_proposed = -math.inf
         self.lease_end = -math.inf
-        self._leader_at = now()  # when this node led last, or when it began
+        self._leader_at = self._now()  # when this node led last, or when it began
         self.safe = 0  # the highest claim heard (rule 21)
         self._echo: tuple[int, float] | None = None  # (term, stamp) of the leader's reply heard last
 
@@ -166,30 +138,30 @@ class RaftMember:
 
     def tick(self) -> None:
         """Let elections and the engine do what is due."""
-        if self.engine.repaired("elections"):
+        if self.engine.has_repair("elections"):
             self._election.tick()
         self.engine.tick()
-        self.take_office()
+        self.sync_lease_book()
 
     def received(self, peer: str, body: RaftBody, recovering: bool) -> None:
         """A message of Raft; `recovering` is what the sender says of itself."""
         if isinstance(body, PreVote):
             if not recovering:
-                self._election.asked(peer, body)
+                self._election.on_pre_vote(peer, body)
         elif isinstance(body, PreVoted):
             if not recovering:
-                self._election.answered(peer, body)
+                self._election.on_pre_voted(peer, body)
         elif isinstance(body, TimeoutNow):
-            self._election.told(peer, body)
+            self._election.on_timeout_now(peer, body)
         else:
             self.engine.received(peer, body, recovering)
-        self.take_office()
+        self.sync_lease_book()
 
     def leaderless_s(self) -> float:
         """For how long this node has neither heard a leader nor been it (rules 51, 56)."""
-        return self._now() - max(self._leader_at, self.engine.heard)
+        return self._now() - max(self._leader_at, self.engine.last_append_at)
 
-    def propose(self, command: Command, settled: Settled) -> None:
+    def propose(self, command: Command, settled: ResultCallback) -> None:
         """Append a command; one that a node that is up could not read is refused."""
         version = version_of(command)
         if version > 1 and version > self.tables.readable():
@@ -202,21 +174,15 @@ class RaftMember:
         """Whether that is more than a network for which the election timeout was chosen explains."""
         return self.late_s > self._timing.election_min_s * _LATE_SHARE
 
-    def delayed(self, seconds: float) -> None:
+    def record_delay(self, seconds: float) -> None:
         """One more answer, or tick of a leader, has come so late."""
-        self.late_s += (seconds - self.late_s) / _DELAYS
+        self.late_s += (seconds - self.late_s) / _DELAY_SAMPLES
 
     def leadership_transfer(self) -> LeadershipTransfer:
         """Begin to make another voter lead; `LeadershipTransfer.go_on` carries it out."""
-        return LeadershipTransfer(
-            engine=self.engine,
-            timing=self._timing,
-            now=self._now(),
-            send=self._send,
-            others=len(self._voters) - 1,
-        )
+        return LeadershipTransfer(self._context, self._sender, self.engine, self._now())
 
-    def take_office(self) -> None:
+    def sync_lease_book(self) -> None:
         """Begin or end to keep a book, as the engine became or ceased to be leader (rule 12)."""
         engine, book = self.engine, self.book
         if not engine.is_leader:
@@ -227,24 +193,24 @@ class RaftMember:
         if book is None or book.term != engine.term:
             book = self.book = LeaseBook(
                 timing=self._timing,
-                name=self._name,
-                voters=self._voters,
+                name=self._context.name,
+                voters=self._context.voters,
                 term=engine.term,
                 now=now,
                 held_until=self._held_until,
             )
-            self._counters.add("elections_won")
+            self._context.counters.add("elections_won")
             self.lease_end = -math.inf
             self._lead_proposed = -math.inf
         if book.start is None:
-            self._begin(book, now)
+            self._start_term(book, now)
 
-    def _begin(self, book: LeaseBook, now: float) -> None:
+    def _start_term(self, book: LeaseBook, now: float) -> None:
         if self.tables.term == book.term:
             book.start = self.engine.applied
         elif now - self._lead_proposed > self._timing.proposal_s:
             self._lead_proposed = now
-            self.propose(Lead(book.term, self._name), _heedless)
+            self.propose(Lead(book.term, self._context.name), _ignore_result)
 
     # ---- leases and the barrier
 
@@ -259,12 +225,12 @@ class RaftMember:
         self._leader_at = now
         if book.must_step_down(now):
             self.engine.step_down()
-            self.take_office()
+            self.sync_lease_book()
             return False
         self.lease_end = max(self.lease_end, book.own_lease_end(now))
-        return book.advance(own, self.engine.applied, self.tables, now) and self.claimed(book.claim)
+        return book.advance(own, self.engine.applied, self.tables, now) and self.raise_safe(book.claim)
 
-    def claimed(self, index: int) -> bool:
+    def raise_safe(self, index: int) -> bool:
         """Every possible holder of a lease has applied `index`; true for ever (rule 21). True if `safe` rose."""
         if index <= self.safe:
             return False
@@ -287,17 +253,17 @@ class RaftMember:
             patient=True,
         )
 
-    def pinged(self, owner: Owner, ping: Ping) -> bool:
+    def on_ping(self, owner: Owner, ping: Ping) -> bool:
         """Take what a ping says (rules 11, 14); True if its answer may wait for the next heartbeat."""
         book, now = self.book, self._now()
         if book is None or ping.cluster != self.cluster:
             return False
         echo = ping.echo if ping.term == book.term and ping.echo is not None else -math.inf
-        if not (ping.recovering and self.engine.repaired("recovering")):
-            book.echoed(owner.name, echo, now)
+        if not (ping.recovering and self.engine.has_repair("recovering")):
+            book.record_echo(owner.name, echo, now)
             self.lease_end = max(self.lease_end, book.own_lease_end(now))
-        book.note(owner, ping.applied, now, echo)
-        return ping.patient and not ping.wants_open and echo > -math.inf and book.content(owner, now)
+        book.record_ping(owner, ping.applied, now, echo)
+        return ping.patient and not ping.wants_open and echo > -math.inf and book.has_ample_lease(owner, now)
 
     def answer(self, owner: Owner, ping: Ping, asked: float) -> Reply | None:
         """The leader's answer to a ping or probe that came at `asked` (rule 13); None if this node does not lead."""
@@ -307,7 +273,7 @@ class RaftMember:
         left, opens = 0.0, None
         if ping.cluster == self.cluster and ping.term == book.term:
             left = book.grant(owner, ping.applied, self.tables, now, asked)
-            opens = self._opens(book, owner.name, ping, now)
+            opens = self._life_to_restore(book, owner.name, ping, now)
         return Reply(
             cluster=self.cluster,
             term=book.term,
@@ -323,10 +289,10 @@ class RaftMember:
             groups=True,
         )
 
-    def _opens(self, book: LeaseBook, voter: str, ping: Ping, now: float) -> int | None:
-        if not (ping.wants_open and voter in self._voters):
+    def _life_to_restore(self, book: LeaseBook, voter: str, ping: Ping, now: float) -> int | None:
+        if not (ping.wants_open and voter in self._context.voters):
             return None
-        return book.voter_recoveries.asked(
+        return book.voter_recoveries.on_request(
             voter,
             ping.life,
             ping.applied,
@@ -335,14 +301,14 @@ class RaftMember:
             now=now,
         )
 
-    def opened(self, leader: str, reply: Reply, life: int) -> bool:
+    def restore_vote(self, leader: str, reply: Reply, life: int) -> bool:
         """Rule 44: True if this answer of its leader makes this voter, in its present `life`, vote again."""
         if not self.engine.recovering or reply.opens != life or reply.term != self.engine.term:
             return False
-        self.engine.open(leader)
+        self.engine.restore_vote(leader)
         return True
 
-    def replied(self, reply: Reply, owner: Owner) -> bool:
+    def on_reply(self, reply: Reply, owner: Owner) -> bool:
         """Take the leader's answer (rule 15); True if it is the first one of its term."""
         if reply.term != self.engine.term or reply.incarnation != owner.incarnation or self.book:
             return False
@@ -350,11 +316,11 @@ class RaftMember:
         if reply.left > 0 and reply.sent <= now:
             self.lease_end = max(self.lease_end, reply.sent + min(reply.left, self._timing.lease_s))
         if reply.sent <= now:
-            took = max(0.0, now - reply.sent - reply.held)
-            self._round_trips.add(took)
-            self.delayed(took)
+            round_trip_s = max(0.0, now - reply.sent - reply.held)
+            self._round_trips.add(round_trip_s)
+            self.record_delay(round_trip_s)
         if reply.groups:
-            self.engine.grouping = reply.term
+            self.engine.batching_term = reply.term
         first = self._echo is None or self._echo[0] != reply.term
         self._echo = (reply.term, reply.stamp)
         return first
@@ -363,5 +329,5 @@ class RaftMember:
         self.engine.stop()
 
 
-def _heedless(result: object, code: int) -> None:
+def _ignore_result(result: object, code: int) -> None:
     """The outcome shows in the table, or the command is proposed again."""

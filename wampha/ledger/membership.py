@@ -3,88 +3,82 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final
+from typing import Protocol
+
+import attrs
 
 from wampha.routing.ports import Cancellable, Clock
 from wampha.state.commands import Command, Down, Leave, Outcome, Owner, Up
 from wampha.state.tables import Tables
 
 
+class Proposer(Protocol):
+    def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None: ...
+
+    def up_refused(self, owner: Owner) -> None:
+        """Handle the refusal of an `Up` command because the incarnation is dead."""
+
+
+@attrs.define(eq=False, repr=False, kw_only=True)
 class MembershipProposals:
-    """At most one proposal about each incarnation is in flight."""
+    """Proposes `Up`, `Down` and `Leave`. At most one command of each kind is in flight for an incarnation."""
 
-    def __init__(
-        self,
-        *,
-        propose: Callable[[Command, Callable[[Outcome], None]], None],
-        refused: Callable[[Owner], None],
-        clock: Clock,
-        leave_s: float,
-        address: str,
-        version: str,
-        reads: int,
-    ) -> None:
-        """`refused(owner)` is called when `up` of that incarnation is refused because it is dead.
+    _ledger: Proposer
+    _clock: Clock
+    _leave_s: float  # timeout for leaving
+    _address: str
+    _version: str
+    _reads: int  # the highest command version that this release can read
+    _leave_timer: Cancellable | None = attrs.field(init=False, default=None)
+    _on_left: Callable[[], None] | None = attrs.field(init=False, default=None)
+    _in_flight: set[tuple[type[Command], Owner]] = attrs.field(init=False, factory=set)
 
-        Leaving takes no longer than `leave_s`.
-        """
-        self._propose: Final = propose
-        self._refused: Final = refused
-        self._address: Final = address
-        self._version: Final = version
-        self._reads: Final = reads
-        self._clock: Final = clock
-        self._leave_s: Final = leave_s
-        self._deadline: Cancellable | None = None  # of leaving
-        self._left: Callable[[], None] | None = None
-        self._in_flight: Final[set[tuple[type[Command], Owner]]] = set()
-
-    def come_up(self, owner: Owner, succeeds: Sequence[int], tables: Tables) -> None:
+    def propose_up(self, owner: Owner, succeeds: Sequence[int], tables: Tables) -> None:
         """Rule 25: propose `up` until the row is there. A recovering voter too: it may serve, it only may not vote."""
         if owner not in tables.up:
-            self._once(Up(owner, tuple(succeeds), self._address, self._version, self._reads), owner)
+            self._propose_once(Up(owner, tuple(succeeds), self._address, self._version, self._reads), owner)
 
-    def remove_node(self, condemned: Iterable[Owner], term: int) -> None:
+    def propose_down(self, owners: Iterable[Owner], term: int) -> None:
         """Rule 26: propose `down` for those that the leader of `term` has condemned."""
-        for owner in condemned:
-            self._once(Down(owner, term), owner)
+        for owner in owners:
+            self._propose_once(Down(owner, term), owner)
 
     def leave(self, owner: Owner, tables: Tables, done: Callable[[], None]) -> None:
         """Rule 5: propose `leave` until it is applied, then call `done()`; at the latest after `leave_s`, never now."""
-        self._left = done
+        self._on_left = done
         wait_s = self._leave_s if owner in tables.up else 0.0
-        self._deadline = self._clock.call_later(wait_s, self._finish)
+        self._leave_timer = self._clock.call_later(wait_s, self._finish)
         if owner in tables.up:
             self._propose_leave(owner)
 
     def stop(self) -> None:
         """Forget a deadline that runs."""
-        if self._deadline:
-            self._deadline.cancel()
+        if self._leave_timer:
+            self._leave_timer.cancel()
 
     def _propose_leave(self, owner: Owner) -> None:
-        def told(outcome: Outcome) -> None:
+        def on_outcome(outcome: Outcome) -> None:
             if outcome is not Outcome.UNKNOWN:
                 self._finish()
-            elif self._left:
+            elif self._on_left:
                 self._propose_leave(owner)
 
-        self._propose(Leave(owner), told)
+        self._ledger.propose(Leave(owner), on_outcome)
 
     def _finish(self) -> None:
-        done, self._left = self._left, None
+        done, self._on_left = self._on_left, None
         if done:
             done()
 
-    def _once(self, command: Command, owner: Owner) -> None:
+    def _propose_once(self, command: Command, owner: Owner) -> None:
         key = (type(command), owner)
         if key in self._in_flight:
             return
         self._in_flight.add(key)
 
-        def told(outcome: Outcome) -> None:
+        def on_outcome(outcome: Outcome) -> None:
             self._in_flight.discard(key)
             if outcome is Outcome.DEAD and isinstance(command, Up):
-                self._refused(owner)
+                self._ledger.up_refused(owner)
 
-        self._propose(command, told)
+        self._ledger.propose(command, on_outcome)

@@ -9,37 +9,25 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from wampha.ledger.cluster_identity import ClusterIdentity
+from wampha.ledger.cluster_identity import ClusterIdentity, IdentityEvents
+from wampha.ledger.context import LedgerContext
 from wampha.ledger.frames import AnyFrame, Claim, Found, Go, Ping, Raft, Reply, State
 from wampha.ledger.member import RaftMember
-from wampha.ledger.timing import Timing
 from wampha.state.commands import Owner
 
 
 class Peers:
     """Those whose control link is up."""
 
-    def __init__(
-        self,
-        *,
-        name: str,
-        voters: tuple[str, ...],
-        cluster_identity: ClusterIdentity,
-        connected: dict[str, int],
-        now: Callable[[], float],
-        send: Callable[[str, AnyFrame], bool],
-        timing: Timing,
-        safe_moved: Callable[[], None],
-    ) -> None:
-        """`connected` has the life of each, and is shared with the affiliation."""
-        self._name: Final = name
-        self._voters: Final = voters
-        self._cluster_identity: Final = cluster_identity
-        self.connected: Final = connected
-        self._now: Final = now
-        self._send: Final = send
-        self._timing: Final = timing
-        self._safe_moved: Final = safe_moved
+    def __init__(self, context: LedgerContext, cluster_identity: ClusterIdentity, events: IdentityEvents) -> None:
+        self._name: Final = context.name
+        self._voters: Final = context.voters
+        self._now: Final = context.clock.now
+        self._timing: Final = context.timing
+        self._identity: Final = cluster_identity
+        self._send: Final = cluster_identity.send
+        self._events: Final = events
+        self.connected: Final = cluster_identity.connected
         self._handlers: Final[dict[type[AnyFrame], Callable[[str, Any], None]]] = {
             Raft: self._on_raft,
             Ping: self._on_ping,
@@ -49,7 +37,7 @@ class Peers:
             Found: self._on_found,
             Go: self._on_go,
         }
-        self._lives: Final[dict[str, int]] = {}  # every peer ever connected -> its last life
+        self._last_life: Final[dict[str, int]] = {}  # every peer ever connected -> its last life
         self.hung_up: Final[dict[str, float]] = {}  # peers that have ended the link and not come back -> since when
         self._reported = 0  # applied index in the last ping
         self._unanswered: Final[dict[str, tuple[Ping, float]]] = {}  # peer -> its last ping, and when it came
@@ -63,12 +51,12 @@ class Peers:
         self.down(name, hung_up=False)
         self.hung_up.pop(name, None)
         self.connected[name] = life
-        member = self._cluster_identity.member
+        member = self._identity.member
         if member:
-            if self._lives.get(name, life) != life:
-                member.engine.forget(name)
+            if self._last_life.get(name, life) != life:
+                member.engine.reset_match_index(name)
             member.engine.peer_up(name)
-        self._lives[name] = life
+        self._last_life[name] = life
         return True
 
     def down(self, name: str, hung_up: bool) -> bool:
@@ -81,13 +69,13 @@ class Peers:
             return False
         if hung_up:
             self.hung_up[name] = self._now()
-        if self._cluster_identity.member:
-            self._cluster_identity.member.engine.peer_down(name)
-        if self._cluster_identity.bootstrap:
-            self._cluster_identity.bootstrap.lost(name)
+        if self._identity.member:
+            self._identity.member.engine.peer_down(name)
+        if self._identity.bootstrap:
+            self._identity.bootstrap.on_link_lost(name)
         return True
 
-    def stood_still(self, seconds: float, now: float) -> None:
+    def discount_pause(self, seconds: float, now: float) -> None:
         """Nobody could come back while this process could not hear (rule 26)."""
         if seconds > 0:
             for name, since in self.hung_up.items():
@@ -100,19 +88,19 @@ class Peers:
         self._handlers[type(frame)](name, frame)
 
     def _on_raft(self, name: str, frame: Raft) -> None:
-        member = self._cluster_identity.member
+        member = self._identity.member
         if member and frame.cluster == member.cluster and frame.life == self.connected[name]:
             member.received(name, frame.body, frame.recovering)
 
     def _on_ping(self, name: str, ping: Ping) -> None:
-        member = self._cluster_identity.member
+        member = self._identity.member
         if member is None or ping.life != self.connected[name]:
             return
         self._unanswered[name] = (ping, self._now())
-        if not member.pinged(Owner(name, ping.incarnation), ping):
+        if not member.on_ping(Owner(name, ping.incarnation), ping):
             self._answer(member, name)
 
-    def all_wait(self, members: int) -> bool:
+    def all_await_reply(self, members: int) -> bool:
         """Whether all others of so many members have pinged this leader, and wait for its next heartbeat (rule 13)."""
         return len(self._unanswered) == members - 1
 
@@ -125,44 +113,44 @@ class Peers:
     def _on_reply(self, name: str, reply: Reply) -> None:
         if name not in self._voters:
             return
-        own = self._cluster_identity
-        member = own.member
+        identity = self._identity
+        member = identity.member
         if member is None or reply.cluster != member.cluster:
-            own.hear_of_another_cluster(reply)
+            identity.on_other_cluster(reply)
             return
-        if member.claimed(reply.claim):
-            self._safe_moved()
-        if own.leaving:
+        if member.raise_safe(reply.claim):
+            self._events.safe_moved()
+        if identity.leaving:
             return
-        own.open(name, reply, member)
-        if reply.dead and reply.incarnation == own.owner.incarnation:
-            own.fence("the cluster declared this node dead")
-        elif member.replied(reply, own.owner):
-            self._report(member)  # the leader needs an echo before it can grant
+        identity.restore_vote(name, reply, member)
+        if reply.dead and reply.incarnation == identity.owner.incarnation:
+            identity.fence("the cluster declared this node dead")
+        elif member.on_reply(reply, identity.owner):
+            self._ping_leader(member)  # the leader needs an echo before it can grant
 
     def _on_claim(self, name: str, claim: Claim) -> None:
-        member = self._cluster_identity.member
-        if member and claim.cluster == member.cluster and name in self._voters and member.claimed(claim.index):
-            self._safe_moved()
+        member = self._identity.member
+        if member and claim.cluster == member.cluster and name in self._voters and member.raise_safe(claim.index):
+            self._events.safe_moved()
 
     def _on_state(self, name: str, state: State) -> None:
-        bootstrap = self._cluster_identity.bootstrap
+        bootstrap = self._identity.bootstrap
         if bootstrap and name in self._voters and state.life == self.connected[name]:
-            bootstrap.told(name, state, self._now())
+            bootstrap.on_state(name, state, self._now())
 
     def _on_found(self, name: str, found: Found) -> None:
-        bootstrap = self._cluster_identity.bootstrap
+        bootstrap = self._identity.bootstrap
         if bootstrap and name in self._voters:
-            bootstrap.asked(name, found, self._cluster_identity.cluster, self._now())
+            bootstrap.on_found(name, found, self._identity.cluster, self._now())
 
     def _on_go(self, name: str, go: Go) -> None:
-        bootstrap = self._cluster_identity.bootstrap
+        bootstrap = self._identity.bootstrap
         if bootstrap and name in self._voters:
-            bootstrap.go(go, self._now())
+            bootstrap.on_go(go, self._now())
 
     # ---- what they are told
 
-    def claim(self, member: RaftMember) -> None:
+    def send_claim(self, member: RaftMember) -> None:
         """Tell all what the leader claims (rule 21)."""
         for peer in sorted(self.connected):
             self._send(peer, Claim(member.cluster, member.safe))
@@ -170,31 +158,35 @@ class Peers:
     def ping(self) -> None:
         """Rule 10: to the leader, which answers what has waited; a node that hears none asks all voters which cluster
         there is."""
-        member = self._cluster_identity.member
+        member = self._identity.member
         if member and member.engine.heard_leader(2 * self._timing.election_max_s):
             for name in list(self._unanswered):
                 self._answer(member, name)
-            self._report(member)
+            self._ping_leader(member)
         else:
             self._probe(self._now())
 
     def report_progress(self, member: RaftMember) -> None:
         """Ping the leader if more is applied than it knows."""
         if member.engine.applied != self._reported:
-            self._report(member)
+            self._ping_leader(member)
 
-    def _report(self, member: RaftMember) -> None:
+    def _ping_leader(self, member: RaftMember) -> None:
         """Ping the leader, if there is one and this node is not it."""
         leader = member.engine.leader
         if leader and leader != self._name:
-            own = self._cluster_identity
+            identity = self._identity
             self._reported = member.engine.applied
-            wants_open = own.bootstrap is not None and own.bootstrap.wants_open(self._now())
-            self._send(leader, member.ping(own.owner, own.life, leaving=own.leaving, wants_open=wants_open))
+            wants_open = identity.bootstrap is not None and identity.bootstrap.wants_open(self._now())
+            self._send(
+                leader, member.ping(identity.owner, identity.life, leaving=identity.leaving, wants_open=wants_open)
+            )
 
     def _probe(self, now: float) -> None:
-        own = self._cluster_identity
-        probe = Ping(None, 0, own.owner.incarnation, own.life, now, None, 0, own.bootstrap is not None, False)
+        identity = self._identity
+        probe = Ping(
+            None, 0, identity.owner.incarnation, identity.life, now, None, 0, identity.bootstrap is not None, False
+        )
         for voter in self._voters:
             if voter in self.connected:
                 self._send(voter, probe)

@@ -180,14 +180,14 @@ class Driver(Protocol):
         """Whether commands wait."""
 
     @property
-    def grouping(self) -> int:
+    def batching_term(self) -> int:
         """The term whose leader takes several commands in one message."""
 
     @property
-    def may_cut(self) -> bool:
+    def may_truncate(self) -> bool:
         """Whether a follower's log may lose what stands behind the entries that came."""
 
-    def repaired(self, repair: str) -> bool:
+    def has_repair(self, repair: str) -> bool:
         """Whether this one of `REPAIRS` is on."""
 
     def election_timeout(self) -> float:
@@ -199,7 +199,7 @@ class Driver(Protocol):
     def seconds(self) -> float:
         """The clock that measures how long that takes."""
 
-    def applied_all(self, count: int, size: int, began: float) -> None:
+    def on_batch_applied(self, count: int, size: int, began: float) -> None:
         """So many entries, of so many bytes together, have been applied since then."""
 
     def send(self, peer: Peer, body: RaftBody) -> bool:
@@ -208,10 +208,10 @@ class Driver(Protocol):
     def trim(self) -> None:
         """Cut a log that has grown too long."""
 
-    def behind(self) -> list[Peer]:
+    def lagging_peers(self) -> list[Peer]:
         """Who gets a snapshot, and no entries."""
 
-    def beat(self, behind: list[Peer]) -> None:
+    def send_heartbeats(self, lagging: list[Peer]) -> None:
         """The heartbeat for those, after that of the others."""
 
 
@@ -242,7 +242,7 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def _SyncObj__connectedToAnyone(self) -> bool:  # noqa: N802  # the library's name
         # The library asks this before it becomes a candidate, and nowhere else.
-        if self._engine.repaired("elections"):
+        if self._engine.has_repair("elections"):
             return self._engine.campaigning
         return bool(super()._SyncObj__connectedToAnyone())
 
@@ -253,7 +253,7 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         maxSizeBytes: int | None = None,  # noqa: N803  # the library's name
     ) -> list[Any]:
         # Only a follower that is about to cut its log asks without a count.
-        if count is None and maxSizeBytes is None and not self._engine.may_cut:
+        if count is None and maxSizeBytes is None and not self._engine.may_truncate:
             count = 1
         entries: list[Any] = super()._SyncObj__getEntries(fromIDx, count, maxSizeBytes)
         return entries
@@ -297,12 +297,12 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         """Say where these commands are: one message for those of a group that stand one behind the other."""
         index, (peer, request) = forwarded[0]
         count = 1
-        for place, origin in forwarded[1:]:
-            if type(origin) is GroupedOrigin and origin == (peer, request + count) and place == index + count:
+        for position, origin in forwarded[1:]:
+            if type(origin) is GroupedOrigin and origin == (peer, request + count) and position == index + count:
                 count += 1
                 continue
             self._engine.send(peer, Placed(request, None, index, term, count))
-            index, (peer, request), count = place, origin, 1
+            index, (peer, request), count = position, origin, 1
         self._engine.send(peer, Placed(request, None, index, term, count))
 
     def _forward(self, leader: Peer, queue: Iterable[tuple[bytes, Proposer]]) -> None:
@@ -323,7 +323,7 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def _groups(self, commands: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
         """What goes to the leader in one message: each alone, if it does not take more."""
-        if self._engine.grouping != self._SyncObj__raftCurrentTerm:
+        if self._engine.batching_term != self._SyncObj__raftCurrentTerm:
             yield from ([command] for command in commands)
             return
         group: list[bytes] = []
@@ -352,24 +352,24 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             size += len(command)
             self._SyncObj__raftLastApplied = index
             if index in waiting:
-                for proposed_in, settled in waiting.pop(index):
+                for proposed_in, on_result in waiting.pop(index):
                     if proposed_in == term:
-                        settled(result, FAIL_REASON.SUCCESS)
+                        on_result(result, FAIL_REASON.SUCCESS)
                     else:
-                        settled(None, FAIL_REASON.DISCARDED)
-        self._engine.applied_all(count, size, began)
+                        on_result(None, FAIL_REASON.DISCARDED)
+        self._engine.on_batch_applied(count, size, began)
         return False
 
     def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802  # the library's name
-        behind = self._engine.behind() if self._engine.repaired("compaction") else []
+        lagging = self._engine.lagging_peers() if self._engine.has_repair("compaction") else []
         connected = self._SyncObj__connectedNodes
         conf = self._SyncObj__conf
         period, conf.appendEntriesPeriod = conf.appendEntriesPeriod, SENDING_MAX_S
-        self._SyncObj__connectedNodes = connected.difference(behind)
+        self._SyncObj__connectedNodes = connected.difference(lagging)
         try:
             super()._SyncObj__sendAppendEntries()
         finally:
             self._SyncObj__connectedNodes = connected
             conf.appendEntriesPeriod = period
         self._SyncObj__newAppendEntriesTime += period - SENDING_MAX_S
-        self._engine.beat(behind)
+        self._engine.send_heartbeats(lagging)

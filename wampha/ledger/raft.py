@@ -10,8 +10,10 @@ from typing import Any, Final
 from wampha.clock import PostponedTimer
 from wampha.ledger.apply_lag import ApplyLag
 from wampha.ledger.bootstrap import Bootstrap
-from wampha.ledger.cluster_identity import ClusterIdentity
-from wampha.ledger.frames import Answer, AnyFrame, Append, BadFrameError, Ping, Raft, Reply, State, decode, encode
+from wampha.ledger.cluster_identity import ClusterIdentity, ControlLinks
+from wampha.ledger.context import LedgerContext
+from wampha.ledger.frames import Answer, Append, BadFrameError, Ping, Raft, Reply, State, decode
+from wampha.ledger.incarnation_lock import IncarnationLog
 from wampha.ledger.invariants import Invariants
 from wampha.ledger.leadership_transfer import LeadershipTransfers
 from wampha.ledger.lease import LeaseBook
@@ -42,16 +44,12 @@ from wampha.state.tables import Tables
 # A voter that restarts joins, follows and serves at once, but is *recovering*: it counts for nothing until the leader
 # opens it, about 1.2 s after its start (rules 40-44).
 #
-# A node at rest is `slow`: it ticks with the leader's heartbeat. Once such a tick has left nothing to do it is
-# `settled`, and the next ones only `_prolong` leases and terms, until `_kick` tells of anything else than heartbeats.
+# An idle node ticks with the leader's heartbeat. Once such a tick leaves nothing to do, the node is `_settled`. Further
+# ticks then only call `_renew_leases`, until something other than a heartbeat calls `_schedule_processing`.
 
 
-_OF_LEASES: Final = frozenset({Ping, Reply})  # change nothing else, unless `safe` moves
-_HEARTBEATS: Final = _OF_LEASES | {Append, Answer, State}  # prolong something, unless the log has changed
-
-
-def _nobody_asks(incarnation: int) -> None:
-    """No successor will want to know."""
+_LEASE_FRAMES: Final = frozenset({Ping, Reply})  # change nothing else, unless `safe` moves
+_HEARTBEATS: Final = _LEASE_FRAMES | {Append, Answer, State}  # prolong something, unless the log has changed
 
 
 class RaftLedger:
@@ -68,13 +66,11 @@ class RaftLedger:
         machine_factory: Callable[[int | None], Machine],
         clock: Clock,
         random: Random,
-        send: Callable[[str, bytes], bool],
-        identity_changed: Callable[[], None],
+        links: ControlLinks,
         events: LedgerEvents,
         counters: Counters,
         version: str,
-        predecessors: tuple[int, ...] = (),
-        incarnated: Callable[[int], None] = _nobody_asks,
+        incarnations: IncarnationLog | None = None,
         timing: Timing | None = None,
         options: Options | None = None,
     ) -> None:
@@ -89,43 +85,27 @@ class RaftLedger:
         check_library()
         self._name: Final = name
         self._clock: Final = clock
-        self._send_bytes: Final = send
-        self.identity_changed: Final = identity_changed
         self._events: Final = events
         self._counters: Final = counters
         self._timing: Final = timing or Timing.of()
-        connected: dict[str, int] = {}  # peer -> its life
-        self._cluster_identity: Final = ClusterIdentity(
+        context = LedgerContext(
             name=name,
             voters=voters,
-            machine_factory=machine_factory,
-            now=clock.now,
-            chance=random,
-            send=self._send,
-            connected=connected,
-            events=self,
-            counters=counters,
-            predecessors=predecessors,
-            incarnated=incarnated,
             timing=self._timing,
+            clock=clock,
+            rng=random,
+            counters=counters,
             options=options or Options(),
         )
-        self._peers: Final = Peers(
-            name=name,
-            voters=voters,
-            cluster_identity=self._cluster_identity,
-            connected=connected,
-            now=clock.now,
-            send=self._send,
-            timing=self._timing,
-            safe_moved=self._tell_safe_moved,
+        self._cluster_identity: Final = ClusterIdentity(
+            context, machine_factory=machine_factory, links=links, events=self, incarnations=incarnations
         )
-        self._spread = ApplyLag(counters)  # of the present membership
+        self._peers: Final = Peers(context, self._cluster_identity, self)
+        self._apply_lag = ApplyLag(counters)  # of the present membership
         self._suspension: Final = Suspension(self._timing)
         self._proposals: Final = Proposals(deadline_s=self._timing.proposal_s, counters=counters)
         self._membership: Final = MembershipProposals(
-            propose=self.propose,
-            refused=self._up_refused,
+            ledger=self,
             clock=clock,
             leave_s=self._timing.leave_s,
             address=address,
@@ -133,18 +113,21 @@ class RaftLedger:
             reads=self.machine.reads,
         )
         self._ticker: Final = PostponedTimer(clock, self._tick)
-        self._turn_due: Cancellable | None = None
+        self._processing_call: Cancellable | None = None
         self._running = False
         self._leadership_transfers: Final = LeadershipTransfers()
         self._invariants = Invariants()  # of the present membership
-        self._told_serving = False
+        self._reported_serving = False
         self._installed = 0
         self._next_ping = -math.inf
-        self._slow = False  # the next tick comes late, since there is nothing to do
+        self._idle = False  # the next tick comes late, since there is nothing to do
         self._answers: Final[dict[str, bytes]] = {}  # peer -> its last answer to a heartbeat, while settled
         self._settled = False  # the last tick left nothing to do, and nothing has happened since but heartbeats
         self.ticking = False  # `LedgerEvents.ticked` will be told behind what is being done now
         self._worked_at = clock.now()
+
+    def __repr__(self) -> str:
+        return f"<RaftLedger {self._name} serving={self._reported_serving} applied={self.applied} safe={self.safe}>"
 
     # ---- routing.ports.Ledger
 
@@ -182,13 +165,13 @@ class RaftLedger:
 
     def serving(self) -> bool:
         """Rule 1: up, and the lease is not over at this instant."""
-        own = self._cluster_identity
-        member = own.member
+        identity = self._cluster_identity
+        member = identity.member
         return (
             member is not None
-            and not own.leaving
+            and not identity.leaving
             and not member.machine.unsupported
-            and own.owner in member.machine.tables.up
+            and identity.owner in member.machine.tables.up
             and self._clock.now() < member.lease_end
         )
 
@@ -198,7 +181,7 @@ class RaftLedger:
         member = self._cluster_identity.member
         if member is not None:
             member.propose(command, settled)
-        self._kick()
+        self._schedule_processing()
 
     # ---- start and stop
 
@@ -209,8 +192,10 @@ class RaftLedger:
     def transfer_leadership(self, done: Callable[[], None]) -> None:
         """Let another voter lead; `done()` once this node leads no longer, or after a bound."""
         member = self._member
-        self._leadership_transfers.ask(done, member.leadership_transfer if member and member.engine.is_leader else None)
-        self._kick()
+        self._leadership_transfers.request(
+            done, member.leadership_transfer if member and member.engine.is_leader else None
+        )
+        self._schedule_processing()
 
     def leave(self, done: Callable[[], None]) -> None:
         """Rule 5, in its order: never serve again, hand the lease back, leave through the log; then `done()`."""
@@ -222,8 +207,8 @@ class RaftLedger:
     def stop(self) -> None:
         self._running = False
         self._ticker.cancel()
-        if self._turn_due is not None:
-            self._turn_due.cancel()
+        if self._processing_call is not None:
+            self._processing_call.cancel()
         self._membership.stop()
         if self._member:
             self._member.stop()
@@ -233,12 +218,12 @@ class RaftLedger:
     def peer_up(self, name: str, life: int, incarnation: int) -> None:
         """A control link to the peer is up, and the peer has shown who it is."""
         if self._peers.up(name, life):
-            self._kick()
+            self._schedule_processing()
 
     def peer_down(self, name: str, hung_up: bool) -> None:
         """The control link to the peer is gone, and with it what was under way; `hung_up`: the peer has ended it."""
         if self._peers.down(name, hung_up):
-            self._kick()
+            self._schedule_processing()
 
     def received(self, name: str, data: bytes) -> None:
         """A control frame of a connected peer. Bytes that are none are counted and dropped."""
@@ -260,14 +245,14 @@ class RaftLedger:
             self._tick()
             return
         self.ticking = False
-        if self._settled and kind in _OF_LEASES:
+        if self._settled and kind in _LEASE_FRAMES:
             return
-        if kind not in _HEARTBEATS or not self._rests():
-            self._kick()
+        if kind not in _HEARTBEATS or not self._is_idle():
+            self._schedule_processing()
 
     def _ticks_with_leader(self) -> bool:
         """What will be due soon is done with the leader's heartbeat, so an idle process need not wake for it."""
-        return self._slow and self._clock.now() - self._worked_at > self._timing.append_s / 4
+        return self._idle and self._clock.now() - self._worked_at > self._timing.append_s / 4
 
     # ---- what the affiliation tells
 
@@ -282,21 +267,21 @@ class RaftLedger:
     def entered(self) -> None:
         self._installed = 0
         self._invariants = Invariants()
-        self._spread = ApplyLag(self._counters)
+        self._apply_lag = ApplyLag(self._counters)
         self._guarded(self._events.installed)
 
     def exited(self) -> None:
         self._leadership_transfers.abandon()
         self._proposals.abandon()
 
-    def fenced(self, sentence: str) -> None:
-        self._suspension.begin_anew()
-        self._tell_serving()
+    def fenced(self, reason: str) -> None:
+        self._suspension.reset()
+        self._report_serving()
         self._counters.add("fences")
-        self._log.warn("fenced: {sentence}", sentence=sentence)
-        self._guarded(self._events.fenced, sentence)
+        self._log.warn("fenced: {sentence}", sentence=reason)
+        self._guarded(self._events.fenced, reason)
 
-    def _up_refused(self, owner: Owner) -> None:
+    def up_refused(self, owner: Owner) -> None:
         if owner == self.owner:
             self._cluster_identity.fence("the cluster holds this node's incarnation for dead")
 
@@ -312,10 +297,10 @@ class RaftLedger:
     def _set_timer(self) -> None:
         """The next tick comes after 50 ms. If there is nothing to do it comes with the leader's heartbeat, unless that
         does not come in time."""
-        self._slow = self._rests()
+        self._idle = self._is_idle()
         wait_s = self._timing.tick_s
         member = self._member
-        if self._slow and member is not None:
+        if self._idle and member is not None:
             leads = member.engine.is_leader
             wait_s = self._timing.append_s if leads else self._timing.election_min_s - self._timing.ping_s
         elif member is not None and member.book is not None:  # an acknowledgement may wait for the end of a lease
@@ -323,24 +308,26 @@ class RaftLedger:
             wait_s = min(wait_s, max(0.001, member.book.next_end(now) - now))
         self._ticker.set(wait_s)
 
-    def _rests(self) -> bool:
+    def _is_idle(self) -> bool:
         """Whether this node serves, hears a leader, and everything that it knows of is applied everywhere."""
         member = self._member
-        if member is None or not self._told_serving:
+        if member is None or not self._reported_serving:
             return False
         engine = member.engine
-        return engine.rests(member.tables.term, member.safe) and engine.follows(1.5 * self._timing.append_s)
+        return engine.is_fully_applied(member.tables.term, member.safe) and engine.has_live_leader(
+            1.5 * self._timing.append_s
+        )
 
     def _work(self) -> None:
         now = self._clock.now()
         passed_s, self._worked_at = now - self._worked_at, now
         # A healthy leader may stall for so long: it is busy, and hears everybody in between.
-        still_s = passed_s - self._timing.election_min_s
+        paused_s = passed_s - self._timing.election_min_s
         if self._member and self._member.book:
-            self._member.delayed(max(0.0, passed_s - self._timing.append_s))
-        if self._settled and self._slow and still_s < 0 and self._prolong(now):
+            self._member.record_delay(max(0.0, passed_s - self._timing.append_s))
+        if self._settled and self._idle and paused_s < 0 and self._renew_leases(now):
             return
-        self._peers.stood_still(still_s, now)
+        self._peers.discount_pause(paused_s, now)
         if self._ping_is_due(now) and not self._cluster_identity.refused:
             if self._bootstrap:
                 leaderless_s = self._member.leaderless_s() if self._member else math.inf
@@ -349,13 +336,13 @@ class RaftLedger:
         member = self._member
         if member:
             if member.book:
-                member.book.stood_still(still_s, now)
-                condemned = member.book.condemn(self.owner, member.tables, now, self._peers.hung_up)
-                self._membership.remove_node(condemned, member.book.term)
+                member.book.discount_pause(paused_s, now)
+                dying = member.book.mark_dying(self.owner, member.tables, now, self._peers.hung_up)
+                self._membership.propose_down(dying, member.book.term)
             if not self._cluster_identity.leaving:
-                self._membership.come_up(self.owner, self._cluster_identity.succeeds, member.tables)
+                self._membership.propose_up(self.owner, self._cluster_identity.predecessors, member.tables)
         self._proposals.expire(now)
-        self._turn_now()
+        self._process()
         self._fence_if_suspended_for_long(min(passed_s, 2 * self._timing.tick_s))
         self._answers.clear()
         self._settled = self._is_settled()
@@ -363,10 +350,10 @@ class RaftLedger:
     def _is_settled(self) -> bool:
         """Whether this node rests, and nothing in its ledger waits for an outcome, a time, or another voter's word."""
         return (
-            self._turn_due is None
-            and self._rests()
-            and not self._proposals.under_way
-            and not self._leadership_transfers.under_way
+            self._processing_call is None
+            and self._is_idle()
+            and not self._proposals.pending
+            and not self._leadership_transfers.pending
             and (self._bootstrap is None or self._bootstrap.settled)
         )
 
@@ -376,7 +363,7 @@ class RaftLedger:
         self._next_ping = now + self._timing.ping_s - self._timing.tick_s / 2  # the nearest tick, early or late
         return True
 
-    def _prolong(self, now: float) -> bool:
+    def _renew_leases(self, now: float) -> bool:
         """All that a tick has to do while nothing changes: prolong leases, and the leader's term.
 
         That is a follower's ping (rule 10); the leader's answers to those of all others (rule 13), its heartbeat, and
@@ -385,46 +372,46 @@ class RaftLedger:
         member = self._member
         if member is None or not self.serving():
             return False
-        if self._is_broken(member, serving=True):
+        if self._reset_if_broken(member, serving=True):
             return True
-        if member.book is not None and not self._peers.all_wait(len(member.tables.up)):
+        if member.book is not None and not self._peers.all_await_reply(len(member.tables.up)):
             return False
         if self._ping_is_due(now):
             self._peers.ping()
         if member.book is None:
             return True
-        if not member.engine.prolong():
+        if not member.engine.send_idle_heartbeat():
             return False
         self._supervise(member)
         return True
 
-    def _kick(self) -> None:
+    def _schedule_processing(self) -> None:
         """Have one turn soon, however often this is called."""
         self._settled = False
-        if self._running and self._turn_due is None:
-            self._turn_due = self._clock.call_later(0, self._turn)
+        if self._running and self._processing_call is None:
+            self._processing_call = self._clock.call_later(0, self._process_scheduled)
 
-    def _turn(self) -> None:
-        self._turn_due = None
-        self._guarded(self._turn_now)
-        if self._slow and self._running and not self._rests():
+    def _process_scheduled(self) -> None:
+        self._processing_call = None
+        self._guarded(self._process)
+        if self._idle and self._running and not self._is_idle():
             self._set_timer()
 
-    def _turn_now(self) -> None:
+    def _process(self) -> None:
         """Let the engine work; then tell outcomes, changes, acknowledgeable indices, and whether we serve."""
         member = self._member
         if member is None:
-            self._proposals.tell()
-            self._go_on_handing_over(None)
+            self._proposals.run_callbacks()
+            self._advance_leadership_transfer(None)
             return
         member.tick()
         if member.machine.unsupported:
             self._cluster_identity.refuse(member.machine.unsupported)
             return
-        if self._is_broken(member, serving=self.serving()):
+        if self._reset_if_broken(member, serving=self.serving()):
             return
-        self._go_on_handing_over(member.book)
-        self._proposals.tell()
+        self._advance_leadership_transfer(member.book)
+        self._proposals.run_callbacks()
         if member.engine.installed != self._installed:
             self._installed = member.engine.installed
             self._guarded(self._events.installed)
@@ -434,51 +421,46 @@ class RaftLedger:
         if self.owner.incarnation in member.tables.dead and not self._cluster_identity.leaving:
             self._cluster_identity.fence("the cluster declared this node dead")
         self._supervise(member)
-        self._spread.look(member.engine.applied, member.safe)
+        self._apply_lag.update(member.engine.applied, member.safe)
         self._peers.report_progress(member)
-        self._tell_serving()
+        self._report_serving()
         if member.engine.busy:
-            self._kick()
+            self._schedule_processing()
 
-    def _is_broken(self, member: RaftMember, *, serving: bool) -> bool:
+    def _reset_if_broken(self, member: RaftMember, *, serving: bool) -> bool:
         """Whether an invariant did not hold: then this node has forgotten everything, and joins again."""
-        broken = self._invariants.broken(member, serving)
-        if broken:
-            self._cluster_identity.begin_anew(broken)
-        return broken is not None
+        violation = self._invariants.find_violation(member, serving)
+        if violation:
+            self._cluster_identity.reset_state(violation)
+        return violation is not None
 
     def _supervise(self, member: RaftMember) -> None:
         if member.supervise(self.owner):
-            self._peers.claim(member)
-            self._tell_safe_moved()
+            self._peers.send_claim(member)
+            self.safe_moved()
 
-    def _go_on_handing_over(self, book: LeaseBook | None) -> None:
-        for done in self._leadership_transfers.go_on(book, self._clock.now()):
+    def _advance_leadership_transfer(self, book: LeaseBook | None) -> None:
+        for done in self._leadership_transfers.advance(book, self._clock.now()):
             self._guarded(done)
 
-    def _tell_serving(self) -> None:
+    def _report_serving(self) -> None:
         serving = self.serving()
         if serving and self._member:
-            self._suspension.served(leading=self._member.engine.is_leader)
-        if serving == self._told_serving:
+            self._suspension.on_serving(leading=self._member.engine.is_leader)
+        if serving == self._reported_serving:
             return
         self._settled = False
-        self._told_serving = serving
+        self._reported_serving = serving
         if not serving and not self._cluster_identity.leaving:
             self._counters.add("leases_lost")
         self._guarded(self._events.serving_changed, serving)
 
     def _fence_if_suspended_for_long(self, awake_s: float) -> None:
         """Rule 4."""
-        if self._suspension.lasts_too_long(awake_s, lambda: not (self.serving() or self._cluster_identity.leaving)):
+        if self._suspension.timed_out(awake_s, lambda: not (self.serving() or self._cluster_identity.leaving)):
             self._cluster_identity.fence("this node had no contact to the cluster for too long")
 
-    # ---- out
-
-    def _send(self, peer: str, frame: AnyFrame) -> bool:
-        return self._send_bytes(peer, encode(frame))
-
-    def _tell_safe_moved(self) -> None:
+    def safe_moved(self) -> None:
         self._settled = False
         self._guarded(self._events.safe_moved)
 
@@ -502,7 +484,7 @@ class RaftLedger:
             "recovering": engine.recovering if engine and self._bootstrap else self._bootstrap is not None,
             "leader": engine.leader if engine else None,
             "leading": bool(engine and engine.is_leader),
-            "has_leader": bool(engine and engine.follows(2 * self._timing.election_max_s)),
+            "has_leader": bool(engine and engine.has_live_leader(2 * self._timing.election_max_s)),
             "term": engine.term if engine else 0,
             "applied": engine.applied if engine else 0,
             "committed": engine.committed if engine else 0,

@@ -17,7 +17,7 @@ from wampha.ledger.pysyncobj_transport import Peer
 LEADER: Final = 2  # states of the library
 FOLLOWER: Final = 0
 
-Settled = Callable[[Any, int], None]  # (what apply returned, result code of the library)
+ResultCallback = Callable[[Any, int], None]  # (what apply returned, result code of the library)
 
 
 class Origin(NamedTuple):
@@ -33,7 +33,7 @@ class GroupedOrigin(Origin):
     __slots__ = ()
 
 
-Proposer = Settled | Origin | None  # of a command: this node, or the peer that has forwarded it
+Proposer = ResultCallback | Origin | None  # of a command: this node, or the peer that has forwarded it
 
 
 class Replica:
@@ -62,7 +62,7 @@ class Replica:
         """The present term is this one, and the vote in it was given to the peer of that id."""
         self._lib._SyncObj__setCurrentTerm(term, vote)
 
-    def follow_nobody(self) -> None:
+    def become_follower(self) -> None:
         """Be a follower, of a leader who is not known."""
         self._lib._SyncObj__setState(FOLLOWER)
         self._lib._SyncObj__raftLeader = None
@@ -107,7 +107,7 @@ class Replica:
         entry = self._lib._SyncObj__raftLog[-1]
         return entry[2], entry[1]
 
-    def rests(self, term: int, index: int) -> bool:
+    def is_fully_applied(self, term: int, index: int) -> bool:
         """Whether this is the present term, and the whole log, up to `index`, has been applied."""
         lib = self._lib
         return bool(
@@ -115,7 +115,7 @@ class Replica:
             and lib._SyncObj__raftCurrentTerm == term
         )
 
-    def cut_to(self, index: int) -> None:
+    def discard_before(self, index: int) -> None:
         """Forget the entries before this one."""
         self._lib._SyncObj__deleteEntriesTo(index)
 
@@ -151,10 +151,10 @@ class Replica:
     @property
     def next_index(self) -> dict[Peer, int]:
         """As a leader: the entry that each peer gets next."""
-        following: dict[Peer, int] = self._lib._SyncObj__raftNextIndex
-        return following
+        indexes: dict[Peer, int] = self._lib._SyncObj__raftNextIndex
+        return indexes
 
-    def is_level(self, peer: Peer) -> bool:
+    def is_caught_up(self, peer: Peer) -> bool:
         """As a leader: whether the peer holds the whole log for certain, and gets what will stand behind it."""
         lib = self._lib
         end = lib._SyncObj__raftLog[-1][1]
@@ -180,28 +180,28 @@ class Replica:
     def append_due(self, time: float) -> None:
         self._lib._SyncObj__newAppendEntriesTime = time
 
-    def behind(self) -> list[Peer]:
+    def lagging_peers(self) -> list[Peer]:
         """The connected peers that need a snapshot, since the log no longer has what they lack; in a fixed order."""
         if not self.is_leader:
             return []
         next_index, first = self.next_index, self.log_begin
-        behind = [peer for peer in self._lib._SyncObj__connectedNodes if next_index[peer] <= first]
-        return sorted(behind, key=lambda peer: peer.name)
+        lagging = [peer for peer in self._lib._SyncObj__connectedNodes if next_index[peer] <= first]
+        return sorted(lagging, key=lambda peer: peer.name)
 
     def has_unsent(self) -> bool:
         """Whether a connected peer lacks entries that the log has and that were not sent to it."""
         next_index, first, end = self.next_index, self.log_begin, self.log_end[1]
         return any(first < next_index[peer] <= end for peer in self._lib._SyncObj__connectedNodes)
 
-    def needed(self) -> int:
+    def first_needed_index(self) -> int:
         """The first index that a leader's log must have for those who follow it."""
         if not self.is_leader:
             return self.applied
         next_index, first = self.next_index, self.log_begin
-        following: list[int] = [
+        indexes: list[int] = [
             next_index[peer] - 1 for peer in self._lib._SyncObj__connectedNodes if next_index[peer] > first
         ]
-        return min([self.applied, *following])
+        return min([self.applied, *indexes])
 
     def send(self) -> None:
         """Send append_entries to all."""
@@ -209,32 +209,32 @@ class Replica:
 
     # ---- commands
 
-    def append(self, command: bytes, settled: Proposer) -> None:
+    def append(self, command: bytes, on_result: Proposer) -> None:
         """Append a command once a leader is known; a peer that has sent it is answered under this number."""
-        self._lib._applyCommand(command, settled)
+        self._lib._applyCommand(command, on_result)
 
-    def placed(self, placed: Placed) -> None:
+    def on_placed(self, placed: Placed) -> None:
         """The leader has answered about commands of ours: what the library does with such a message, and no more."""
-        waiting, ends = self._lib._SyncObj__commandsWaitingReply, self._lib._SyncObj__commandsWaitingCommit
+        waiting, awaiting_commit = self._lib._SyncObj__commandsWaitingReply, self._lib._SyncObj__commandsWaitingCommit
         requests: Iterable[int] = range(placed.request, placed.request + placed.count)
         if placed.count > len(waiting):  # some were given up, or the peer says anything: a short way in any case
             requests = [request for request in waiting if request in requests]
         applied = self.applied
         for request in requests:
-            settled = waiting.pop(request, None)
+            on_result = waiting.pop(request, None)
             index = placed.index + request - placed.request
-            if settled is None:
+            if on_result is None:
                 pass
             elif placed.error is not None:
-                settled(None, placed.error)
+                on_result(None, placed.error)
             elif index <= applied:  # a snapshot has jumped over it
-                settled(None, FAIL_REASON.UNKNOWN_OUTCOME)
+                on_result(None, FAIL_REASON.UNKNOWN_OUTCOME)
             else:
-                ends[index].append((placed.term, settled))
+                awaiting_commit[index].append((placed.term, on_result))
 
-    def give_up_until(self, index: int, code: int) -> None:
+    def fail_pending_up_to(self, index: int, code: int) -> None:
         """Settle with this code what waits for the outcome of entries up to `index`."""
         waiting = self._lib._SyncObj__commandsWaitingCommit
-        for place in sorted(place for place in waiting if place <= index):
-            for _, settled in waiting.pop(place):
-                settled(None, code)
+        for position in sorted(position for position in waiting if position <= index):
+            for _, on_result in waiting.pop(position):
+                on_result(None, code)

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 import msgspec
 
-from wampha.ledger.frames import Answer, Append, Entry, Piece, RaftBody
-from wampha.ledger.pysyncobj_adapter import NEVER_S, Options
+from wampha.ledger.context import LedgerContext, RaftSender
+from wampha.ledger.frames import Answer, Append, Entry, Piece
+from wampha.ledger.pysyncobj_adapter import NEVER_S
 from wampha.ledger.pysyncobj_transport import LinkTransport, Peer
 from wampha.ledger.replica import Replica
 from wampha.ledger.snapshots import Snapshots
 from wampha.logger import Logger
-from wampha.metrics import Counters
 
 
 def contiguous(append: Append) -> bool:
@@ -28,7 +28,7 @@ def connects(append: Append, log: Sequence[Entry]) -> bool:
     return previous is not None and first <= previous <= last and log[previous - first][2] == append.previous_term
 
 
-def first_doubtful(append: Append, log: Sequence[Entry], committed: int) -> int | None:
+def first_conflicting_index(append: Append, log: Sequence[Entry], committed: int) -> int | None:
     """Where the leader should begin again if the message does not connect, for another term stands in its place.
 
     That is the first entry of that term which is not committed: what is committed is in the leader's log. One step back
@@ -63,8 +63,8 @@ def without_known(append: Append, log: Sequence[Entry]) -> Append:
 
 def _holds(log: Sequence[Entry], entry: Entry) -> bool:
     # Equal index and term mean equal commands, and equal logs before them (Raft section 5.3).
-    place = entry[1] - log[0][1]
-    return place < len(log) and log[place][2] == entry[2]
+    offset = entry[1] - log[0][1]
+    return offset < len(log) and log[offset][2] == entry[2]
 
 
 # What a leader sends, and what it makes of the answers: the repairs next, answer-term, steps and recovering.
@@ -73,43 +73,41 @@ def _holds(log: Sequence[Entry], entry: Entry) -> bool:
 class Leader:
     """Leads the library by the hand while it leads; idle otherwise."""
 
-    def __init__(
-        self, *, replica: Replica, transport: LinkTransport, send: Callable[[str, RaftBody], bool], options: Options
-    ) -> None:
+    def __init__(self, context: LedgerContext, sender: RaftSender, replica: Replica, transport: LinkTransport) -> None:
         self._replica: Final = replica
         self._transport: Final = transport
-        self._send: Final = send
-        self._repairs: Final = options.repairs
+        self._send: Final = sender.send_raft
+        self._repairs: Final = context.options.repairs
         self._flushed = (0, 0)  # last log index and commit index when append_entries were sent last
-        self.cut_short = False  # whether a connected peer lacks entries that were not sent for lack of time
+        self.has_unsent = False  # whether a connected peer lacks entries that were not sent for lack of time
 
     def flush(self) -> None:
         """Send what the library would keep until its next period."""
         replica = self._replica
         end = (replica.log_end[1], replica.committed)
-        if replica.is_leader and (end != self._flushed or self.cut_short):
+        if replica.is_leader and (end != self._flushed or self.has_unsent):
             self._flushed = end
             replica.send()
 
-    def flush_again(self) -> None:
+    def force_next_flush(self) -> None:
         """Some peer lacks what was sent: the next `flush` sends in any case."""
         self._flushed = (0, 0)
 
-    def beat(self, behind: list[Peer]) -> None:
+    def send_heartbeats(self, lagging: list[Peer]) -> None:
         """The heartbeat for those who get a snapshot instead of entries, after that of the others."""
         replica = self._replica
-        self.cut_short = replica.has_unsent()
-        for peer in behind:
+        self.has_unsent = replica.has_unsent()
+        for peer in lagging:
             self._send(peer.name, Piece(replica.term, replica.committed, 0, 0, b"", None))
 
-    def answered(self, peer: Peer, answer: Answer, recovering: bool) -> None:
+    def on_answer(self, peer: Peer, answer: Answer, recovering: bool) -> None:
         """An answer to append_entries, or to a snapshot."""
         replica = self._replica
         if not replica.is_leader or peer not in replica.match_index:
             return
         if "answer-term" in self._repairs and answer.term != replica.term:
             return
-        if answer.next_index == replica.log_end[1] + 1 and not answer.reset and replica.is_level(peer):
+        if answer.next_index == replica.log_end[1] + 1 and not answer.reset and replica.is_caught_up(peer):
             return  # to a heartbeat; it says what is known
         answer = msgspec.structs.replace(answer, next_index=min(answer.next_index, replica.log_end[1] + 1))
         next_index = replica.next_index
@@ -119,16 +117,16 @@ class Leader:
         else:
             self._transport.receive(peer, answer)
         if (answer.reset and "steps" in self._repairs) or before <= replica.log_begin:
-            self.flush_again()  # begin again, or go on after a snapshot, in this turn
+            self.force_next_flush()  # begin again, or go on after a snapshot, in this turn
         if "next" in self._repairs:
-            least = max(2, replica.match_index[peer] + 1)
-            next_index[peer] = max(least, next_index[peer] if answer.reset else max(before, next_index[peer]))
+            lowest = max(2, replica.match_index[peer] + 1)
+            next_index[peer] = max(lowest, next_index[peer] if answer.reset else max(before, next_index[peer]))
 
-    def prolong(self, now: float) -> bool:
+    def send_idle_heartbeat(self, now: float) -> bool:
         """Send the heartbeat, if it is due and all who get it hold the whole log; else leave it to the library."""
         replica = self._replica
         peers = replica.receivers()
-        if now <= replica.append_due or not all(map(replica.is_level, peers)):
+        if now <= replica.append_due or not all(map(replica.is_caught_up, peers)):
             return False
         replica.append_due = now + replica.append_period_s
         last_term, last_index = replica.log_end
@@ -137,13 +135,13 @@ class Leader:
             self._send(peer.name, heartbeat)
         return True
 
-    def forget(self, peer: Peer) -> None:
+    def reset_match_index(self, peer: Peer) -> None:
         """What the peer acknowledged is gone."""
         match = self._replica.match_index
         if peer in match:
             match[peer] = 0
 
-    def holds_all(self, peer: Peer) -> bool:
+    def is_caught_up(self, peer: Peer) -> bool:
         """Whether a voter is connected and holds the whole log."""
         return self._transport.is_connected(peer) and self._replica.match_index[peer] == self._replica.log_end[1]
 
@@ -158,38 +156,34 @@ class Follower:
 
     def __init__(
         self,
-        *,
-        voters: Collection[str],
+        context: LedgerContext,
+        sender: RaftSender,
         replica: Replica,
-        snapshots: Snapshots,
         transport: LinkTransport,
-        send: Callable[[str, RaftBody], bool],
-        now: Callable[[], float],
-        election_timeout: Callable[[], float],
-        counters: Counters,
-        options: Options,
+        snapshots: Snapshots,
     ) -> None:
-        """`voters`: those whom this member may follow."""
-        self._voters: Final = voters
+        self._voters: Final = set(context.voters) - {context.name}  # the nodes that this one may follow
         self._replica: Final = replica
         self._snapshots: Final = snapshots
         self._transport: Final = transport
-        self._send: Final = send
-        self._now: Final = now
-        self._election_timeout: Final = election_timeout
-        self._counters: Final = counters
-        self._repairs: Final = options.repairs
-        self.heard = -NEVER_S  # when the last append_entries of a leader came
+        self._send: Final = sender.send_raft
+        self._now: Final = context.clock.now
+        self._election_timeout: Final = context.election_timeout
+        self._counters: Final = context.counters
+        self._repairs: Final = context.options.repairs
+        self.last_append_at = -NEVER_S  # when the last append_entries of a leader came
         self.contradiction: str | None = None  # what a leader said last that contradicts invariant 1
-        self.may_cut = "known" not in options.repairs
-        self._certain: tuple[int, bool] | None = None  # (next index, reset) to be answered instead of the library's
+        self.may_truncate = "known" not in self._repairs
+        self._answer_override: tuple[int, bool] | None = (
+            None  # (next index, reset) to be answered instead of the library's
+        )
 
-    def append(self, peer: Peer, append: Append) -> None:
+    def on_append(self, peer: Peer, append: Append) -> None:
         """Entries of a leader, or its heartbeat."""
         if append.term < self._replica.term or not self._accept(peer, append.term):
             return
-        if self._is_known(peer, append):
-            self._replica.election_deadline = self.heard + self._election_timeout()
+        if self._is_plain_heartbeat(peer, append):
+            self._replica.election_deadline = self.last_append_at + self._election_timeout()
             self._send(peer.name, Answer(append.term, self._replica.log_end[1] + 1, reset=False, success=True))
             return
         if not contiguous(append):
@@ -199,20 +193,22 @@ class Follower:
         if "known" in self._repairs and connects(append, log):
             append = without_known(append, log)
             end = self._replica.log_end[1]
-            other = append.entries[0][1] if append.entries else end + 1
-            if other <= committed:
-                self._contradicted("entry {index} of {peer} contradicts what is committed", peer=peer.name, index=other)
+            first_new = append.entries[0][1] if append.entries else end + 1
+            if first_new <= committed:
+                self._report_conflict(
+                    "entry {index} of {peer} contradicts what is committed", peer=peer.name, index=first_new
+                )
                 return
-            self.may_cut = other <= end
-        elif "steps" in self._repairs and (index := first_doubtful(append, log, committed)):
-            self._certain = (index, True)
+            self.may_truncate = first_new <= end
+        elif "steps" in self._repairs and (index := first_conflicting_index(append, log, committed)):
+            self._answer_override = (index, True)
         try:
             self._transport.receive(peer, append)
         finally:
-            self.may_cut = "known" not in self._repairs
-            self._certain = None
+            self.may_truncate = "known" not in self._repairs
+            self._answer_override = None
 
-    def _is_known(self, peer: Peer, append: Append) -> bool:
+    def _is_plain_heartbeat(self, peer: Peer, append: Append) -> bool:
         """Whether it is but a heartbeat: it comes from the leader that is followed, who has just this log."""
         replica = self._replica
         return (
@@ -223,7 +219,7 @@ class Follower:
             and replica.leader == peer
         )
 
-    def piece(self, peer: Peer, piece: Piece) -> None:
+    def on_piece(self, peer: Peer, piece: Piece) -> None:
         """A piece of a leader's snapshot; or of none, which is a heartbeat."""
         if piece.term < self._replica.term or not self._accept(peer, piece.term):
             return
@@ -234,22 +230,24 @@ class Follower:
         if piece.snapshot:
             self._snapshots.receive(peer.name, piece)
 
-    def truthful(self, answer: Answer) -> Answer:
+    def correct_answer(self, answer: Answer) -> Answer:
         """Say which term is answered (D3), and after a conflict where to go on."""
-        next_index, reset = self._certain or (answer.next_index, answer.reset)
+        next_index, reset = self._answer_override or (answer.next_index, answer.reset)
         return Answer(self._replica.term, next_index, reset, answer.success)
 
     def _accept(self, peer: Peer, term: int) -> bool:
         if peer.name not in self._voters:
             return False
         if term == self._replica.term and self._replica.is_leader:
-            self._contradicted("{peer} says that it leads term {term}, which this node does", peer=peer.name, term=term)
+            self._report_conflict(
+                "{peer} says that it leads term {term}, which this node does", peer=peer.name, term=term
+            )
             return False
-        self.heard = self._now()
+        self.last_append_at = self._now()
         return True
 
-    def _contradicted(self, sentence: str, **facts: Any) -> None:
+    def _report_conflict(self, message: str, **fields: Any) -> None:
         """Invariant 1 of the protocol does not hold; whoever says so is not followed."""
-        self.contradiction = sentence.format(**facts)
+        self.contradiction = message.format(**fields)
         self._counters.add("log_conflicts")
-        self._log.critical(sentence, **facts)
+        self._log.critical(message, **fields)

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
-from wampha.ledger.frames import Answer, Entry, Piece, RaftBody, Taken
-from wampha.ledger.pysyncobj_adapter import Options
+from wampha.ledger.context import LedgerContext, RaftSender
+from wampha.ledger.frames import Answer, Entry, Piece, Taken
 from wampha.ledger.replica import Replica
 from wampha.logger import Logger
-from wampha.metrics import Counters
 from wampha.state.commands import UnsupportedError
 
 UNDER_WAY_MAX: Final = 4  # pieces under way to one receiver; bounds what it has to read in one turn
-AGAIN_S: Final = 1.0  # without progress for so long, pieces are sent again
+RESEND_S: Final = 1.0  # unacknowledged pieces are sent again after this time
+UNKNOWN_OUTCOME: Final = 7  # a result code of pysyncobj
+LOG_TIMES_MAX: Final = 4  # at this multiple of its limit, the log is cut even if a peer still needs the entries
 
 
 class Source(Protocol):
@@ -35,6 +36,17 @@ class Sink(Protocol):
 
     def install(self) -> None:
         """Replace the present table by what the pieces made; raises ValueError if some are missing."""
+
+
+class StateMachine(Protocol):
+    """The replicated tables, as the engine uses them."""
+
+    def apply(self, index: int, data: bytes, /) -> Any:
+        """Apply a command. Called once for each command, in log order."""
+
+    def begin_snapshot(self) -> Source: ...
+
+    def begin_restore(self) -> Sink: ...
 
 
 class Snapshot:
@@ -65,26 +77,23 @@ class Snapshot:
 @dataclass
 class _Progress:
     snapshot: Snapshot
-    moved: float  # when the receiver took something last
+    progressed_at: float  # when the receiver took something last
     sent: int = 0
     taken: int = 0
     last: int | None = None  # number of the last piece, once it was sent
 
 
-class Sending:
+class SnapshotSender:
     """What one leader sends."""
 
-    def __init__(
-        self, *, begin: Callable[[], Snapshot], send: Callable[[str, Piece], object], again_s: float = AGAIN_S
-    ) -> None:
+    def __init__(self, sender: RaftSender, begin: Callable[[], Snapshot]) -> None:
+        self._send: Final = sender.send_raft
         self._begin: Final = begin
-        self._send: Final = send
-        self._again_s: Final = again_s
         self._snapshot: Snapshot | None = None
         self._to: Final[dict[str, _Progress]] = {}
         self._began: Final[dict[str, float]] = {}  # receiver -> when its transfer began; it has at most one a second
 
-    def go_on(self, receivers: Iterable[str], *, first: int, term: int, commit: int, now: float) -> None:
+    def send_pieces(self, receivers: Iterable[str], *, first: int, term: int, commit: int, now: float) -> None:
         """Send what can be sent to those, and to nobody else; `first` is the index where the log begins."""
         wanted = list(receivers)
         for name in [name for name in self._to if name not in wanted]:
@@ -93,25 +102,25 @@ class Sending:
             self.stop()
             return
         for name in wanted:
-            if name not in self._to and now - self._began.get(name, now - self._again_s) >= self._again_s:
+            if name not in self._to and now - self._began.get(name, now - RESEND_S) >= RESEND_S:
                 self._began[name] = now
-                self._to[name] = _Progress(self._usable(first), now)
+                self._to[name] = _Progress(self._current_snapshot(first), now)
         for name, progress in self._to.items():
-            self._feed(name, progress, term, commit, now)
+            self._send_to(name, progress, term, commit, now)
 
-    def took(self, name: str, index: int, count: int, now: float) -> None:
+    def on_taken(self, name: str, index: int, count: int, now: float) -> None:
         """The receiver has taken so many pieces of the snapshot up to `index`; fewer than before if it lost them."""
         progress = self._to.get(name)
         if progress and progress.snapshot.index == index and count <= progress.sent:
             if count < progress.taken:
                 progress.sent = count
-            progress.taken, progress.moved = count, now
+            progress.taken, progress.progressed_at = count, now
 
     def needed(self) -> int | None:
         """The first index of the log that must stay for those who receive."""
         return min((progress.snapshot.index for progress in self._to.values()), default=None)
 
-    def lost(self, name: str) -> None:
+    def on_link_lost(self, name: str) -> None:
         """The link to the receiver is down: it begins anew."""
         self._to.pop(name, None)
         self._began.pop(name, None)
@@ -123,7 +132,7 @@ class Sending:
             self._snapshot.stop()
             self._snapshot = None
 
-    def _usable(self, first: int) -> Snapshot:
+    def _current_snapshot(self, first: int) -> Snapshot:
         """The present snapshot, if the log goes on where it ends."""
         if self._snapshot is None or self._snapshot.index < first:
             if self._snapshot:
@@ -131,9 +140,9 @@ class Sending:
             self._snapshot = self._begin()
         return self._snapshot
 
-    def _feed(self, name: str, progress: _Progress, term: int, commit: int, now: float) -> None:
-        if now - progress.moved > self._again_s:
-            progress.sent, progress.moved = progress.taken, now
+    def _send_to(self, name: str, progress: _Progress, term: int, commit: int, now: float) -> None:
+        if now - progress.progressed_at > RESEND_S:
+            progress.sent, progress.progressed_at = progress.taken, now
         snapshot = progress.snapshot
         while progress.sent < progress.taken + UNDER_WAY_MAX and (
             progress.last is None or progress.sent <= progress.last
@@ -146,7 +155,7 @@ class Sending:
             progress.sent += 1
 
 
-class Receiving:
+class SnapshotReceiver:
     """What one follower receives of one snapshot from one leader."""
 
     def __init__(self, leader: str, piece: Piece, sink: Sink) -> None:
@@ -154,7 +163,7 @@ class Receiving:
         self._sink: Final = sink
         self.taken = 0
 
-    def goes_on(self, leader: str, piece: Piece) -> bool:
+    def matches(self, leader: str, piece: Piece) -> bool:
         """Whether the piece belongs to this snapshot."""
         return self._from == (leader, piece.term, piece.snapshot)
 
@@ -170,52 +179,31 @@ class Receiving:
         self._sink.install()
 
 
-# The snapshots of one member: out to those who lack what its log no longer has, and in from its leader.
-#
-# How they travel is in snapshots.py. Here they meet the log: it is cut as it grows, but not of what somebody needs, and
-# what the leader's table has replaced is replaced in it.
-
-UNKNOWN_OUTCOME: Final = 7  # result code of the library
-LOG_TIMES_MAX: Final = 4  # times log_entries_max or log_bytes_max; then nobody is waited for any more
-
-
 class Snapshots:
     """What is sent, what is received, and how long the log is."""
 
     _log = Logger(namespace="wampha.ledger.engine")
 
-    def __init__(
-        self,
-        *,
-        replica: Replica,
-        snapshot: Callable[[], Source],
-        restore: Callable[[], Sink],
-        send: Callable[[str, RaftBody], bool],
-        now: Callable[[], float],
-        counters: Counters,
-        options: Options,
-    ) -> None:
-        """`snapshot()` begins one of what has been applied, `restore()` a replacement of it."""
+    def __init__(self, context: LedgerContext, sender: RaftSender, replica: Replica, machine: StateMachine) -> None:
         self._replica: Final = replica
-        self._snapshot: Final = snapshot
-        self._restore: Final = restore
-        self._send: Final = send
-        self._now: Final = now
-        self._counters: Final = counters
-        self._options: Final = options
-        self._sending: Final = Sending(begin=self._begin, send=send)
-        self._receiving: Receiving | None = None
+        self._machine: Final = machine
+        self._send: Final = sender.send_raft
+        self._now: Final = context.clock.now
+        self._counters: Final = context.counters
+        self._options: Final = context.options
+        self._sending: Final = SnapshotSender(sender, self._begin)
+        self._receiving: SnapshotReceiver | None = None
         self.installed = 0
         self._log_bytes = 0  # of what the log had when it was cut last, and of what has been applied since
-        self._cut_at_bytes = options.log_bytes_max
+        self._cut_at_bytes = context.options.log_bytes_max
 
-    def applied(self, size: int) -> None:
+    def on_applied(self, size: int) -> None:
         """Entries of so many bytes have been applied."""
         self._log_bytes += size
 
-    def lost(self, name: str) -> None:
+    def on_link_lost(self, name: str) -> None:
         """The link to the peer is down: what was under way begins anew."""
-        self._sending.lost(name)
+        self._sending.on_link_lost(name)
         self._receiving = None
 
     def trim(self) -> None:
@@ -223,23 +211,23 @@ class Snapshots:
 
         It grows no longer than LOG_TIMES_MAX times its bound for their sake.
         """
-        replica, most, bytes_most = self._replica, self._options.log_entries_max, self._options.log_bytes_max
+        replica, entries_max, bytes_max = self._replica, self._options.log_entries_max, self._options.log_bytes_max
         length = len(replica.log)
-        if length <= most and self._log_bytes <= self._cut_at_bytes:
+        if length <= entries_max and self._log_bytes <= self._cut_at_bytes:
             return
-        keep = min(replica.applied - 1, max(replica.log_end[1] - most // 2, self._half_of(bytes_most)))
-        needed = min(replica.needed(), self._sending.needed() or replica.applied)
-        crowded = length > LOG_TIMES_MAX * most or self._log_bytes > LOG_TIMES_MAX * bytes_most
-        if needed < keep and crowded:
+        keep = min(replica.applied - 1, max(replica.log_end[1] - entries_max // 2, self._index_for_half(bytes_max)))
+        needed = min(replica.first_needed_index(), self._sending.needed() or replica.applied)
+        overgrown = length > LOG_TIMES_MAX * entries_max or self._log_bytes > LOG_TIMES_MAX * bytes_max
+        if needed < keep and overgrown:
             self._counters.add("log_cuts_forced")
             self._sending.stop()
         else:
             keep = min(keep, needed)
-        replica.cut_to(keep)
+        replica.discard_before(keep)
         self._log_bytes = sum(len(entry[0]) for entry in replica.log[:])
-        self._cut_at_bytes = max(bytes_most, self._log_bytes + bytes_most // 8)  # others may need it
+        self._cut_at_bytes = max(bytes_max, self._log_bytes + bytes_max // 8)  # others may need it
 
-    def _half_of(self, bytes_max: int) -> int:
+    def _index_for_half(self, bytes_max: int) -> int:
         """The first index from which on the log has half of so many bytes."""
         room = bytes_max // 2
         log: list[Entry] = list(self._replica.log[:])
@@ -251,11 +239,11 @@ class Snapshots:
 
     # ---- out
 
-    def go_on(self) -> None:
+    def send_pieces(self) -> None:
         """Send what can be sent to those who need it."""
         replica = self._replica
-        self._sending.go_on(
-            [peer.name for peer in replica.behind()],
+        self._sending.send_pieces(
+            [peer.name for peer in replica.lagging_peers()],
             first=replica.log_begin,
             term=replica.term,
             commit=replica.committed,
@@ -264,14 +252,14 @@ class Snapshots:
 
     def _begin(self) -> Snapshot:
         log = self._replica.log
-        place = self._replica.applied - log[0][1]
-        assert place > 0, "the log always has the last two entries that were applied"
-        return Snapshot(self._snapshot(), (log[place - 1], log[place]))
+        offset = self._replica.applied - log[0][1]
+        assert offset > 0, "the log always has the last two entries that were applied"
+        return Snapshot(self._machine.begin_snapshot(), (log[offset - 1], log[offset]))
 
-    def took(self, name: str, taken: Taken) -> None:
+    def on_taken(self, name: str, taken: Taken) -> None:
         """A receiver says how far it is."""
         if taken.term == self._replica.term:
-            self._sending.took(name, taken.snapshot, taken.pieces, self._now())
+            self._sending.on_taken(name, taken.snapshot, taken.pieces, self._now())
 
     # ---- in
 
@@ -281,10 +269,10 @@ class Snapshots:
             self._receiving = None
             self._answer(leader, reset=True)
             return
-        if piece.number == 0 and not (self._receiving and self._receiving.goes_on(leader, piece)):
-            self._receiving = Receiving(leader, piece, self._restore())
+        if piece.number == 0 and not (self._receiving and self._receiving.matches(leader, piece)):
+            self._receiving = SnapshotReceiver(leader, piece, self._machine.begin_restore())
         receiving = self._receiving
-        if receiving is None or not receiving.goes_on(leader, piece):
+        if receiving is None or not receiving.matches(leader, piece):
             self._send(leader, Taken(self._replica.term, piece.snapshot, 0))
             return
         try:
@@ -308,23 +296,23 @@ class Snapshots:
     def _answer(self, leader: str, *, reset: bool) -> None:
         self._send(leader, Answer(self._replica.term, self._replica.applied + 1, reset, True))
 
-    def _install(self, receiving: Receiving, ends: tuple[Entry, Entry]) -> None:
+    def _install(self, receiving: SnapshotReceiver, ends: tuple[Entry, Entry]) -> None:
         """Replace table and log by a snapshot that is complete."""
         previous, last = ends
         if last[1] != previous[1] + 1 or last[1] <= self._replica.applied:
             raise ValueError("the entries at the end of the snapshot do not fit")
-        behind = self._verified_behind(last[1], last[2])
+        tail = self._verified_tail(last[1], last[2])
         receiving.install()
-        self._replica.replace((previous, last, *behind), last[1])
+        self._replica.replace((previous, last, *tail), last[1])
         self.installed += 1
         # Nobody will ever say what became of proposals that the snapshot jumped over (D7).
-        self._replica.give_up_until(last[1], UNKNOWN_OUTCOME)
+        self._replica.fail_pending_up_to(last[1], UNKNOWN_OUTCOME)
 
-    def _verified_behind(self, index: int, term: int) -> list[Entry]:
+    def _verified_tail(self, index: int, term: int) -> list[Entry]:
         """The entries behind a snapshot that ends at (index, term), if the log has that entry (Raft section 7).
 
         They may have been acknowledged: the leader may count on them.
         """
         log: list[Entry] = list(self._replica.log[:])
-        place = index - log[0][1]
-        return log[place + 1 :] if 0 <= place < len(log) and log[place][2] == term else []
+        offset = index - log[0][1]
+        return log[offset + 1 :] if 0 <= offset < len(log) and log[offset][2] == term else []

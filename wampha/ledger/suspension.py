@@ -15,16 +15,16 @@ class Suspension:
         self._timing: Final = timing
         self._lasted_s: float | None = None  # None: this incarnation never served
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """Another incarnation begins."""
         self._lasted_s = None
 
-    def served(self, *, leading: bool) -> None:
+    def on_serving(self, *, leading: bool) -> None:
         """It serves now. Leases are shorter than F; its clients need not suffer from that."""
         lease_s = self._timing.leader_lease_s if leading else self._timing.granted_s
         self._lasted_s = lease_s - self._timing.lease_s
 
-    def lasts_too_long(self, awake_s: float, suspended: Callable[[], bool]) -> bool:
+    def timed_out(self, awake_s: float, suspended: Callable[[], bool]) -> bool:
         """Look at it, at each tick, `awake_s` after the last one. While the process stood still it could ask nobody:
         that time does not count, and it will be told."""
         if self._lasted_s is None or not suspended():

@@ -7,7 +7,7 @@ from typing import Final
 
 
 @dataclass(frozen=True)
-class Note:
+class RecoveryRequest:
     """What was true of the leader when a new life first asked."""
 
     life: int
@@ -24,9 +24,9 @@ class VoterRecoveries:
     """
 
     def __init__(self) -> None:
-        self._notes: Final[dict[str, Note]] = {}  # voter -> its present life
+        self._requests: Final[dict[str, RecoveryRequest]] = {}  # voter -> its present life
 
-    def asked(
+    def on_request(
         self, voter: str, life: int, applied: int, *, last_index: int, quorum_time: float, now: float
     ) -> int | None:
         """A ping with `wants_open` has come at `now`: the life to be opened, or None as long as it has to wait.
@@ -34,7 +34,7 @@ class VoterRecoveries:
         `applied` is the voter's index, `last_index` the end of the leader's log, `quorum_time` is Tq, in which no
         recovering voter counts.
         """
-        note = self._notes.get(voter)
-        if note is None or note.life != life:
-            note = self._notes[voter] = Note(life, now, last_index)
-        return life if quorum_time > note.at and applied >= note.last_index else None
+        request = self._requests.get(voter)
+        if request is None or request.life != life:
+            request = self._requests[voter] = RecoveryRequest(life, now, last_index)
+        return life if quorum_time > request.at and applied >= request.last_index else None

@@ -18,7 +18,7 @@ from wampha.cluster.links import LinkOwner, Links, configuration_hash, configura
 from wampha.cluster.streams import Gap, StreamLink
 from wampha.config.schema import ClusterSettings, NodeSettings
 from wampha.ledger.base import NodeLedger
-from wampha.ledger.death_certificate import DeathCertificate
+from wampha.ledger.incarnation_lock import IncarnationLock
 from wampha.ledger.journal import Journal
 from wampha.ledger.local import LocalLedger
 from wampha.ledger.pysyncobj_adapter import Options
@@ -255,7 +255,7 @@ class ClusterConnection:
         self._machine: Final = machine
         self._endpoints: Final = endpoints
         self._fresh_ids: Final = fresh_ids
-        self.certificate: Final = DeathCertificate(Path(node.run_dir), node.name) if cluster and node.run_dir else None
+        self.certificate: Final = IncarnationLock(Path(node.run_dir), node.name) if cluster and node.run_dir else None
         tls = cluster.tls if cluster else None
         self.encryption: Final = Encryption(tls, node.name, reactor, admission) if tls else None
         self._data_dir: Final = node.data_dir
@@ -322,13 +322,11 @@ class ClusterConnection:
             machine_factory=self._machine_of,
             clock=self._clock,
             random=self._chance,
-            send=links.send_control,
-            identity_changed=links.identity_changed,
+            links=links,
             events=self._ledger_event_dispatcher(),
             counters=self._counters,
             version=__version__,
-            predecessors=self.certificate.predecessors if self.certificate else (),
-            incarnated=self._incarnated,
+            incarnations=self.certificate,
             timing=Timing.of(cluster.election_timeout_s),
             options=options,
         )
@@ -348,10 +346,6 @@ class ClusterConnection:
             links=self.links,
             tables=lambda: self.ledger.tables,
         )
-
-    def _incarnated(self, incarnation: int) -> None:
-        if self.certificate:
-            self.certificate.add(incarnation)
 
 
 def _shared_times(cluster: ClusterSettings) -> dict[str, float]:

@@ -125,6 +125,10 @@ class Machine:
         encoder = encoders[purpose] = Encoder(self.tables)
         return encoder
 
+    def begin_restore(self) -> Restoring:
+        """Start to replace the tables with a snapshot that arrives in pieces."""
+        return Restoring(self)
+
     def snapshot(self) -> list[bytes]:
         """All pieces of a snapshot at once, for checks; equal for equal tables."""
         return snapshot.encode(self.tables)

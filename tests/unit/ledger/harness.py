@@ -6,6 +6,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+from wampha.ledger.context import LedgerContext
 from wampha.ledger.engine import COMMAND, Engine
 from wampha.ledger.frames import Append, Piece, RaftBody, Vote
 from wampha.ledger.pysyncobj_adapter import REPAIRS, Options
@@ -13,6 +14,18 @@ from wampha.ledger.timing import Timing
 from wampha.metrics import Counters
 
 VOTERS = ("a", "b", "c")
+
+
+def make_context(clock: Any, name: str = "a", voters: tuple[str, ...] = VOTERS, **options: Any) -> LedgerContext:
+    return LedgerContext(
+        name=name,
+        voters=voters,
+        timing=Timing.of(),
+        clock=clock,
+        rng=random.Random(1),
+        counters=Counters(),
+        options=Options(**options),
+    )
 
 
 class Pieces:
@@ -45,6 +58,7 @@ class Bench:
         self,
         *,
         name: str = "a",
+        voters: tuple[str, ...] = VOTERS,
         repairs: frozenset[str] = REPAIRS,
         recovering: bool = False,
         apply: Callable[[int, bytes], Any] | None = None,
@@ -55,30 +69,24 @@ class Bench:
         self.sent: list[tuple[str, RaftBody]] = []
         self.applied: list[tuple[int, bytes]] = []
         self.restored: list[bytes] = []
-        self.counters = Counters()
-        self.engine = Engine(
-            name=name,
-            voters=VOTERS,
-            timing=Timing.of(),
-            now=self._now,
-            chance=random.Random(1),
-            send=self._send,
-            apply=apply or (lambda index, command: self.applied.append((index, command)) or "applied"),
-            snapshot=lambda: Pieces(self.restored),
-            restore=lambda: Pieces(self.restored),
-            counters=self.counters,
-            recovering=recovering,
-            options=Options(repairs=repairs, **options),
-        )
-        for peer in VOTERS:
+        self.apply = apply or (lambda index, command: self.applied.append((index, command)) or "applied")
+        self.context = make_context(self, name, voters, repairs=repairs, **options)
+        self.counters = self.context.counters
+        self.engine = Engine(self.context, self, self, recovering=recovering)
+        for peer in voters:
             if peer != name:
                 self.engine.peer_up(peer)
 
-    def _now(self) -> float:
+    def now(self) -> float:
         self.time += self._creep
         return self.time
 
-    def _send(self, peer: str, body: RaftBody) -> bool:
+    def begin_snapshot(self) -> Pieces:
+        return Pieces(self.restored)
+
+    begin_restore = begin_snapshot
+
+    def send_raft(self, peer: str, body: RaftBody) -> bool:
         self.sent.append((peer, body))
         return True
 

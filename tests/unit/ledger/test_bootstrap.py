@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-import random
 
 import pytest
 
+from tests.unit.ledger.harness import make_context
 from wampha.ledger.bootstrap import FRESH_PINGS, Bootstrap
 from wampha.ledger.frames import AnyFrame, Found, Go, State
 from wampha.ledger.timing import Timing
@@ -23,19 +23,15 @@ class Bench:
         self.sent: list[tuple[str, AnyFrame]] = []
         self.founded: list[tuple[int, float]] = []
         self.dropped = 0
-        self.bootstrap = Bootstrap(
-            name=name,
-            voters=voters,
-            timing=TIMING,
-            chance=random.Random(1),
-            life=1,
-            now=100.0,
-            send=lambda voter, frame: self.sent.append((voter, frame)),
-            found=lambda cluster, held_until: self.founded.append((cluster, held_until)),
-            drop_life=self._dropped,
-        )
+        self.bootstrap = Bootstrap(make_context(None, name, voters), self, life=1, now=100.0)
 
-    def _dropped(self) -> None:
+    def send(self, voter: str, frame: AnyFrame) -> None:
+        self.sent.append((voter, frame))
+
+    def on_founded(self, cluster: int, held_until: float) -> None:
+        self.founded.append((cluster, held_until))
+
+    def drop_life(self) -> None:
         self.dropped += 1
 
     def tick(self, now: float, cluster: int | None = None, leaderless_s: float = math.inf) -> None:
@@ -58,10 +54,10 @@ def test_rule_50_a_voter_tells_the_others_what_it_is() -> None:
 
 def test_rule_51_the_smallest_name_proposes_when_all_are_without_memory() -> None:
     bench = Bench()
-    bench.bootstrap.told("b", FREE, 101.0)
+    bench.bootstrap.on_state("b", FREE, 101.0)
     bench.tick(101.0)
     assert not bench.taken(Found)
-    bench.bootstrap.told("c", FREE, 101.0)
+    bench.bootstrap.on_state("c", FREE, 101.0)
     bench.tick(101.1)
     assert [voter for voter, _ in bench.taken(Found)] == ["b", "c"]
     assert bench.taken(Found)[0][1] == Found(bench.bootstrap.pledge or 0, 2)
@@ -72,8 +68,8 @@ def test_rule_51_the_smallest_name_proposes_when_all_are_without_memory() -> Non
 )
 def test_rule_51_nobody_proposes_if_one_voter_is_not_free(other: State) -> None:
     bench = Bench()
-    bench.bootstrap.told("b", FREE, 101.0)
-    bench.bootstrap.told("c", other, 101.0)
+    bench.bootstrap.on_state("b", FREE, 101.0)
+    bench.bootstrap.on_state("c", other, 101.0)
     bench.tick(101.0)
     assert bench.bootstrap.pledge is None
 
@@ -81,10 +77,10 @@ def test_rule_51_nobody_proposes_if_one_voter_is_not_free(other: State) -> None:
 def test_rule_51_what_was_heard_long_ago_or_over_a_lost_link_does_not_count() -> None:
     for lost in (True, False):
         bench = Bench()
-        bench.bootstrap.told("b", FREE, 101.0)
-        bench.bootstrap.told("c", FREE, 101.0)
+        bench.bootstrap.on_state("b", FREE, 101.0)
+        bench.bootstrap.on_state("c", FREE, 101.0)
         if lost:
-            bench.bootstrap.lost("c")
+            bench.bootstrap.on_link_lost("c")
         bench.tick(101.0 + (0 if lost else FRESH_PINGS * TIMING.ping_s + 0.1))
         assert bench.bootstrap.pledge is None
 
@@ -92,7 +88,7 @@ def test_rule_51_what_was_heard_long_ago_or_over_a_lost_link_does_not_count() ->
 def test_rule_51_others_than_the_smallest_wait() -> None:
     bench = Bench("b")
     for voter in ("a", "c"):
-        bench.bootstrap.told(voter, FREE, 101.0)
+        bench.bootstrap.on_state(voter, FREE, 101.0)
     bench.tick(101.0)
     assert bench.bootstrap.pledge is None
 
@@ -119,8 +115,8 @@ def test_rule_51_a_majority_proposes_when_all_of_it_waited_long_enough(
     own: float, others: float, leaderless: float, proposes: bool
 ) -> None:
     bench, now = Bench(), 100.0 + own
-    bench.bootstrap.told("b", free(others), now)
-    bench.bootstrap.told("c", REMEMBERS, now)
+    bench.bootstrap.on_state("b", free(others), now)
+    bench.bootstrap.on_state("c", REMEMBERS, now)
     bench.tick(now, 5, leaderless)
     assert bool(bench.taken(Found)) is (bench.bootstrap.pledge is not None) is proposes
     if proposes:
@@ -129,17 +125,17 @@ def test_rule_51_a_majority_proposes_when_all_of_it_waited_long_enough(
 
 def test_rule_51_without_the_smallest_name_the_next_one_proposes() -> None:
     bench, now = Bench("b"), 101.0 + G
-    bench.bootstrap.told("a", REMEMBERS, now)
-    bench.bootstrap.told("c", free(G + 1), now)
+    bench.bootstrap.on_state("a", REMEMBERS, now)
+    bench.bootstrap.on_state("c", free(G + 1), now)
     bench.tick(now)
     assert [voter for voter, _ in bench.taken(Found)] == ["c"]
 
 
 def test_rule_51_a_minority_never_proposes() -> None:
     bench, now = Bench(voters=("a", "b", "c", "d", "e")), 200.0
-    bench.bootstrap.told("b", free(99.0), now)
+    bench.bootstrap.on_state("b", free(99.0), now)
     for voter in ("c", "d"):
-        bench.bootstrap.told(voter, REMEMBERS, now)
+        bench.bootstrap.on_state(voter, REMEMBERS, now)
     bench.tick(now)
     assert bench.bootstrap.pledge is None
 
@@ -147,7 +143,7 @@ def test_rule_51_a_minority_never_proposes() -> None:
 def test_rule_52_a_young_life_is_not_asked_by_a_majority() -> None:
     bench, now = Bench(voters=("a", "b", "c", "d", "e")), 200.0
     for voter, uptime in (("b", G + 1), ("c", G + 1), ("d", 1.0)):
-        bench.bootstrap.told(voter, free(uptime), now)
+        bench.bootstrap.on_state(voter, free(uptime), now)
     bench.tick(now)
     assert [voter for voter, _ in bench.taken(Found)] == ["b", "c"]
 
@@ -155,8 +151,8 @@ def test_rule_52_a_young_life_is_not_asked_by_a_majority() -> None:
 def a_member() -> Bench:
     """A voter that is in cluster 7."""
     bench = Bench("b")
-    bench.bootstrap.asked("a", Found(7, life=1), None, 101.0)
-    bench.bootstrap.go(Go(7, 1, 0.0), 101.1)
+    bench.bootstrap.on_found("a", Found(7, life=1), None, 101.0)
+    bench.bootstrap.on_go(Go(7, 1, 0.0), 101.1)
     return bench
 
 
@@ -178,9 +174,9 @@ def test_rule_56_a_voter_whose_cluster_is_lost_drops_its_life(
     a: State, c: State | None, leaderless: float, drops: bool
 ) -> None:
     bench = a_member()
-    bench.bootstrap.told("a", a, 200.0)
+    bench.bootstrap.on_state("a", a, 200.0)
     if c:
-        bench.bootstrap.told("c", c, 200.0)
+        bench.bootstrap.on_state("c", c, 200.0)
     bench.tick(200.0, 7, leaderless)
     assert bool(bench.dropped) is drops
 
@@ -189,44 +185,44 @@ def test_rule_42_a_life_wants_to_be_opened_after_the_embargo_unless_it_is_pledge
     bench, later = Bench("b"), 100.1 + TIMING.embargo_s
     assert not bench.bootstrap.wants_open(99.9 + TIMING.embargo_s)
     assert bench.bootstrap.wants_open(later)
-    bench.bootstrap.asked("a", Found(7, life=1), None, later)
+    bench.bootstrap.on_found("a", Found(7, life=1), None, later)
     assert not bench.bootstrap.wants_open(later)
 
 
 def test_rule_44_who_was_opened_pledges_no_more() -> None:
     bench = Bench("b")
-    bench.bootstrap.opened()
-    bench.bootstrap.asked("a", Found(7, life=1), None, 110.0)
+    bench.bootstrap.on_vote_restored()
+    bench.bootstrap.on_found("a", Found(7, life=1), None, 110.0)
     assert bench.bootstrap.pledge is None
     assert not bench.bootstrap.wants_open(110.0)
 
 
 def test_rule_52_a_pledge_is_exclusive() -> None:
     bench = Bench("b")
-    bench.bootstrap.asked("a", Found(7, life=1), None, 101.0)
+    bench.bootstrap.on_found("a", Found(7, life=1), None, 101.0)
     assert bench.sent == [("a", State(1, True, None, 1.0, 7))]
-    bench.bootstrap.asked("c", Found(8, life=1), None, 101.1)
+    bench.bootstrap.on_found("c", Found(8, life=1), None, 101.1)
     assert bench.bootstrap.pledge == 7
-    bench.bootstrap.go(Go(8, 1, 0.0), 101.2)
+    bench.bootstrap.on_go(Go(8, 1, 0.0), 101.2)
     assert not bench.founded
 
 
 def test_rule_52_who_has_joined_the_cluster_meanwhile_does_not_found_it() -> None:
     bench = Bench("b")
-    bench.bootstrap.asked("a", Found(7, 1), 7, 101.0)
-    bench.bootstrap.go(Go(7, 1, 0.0), 101.1)
+    bench.bootstrap.on_found("a", Found(7, 1), 7, 101.0)
+    bench.bootstrap.on_go(Go(7, 1, 0.0), 101.1)
     assert (bench.bootstrap.pledge, bench.sent, bench.founded) == (None, [], [])
 
 
 def test_rule_52_a_former_life_cannot_be_asked() -> None:
     bench = Bench("b")
-    bench.bootstrap.asked("a", Found(7, life=99), None, 101.0)
+    bench.bootstrap.on_found("a", Found(7, life=99), None, 101.0)
     assert bench.bootstrap.pledge is None
 
 
 def test_rule_52_without_go_the_life_ends() -> None:
     bench = Bench("b")
-    bench.bootstrap.asked("a", Found(7, life=1), None, 101.0)
+    bench.bootstrap.on_found("a", Found(7, life=1), None, 101.0)
     bench.tick(101.0 + TIMING.pledge_s)
     assert not bench.dropped
     bench.tick(101.1 + TIMING.pledge_s)
@@ -236,11 +232,11 @@ def test_rule_52_without_go_the_life_ends() -> None:
 def test_rule_53_pledges_of_a_majority_found_the_cluster() -> None:
     bench = Bench()
     for voter in ("b", "c"):
-        bench.bootstrap.told(voter, FREE, 101.0)
+        bench.bootstrap.on_state(voter, FREE, 101.0)
     bench.tick(101.0)
     cluster = bench.bootstrap.pledge
     assert cluster is not None
-    bench.bootstrap.told("b", pledged(cluster), 101.1)
+    bench.bootstrap.on_state("b", pledged(cluster), 101.1)
     bench.tick(101.1)
     assert [voter for voter, _ in bench.taken(Go)] == ["b"]
     assert bench.founded[0][0] == cluster
@@ -250,26 +246,26 @@ def test_rule_53_pledges_of_a_majority_found_the_cluster() -> None:
 def test_rule_53_a_late_pledge_is_answered_with_go() -> None:
     bench = Bench()
     for voter in ("b", "c"):
-        bench.bootstrap.told(voter, FREE, 101.0)
+        bench.bootstrap.on_state(voter, FREE, 101.0)
     bench.tick(101.0)
     cluster = bench.bootstrap.pledge
-    bench.bootstrap.told("b", pledged(cluster, uptime=1.1), 101.1)
+    bench.bootstrap.on_state("b", pledged(cluster, uptime=1.1), 101.1)
     bench.tick(101.1)
     bench.sent.clear()
-    bench.bootstrap.told("c", pledged(cluster, life=3), 101.3)
+    bench.bootstrap.on_state("c", pledged(cluster, life=3), 101.3)
     [(voter, go)] = bench.sent
     assert (voter, go.cluster, go.life) == ("c", cluster, 3)
     assert go.hold == pytest.approx(TIMING.stretched_lease_s - 1.1 - 0.2)
-    bench.bootstrap.told("c", pledged(999, life=4), 101.4)
+    bench.bootstrap.on_state("c", pledged(999, life=4), 101.4)
     assert len(bench.sent) == 1
 
 
 def test_rule_54_go_says_how_long_the_youngest_pledger_has_still_to_live() -> None:
     bench = Bench()
     for voter in ("b", "c"):
-        bench.bootstrap.told(voter, FREE, 101.0)
+        bench.bootstrap.on_state(voter, FREE, 101.0)
     bench.tick(101.0)
-    bench.bootstrap.told("b", pledged(bench.bootstrap.pledge, uptime=0.4), 101.0)
+    bench.bootstrap.on_state("b", pledged(bench.bootstrap.pledge, uptime=0.4), 101.0)
     bench.tick(101.0)
     [(_, go)] = bench.taken(Go)
     assert go.hold == pytest.approx(TIMING.stretched_lease_s - 0.4)
@@ -279,8 +275,8 @@ def test_rule_54_go_says_how_long_the_youngest_pledger_has_still_to_live() -> No
 def test_rule_54_a_follower_holds_as_long_and_no_longer_than_a_lease() -> None:
     for hold, held in ((0.7, 0.7), (1e9, TIMING.stretched_lease_s)):
         bench = Bench("b")
-        bench.bootstrap.asked("a", Found(7, life=1), None, 101.0)
-        bench.bootstrap.go(Go(7, 1, hold), 102.0)
+        bench.bootstrap.on_found("a", Found(7, life=1), None, 101.0)
+        bench.bootstrap.on_go(Go(7, 1, hold), 102.0)
         assert bench.founded == [(7, 102.0 + held)]
 
 
@@ -292,10 +288,10 @@ def test_a_voter_alone_founds_at_once() -> None:
 
 def test_who_has_memory_pledges_no_more() -> None:
     bench = Bench("b")
-    bench.bootstrap.asked("a", Found(7, life=1), None, 101.0)
-    bench.bootstrap.go(Go(7, 1, 0.0), 101.1)
-    bench.bootstrap.go(Go(7, 1, 0.0), 101.2)
-    bench.bootstrap.asked("c", Found(8, life=1), 7, 101.3)
+    bench.bootstrap.on_found("a", Found(7, life=1), None, 101.0)
+    bench.bootstrap.on_go(Go(7, 1, 0.0), 101.1)
+    bench.bootstrap.on_go(Go(7, 1, 0.0), 101.2)
+    bench.bootstrap.on_found("c", Found(8, life=1), 7, 101.3)
     bench.tick(200.0)
     assert len(bench.founded) == 1
     assert (bench.bootstrap.pledge, bench.dropped) == (7, 0)

@@ -17,7 +17,7 @@ def test_commands_that_wait_for_a_leader_are_bounded_and_the_outcome_of_more_is_
     proposals = Proposals(deadline_s=10.0, counters=bench.counters)
     for _ in range(QUEUED_MAX + 3):
         bench.engine.propose(b"x", proposals.add(told.append, bench.time))
-    proposals.tell()
+    proposals.run_callbacks()
     assert told == [Outcome.UNKNOWN] * 3
     assert bench.counters["proposals_unknown"] == 3
 

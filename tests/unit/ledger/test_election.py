@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.ledger.harness import VOTERS, Bench
+from tests.unit.ledger.harness import Bench
 from wampha.ledger.election import Election
 from wampha.ledger.frames import PreVote, PreVoted, RequestVote
 from wampha.ledger.timing import Timing
@@ -17,9 +17,7 @@ class Voter(Bench):
 
     def __init__(self, name: str = "a", **options: object) -> None:
         super().__init__(name=name, **options)
-        self.election = Election(
-            name=name, voters=VOTERS, engine=self.engine, timing=TIMING, now=self._now, send=self._send
-        )
+        self.election = Election(self.context, self, self.engine)
 
     def miss_the_leader(self) -> None:
         """Let the longest election timeout pass."""
@@ -39,7 +37,7 @@ def test_a_voter_that_misses_a_leader_asks_all_others_first() -> None:
 def test_with_a_majority_it_becomes_a_candidate_above_every_term_it_heard_of() -> None:
     voter = Voter()
     voter.miss_the_leader()
-    voter.election.answered("b", PreVoted(1, 7))
+    voter.election.on_pre_voted("b", PreVoted(1, 7))
     assert voter.engine.term == 8
     assert voter.taken(RequestVote) == [RequestVote(8, 1, 0)] * 2
 
@@ -48,10 +46,10 @@ def test_answers_to_an_older_round_or_of_strangers_or_too_late_do_not_count() ->
     voter = Voter()
     voter.miss_the_leader()
     voter.miss_the_leader()
-    voter.election.answered("b", PreVoted(1, 0))
-    voter.election.answered("w", PreVoted(2, 0))
+    voter.election.on_pre_voted("b", PreVoted(1, 0))
+    voter.election.on_pre_voted("w", PreVoted(2, 0))
     voter.time += TIMING.pre_vote_s[1] + 0.01
-    voter.election.answered("b", PreVoted(2, 0))
+    voter.election.on_pre_voted("b", PreVoted(2, 0))
     assert voter.engine.term == 0
 
 
@@ -59,10 +57,10 @@ def test_who_hears_a_leader_does_not_answer() -> None:
     voter = Voter()
     voter.append(1, (1, 0))
     voter.taken(PreVoted)
-    voter.election.asked("c", PreVote(1, 9, 9))
+    voter.election.on_pre_vote("c", PreVote(1, 9, 9))
     assert voter.sent == []
     voter.time += TIMING.election_min_s + 0.01
-    voter.election.asked("c", PreVote(1, 9, 9))
+    voter.election.on_pre_vote("c", PreVote(1, 9, 9))
     assert voter.taken(PreVoted) == [PreVoted(1, 1)]
 
 
@@ -71,7 +69,7 @@ def test_who_lost_the_connection_to_the_leader_answers_at_once_and_asks_soon() -
     voter.append(1, (1, 0))
     voter.sent.clear()
     voter.engine.peer_down("b")
-    voter.election.asked("c", PreVote(1, 9, 9))
+    voter.election.on_pre_vote("c", PreVote(1, 9, 9))
     assert voter.taken(PreVoted) == [PreVoted(1, 1)]
     voter.time += TIMING.pre_vote_s[1]
     voter.election.tick()
@@ -85,7 +83,7 @@ def test_a_log_that_is_behind_gets_no_yes(theirs: tuple[int, int], yes: bool) ->
     voter.engine.peer_down("b")
     voter.sent.clear()
     term, index = theirs
-    voter.election.asked("c", PreVote(1, index, term))
+    voter.election.on_pre_vote("c", PreVote(1, index, term))
     assert bool(voter.taken(PreVoted)) is yes
 
 
@@ -94,8 +92,8 @@ def test_of_two_that_ask_at_the_same_moment_the_later_name_gives_way() -> None:
     for voter in (first, second):
         voter.miss_the_leader()
         voter.sent.clear()
-    first.election.asked("b", PreVote(1, 1, 0))
-    second.election.asked("a", PreVote(1, 1, 0))
+    first.election.on_pre_vote("b", PreVote(1, 1, 0))
+    second.election.on_pre_vote("a", PreVote(1, 1, 0))
     assert first.sent == []
     assert second.sent == [("a", PreVoted(1, 0))]
 
@@ -103,7 +101,7 @@ def test_of_two_that_ask_at_the_same_moment_the_later_name_gives_way() -> None:
 def test_rule_45_who_said_yes_waits_with_its_own_candidacy() -> None:
     voter = Voter()
     voter.time += TIMING.election_max_s + 0.01
-    voter.election.asked("c", PreVote(1, 1, 0))
+    voter.election.on_pre_vote("c", PreVote(1, 1, 0))
     voter.sent.clear()
     voter.election.tick()
     assert voter.sent == []
@@ -115,15 +113,15 @@ def test_rule_45_who_said_yes_waits_with_its_own_candidacy() -> None:
 def test_rule_40_without_memory_nobody_asks_or_answers() -> None:
     voter = Voter(recovering=True)
     voter.miss_the_leader()
-    voter.election.asked("c", PreVote(1, 9, 9))
+    voter.election.on_pre_vote("c", PreVote(1, 9, 9))
     assert voter.sent == []
 
 
 def test_observers_neither_ask_nor_answer_nor_are_answered() -> None:
     observer = Voter("w")
     observer.miss_the_leader()
-    observer.election.asked("c", PreVote(1, 9, 9))
+    observer.election.on_pre_vote("c", PreVote(1, 9, 9))
     assert observer.sent == []
     voter = Voter()
-    voter.election.asked("w", PreVote(1, 9, 9))
+    voter.election.on_pre_vote("w", PreVote(1, 9, 9))
     assert voter.sent == []

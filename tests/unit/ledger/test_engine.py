@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import re
 from pathlib import Path
 from typing import Any
@@ -10,18 +9,17 @@ from typing import Any
 import pysyncobj.syncobj
 import pytest
 
-from tests.unit.ledger.harness import Bench, Pieces
+from tests.unit.ledger.harness import Bench
 from wampha.errors import StartError
 from wampha.ledger import engine as engine_module
 from wampha.ledger import pysyncobj_adapter as library_module
 from wampha.ledger import replica as replica_module
 from wampha.ledger import snapshots
-from wampha.ledger.engine import COMMAND, NO_OP, SUCCESS, Engine
+from wampha.ledger.engine import COMMAND, NO_OP, SUCCESS
 from wampha.ledger.frames import Answer, Append, Forwarded, Piece, Placed, RequestVote, Taken, Vote
-from wampha.ledger.pysyncobj_adapter import REPAIRS, Options, check_library
+from wampha.ledger.pysyncobj_adapter import REPAIRS, check_library
 from wampha.ledger.snapshots import LOG_TIMES_MAX, UNKNOWN_OUTCOME
 from wampha.ledger.timing import Timing
-from wampha.metrics import Counters
 
 
 @pytest.fixture(params=[True, False], ids=["with", "without"])
@@ -208,7 +206,7 @@ class TestAnswers:
     def test_rule_40_a_new_life_has_acknowledged_nothing(self) -> None:
         bench = self.a_leader()
         bench.engine.received("b", Answer(1, 6, False, True), False)
-        bench.engine.forget("b")
+        bench.engine.reset_match_index("b")
         assert self.match_index(bench) == 0
 
     def test_answers_of_unknown_observers_are_dropped(self) -> None:
@@ -398,7 +396,7 @@ class TestSentSnapshots:
         bench.engine.tick()
         assert self.pieces(bench) == []
         bench.engine.received("b", Taken(1, index, 2), False)
-        bench.time += snapshots.AGAIN_S + 0.1
+        bench.time += snapshots.RESEND_S + 0.1
         bench.engine.tick()
         assert [piece.number for piece in self.pieces(bench)] == [2]
         bench.engine.received("b", Taken(1, index, 0), False)
@@ -449,7 +447,7 @@ class TestSentSnapshots:
         assert bench.counters["log_cuts_forced"]
         assert max(lengths) <= 10 * LOG_TIMES_MAX + 3
         bench.sent.clear()
-        bench.time += snapshots.AGAIN_S
+        bench.time += snapshots.RESEND_S
         bench.engine.tick()
         assert self.pieces(bench)[0].snapshot > index
 
@@ -595,20 +593,7 @@ def test_a_leader_tells_a_peer_that_wants_to_know_where_its_command_is() -> None
 
 def test_a_node_alone_commits_at_once() -> None:
     settled: list[int] = []
-    engine = Engine(
-        name="a",
-        voters=("a",),
-        timing=Timing.of(),
-        now=lambda: 100.0,
-        chance=random.Random(1),
-        send=lambda peer, body: True,
-        apply=lambda index, command: None,
-        snapshot=lambda: Pieces([]),
-        restore=lambda: Pieces([]),
-        counters=Counters(),
-        recovering=False,
-        options=Options(),
-    )
+    engine = Bench(voters=("a",), creep=0.0).engine
     engine.campaign(0)
     engine.propose(b"x", lambda result, code: settled.append(code))
     engine.tick()

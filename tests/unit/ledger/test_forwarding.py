@@ -17,11 +17,11 @@ from wampha.ledger.pysyncobj_adapter import GROUP_BYTES_MAX, QUEUED_MAX
 A, B, C, D = (COMMAND + letter for letter in (b"a", b"b", b"c", b"d"))
 
 
-def a_follower(grouping: int = 1) -> Bench:
+def a_follower(batching_term: int = 1) -> Bench:
     """It follows b in term 1, which reads groups if this is the term."""
     bench = Bench()
     bench.append(1, (1, 0))
-    bench.engine.grouping = grouping
+    bench.engine.batching_term = batching_term
     bench.sent.clear()
     return bench
 
@@ -60,10 +60,10 @@ class TestFollower:
         assert (forwarded.command, forwarded.more) == (A, (B, C))
 
     def test_they_go_one_by_one_until_the_leader_of_this_term_has_said_that_it_reads_groups(self) -> None:
-        bench = a_follower(grouping=-1)
+        bench = a_follower(batching_term=-1)
         singles, _ = propose(bench, b"a", b"b")
         assert [(each.command, each.more) for each in singles] == [(A, ()), (B, ())]
-        bench.engine.grouping = 1
+        bench.engine.batching_term = 1
         assert len(propose(bench, b"a", b"b")[0]) == 1
         bench.append(2, (1, 0))  # another leader, perhaps of an older release
         singles, _ = propose(bench, b"a", b"b")
@@ -167,21 +167,21 @@ class TestLeader:
 
     def test_what_does_not_fit_into_the_queue_is_answered_at_once(self) -> None:
         bench = a_leader()
-        bench.engine.hold(True)
+        bench.engine.hold_commands(True)
         for _ in range(QUEUED_MAX - 2):
             bench.engine.propose(b"own", lambda result, code: None)
         bench.engine.received("c", Forwarded(A, 7, (B, C, D)), False)
         assert bench.taken(Placed) == [Placed(request, FAIL_REASON.QUEUE_FULL, 0, 0) for request in (9, 10)]
-        bench.engine.hold(False)
+        bench.engine.hold_commands(False)
         bench.engine.tick()
         assert bench.taken(Placed) == [Placed(7, None, 1 + QUEUED_MAX, 1, 2)]
 
     def test_who_leads_no_more_refuses_each_of_them(self) -> None:
         bench = a_leader()
-        bench.engine.hold(True)
+        bench.engine.hold_commands(True)
         bench.engine.received("c", Forwarded(A, 7, (B,)), False)
         bench.append(2, (1, 0))
-        bench.engine.hold(False)
+        bench.engine.hold_commands(False)
         bench.engine.tick()
         assert bench.taken(Placed) == [Placed(request, FAIL_REASON.NOT_LEADER, 0, 0) for request in (7, 8)]
 

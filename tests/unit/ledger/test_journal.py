@@ -18,7 +18,7 @@ from twisted.logger import LogLevel, capturedLogs
 from tests.support.nodes import eventually
 from wampha.errors import StartError
 from wampha.ledger import journal as module
-from wampha.ledger.journal import AGAIN_S, Journal
+from wampha.ledger.journal import RETRY_S, Journal
 from wampha.ledger.journal_file import HEAD, Frame, pack
 from wampha.metrics import Counters
 from wampha.state.commands import (
@@ -53,9 +53,9 @@ def soon(holds: Callable[[], Any]) -> None:
 class Process:
     """One life of a node: a machine, and the journal that outlives it."""
 
-    def __init__(self, folder: Path, wall_ms: Callable[[], int] = lambda: NOW_MS) -> None:
+    def __init__(self, directory: Path, wall_ms: Callable[[], int] = lambda: NOW_MS) -> None:
         self.machine = Machine(Counters())
-        self.journal = Journal(folder, self.machine, wall_ms)
+        self.journal = Journal(directory, self.machine, wall_ms)
         self.index = self.journal.index
         self.owner = Owner("node", self.index + 1)
         self.execute(Up(self.owner, (), "", "", self.machine.reads))
@@ -83,14 +83,14 @@ class Process:
 
     def rewrite(self, now: float = 0.0) -> None:
         """Write the file anew, to the end."""
-        self.journal._begin(self.index)
+        self.journal._begin_rewrite(self.index)
         self.settle(now)
 
     def settle(self, now: float = 0.0) -> None:
         while self.journal._encoder:
             self.journal.ticked(now, self.index)
         writer = self.journal._writer
-        soon(lambda: writer.failure or (writer.waiting == 0 and writer.replaced == self.journal._replaced))
+        soon(lambda: writer.failure or (writer.queued_bytes == 0 and writer.replaced == self.journal._replaced))
 
 
 def event(publication: int, topic: str, *, lists: bytes = b"", data: bytes = b"x") -> KeptEvent:
@@ -157,8 +157,8 @@ _STEPS = st.lists(
 @settings(max_examples=40)
 @given(_STEPS)
 def test_after_any_history_it_is_as_if_there_had_been_no_restart(steps: list[tuple[Any, ...]]) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        node, publications = Process(Path(folder)), 0
+    with tempfile.TemporaryDirectory() as directory:
+        node, publications = Process(Path(directory)), 0
         for kind, *of in steps:
             if kind == "keep":
                 publications += 1
@@ -175,7 +175,7 @@ def test_after_any_history_it_is_as_if_there_had_been_no_restart(steps: list[tup
                 node.rewrite()
             else:
                 node.end()
-                before, node = node, Process(Path(folder))
+                before, node = node, Process(Path(directory))
                 assert content(node.machine) == content(before.machine)
         node.end()
 
@@ -185,21 +185,21 @@ def test_a_file_that_ends_anywhere_has_all_that_is_whole(tmp_path: Path) -> None
     node, contents, ends = Process(tmp_path / "whole"), [], []
     for number in range(4):
         contents.append(content(node.machine))
-        soon(lambda: node.journal._writer.waiting == 0)
+        soon(lambda: node.journal._writer.queued_bytes == 0)
         ends.append((tmp_path / "whole" / "journal").stat().st_size)
         node.keep(retained(number, f"com.h.{number}"))
     node.end()
     whole = (tmp_path / "whole" / "journal").read_bytes()
     for length in range(0, ends[-1] + 1, 7):
-        folder = tmp_path / str(length)
-        folder.mkdir()
-        (folder / "journal").write_bytes(whole[:length])
-        later = Process(folder)
+        directory = tmp_path / str(length)
+        directory.mkdir()
+        (directory / "journal").write_bytes(whole[:length])
+        later = Process(directory)
         expected = [content for content, end in zip(contents, ends, strict=True) if end <= max(length, len(HEAD))]
         assert content(later.machine) == expected[-1]
         later.keep(retained(9, "com.h.new"))
         later.end()
-        again = Process(folder)
+        again = Process(directory)
         assert content(again.machine) == content(later.machine), "what comes behind the torn end can be read"
         again.end()
 
@@ -207,7 +207,7 @@ def test_a_file_that_ends_anywhere_has_all_that_is_whole(tmp_path: Path) -> None
 def test_a_changed_octet_ends_the_file_there(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(retained(1))
-    soon(lambda: node.journal._writer.waiting == 0)
+    soon(lambda: node.journal._writer.queued_bytes == 0)
     good = (tmp_path / "journal").stat().st_size
     node.keep(retained(2))
     node.end()
@@ -263,11 +263,11 @@ def test_a_damaged_snapshot_is_copied_and_what_follows_is_kept(tmp_path: Path) -
 def test_whatever_stands_in_the_file_the_node_starts_or_says_why_not(
     written: list[tuple[int, bytes]], rest: bytes
 ) -> None:
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         pieces = [pack(Frame(kind, NOW_MS, data)) for kind, data in written]
-        (Path(folder) / "journal").write_bytes(HEAD + b"".join(pieces) + rest)
+        (Path(directory) / "journal").write_bytes(HEAD + b"".join(pieces) + rest)
         try:
-            node = Process(Path(folder))
+            node = Process(Path(directory))
         except StartError:
             return
         node.keep(retained(1))
@@ -313,7 +313,7 @@ def test_it_is_written_anew_when_it_has_grown_long(tmp_path: Path, monkeypatch: 
     node = Process(tmp_path)
     for number in range(300):
         node.keep(retained(number, data=b"x" * 200))
-        node.journal.ticked(number * AGAIN_S, node.index)
+        node.journal.ticked(number * RETRY_S, node.index)
         node.settle()
     node.end()
     assert (tmp_path / "journal").stat().st_size < 20_000
@@ -337,16 +337,16 @@ def test_restarts_do_not_put_off_that_it_is_written_anew(tmp_path: Path, monkeyp
 
 def test_writing_it_anew_ends_under_any_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "WAITING_BYTES_MAX", 400_000)
-    monkeypatch.setattr(module, "_HURRY_BYTES", 20_000)
+    monkeypatch.setattr(module, "_SPEED_UP_BYTES", 20_000)
     node = Process(tmp_path)
     for number in range(200):
         node.keep(Entrusted("realm1", event(number, f"com.{number}", data=b"x" * 60_000), True, ()))
-    soon(lambda: node.journal._writer.waiting == 0)
-    node.journal._begin(node.index)
+    soon(lambda: node.journal._writer.queued_bytes == 0)
+    node.journal._begin_rewrite(node.index)
     while node.journal._encoder:
         node.keep(*[retained(1000 + number, data=b"x" * 1000) for number in range(50)])
         node.journal.ticked(0.0, node.index)
-        soon(lambda: node.journal._writer.waiting == 0)
+        soon(lambda: node.journal._writer.queued_bytes == 0)
     node.settle()
     assert node.journal._writer.replaced == 1
     node.end()
@@ -360,7 +360,7 @@ def test_a_file_that_somebody_takes_away_is_written_anew(tmp_path: Path, harm: s
     path = tmp_path / "journal"
     node = Process(tmp_path)
     node.keep(retained(1))
-    soon(lambda: node.journal._writer.waiting == 0)
+    soon(lambda: node.journal._writer.queued_bytes == 0)
     if harm == "removed":
         path.unlink()
     elif harm == "moved":
@@ -391,14 +391,14 @@ def test_a_process_that_was_killed_leaves_no_half_of_a_file(tmp_path: Path) -> N
 def test_a_full_disk_is_told_once_and_made_good(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(retained(1))
-    soon(lambda: node.journal._writer.waiting == 0)
+    soon(lambda: node.journal._writer.queued_bytes == 0)
     writer = node.journal._writer
     writer._file.close()
     writer._file = open("/dev/full", "wb")  # noqa: SIM115 - the writer closes it
     with capturedLogs() as logs:
         node.keep(retained(2))
         soon(lambda: writer.failure is not None)
-        node.journal._again_at = 5.0
+        node.journal._retry_at = 5.0
         for now in (1.0, 2.0, 3.0):
             node.journal.ticked(now, node.index)
         node.keep(retained(3, "com.h.b"))
@@ -416,7 +416,7 @@ def test_a_full_disk_is_told_once_and_made_good(tmp_path: Path) -> None:
 def test_what_a_full_disk_lacks_is_made_good_by_a_stop_at_the_latest(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(retained(1))
-    soon(lambda: node.journal._writer.waiting == 0)
+    soon(lambda: node.journal._writer.queued_bytes == 0)
     node.journal._writer._file.close()
     node.journal._writer._file = open("/dev/full", "wb")  # noqa: SIM115 - the writer closes it
     node.keep(retained(2, "com.h.b"))
@@ -430,7 +430,7 @@ def test_what_a_full_disk_lacks_is_made_good_by_a_stop_at_the_latest(tmp_path: P
 def test_a_file_that_was_given_up_leaves_nothing_in_the_next_one(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(Entrusted("realm1", event(1, "com.a", data=b"x" * 3000), True, ()))
-    node.journal._begin(node.index)
+    node.journal._begin_rewrite(node.index)
     for _ in range(2):  # the beginning, and the event
         node.journal.ticked(0.0, node.index)
     node.keep(Clear("realm1", "exact", "com.a"))
@@ -444,20 +444,20 @@ def test_a_file_that_was_given_up_leaves_nothing_in_the_next_one(tmp_path: Path)
 
 def test_a_disk_that_hangs_holds_nobody_up_and_gets_all_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "WAITING_BYTES_MAX", 5000)
-    node, go_on = Process(tmp_path), []
+    node, released = Process(tmp_path), []
     writer = node.journal._writer
 
     def hang(_: bytes) -> None:
-        soon(lambda: bool(go_on))
+        soon(lambda: bool(released))
 
-    writer._ask(hang, b"")
+    writer._queue(hang, b"")
     for number in range(100):
         node.keep(retained(number, data=b"x" * 100))
     assert node.journal._gap
     node.journal.ticked(0.0, node.index)
-    go_on.append(True)
+    released.append(True)
     node.settle()
-    node.journal.ticked(AGAIN_S + 1, node.index)
+    node.journal.ticked(RETRY_S + 1, node.index)
     node.settle()
     node.end()
     later = Process(tmp_path)
@@ -468,15 +468,15 @@ def test_a_disk_that_hangs_holds_nobody_up_and_gets_all_later(tmp_path: Path, mo
 def test_a_folder_stays_taken_while_the_disk_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What is written late must not come into the file of the next process."""
     monkeypatch.setattr(module, "_CLOSE_S", 0.01)
-    node, go_on = Process(tmp_path), []
-    node.journal._writer._ask(lambda _: soon(lambda: bool(go_on)), b"")
+    node, released = Process(tmp_path), []
+    node.journal._writer._queue(lambda _: soon(lambda: bool(released)), b"")
     node.keep(retained(1))
     with capturedLogs() as logs:
         node.end()
     assert [line["failure"] for line in logs] == ["the disk takes too long"]
     with pytest.raises(StartError, match="another process has the folder"):
         Process(tmp_path)
-    go_on.append(True)
+    released.append(True)
     monkeypatch.undo()
     node.journal.close(node.index)
     Process(tmp_path).end()
@@ -537,15 +537,15 @@ def test_files_of_the_first_format_are_read(tmp_path: Path) -> None:
 
 def write_example(path: Path) -> None:
     """How that file was made: `python -m tests.unit.ledger.test_journal FILE`."""
-    folder = path.with_name("example")
-    node = Process(folder)
+    directory = path.with_name("example")
+    node = Process(directory)
     node.keep(retained(1, data=b"\x01one"))
     node.remember(b"cookie", periods=10_000_000)
     node.rewrite()
     node.keep(retained(2, "com.h.b", data=b"\x01two"), retained(3, data=b"\x01three"))
     node.end()
-    (folder / "journal").replace(path)
-    shutil.rmtree(folder)
+    (directory / "journal").replace(path)
+    shutil.rmtree(directory)
 
 
 if __name__ == "__main__":

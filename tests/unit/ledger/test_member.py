@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 
 import pytest
 
@@ -27,31 +28,31 @@ class TestProposals:
         settled(Outcome.TAKEN, 0)
         settled(Outcome.OK, 0)
         assert self.told == []
-        self.proposals.tell()
+        self.proposals.run_callbacks()
         self.proposals.expire(99.0)
-        self.proposals.tell()
+        self.proposals.run_callbacks()
         assert self.told == [Outcome.TAKEN]
 
     @pytest.mark.parametrize("code", range(1, 8))
     def test_every_error_code_of_the_engine_means_unknown(self, code: int) -> None:
         self.proposals.add(self.told.append, 10.0)(None, code)
-        self.proposals.tell()
+        self.proposals.run_callbacks()
         assert self.told == [Outcome.UNKNOWN]
         assert self.counters["proposals_unknown"] == 1
 
     def test_an_apply_that_failed_means_unknown(self) -> None:
         self.proposals.add(self.told.append, 10.0)(None, 0)
-        self.proposals.tell()
+        self.proposals.run_callbacks()
         assert self.told == [Outcome.UNKNOWN]
 
     def test_silence_means_unknown_at_the_deadline(self) -> None:
         settled = self.proposals.add(self.told.append, 10.0)
         self.proposals.expire(10.99)
-        self.proposals.tell()
+        self.proposals.run_callbacks()
         assert self.told == []
         self.proposals.expire(11.0)
         settled(Outcome.OK, 0)
-        self.proposals.tell()
+        self.proposals.run_callbacks()
         assert self.told == [Outcome.UNKNOWN]
 
     def test_outcomes_come_in_the_order_in_which_they_were_decided(self) -> None:
@@ -60,21 +61,21 @@ class TestProposals:
         for number in (2, 0):
             settle[number](Outcome.OK, 0)
         self.proposals.abandon()
-        self.proposals.tell()
+        self.proposals.run_callbacks()
         assert order == [2, 0, 1, 3]
 
     def test_a_callback_may_propose_again(self) -> None:
         self.proposals.add(lambda outcome: self.proposals.add(self.told.append, 10.0)(outcome, 0), 10.0)(Outcome.OK, 0)
-        self.proposals.tell()
+        self.proposals.run_callbacks()
         assert self.told == []
-        self.proposals.tell()
+        self.proposals.run_callbacks()
         assert self.told == [Outcome.OK]
 
     @pytest.mark.logs_errors
     def test_a_failing_callback_keeps_no_other_from_its_outcome(self) -> None:
         self.proposals.add(lambda outcome: 1 / 0 and None, 10.0)(Outcome.OK, 0)
         self.proposals.add(self.told.append, 10.0)(Outcome.OK, 0)
-        self.proposals.tell()
+        self.proposals.run_callbacks()
         assert self.told == [Outcome.OK]
         assert self.counters["ledger_failures"] == 1
 
@@ -86,8 +87,7 @@ class TestMembership:
         self.clock = VirtualClock()
         self.tables = Tables()
         self.membership = MembershipProposals(
-            propose=lambda command, outcome: self.proposed.append((command, outcome)),
-            refused=self.refused.append,
+            ledger=SimpleNamespace(propose=lambda *call: self.proposed.append(call), up_refused=self.refused.append),
             clock=self.clock,
             leave_s=2.0,
             address="a:1",
@@ -97,27 +97,27 @@ class TestMembership:
 
     def test_up_is_proposed_until_the_row_is_there_one_at_a_time(self) -> None:
         for _ in range(3):
-            self.membership.come_up(ME, (5, 6), self.tables)
+            self.membership.propose_up(ME, (5, 6), self.tables)
         [(command, outcome)] = self.proposed
         assert command == Up(ME, (5, 6), "a:1", "1")
         outcome(Outcome.UNKNOWN)
-        self.membership.come_up(ME, (5, 6), self.tables)
+        self.membership.propose_up(ME, (5, 6), self.tables)
         assert len(self.proposed) == 2
         self.proposed[1][1](Outcome.OK)
         self.tables.up[ME] = 7
-        self.membership.come_up(ME, (5, 6), self.tables)
+        self.membership.propose_up(ME, (5, 6), self.tables)
         assert len(self.proposed) == 2
         assert not self.refused
 
     def test_the_refusal_of_a_dead_incarnation_is_told(self) -> None:
-        self.membership.come_up(ME, (), self.tables)
+        self.membership.propose_up(ME, (), self.tables)
         self.proposed[0][1](Outcome.DEAD)
         assert self.refused == [ME]
 
     def test_down_is_proposed_once_in_its_term(self) -> None:
         other = Owner("b", 2)
         for _ in range(3):
-            self.membership.remove_node([other], 4)
+            self.membership.propose_down([other], 4)
         [(command, outcome)] = self.proposed
         assert command == Down(other, 4)
         outcome(Outcome.DEAD)  # somebody else's was applied before

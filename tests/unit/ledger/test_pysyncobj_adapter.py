@@ -5,8 +5,8 @@ from __future__ import annotations
 import io
 import os
 import pickle
-import random
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import pysyncobj.journal
 import pysyncobj.pickle
@@ -14,13 +14,11 @@ import pysyncobj.serializer
 import pytest
 from pysyncobj.node import Node
 
+from tests.unit.ledger.harness import make_context
 from wampha.ledger import pysyncobj_adapter
 from wampha.ledger.engine import Engine
 from wampha.ledger.frames import Append, Forwarded, Piece
-from wampha.ledger.pysyncobj_adapter import Options
-from wampha.ledger.timing import Timing
-from wampha.metrics import Counters
-from wampha.state.machine import Machine, Restoring
+from wampha.state.machine import Machine
 
 MARK = "WAMPHA_TEST_EXECUTED"
 
@@ -60,22 +58,11 @@ def test_the_functions_of_the_library_refuse_a_pickle(data: bytes) -> None:
 @pytest.mark.parametrize("data", HOSTILE, ids=range(len(HOSTILE)))
 def test_no_message_of_a_peer_executes_a_pickle(data: bytes) -> None:
     applied: list[bytes] = []
-    counters = Counters()
+    context = make_context(SimpleNamespace(now=iter(range(1000, 10**9)).__next__))
+    counters = context.counters
     machine = Machine(counters)
-    engine = Engine(
-        name="a",
-        voters=("a", "b", "c"),
-        timing=Timing.of(),
-        now=iter(range(1000, 10**9)).__next__,
-        chance=random.Random(1),
-        send=lambda peer, body: True,
-        apply=lambda index, command: applied.append(command),
-        snapshot=machine.begin_snapshot,
-        restore=lambda: Restoring(machine),
-        counters=counters,
-        recovering=False,
-        options=Options(),
-    )
+    machine.apply = lambda index, command: applied.append(command)
+    engine = Engine(context, SimpleNamespace(send_raft=lambda peer, body: True), machine, recovering=False)
     engine.peer_up("b")
     for kind in range(5):  # every type of log entry that the library knows, and one that it does not
         engine.received("b", Append(1, 2 + kind, 1 + kind, min(kind, 1), ((bytes([kind]) + data, 2 + kind, 1),)), False)

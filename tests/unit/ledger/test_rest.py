@@ -20,13 +20,13 @@ TIMING = Timing.of()
 def turns(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """How often each node has gone through its whole ledger."""
     counted: Counter[str] = Counter()
-    turn = RaftLedger._turn_now
+    turn = RaftLedger._process
 
     def count(ledger: RaftLedger) -> None:
         counted[ledger.owner.name] += 1
         turn(ledger)
 
-    monkeypatch.setattr(RaftLedger, "_turn_now", count)
+    monkeypatch.setattr(RaftLedger, "_process", count)
     return counted
 
 
@@ -91,7 +91,7 @@ def test_a_known_heartbeat_is_answered_and_postpones_the_next_candidacy() -> Non
         bench.time += TIMING.append_s
         bench.append(1, (3, 1), commit=3)
         assert bench.taken(Answer) == [answer]
-        assert bench.engine.heard == pytest.approx(bench.time, abs=0.001)
+        assert bench.engine.last_append_at == pytest.approx(bench.time, abs=0.001)
         assert not bench.engine.election_due()
     assert bench.log() == log
     bench.time += TIMING.election_max_s
@@ -104,16 +104,16 @@ def test_a_leader_leaves_it_to_the_library_to_send_what_somebody_lacks() -> None
     bench.engine.tick()
     end = bench.engine.log_end[1]
     bench.time += TIMING.append_s
-    assert not bench.engine.prolong()  # nobody has confirmed anything yet
+    assert not bench.engine.send_idle_heartbeat()  # nobody has confirmed anything yet
     for voter in "bc":
         bench.engine.received(voter, Answer(1, end + 1, False, True), False)
     bench.engine.tick()
     bench.sent.clear()
-    assert not bench.engine.prolong()  # it has just sent
+    assert not bench.engine.send_idle_heartbeat()  # it has just sent
     bench.time += TIMING.append_s
-    assert bench.engine.prolong()
+    assert bench.engine.send_idle_heartbeat()
     assert [(peer, body.previous_index, body.entries) for peer, body in bench.sent] == [("b", end, ()), ("c", end, ())]
     bench.engine.propose(b"x", lambda result, code: None)
     bench.engine.tick()
     bench.time += TIMING.append_s
-    assert not bench.engine.prolong()
+    assert not bench.engine.send_idle_heartbeat()

@@ -17,7 +17,7 @@ def suspended() -> bool:
 def seconds_until_too_long(suspension: Suspension) -> float:
     """Look at each tick."""
     passed_s = TIMING.tick_s
-    while not suspension.lasts_too_long(TIMING.tick_s, suspended):
+    while not suspension.timed_out(TIMING.tick_s, suspended):
         assert passed_s < 60.0, "never"
         passed_s += TIMING.tick_s
     return passed_s
@@ -26,16 +26,16 @@ def seconds_until_too_long(suspension: Suspension) -> float:
 @pytest.mark.parametrize(("leading", "lease_s"), [(False, TIMING.granted_s), (True, TIMING.leader_lease_s)])
 def test_rule_4_it_is_given_what_its_lease_was_shorter_than_the_longest(leading: bool, lease_s: float) -> None:
     suspension = Suspension(TIMING)
-    suspension.served(leading=leading)
+    suspension.on_serving(leading=leading)
     most_s = TIMING.suspended_s + TIMING.lease_s - lease_s
     assert seconds_until_too_long(suspension) == pytest.approx(most_s, abs=2 * TIMING.tick_s)
 
 
-@pytest.mark.parametrize("begun_anew", [False, True])
-def test_an_incarnation_that_never_served_may_take_its_time(begun_anew: bool) -> None:
+@pytest.mark.parametrize("was_reset", [False, True])
+def test_an_incarnation_that_never_served_may_take_its_time(was_reset: bool) -> None:
     suspension = Suspension(TIMING)
-    if begun_anew:
-        suspension.served(leading=False)
-        suspension.begin_anew()
+    if was_reset:
+        suspension.on_serving(leading=False)
+        suspension.reset()
     for _ in range(1000):
-        assert not suspension.lasts_too_long(TIMING.tick_s, suspended)
+        assert not suspension.timed_out(TIMING.tick_s, suspended)

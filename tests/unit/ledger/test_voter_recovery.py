@@ -10,7 +10,7 @@ from wampha.ledger.voter_recovery import VoterRecoveries
 def asked(
     voter_recoveries: VoterRecoveries, life: int = 5, applied: int = 20, *, quorum_time: float, now: float
 ) -> int | None:
-    return voter_recoveries.asked("b", life, applied, last_index=20 + int(now), quorum_time=quorum_time, now=now)
+    return voter_recoveries.on_request("b", life, applied, last_index=20 + int(now), quorum_time=quorum_time, now=now)
 
 
 def test_rule_43_a_life_is_opened_once_a_majority_confirmed_the_leader_after_it_first_asked() -> None:
@@ -37,8 +37,8 @@ def test_another_life_begins_anew() -> None:
 def test_rule_44_the_vote_of_the_term_is_the_leaders() -> None:
     bench = Bench(recovering=True)
     bench.append(3, (1, 0), (2, 3))
-    bench.engine.open("b")
-    assert bench.engine.votes
+    bench.engine.restore_vote("b")
+    assert bench.engine.may_vote
     bench.taken(Vote)
     bench.engine.received("c", RequestVote(3, 99, 3), False)
     assert not bench.taken(Vote)

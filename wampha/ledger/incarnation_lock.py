@@ -9,27 +9,37 @@ from __future__ import annotations
 
 import fcntl
 import os
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from wampha.errors import StartError
 from wampha.logger import Logger
 
-KEPT: Final = 20  # incarnations that are read; those before them fall by rule 26
+INCARNATIONS_KEPT: Final = 20  # incarnations that are read; those before them fall by rule 26
 LINE_BYTES: Final = 17  # 64 bits in hexadecimal, and the end of the line
 
 
-class DeathCertificate:
+class IncarnationLog(Protocol):
+    @property
+    def predecessors(self) -> Sequence[int]:
+        """Earlier incarnations of this node that are known to be dead, oldest first."""
+
+    def add(self, incarnation: int) -> None:
+        """Record an incarnation before this process uses it."""
+
+
+class IncarnationLock:
     """Held from its creation until `close`, or until the process ends."""
 
     _log = Logger(namespace="wampha.ledger")
 
-    def __init__(self, folder: Path, name: str) -> None:
-        """Take the lock of the node `name` in `folder`; without it `predecessors` is empty and nothing is written.
+    def __init__(self, directory: Path, name: str) -> None:
+        """Take the lock of the node `name` in `directory`; without it `predecessors` is empty and nothing is written.
 
         Raises StartError if the file cannot be opened.
         """
-        path = folder / f"{name}.incarnations"
+        path = directory / f"{name}.incarnations"
         try:
             self._file: Final = path.open("a+b", buffering=0)
         except OSError as error:
@@ -66,8 +76,8 @@ class DeathCertificate:
     def _read(self) -> tuple[int, ...]:
         """The youngest incarnations, oldest first; the file is cut down to them. A line that is none is left out."""
         length = self._file.seek(0, os.SEEK_END)
-        self._file.seek(max(0, length - KEPT * LINE_BYTES))
-        lines = self._file.read(KEPT * LINE_BYTES).split(b"\n")
+        self._file.seek(max(0, length - INCARNATIONS_KEPT * LINE_BYTES))
+        lines = self._file.read(INCARNATIONS_KEPT * LINE_BYTES).split(b"\n")
         incarnations = tuple(int(line, 16) for line in lines if _is_incarnation(line))
         self._file.truncate(0)
         for incarnation in incarnations:

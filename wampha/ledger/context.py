@@ -1,0 +1,34 @@
+"""The settings and services that all parts of a Raft ledger share."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Protocol
+
+import attrs
+
+from wampha.ledger.frames import RaftBody
+from wampha.ledger.pysyncobj_adapter import Options
+from wampha.ledger.timing import Timing
+from wampha.metrics import Counters
+from wampha.routing.ports import Clock
+
+
+@attrs.frozen(eq=False, kw_only=True)
+class LedgerContext:
+    name: str  # of this node; a node that is not among the voters is an observer
+    voters: tuple[str, ...]
+    timing: Timing
+    clock: Clock
+    rng: Random
+    counters: Counters
+    options: Options
+
+    def election_timeout(self) -> float:
+        """Return a random election timeout in seconds."""
+        return self.rng.uniform(self.timing.election_min_s, self.timing.election_max_s)
+
+
+class RaftSender(Protocol):
+    def send_raft(self, peer: str, body: RaftBody) -> bool:
+        """Queue a Raft message for a peer, without calling back. Return False if there is no link to the peer."""

@@ -19,6 +19,7 @@ import pytest
 from cryptography import x509
 
 from tests.support.nodes import SECRET, Cluster, NodeProcess, eventually
+from tests.support.ports import free_ports
 from tests.support.tlsoffers import (
     NEW_SUITES,
     OLD_SUITES,
@@ -340,6 +341,23 @@ def test_certificates_and_even_the_authority_change_by_sighup_and_no_link_is_los
         assert links_of(node) == links
     cluster["c"].stop()
     cluster["c"].launch().wait_until_serving()  # new links, with the new files
+    check_undisturbed(cluster)
+
+
+def test_a_client_certificate_does_not_join_where_one_ca_signs_clients_and_nodes(fresh: Callable[[], Cluster]) -> None:
+    cluster = fresh()
+    folder = folder_of(cluster)
+    write(folder, "joe", *Authority.load(folder).sign("joe", [], 30))
+    for node, port in zip(cluster, free_ports(3), strict=True):
+        tls = {"certificate": f"{node.name}.pem", "key": f"{node.name}.key", "client_ca": "ca.pem"}
+        listener = {**node.settings["listeners"][0], "endpoint": f"tcp:{port}:interface=127.0.0.1", "tls": tls}
+        node.settings["listeners"].append(listener)
+    voters = list(cluster.start())
+    reload(cluster["a"])  # the rule must survive a reload
+    joe = cluster.observer("joe", {"secret": None, "tls": tls_of("joe")}).launch()
+    for node in voters:
+        node.wait_for_log(f"is refused: {Refusal.CLIENT.value}")
+    joe.wait_for_log(Refusal.CLIENT.value)
     check_undisturbed(cluster)
 
 

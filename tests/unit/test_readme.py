@@ -39,7 +39,7 @@ LINES = [
     if document != "docs/cli.md"  # is made from the commands; tests/integration/test_help_examples.py runs them
 ]
 FOREIGN = (
-    *(".", "kill", "ln", "pip", "python", "python3", "twistd"),
+    *(".", "cat", "kill", "ln", "pip", "python", "python3", "twistd"),
     *("docker", "helm", "curl", "export", "kubectl", "openssl"),
 )
 SECRETS = {"WAMPHA_SECRET": "0123456789abcdef", "BACKEND_TICKET": "0123456789abcdef"}
@@ -61,8 +61,9 @@ def test_the_encryption_that_is_shown_fits_the_files_that_are_made(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     whole, encrypted = (yaml.safe_load(blocks("yaml", page)[0]) for page in (AUTHENTICATION, TLS))
-    (arguments,) = re.findall(r"^\$ wampha certs (.*)$", TLS, flags=re.MULTILINE)
-    command_at(("certs",)).main(arguments.split(), standalone_mode=False)
+    for arguments in dict.fromkeys(re.findall(r"^\$ wampha certs (.*)$", TLS, flags=re.MULTILINE)):
+        command_at(("certs",)).main(arguments.split(), standalone_mode=False)
+    assert all(Path(file).is_file() for file in yaml.safe_load(blocks("yaml", TLS)[1])["cluster"]["tls"].values())
     Path("config.yaml").write_text(yaml.safe_dump({**whole, **encrypted}))
     command_at(("check",)).main(["-c", "config.yaml"], standalone_mode=False)
 

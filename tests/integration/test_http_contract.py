@@ -75,9 +75,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
             {"path": "/ws", "type": "websocket"},
             *({"path": f"{above}/closed", "type": "json", "value": "closed"} for above in ("", "/api", "/wsgi")),
         ]
-        node = NodeProcess(folder, "single", port, settings)
-        node.expect_log("Traceback|Unhandled|#critical|#error")  # some entries record faults
-        with node.serving():
+        with NodeProcess(folder, "single", port, settings).serving() as node:
             yield node
 
 

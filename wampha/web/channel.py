@@ -39,6 +39,7 @@ class Channel(HttpChannel):
     request_line: Sequence[bytes] = ()  # method, address and version of the present request
     answered = 0  # requests
     was_reset = False  # whether it has ended without an orderly end
+    _dataBuffer: list[bytes]  # noqa: N815 - Twisted's name; input that waits for the current answer
     _successor: Any = None  # the WebSocket connection that has the transport now
     _deaf = False  # whether nothing is read any more
     _last = False  # whether the connection closes behind the present request
@@ -107,8 +108,11 @@ class Channel(HttpChannel):
         super().allContentReceived()
 
     def checkPersistence(self, request: Any, version: bytes) -> bool:  # noqa: N802 - Twisted's name
-        """Whether another request may follow this one."""
-        if self._last or self.refusal is not None:
+        """Return True if another request may follow this one.
+
+        None follows a WebSocket handshake: a proxy in front may already pass on the client's bytes unchecked.
+        """
+        if self._last or self.refusal is not None or request.asks_for_websocket:
             request.responseHeaders.setRawHeaders(b"Connection", [b"close"])
             return False
         persistent: bool = super().checkPersistence(request, version)
@@ -146,8 +150,11 @@ class Channel(HttpChannel):
         self.follow(hand_over(self.leave(), factory, head, age=0, refusal=self.refusal))
 
     def follow(self, successor: Any) -> None:
-        """Who has the transport now gets the rest of what was read."""
+        """Give the transport's new protocol all that the client has sent after the handshake."""
         self._successor = successor
+        early, self._dataBuffer = b"".join(self._dataBuffer), []
+        if early:
+            successor.dataReceived(early)
 
     def leave(self) -> Any:
         """Give the transport away: nothing here writes to it any more."""

@@ -20,7 +20,7 @@ from wampha.logger import Logger, reason_of
 from wampha.web.bodies import IncomingBody
 from wampha.web.context import WebContext
 from wampha.web.origin import origin_of
-from wampha.web.tunnel import Tunnel, endpoint_of, opening_request
+from wampha.web.tunnel import HandshakePool, ServerEnd
 
 _CONNECT_S: Final = 10.0
 _UNUSED_S: Final = 30  # for which a connection to the server waits for the next request; many servers close after 60
@@ -52,19 +52,18 @@ class ReverseProxy(Resource):
     isLeaf = True  # noqa: N815 - Twisted's name
     streams_bodies = True
     takes_websocket = True
+    reuses_connections = True
     _log = Logger(namespace="wampha.web")
 
-    def __init__(self, context: WebContext, agent: Any = None) -> None:
-        """`agent`: what connects to the server, if not the usual way; as Twisted's `Agent`."""
+    def __init__(self, context: WebContext) -> None:
         super().__init__()
         settings = context.settings
         self.body_bytes_max: Final[int] = settings.body_bytes_max
         self.timeout_s: Final[float] = settings.timeout_s
         self.context: Final = context
-        self._agents: Final = tuple(
-            agent or Agent(context.reactor, connectTimeout=_CONNECT_S, pool=connection_pool(context.reactor, kept))
-            for kept in (False, True)
-        )
+        self._fresh: Final = self.agent_for(connection_pool(context.reactor, kept=False))
+        self._reusing: Final = self.agent_for(connection_pool(context.reactor, kept=self.reuses_connections))
+        self._handshakes: Final = self.agent_for(HandshakePool())
         self._url: Final[bytes] = settings.url.encode()
         self._path: Final = settings.path.rstrip("/").encode()
         self._requests_max: Final[int] = settings.requests_max
@@ -72,31 +71,32 @@ class ReverseProxy(Resource):
 
     def render(self, request: Any) -> object:
         """Pass any method on."""
-        refusal = request.settle() if request.asks_for_websocket else None
-        if refusal is None and (self._requests >= self._requests_max or not self.context.descriptors.take()):
-            refusal = "Too many requests at the moment; try again."
-        if refusal is not None:
+        if self._requests >= self._requests_max or not self.context.descriptors.take():
             self.context.counters.add("web_requests_refused")
-            return request.tell(HTTPStatus.SERVICE_UNAVAILABLE, refusal)
+            return request.tell(HTTPStatus.SERVICE_UNAVAILABLE, "Too many requests at the moment; try again.")
         self._requests += 1
-        if request.asks_for_websocket:
-            address = self.address_of(request)
-            tunnel = Tunnel(request, self.context.service, self._ended)
-            opening = opening_request(address, self.headers_for(request))
-            tunnel.open(self.endpoint_for(address), opening, self.say_unreachable)
-        else:
-            request.notifyFinish().addBoth(self._ended)
-            Exchange(self, request).start()
+        request.notifyFinish().addBoth(self.release)
+        Exchange(self, request).start()
         return NOT_DONE_YET
 
-    def _ended(self, _: object = None) -> None:
+    def release(self, _: object = None) -> None:
+        """Free the place of a request or tunnel that has ended."""
         self._requests -= 1
         self.context.descriptors.give_back()
 
+    def agent_for(self, pool: Any) -> Any:
+        """Return an agent that connects to the server through this pool."""
+        return Agent(self.context.reactor, connectTimeout=_CONNECT_S, pool=pool)
+
     def ask(self, request: Any, body: Any) -> Any:
-        """Send a request to the server; gives a Deferred of its answer."""
-        agent = self._agents[body is None and request.method in _REPEATABLE]
-        return agent.request(request.method, self.address_of(request), self.headers_for(request), body)
+        """Send a request to the server. Return a Deferred of its response, or of a `ServerEnd` after a 101."""
+        headers = self.headers_for(request)
+        agent = self._reusing if body is None and request.method in _REPEATABLE else self._fresh
+        if body is None and request.method == b"GET" and request.asks_for_websocket:
+            agent = self._handshakes
+            headers.setRawHeaders(b"Upgrade", [b"websocket"])
+            headers.setRawHeaders(b"Connection", [b"Upgrade"])
+        return agent.request(request.method, self.address_of(request), headers, body)
 
     def address_of(self, request: Any) -> bytes:
         """Where the server has what a request asks for; each step as the client wrote it."""
@@ -106,10 +106,6 @@ class ReverseProxy(Resource):
             below = b"" if self._url.count(b"/") > 2 else b"/"
         address: bytes = self._url + below + question + query
         return address
-
-    def endpoint_for(self, address: bytes) -> Any:
-        """Where a WebSocket connection to this address goes."""
-        return endpoint_of(address, self.context.reactor, _CONNECT_S)
 
     def headers_for(self, request: Any) -> Headers:
         """What the server is told, with the client as we see it."""
@@ -160,14 +156,33 @@ class Exchange(Protocol):
             return
         self._asked.addCallbacks(self._answered, self._failed)
 
+    def _switched(self, server: ServerEnd) -> None:
+        """Give the connection to this client alone, and open the tunnel."""
+        proxy, request = self._proxy, self._request
+        if self._over:
+            server.transport.abortConnection()
+        elif (refusal := request.settle()) is not None:
+            server.transport.abortConnection()
+            proxy.context.counters.add("web_requests_refused")
+            self._refuse(HTTPStatus.SERVICE_UNAVAILABLE, refusal)
+        else:
+            self._end()
+            server.open_tunnel(request.channel, proxy.context.service, proxy.release)
+
     def _answered(self, response: Any) -> None:
+        if isinstance(response, ServerEnd):
+            self._switched(response)
+            return
         if self._over:
             response.deliverBody(self)
             self.transport.loseConnection()
             return
         request = self._request
         request.setResponseCode(response.code, response.phrase)
+        closing = request.responseHeaders.hasHeader(b"Connection")
         request.responseHeaders = passed_on(response.headers)
+        if closing:
+            request.setHeader(b"Connection", b"close")
         for location in response.headers.getRawHeaders(b"location", [])[:1]:
             request.setHeader(b"Location", self._proxy.location_for(location))
         if response.length is not UNKNOWN_LENGTH and request.method != b"HEAD":

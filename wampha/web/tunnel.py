@@ -1,36 +1,27 @@
-"""A WebSocket connection to the server behind a reverse proxy: bytes pass both ways, and nobody looks at them."""
+"""WebSocket through a reverse proxy. Only the server's `101` answer turns the two connections into a tunnel.
+
+Until then the handshake is an ordinary request, and the server gets nothing else that the client sends.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
-from http import HTTPStatus
 from typing import Any, Final, cast
 
-from twisted.internet.endpoints import HostnameEndpoint, wrapClientTLS
 from twisted.internet.protocol import Factory, Protocol, connectionDone
-from twisted.internet.ssl import optionsForClientTLS
 from twisted.python.failure import Failure
-from twisted.web.client import URI
-from twisted.web.http_headers import Headers
+from twisted.web import client
 
+from wampha.limits import KIB
 from wampha.transport.listener import hand_over
 from wampha.transport.listener_context import Service
 
-
-def endpoint_of(address: bytes, reactor: Any, timeout_s: float) -> Any:
-    """Where to connect to for an address that begins with http:// or https://."""
-    uri = URI.fromBytes(address)
-    host = uri.host.decode("ascii")
-    endpoint: Any = HostnameEndpoint(reactor, host, uri.port, timeout=timeout_s)
-    return wrapClientTLS(optionsForClientTLS(host), endpoint) if uri.scheme == b"https" else endpoint
-
-
-def opening_request(address: bytes, headers: Headers) -> bytes:
-    """The handshake as the server behind gets it: `headers` without those of the connection."""
-    uri = URI.fromBytes(address)
-    lines = [b"GET %b HTTP/1.1" % uri.originForm, b"Host: " + uri.netloc, b"Upgrade: websocket", b"Connection: Upgrade"]
-    lines += [b"%b: %b" % (name, value) for name, values in headers.getAllRawHeaders() for value in values]
-    return b"\r\n".join([*lines, b"", b""])
+_INTERIM_BYTES_MAX: Final = 64 * KIB  # of the head of a 1xx answer
+_INFORMATIONAL: Final = re.compile(rb"HTTP/1\.[01] (1\d\d)")
+_STATUS_BYTES: Final = len(b"HTTP/1.1 101")
+_HEAD_END: Final = re.compile(rb"\n\r?\n")
+_TO_WEBSOCKET: Final = re.compile(rb"\nupgrade:[ \t]*websocket[ \t]*\r?\n", re.IGNORECASE)
 
 
 class _End(Protocol):
@@ -105,41 +96,69 @@ class _ClientEnds:
         self.protocol: Final = protocol
 
 
-class Tunnel:
-    """One WebSocket connection."""
+class ServerEnd(_End):
+    """The connection to the server. It reads 1xx answers itself, because Twisted's HTTP client skips them all."""
 
-    def __init__(self, request: Any, service: Service, ended: Callable[[], None]) -> None:
-        """`ended` is called once, when it is over or has not come about."""
-        self._request: Final = request
-        self._service: Final = service
-        self._ended: Final = ended
-        self._gone = False  # whether the client has given up before there was a connection
-        request.notifyFinish().addErrback(self._client_gone)
+    _http: Any = None  # Twisted's client, unless the server has switched protocols
+    _answer: Any
+    _received: bytes | None = b""  # None once Twisted's client reads the answer
 
-    def open(self, endpoint: Any, opening: bytes, unreachable: Callable[[str], None]) -> None:
-        """Connect to the server, and let it answer; `unreachable` is told why that failed."""
+    def request(self, request: Any) -> Any:
+        """Send the handshake. Return a Deferred of this end if the server accepts it, else of the response."""
+        self._http = cast(Any, client).HTTP11ClientProtocol(lambda _: self.transport.loseConnection())
+        self._http.makeConnection(self.transport)
+        self._answer = self._http.request(request)
+        return self._answer
 
-        def failed(failure: Failure) -> None:
-            if not self._gone:
-                unreachable(failure.getErrorMessage())
-                self._ended()
-                self._request.tell(HTTPStatus.BAD_GATEWAY, "The server behind this path cannot be reached.")
+    def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
+        """Read the answer, or pass data through the tunnel."""
+        if self._http is None:
+            super().dataReceived(data)
+        elif self._received is None:
+            self._http.dataReceived(data)
+        else:
+            self._read_status(self._received + data)
 
-        factory = cast(Any, Factory).forProtocol(_End)
+    def _read_status(self, data: bytes) -> None:
+        while (status := _INFORMATIONAL.match(data)) and (end := _HEAD_END.search(data)) and status[1] != b"101":
+            data = data[end.end() :]
+        self._received = data
+        if status is None:
+            if len(data) >= _STATUS_BYTES:
+                self._received = None
+                self._http.dataReceived(data)
+        elif end is not None and _TO_WEBSOCKET.search(data, 0, end.end()):
+            self._http = None
+            self._answer.callback(self)
+        elif end is not None or len(data) > _INTERIM_BYTES_MAX:
+            self._http.connectionLost(Failure(ConnectionError("its 1xx answer does not switch to WebSocket")))
+            self._http = None
+            self.transport.abortConnection()
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
+        """End the answer or the tunnel."""
+        if self._http is None:
+            super().connectionLost(reason)
+        else:
+            self._http.connectionLost(reason)
+
+    def open_tunnel(self, channel: Any, service: Service, ended: Callable[[], None]) -> None:
+        """Take over the client's connection and send it the 101 answer. Call `ended` when the tunnel closes."""
+        ends = _ClientEnds(lambda: _ClientEnd(service, ended))
+        other = hand_over(channel.leave(), ends, b"", age=0, refusal=channel.refusal)
+        other.join(self)
+        other.transport.write(self._received)
+        self._received = None
+        channel.follow(other)
+
+
+class HandshakePool:
+    """A connection pool for Twisted's `Agent` that opens a new connection for each handshake."""
+
+    persistent = True  # otherwise Twisted adds `Connection: close` to the handshake
+
+    def getConnection(self, key: object, endpoint: Any) -> Any:  # noqa: N802 - Twisted's name
+        """Return a Deferred of a `ServerEnd`."""
+        factory = cast(Any, Factory).forProtocol(ServerEnd)
         factory.noisy = False
-        endpoint.connect(factory).addCallbacks(self._connected, failed, (opening,))
-
-    def _client_gone(self, _: Failure) -> None:
-        self._gone = True
-        self._ended()
-
-    def _connected(self, server: _End, opening: bytes) -> None:
-        if self._gone:
-            server.transport.loseConnection()
-            return
-        server.transport.write(opening)
-        channel = self._request.channel
-        ends = _ClientEnds(lambda: _ClientEnd(self._service, self._ended))
-        client = hand_over(channel.leave(), ends, b"", age=0, refusal=channel.refusal)
-        channel.follow(client)
-        client.join(server)
+        return endpoint.connect(factory)

@@ -5,14 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from twisted.internet import defer
 from twisted.internet.address import IPv4Address
 
 from tests.support.transports import Bench, websocket_request
 from tests.support.website import Connection, Website
 from tests.unit.web.test_proxy import Agent, agent
 from wampha.transport.told_client import ToldClient, introduce
-from wampha.web import proxy
 
 __all__ = ["agent"]  # a fixture
 
@@ -22,13 +20,6 @@ PAGES: tuple[dict[str, Any], ...] = (
     {"path": "/", "type": "info"},
     {"path": "/api", "type": "proxy", "url": "http://127.0.0.1:3000"},
 )
-
-
-class Unanswered:
-    """Where nobody takes a connection."""
-
-    def connect(self, _: object) -> defer.Deferred[Any]:
-        return defer.Deferred()
 
 
 def connect(*, peer: Any = PROXY, header: str = "forwarded", **limits: Any) -> Connection:
@@ -107,15 +98,11 @@ def test_by_the_proxy_protocol_all_requests_of_a_connection_are_its_client_s() -
         assert b"wss://example.com:8080/ws" in line.ask("/", Forwarded="for=6.6.6.6;proto=http;host=evil").body
 
 
-@pytest.mark.parametrize("path", ["/ws", "/api"])
-def test_a_websocket_takes_the_connection_for_its_client(
-    agent: Agent, path: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(proxy.ReverseProxy, "endpoint_for", lambda *_: Unanswered())
+def test_a_websocket_takes_the_connection_for_its_client() -> None:
     line = connect(address_connections_max=1)
     bench = line._website.bench
     assert bench.connection_limit.enter(PROXY, proxy=True) is None
     assert line.ask("/", Forwarded="for=203.0.113.1").status == 200
-    line.send(websocket_request("wamp.2.json", path, "Forwarded: for=203.0.113.2"))
+    line.send(websocket_request("wamp.2.json", "/ws", "Forwarded: for=203.0.113.2"))
     assert line.getPeer() == IPv4Address("TCP", "203.0.113.2", 0)
     assert bench.connection_limit.enter(line.getPeer()) is not None

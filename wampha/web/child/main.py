@@ -36,11 +36,16 @@ reactor: Any = installed
 class OriginalRequest(Request):
     """A request as the node has got it: with the addresses of the client and the listener."""
 
+    channel: Any
+
     def process(self) -> None:
         """All of it has been read."""
         (value,) = self.requestHeaders.getRawHeaders(HEADER, ())
         self.requestHeaders.removeHeader(HEADER)
         self._forceSSL, self.client, self.host = read(value)
+        if self.requestHeaders.hasHeader(b"Upgrade"):
+            # After a 101 the client writes to this connection. It must never send a request, with a header of its own.
+            self.channel.persistent = False
         super().process()
 
     def render(self, resrc: Any) -> None:

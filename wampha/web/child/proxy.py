@@ -28,19 +28,21 @@ class _Endpoints:
 class ProgramProxy(ReverseProxy):
     """All below one path."""
 
+    reuses_connections = False
+
     def __init__(self, context: WebContext) -> None:
         """The program is one more of the node's."""
         self._program: Final = context.programs().add(context.settings)
-        super().__init__(context, Agent.usingEndpointFactory(context.reactor, _Endpoints(self._program)))
+        super().__init__(context)
+
+    def agent_for(self, pool: Any) -> Any:
+        """Return an agent that connects to the program, whatever host the client names."""
+        return Agent.usingEndpointFactory(self.context.reactor, _Endpoints(self._program), pool)
 
     def address_of(self, request: Any) -> bytes:
         """As the client wrote it, its `Host` included."""
         host, uri = origin_of(request).host.encode(), request.uri
         return b"http://%b%b" % (host, uri if uri.startswith(b"/") else b"/" + uri)
-
-    def endpoint_for(self, address: bytes) -> Program:
-        """The program, whatever the client calls it."""
-        return self._program
 
     def headers_for(self, request: Any) -> Headers:
         """As the client wrote them, with a word about its connection."""

@@ -20,6 +20,10 @@ from wampha.limits import KIB, MIB
 from wampha.memory import uncollected
 
 _LIST_BYTES_MAX: Final = 4 * MIB  # of an archive: some 40,000 files, which take 35 MB and half a second of a thread
+# Each directory above a file takes an entry with its whole path. These limits keep that below some 50 MB.
+_NAME_MAX: Final = 1024  # characters
+_DEPTH_MAX: Final = 100
+_DIRECTORIES_MAX: Final = 20_000
 _CHUNK_BYTES: Final = 64 * KIB
 _HEADER: Final = struct.Struct("<4s22xHH")  # before each file: signature, and the lengths of what follows
 _SIGNATURE: Final = b"PK\x03\x04"
@@ -58,6 +62,29 @@ class Member(NamedTuple):
     is_deflated: bool
 
 
+class _Version(NamedTuple):
+    """The state of an archive's file when its list was read."""
+
+    path: str
+    status: os.stat_result
+
+    def check(self, descriptor: int) -> None:
+        """Raise OSError if the open file was written to since then."""
+        before, now = self.status, os.fstat(descriptor)
+        if (now.st_size, now.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
+            raise OSError(errno.EIO, _DAMAGED)
+        # `cp -p` restores the modification time, but not the change time. Renaming or replacing the file alters
+        # the change time too, and leaves the content intact.
+        if now.st_ctime_ns != before.st_ctime_ns and self._is_in_place():
+            raise OSError(errno.EIO, _DAMAGED)
+
+    def _is_in_place(self) -> bool:
+        try:
+            return os.path.samestat(os.stat(self.path), self.status)
+        except OSError:
+            return False
+
+
 class _ListReader(io.FileIO):
     """Reads the list of an archive, and no list that would fill the memory."""
 
@@ -82,9 +109,11 @@ class ZipArchive:
             raise ArchiveError("is no file" if os.path.exists(path) else "is not there")
         try:
             with _ListReader(path) as file, uncollected():
-                self._read_list(file, _steps(folder))
+                self._version: Final = _Version(path, os.fstat(file.fileno()))
                 if digests:
                     _check(file, digests)
+                self._read_list(file, _steps(folder))
+                self._version.check(file.fileno())
                 self._descriptor: Final = os.dup(file.fileno())
         except OSError as error:
             raise ArchiveError(f"cannot be read: {error.strerror or error}") from None
@@ -93,10 +122,14 @@ class ZipArchive:
     def _read_list(self, file: _ListReader, folder: Sequence[str]) -> None:
         at_top: set[str] = set()
         for info in _infos(file):
-            steps = _steps(_name(info))
+            steps = _steps(name := _name(info))
+            if len(name) > _NAME_MAX or len(steps) > _DEPTH_MAX:
+                raise ArchiveError(f"has a name with more than {_NAME_MAX} characters or {_DEPTH_MAX} levels")
             at_top.update(steps[:1])
             if steps[: len(folder)] == folder and len(steps) > len(folder):
                 self._add(info, steps[len(folder) :])
+            if len(self.folders) > _DIRECTORIES_MAX:
+                raise ArchiveError(f"has more than {_DIRECTORIES_MAX} directories")
         if folder and not self.files:
             there = ", ".join(sorted(at_top)[:3]) or "nothing"
             raise ArchiveError(f'has no files in a folder "{"/".join(folder)}"; at its top is {there}', "folder")
@@ -114,7 +147,19 @@ class ZipArchive:
             is_deflated = info.compress_type == ZIP_DEFLATED
             self.files[path] = Member(info.header_offset, info.compress_size, info.file_size, info.CRC, is_deflated)
         for length in range(len(steps) - 1, -1, -1):
-            self.folders.setdefault("/".join(steps[:length]), set()).add(steps[length])
+            names = self.folders.setdefault("/".join(steps[:length]), set())
+            if steps[length] in names:  # so are the directories above
+                break
+            names.add(steps[length])
+
+    @property
+    def is_overwritten(self) -> bool:
+        """Return True if the file was changed in place, so the list is outdated."""
+        try:
+            self._version.check(self._descriptor)
+        except OSError:
+            return True
+        return False
 
     @property
     def unreadable(self) -> str:
@@ -131,7 +176,7 @@ class ZipArchive:
         Raises OSError if it is not where the list says.
         """
         member = self.files[path]
-        packed = _Part(os.dup(self._descriptor), member.packed_bytes)
+        packed = _Part(os.dup(self._descriptor), member.packed_bytes, self._version)
         try:
             packed.find(member.at)
         except OSError:
@@ -197,8 +242,9 @@ class _Part:
 
     closed = False
 
-    def __init__(self, descriptor: int, length: int) -> None:
+    def __init__(self, descriptor: int, length: int, version: _Version | None = None) -> None:
         self._descriptor: Final = descriptor
+        self._version: Final = version
         self._length: Final = length
         self._begin = self._position = 0
 
@@ -212,6 +258,8 @@ class _Part:
     def read(self, size: int, /) -> bytes:
         wanted = min(size, self._length - self._position)
         data = os.pread(self._descriptor, wanted, self._begin + self._position) if wanted > 0 else b""
+        if self._version is not None:  # after the read, so that no byte of another version gets out
+            self._version.check(self._descriptor)
         self._position += len(data)
         return data
 
@@ -250,6 +298,9 @@ class _Inflated(_Packed):
 
     def read(self, size: int, /) -> bytes:
         """Nothing at the end, or if a whole chunk says nothing, as no program writes it."""
+        size = min(size, self._member.bytes - self._position)  # never more than the list says
+        if size <= 0:  # to zlib, 0 means no limit
+            return b""
         packed = self._inflater.unconsumed_tail
         if len(packed) < KIB:
             packed += self._packed.read(_CHUNK_BYTES)

@@ -74,6 +74,8 @@ def node(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
     subscriptions = [
         {"topic": "app.news", "url": f"{server.url}/events", "match": "prefix"},
         {"topic": "app.slow", "url": f"{server.url}/slow"},
+        {"topic": "app.query", "url": f"{server.url}/hook?token=s3cret"},
+        {"topic": "app.user", "url": f"{server.url.replace('//', '//jöe!:s3cret@')}/hook"},  # fails before any lookup
     ]
     forwarder = {"subscriptions": subscriptions, "method": "PUT", "expectedcode": 201}
     settings["components"] = [
@@ -118,6 +120,14 @@ def test_events_are_sent_to_the_server(node: NodeProcess, server: Server, sessio
     sent = ("PUT", "application/json", {"args": [1, "ä"], "kwargs": {"b": None}})
     assert server.events.get(timeout=WITHIN_S) == sent
     node.wait_for_log("forwarder: an event of app.news was answered by .*/events with 200 and not 201", WITHIN_S)
+
+
+def test_the_log_shows_no_secret_of_a_url(node: NodeProcess, session: Session) -> None:
+    for topic in ("app.query", "app.user"):
+        eventually(lambda: session.call("wamp.subscription.match", [topic])[0][0], WITHIN_S, "a subscription")  # noqa: B023
+        session.publish(topic, [])
+        node.wait_for_log(f"an event of {topic} .* http://127.0.0.1:[0-9]+/hook", WITHIN_S)
+    assert "s3cret" not in node.log()
 
 
 def test_calls_are_answered_by_the_server(session: Session) -> None:

@@ -14,6 +14,7 @@ import msgspec
 
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.forward_proxy import ForwardProxy, ProxyFailed, proxy_for
+from wampha.names.urls import shown_url
 
 ANSWER_S: Final = 10.0  # a node waits one second for the others
 ANSWER_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -55,7 +56,7 @@ def _status_at(url: str) -> _Answer:
     except ValueError:
         host, port, parts = None, 0, urlsplit("")
     if parts.scheme != "http" or not host:
-        raise CommandFailed(Exit.USAGE, f'"{url}" should be http://HOST:PORT')
+        raise CommandFailed(Exit.USAGE, f'"{shown_url(url)}" should be http://HOST:PORT')
     try:
         proxy = proxy_for("http", host, port)
         if proxy is not None:
@@ -65,14 +66,14 @@ def _status_at(url: str) -> _Answer:
         failed = failure
     try:  # not every host that is near stands in NO_PROXY
         connection = http.client.HTTPConnection(host, port, timeout=ANSWER_S)
-        return _ask(connection, "GET", "/status", f"no node at {url}", _DEAD)
+        return _ask(connection, "GET", "/status", f"no node at {shown_url(url)}", _DEAD)
     except CommandFailed as directly:
         raise CommandFailed(directly.status, f"{failed}; and without it: {directly}") if failed else directly from None
 
 
 def _status_by(proxy: ForwardProxy, url: str, place: str) -> _Answer:
     make = http.client.HTTPSConnection if proxy.encrypted else http.client.HTTPConnection
-    nobody = f"{proxy} cannot be asked for {url}"
+    nobody = f"{proxy} cannot be asked for {shown_url(url)}"
     answer = _ask(
         make(proxy.host, proxy.port, timeout=ANSWER_S),
         "GET",
@@ -84,7 +85,7 @@ def _status_by(proxy: ForwardProxy, url: str, place: str) -> _Answer:
     if answer.status not in (http.client.OK, http.client.NOT_FOUND):
         demand, location = (", ".join(answer.headers.get_all(name, [])) for name in ("proxy-authenticate", "location"))
         raise CommandFailed(
-            Exit.UNREACHABLE, f"no node at {url}: {proxy.problem(answer.status, place, demand, location)}"
+            Exit.UNREACHABLE, f"no node at {shown_url(url)}: {proxy.problem(answer.status, place, demand, location)}"
         )
     return answer
 

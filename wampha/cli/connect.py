@@ -116,11 +116,11 @@ async def connect(reactor: Any, target: Target) -> Session:
         try:
             return await _join(reactor, url, target)
         except Lost as lost:
-            failures.append(f"{url.text}: {lost}")
+            failures.append(f"{url}: {lost}")
         except Refused as refused:
             if refused.reason not in AWAY:
-                raise CommandFailed(Exit.REFUSED, f"{url.text} refuses: {refused}") from None
-            failures.append(f"{url.text}: {refused}")
+                raise CommandFailed(Exit.REFUSED, f"{url} refuses: {refused}") from None
+            failures.append(f"{url}: {refused}")
     hint = "; --url says where a router is" if [url.text for url in target.urls] == [DEFAULT_URL] else ""
     raise CommandFailed(Exit.UNREACHABLE, "cannot connect to " + "; ".join(failures) + hint)
 

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 import click
 
 from wampha.cli.values import say
+from wampha.names.urls import shown_url
 
 DEFAULT_URL: Final = "ws://127.0.0.1:8080/ws"
 SECRET_FILE_BYTES_MAX: Final = 64 * 1024
@@ -35,6 +36,9 @@ class Url:
     port: int
     path: str | None = None
 
+    def __str__(self) -> str:
+        return shown_url(self.text)
+
     @property
     def encrypted(self) -> bool:
         """Whether TLS is spoken there."""
@@ -48,22 +52,23 @@ class Url:
     @classmethod
     def read(cls, text: str) -> Url:
         """Read a URL; ValueError with a sentence."""
+        shown = shown_url(text)
         try:
             parts = urlsplit(text)
             host, port = parts.hostname, parts.port
         except ValueError as error:
-            raise ValueError(f'"{text}" is no URL: {error}') from None
+            raise ValueError(f'"{shown}" is no URL: {error if shown == text else "check its host and port"}') from None
         if parts.scheme not in _PORTS:
-            raise ValueError(f'"{text}" should begin with ws://, wss://, rs:// or rss://')
+            raise ValueError(f'"{shown}" should begin with ws://, wss://, rs:// or rss://')
         if parts.username is not None or parts.password is not None:
             raise ValueError("a URL should have no user and no password; use --authid and --ticket-file")
         if parts.netloc == "unix:":
             if parts.path in ("", "/") or parts.scheme not in ("ws", "rs"):
-                raise ValueError(f'"{text}" should be ws://unix:/PATH or rs://unix:/PATH: a Unix socket, without TLS')
+                raise ValueError(f'"{shown}" should be ws://unix:/PATH or rs://unix:/PATH: a Unix socket, without TLS')
             return cls(text, parts.scheme, "localhost", 0, parts.path)
         port = port or _PORTS[parts.scheme]
         if not host or not port:
-            raise ValueError(f'"{text}" should name a host{"" if parts.scheme.startswith("ws") else " and a port"}')
+            raise ValueError(f'"{shown}" should name a host{"" if parts.scheme.startswith("ws") else " and a port"}')
         return cls(text, parts.scheme, host, port)
 
 

@@ -45,6 +45,7 @@ from twisted.logger import (  # noqa: E402
 
 from wampha.components import REALM, SOCKET  # noqa: E402
 from wampha.components.functions import Offer, observed  # noqa: E402
+from wampha.names.urls import shown_error, shown_url  # noqa: E402
 
 if TYPE_CHECKING:
     from wampha.components.reach import Router
@@ -117,11 +118,11 @@ class Runner:
         else:
             from wampha.components import reach  # noqa: PLC0415 - few components need it, and all wait for it
 
-            name = router["url"]
+            name = shown_url(router["url"])
             try:
                 endpoint, factory = reach.way(self._loop, router, self._create)
             except Exception as error:  # a file is not there, or no certificate
-                _say(f"cannot connect to {name}: {type(error).__name__}: {error}")
+                _say(f"cannot connect to {name}: {type(error).__name__}: {shown_error(str(error), router['url'])}")
                 return self._stop()
         if isinstance(factory, WampRawSocketClientFactory):
             factory.protocol = Protocol

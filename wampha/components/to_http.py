@@ -25,6 +25,7 @@ from twisted.web.http import PotentialDataLoss
 from twisted.web.http_headers import Headers
 
 from wampha.logger import reason_of
+from wampha.names.urls import shown_error, shown_url
 
 _TIMEOUT_S: Final = 60.0  # from a request to the end of its answer
 _AT_ONCE: Final = 10  # requests for events; servers refuse more connections of one client
@@ -120,16 +121,20 @@ class Forwarder(ApplicationSession):
             await self.subscribe(partial(self._forward, topic, url), topic, options=options)
 
     def _forward(self, topic: str, url: str, *args: Any, **kwargs: Any) -> None:
+        shown = shown_url(url)
         if len(self._turns.waiting) >= _WAITING_EVENTS_MAX:
-            _log.error("an event of {topic} is not sent to {url}, which is too slow", topic=topic, url=url)
+            _log.error("an event of {topic} is not sent to {url}, which is too slow", topic=topic, url=shown)
             return
         body = json.dumps({"args": args, "kwargs": kwargs}, separators=(",", ":"), ensure_ascii=False)
         headers = Headers({"Content-Type": ["application/json"]})
         asked = self._turns.run(self._client.ask, self.config.extra.get("method", "POST"), url, body, headers)
-        asked.addCallback(self._check, topic, url)
+        asked.addCallback(self._check, topic, shown)
         asked.addErrback(
             lambda failure: _log.error(
-                "an event of {topic} did not reach {url}: {why}", topic=topic, url=url, why=reason_of(failure)
+                "an event of {topic} did not reach {url}: {why}",
+                topic=topic,
+                url=shown,
+                why=shown_error(reason_of(failure), url),
             )
         )
 
@@ -172,14 +177,15 @@ class Callee(ApplicationSession):
         base = self.config.extra["baseurl"]
         whole = urljoin(base, url)
         if urlsplit(whole)[:2] != urlsplit(base)[:2]:
-            raise ApplicationError(ApplicationError.INVALID_ARGUMENT, f"url: leads away from {base}")
+            raise ApplicationError(ApplicationError.INVALID_ARGUMENT, f"url: leads away from {shown_url(base)}")
         if params:
             whole += ("&" if urlsplit(whole).query else "?") + urlencode(params, doseq=True)
         given = {name: [value] if isinstance(value, str) else list(value) for name, value in (headers or {}).items()}
         try:
             answer = await self._client.ask(method, whole, body, Headers(given))
         except Exception as error:
-            raise ApplicationError("wamp.error.runtime_error", f"{whole}: {reason_of(Failure(error))}") from None
+            reason = shown_error(reason_of(Failure(error)), whole)
+            raise ApplicationError("wamp.error.runtime_error", f"{shown_url(whole)}: {reason}") from None
         told = {
             name.decode(): [each.decode(_LATIN_1) for each in all_] for name, all_ in answer.headers.getAllRawHeaders()
         }

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 
-from wampha.config.paths import ArchivePath, without_query
+from wampha.config.paths import ArchivePath
+from wampha.names.urls import shown_url
 from wampha.zip_archive import ArchiveError, ZipArchive
 
 
@@ -15,7 +16,7 @@ def flaws(settings: ArchivePath) -> Iterator[tuple[str, str]]:
     if settings.origin is not None and not os.path.exists(place):
         yield (
             "archive",
-            f"{place} is not there; the node fetches it from {without_query(settings.origin)} when it starts",
+            f"{place} is not there; the node fetches it from {shown_url(settings.origin)} when it starts",
         )
         return
     try:

@@ -14,6 +14,7 @@ from wampha.config.lookalikes import reference
 from wampha.config.schema import Settings
 from wampha.config.yaml_document import Document, Given, PathInFile
 from wampha.config.yaml_mistakes import UNSEEN, named, slip
+from wampha.names.urls import shown_url
 
 _SIMILAR: Final = 0.6  # difflib's measure: `endpont` is near `endpoint`, `port` is not
 
@@ -175,7 +176,7 @@ def _shown(value: Any) -> str:
         return "what the reference names"
     if isinstance(value, (Mapping, tuple)):
         return "a section" if isinstance(value, Mapping) else "a list"
-    text = str(value)
+    text = shown_url(value) if isinstance(value, str) and "://" in value else str(value)
     return f'"{text if len(text) <= 40 else text[:37] + "..."}"' if isinstance(value, str) else text
 
 

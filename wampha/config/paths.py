@@ -56,11 +56,6 @@ def _check_download(url: str) -> str:
     return url
 
 
-def without_query(url: str) -> str:
-    """An address as it may be shown: what is left out may be a secret."""
-    return url.partition("?")[0]
-
-
 def _check_sha256(digest: str) -> str:
     if _SHA256.fullmatch(digest) is None:
         raise ValueError("should be 64 hexadecimal digits, as sha256sum prints them")

@@ -10,6 +10,8 @@ import socket
 import sys
 from typing import Final
 
+from wampha.names.urls import shown_url
+
 LIVEZ: Final = "http://127.0.0.1:9180/livez"
 WAIT_S: Final = 4.0  # for each step; less than the image's health check allows
 _HEAD_BYTES_MAX: Final = 4096
@@ -20,16 +22,16 @@ def ask(url: str) -> str | None:
     place, slash, path = url.removeprefix("http://").partition("/")
     host, colon, port = place.rpartition(":")
     if not (url.startswith("http://") and host and colon and port.isdecimal()):
-        return f"{url} should be http://host:port/path"
+        return f"{shown_url(url)} should be http://host:port/path"
     request = f"GET {slash}{path} HTTP/1.1\r\nHost: {place}\r\nConnection: close\r\n\r\n"
     try:
         with socket.create_connection((host.strip("[]"), int(port)), WAIT_S) as connection:
             connection.sendall(request.encode())
             line = connection.makefile("rb").readline(_HEAD_BYTES_MAX).decode("latin-1").rstrip()
     except OSError as error:
-        return f"{url} does not answer: {error}"
+        return f"{shown_url(url)} does not answer: {error}"
     status = line.split(" ")[1:2]
-    return None if status == ["200"] else f"{url} answers {line!r}"
+    return None if status == ["200"] else f"{shown_url(url)} answers {line!r}"
 
 
 def main() -> None:

@@ -11,10 +11,11 @@ from typing import Any, Final, NamedTuple
 
 from twisted.web.server import NOT_DONE_YET
 
-from wampha.config.paths import ArchivePath, without_query
+from wampha.config.paths import ArchivePath
 from wampha.filewatch import marks_of
 from wampha.limits import MIB
 from wampha.logger import Logger
+from wampha.names.urls import shown_url
 from wampha.routing.ports import Workers
 from wampha.web.context import WebContext
 from wampha.web.files import GZIPPED, PRIVATE_KEYS, Found, Opened, is_public, listed
@@ -141,7 +142,8 @@ class PresentArchive:
             self._waiting.append(then)
 
     def _is_outdated(self) -> bool:
-        if self._known.files is None and self._reactor.seconds() >= self._again_at:
+        files = self._known.files
+        if self._reactor.seconds() >= self._again_at if files is None else files.archive.is_overwritten:
             return True
         return marks_of((self._place,))[self._place] != self._known.mark
 
@@ -151,7 +153,7 @@ class PresentArchive:
             origin = self._settings.origin
             if origin is not None and not os.path.exists(self._place):
                 self._log.info(
-                    "{file} is not there, and is fetched from {url}", file=str(self._place), url=without_query(origin)
+                    "{file} is not there, and is fetched from {url}", file=str(self._place), url=shown_url(origin)
                 )
             if not self.workers.run(partial(_read, self._settings, self._place), self._take):
                 self._take(self._known)

@@ -13,8 +13,8 @@ from typing import IO, Any, Final
 from urllib.error import HTTPError, URLError
 from urllib.request import HTTPRedirectHandler, Request, build_opener
 
-from wampha.config.paths import without_query
 from wampha.limits import MIB
+from wampha.names.urls import shown_error, shown_url
 from wampha.zip_archive import ArchiveError, ZipArchive
 
 _DOWNLOAD_BYTES_MAX: Final = 1024 * MIB  # more is no web page, and might fill the disk
@@ -31,7 +31,7 @@ class _Redirects(HTTPRedirectHandler):
         request = super().redirect_request(req, fp, *given)
         if request is not None and request.type != "https" and (request.type != "http" or req.type == "https"):
             fp.close()
-            raise URLError(f"it sends us to an address without encryption, {without_query(request.full_url)}")
+            raise URLError(f"it sends us to an address without encryption, {shown_url(request.full_url)}")
         return request
 
 
@@ -47,9 +47,10 @@ def fetch(url: str, place: Path, digests: Collection[str]) -> None:
             os.chmod(file.name, 0o644)
             os.replace(file.name, place)
     except ArchiveError as error:
-        raise ArchiveError(f"is not there, and what {without_query(url)} sends {error}") from None
+        raise ArchiveError(f"is not there, and what {shown_url(url)} sends {error}") from None
     except (OSError, HTTPException, ValueError) as error:
-        raise ArchiveError(f"is not there, and cannot be fetched from {without_query(url)}: {_reason(error)}") from None
+        reason = shown_error(_reason(error), url)
+        raise ArchiveError(f"is not there, and cannot be fetched from {shown_url(url)}: {reason}") from None
 
 
 @contextmanager

@@ -335,3 +335,51 @@ def test_any_damage_is_understood_as_such(tmp_path: Path, seed: int) -> None:
     assert 100 < refused < 400
     if before:
         assert len(os.listdir("/proc/self/fd")) <= before + 1
+
+
+def test_the_digest_is_compared_before_the_list_is_read(tmp_path: Path) -> None:
+    (tmp_path / "a.zip").write_text("no archive")
+    with pytest.raises(ArchiveError, match="has another SHA-256"):
+        ZipArchive(str(tmp_path / "a.zip"), digests=["0" * 64])
+
+
+@pytest.mark.parametrize(
+    ("names", "reason"),
+    [
+        (["a/" * 100 + "a"], "100 levels"),
+        (["a" * 1025], "1024 characters"),
+        ([f"{number}/" + "a/" * 98 + "a" for number in range(210)], "20000 directories"),
+    ],
+)
+def test_names_that_would_fill_the_memory_are_refused(tmp_path: Path, names: list[str], reason: str) -> None:
+    with pytest.raises(ArchiveError, match=reason):
+        ZipArchive(str(write(tmp_path / "a.zip", dict.fromkeys(names, b""))))
+
+
+def test_no_more_than_the_listed_size_is_unpacked(tmp_path: Path) -> None:
+    archive = ZipArchive(str(write(tmp_path / "a.zip", {"a": bytes(100_000)})))
+    archive.files["a"] = archive.files["a"]._replace(bytes=10, checksum=zlib.crc32(bytes(10)))
+    file, _ = zip_archive.Unpacked(archive, "a").open()
+    with closing(file):
+        assert os.fstat(file._descriptor).st_size == 10  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize(("method", "gzipped"), [(ZIP_STORED, False), (ZIP_DEFLATED, True)])
+@pytest.mark.parametrize("keeps_time", [False, True])
+def test_a_transfer_ends_when_the_archive_is_overwritten_in_place(
+    tmp_path: Path, method: int, gzipped: bool, keeps_time: bool
+) -> None:
+    place = write(tmp_path / "a.zip", {"a": b"old" * 100}, method)
+    other = write(tmp_path / "b.zip", {"a": b"new" * 100}, method).read_bytes()
+    website, before = site(place), place.stat()
+    assert website.ask("/a").body == b"old" * 100
+    file, _ = ZipArchive(str(place)).open("a", gzip=gzipped)
+    with closing(file):
+        assert file.read(10)
+        while place.stat().st_ctime_ns == before.st_ctime_ns:  # the clock of a file system is coarse
+            place.write_bytes(other)
+        if keeps_time:
+            os.utime(place, ns=(before.st_atime_ns, before.st_mtime_ns))
+        with pytest.raises(OSError, match="overwritten"):
+            file.read(1000)
+    assert website.ask("/a").body == b"new" * 100

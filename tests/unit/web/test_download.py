@@ -148,7 +148,7 @@ def test_what_is_no_archive_of_ours_is_not_kept(
         monkeypatch.setattr(download, "_DOWNLOAD_BYTES_MAX", 10)
         path = "good.zip"
     with pytest.raises(ArchiveError) as caught:
-        fetch(f"{origin}/{path}", tmp_path / "app.zip", ("0" * 64,))
+        fetch(f"{origin}/{path}", tmp_path / "app.zip", () if path == "page.zip" else ("0" * 64,))
     digest = hashlib.sha256(GOOD).hexdigest()
     assert str(caught.value).replace(origin, "ORIGIN").replace(digest, "DIGEST") == f"is not there, {sentence}"
     assert list(tmp_path.iterdir()) == []

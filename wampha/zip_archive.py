@@ -21,8 +21,8 @@ from wampha.memory import uncollected
 
 _LIST_BYTES_MAX: Final = 4 * MIB  # of an archive: some 40,000 files, which take 35 MB and half a second of a thread
 # Each directory above a file takes an entry with its whole path. These limits keep that below some 50 MB.
-_NAME_MAX: Final = 1024  # characters
-_DEPTH_MAX: Final = 100
+_PATH_LENGTH_MAX: Final = 1024  # characters
+_PATH_DEPTH_MAX: Final = 100
 _DIRECTORIES_MAX: Final = 20_000
 _CHUNK_BYTES: Final = 64 * KIB
 _HEADER: Final = struct.Struct("<4s22xHH")  # before each file: signature, and the lengths of what follows
@@ -123,8 +123,10 @@ class ZipArchive:
         at_top: set[str] = set()
         for info in _infos(file):
             steps = _steps(name := _name(info))
-            if len(name) > _NAME_MAX or len(steps) > _DEPTH_MAX:
-                raise ArchiveError(f"has a name with more than {_NAME_MAX} characters or {_DEPTH_MAX} levels")
+            if len(name) > _PATH_LENGTH_MAX or len(steps) > _PATH_DEPTH_MAX:
+                raise ArchiveError(
+                    f"has a name with more than {_PATH_LENGTH_MAX} characters or {_PATH_DEPTH_MAX} levels"
+                )
             at_top.update(steps[:1])
             if steps[: len(folder)] == folder and len(steps) > len(folder):
                 self._add(info, steps[len(folder) :])

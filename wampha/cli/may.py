@@ -23,6 +23,7 @@ from wampha.limits import Limits
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT, MATCHES, UriRules, is_reserved
 from wampha.routing.access.permissions import ACTIONS, Permission, Permissions, verdict_of
+from wampha.routing.realm_rules import rules_of
 
 # Procedures of the meta API that change something, for which a permission must be meant: `Permissions.require_meant`.
 CHANGING: Final = frozenset(
@@ -88,9 +89,15 @@ def may(*, role: str, action: str, uri: str, path: Path, realm: str | None, matc
     place = _place(settings, role, realm)
     match, pattern = (match, uri) if match else starred(uri)
     _check(place.realm, match, pattern)
-    if place.role.authorizer:
+    reserved = _reserved(settings, place, realm, match, pattern) if action == "register" else None
+    if place.role.authorizer and not reserved:
         raise CommandFailed(Exit.USAGE, f"in {place.name} the authorizer {place.role.authorizer} decides for {role}")
     allowed, reasons = _judged(place, document, action, match, pattern)
+    if reserved and (allowed or place.role.authorizer):
+        allowed, reasons = (
+            False,
+            [f"{reserved} is an authenticator or authorizer: clients need a permission that names it"],
+        )
     said = "yes: {} may" if allowed else "no: {} may not"
     click.echo(f"{said.format(role)} {_DOING.get(action, action)} {uri} in {place.name}")
     for reason in reasons:
@@ -138,6 +145,17 @@ def _section(settings: Settings, name: str) -> PathInFile:
     names = [each.name for each in (*settings.realms, *settings.realm_templates)]
     known = f"; there are: {', '.join(names)}"
     raise CommandFailed(Exit.USAGE, f'there is no realm "{name}"' + did_you_mean(name, names, otherwise=known))
+
+
+def _reserved(settings: Settings, place: _Place, realm: str | None, match: str, pattern: str) -> str | None:
+    """Return an authenticator or authorizer that matches the pattern and is reserved for other roles."""
+    realms, templates = rules_of(settings, settings.components)
+    index = int(place.path[1])
+    rules = realms[index] if place.path[0] == "realms" else templates[index].rules
+    for each in rules.auth_procedures:
+        if each.realm in (None, realm or rules.name) and each.refuses(place.role.name) and each.matches(match, pattern):
+            return each.uri
+    return None
 
 
 def _check(realm: Realm, match: str, pattern: str) -> None:

@@ -18,9 +18,9 @@ from twisted.internet import defer
 from wampha.auth.listener_methods import ListenerAuth, Method
 from wampha.auth.steps import Grant, LoginRequest, RandomSource, Steps
 from wampha.errors import SessionRefused
+from wampha.routing.access.auth_procedures import COMPONENT
 from wampha.transport.listeners import now
 
-METHOD: Final = "component"
 _PATH_BYTES: Final = 90  # of the folder: systems allow 104 to 108 with the socket's name
 
 
@@ -31,7 +31,7 @@ class Identity(ListenerAuth):
 
     def __init__(self, *, realm: str, role: str, authid: str) -> None:
         super().__init__({})
-        self._method: Final = _Known(realm, Grant(authid, role, METHOD, "static"))
+        self._method: Final = _Known(realm, Grant(authid, role, COMPONENT, "static"))
 
     def choose(self, authmethods: Sequence[str] | None, recognised: bool = False) -> Method:
         return self._method

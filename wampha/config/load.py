@@ -15,7 +15,7 @@ from pydantic_core import ErrorDetails
 
 from wampha.cluster import authorities
 from wampha.cluster.encryption import link_context
-from wampha.config import consistency, error_messages, lookalikes, precedence
+from wampha.config import access_warnings, consistency, error_messages, lookalikes, precedence
 from wampha.config.archives import flaws
 from wampha.config.components import Program, obstacles
 from wampha.config.crossbar.file import NAMES, is_node, is_node_file
@@ -96,6 +96,7 @@ def check(document: Document, folder: Path, *, converted: bool = False) -> Loade
             for key, sentence in obstacles(program):
                 document.warn((*section, key), sentence)
         _try_archives(document, settings)
+        access_warnings.report(document, settings)
     document.raise_problems()
     assert settings is not None
     return Loaded(settings, document.warning_lines(), files=frozenset(document.files))

@@ -50,7 +50,7 @@ from wampha.observe.recent_events import RecentEvents
 from wampha.observe.status import StatusReport, of_process, of_tables
 from wampha.routing.config_check import Differing
 from wampha.routing.ports import Ports
-from wampha.routing.realm_rules import RealmRules, RealmTemplate
+from wampha.routing.realm_rules import rules_of
 from wampha.routing.router import Router
 from wampha.state.commands import Owner
 from wampha.state.machine import Machine
@@ -136,8 +136,8 @@ class Node:
         self.delivery: Final = self._make_delivery()
         self._entries: Final = Entries(decoy_key or self._chance.randbytes(32))
         self._expiry_watch: Final = ExpiryWatch(expiries=self._expiries, wall_ms=wall_ms, clock=self._clock)
-        self.router: Final = self._make_router(wall_ms)
         self._compared: Final = compared
+        self.router: Final = self._make_router(wall_ms)
         self._compare(settings, _fingerprints(compared(settings)))
         self.status_report: Final = StatusReport(
             status=self.status, machine=lambda: self.ledger.machine, clock=self._clock
@@ -305,6 +305,7 @@ class Node:
         )
 
     def _make_router(self, wall_ms: Callable[[], int]) -> Router:
+        realms, templates = rules_of(self.settings, self._compared(self.settings).components)
         return Router(
             Ports(
                 ledger=self.ledger,
@@ -316,8 +317,8 @@ class Node:
                 wall_ms=wall_ms,
                 audit=self._audit,
             ),
-            realms=[RealmRules.of(realm) for realm in self.settings.realms],
-            templates=[RealmTemplate.of(template) for template in self.settings.realm_templates],
+            realms=realms,
+            templates=templates,
             workers=self._threads,
             chance=RandomSource(self._chance.randbytes, _utc),
             listener_auths=self._entries.listener_auths,
@@ -378,6 +379,7 @@ class Node:
                     encryption=self.cluster_connection.encryption,
                     links=self.links,
                     router=self.router,
+                    as_node=self._compared,
                 ),
                 self.components.prepare,
                 self._hold,

@@ -24,7 +24,7 @@ from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.node.entries import Entries
 from wampha.routing.ports import Audit, Workers
-from wampha.routing.realm_rules import RealmRules, RealmTemplate
+from wampha.routing.realm_rules import rules_of
 from wampha.routing.router import Router
 from wampha.tls import CertificateError
 
@@ -257,15 +257,19 @@ def live_parts(
     encryption: Encryption | None,
     links: Links | None,
     router: Router,
+    as_node: Callable[[Settings], Settings],
 ) -> Sequence[Part]:
-    """All of them, in the order in which they change; `show` sets the level of the log, which begins as `level`."""
+    """All of them, in the order in which they change; `show` sets the level of the log, which begins as `level`.
+
+    `as_node` returns the whole node's settings for those of a worker.
+    """
     return (
         lambda settings: lambda: limits.become(settings.limits),
         Level(level, show).prepare,
         *((LinkCertificates(encryption).prepare,) if encryption else ()),
         *((lambda settings: _voters(links, settings),) if links else ()),
         entries.prepare,
-        lambda settings: _realms(router, settings),
+        lambda settings: _realms(router, settings, as_node(settings)),
     )
 
 
@@ -275,7 +279,6 @@ def _voters(links: Links, settings: Settings) -> Callable[[], None]:
     return lambda: links.readdress(voters)
 
 
-def _realms(router: Router, settings: Settings) -> Callable[[], None]:
-    rules = [RealmRules.of(realm) for realm in settings.realms]
-    templates = [RealmTemplate.of(template) for template in settings.realm_templates]
+def _realms(router: Router, settings: Settings, node: Settings) -> Callable[[], None]:
+    rules, templates = rules_of(settings, node.components)
     return lambda: router.reconfigure(rules, templates)

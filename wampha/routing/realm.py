@@ -124,6 +124,7 @@ class Realm:
         self.offers: Final = Offers(
             ports, realm=rules.name, uris=uris, rows=rows, pending_requests=pending_requests, holders=holders
         )
+        self.offers.reserve(rules.auth_procedures)
         self.procedures: Final = Procedures(ports, calls=calls, read_index=read_index)
         self.dealer: Final = Dealer(
             ports,
@@ -199,6 +200,7 @@ class Realm:
             self._limit(session)
         self.uris.adapt(strict=rules.strict_uris)
         self.subscriptions.adapt(filtered=rules.filtered)
+        self.offers.reserve(rules.auth_procedures)
         self.retention.adapt(rules.histories)
         self.broker.keeps_some = self.retention.has_histories
         self.dealer.timeout_unit_s = rules.timeout_unit_s

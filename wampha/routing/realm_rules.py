@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from wampha.limits import RoleLimits
+from wampha.names.patterns import PatternIndex
+from wampha.routing.access.auth_procedures import AuthProcedure, find
 from wampha.routing.access.permissions import Authorizer, Permission, Permissions
 from wampha.routing.sessions.client_features import Undeclared
 from wampha.routing.sessions.slow_policy import SlowPolicy
@@ -47,6 +49,7 @@ class RealmRules:
     role_limits: Mapping[str, RoleLimits] = field(default_factory=dict)  # of roles that have some of their own
     linger_s: float | None = None  # of a template: how long an empty realm is remembered; None: it is always there
     filtered: bool = False  # who has subscribed to a pattern is asked about each event: `Permissions.hears`
+    auth_procedures: tuple[AuthProcedure, ...] = ()  # see `rules_of`
 
     @classmethod
     def of(cls, realm: Any) -> RealmRules:
@@ -92,3 +95,26 @@ class RealmTemplate:
     def named(self, name: str) -> RealmRules:
         """The rules of one of them. All share what they remember of their roles."""
         return replace(self.rules, name=name)
+
+
+def rules_of(settings: Any, components: Iterable[Any]) -> tuple[list[RealmRules], list[RealmTemplate]]:
+    """Return the realms and templates of a `config.schema.Settings`.
+
+    `components` are those of the whole node: the settings of most workers have none.
+    """
+    templates = [RealmTemplate.of(template) for template in settings.realm_templates]
+    sections = [*map(RealmRules.of, settings.realms), *(template.rules for template in templates)]
+    count = len(settings.realms)
+    names = {rules.name: section for section, rules in enumerate(sections[:count])}
+    patterns: PatternIndex[int] = PatternIndex()
+    for section, template in enumerate(templates, count):
+        patterns.add(template.match, template.pattern, section)
+
+    def section_of(realm: str) -> int | None:
+        return names[realm] if realm in names else next(iter(patterns.narrowest(realm)), None)
+
+    found = find(settings, components, [rules.roles for rules in sections], section_of)
+    sections = [replace(rules, auth_procedures=tuple(each)) for rules, each in zip(sections, found, strict=True)]
+    return sections[:count], [
+        replace(each, rules=rules) for each, rules in zip(templates, sections[count:], strict=True)
+    ]

@@ -196,10 +196,13 @@ class Realms:
             self._empty[realm] = self._clock.now() + ((realm.rules.linger_s or 0.0) if realm.open else 0.0)
 
     def ticked(self) -> None:
-        """Drop what is empty, and has been for long enough."""
-        if not self._empty or (now := self._clock.now()) < self._look_at:
+        """Once a second: reserve the procedures of components, and drop realms that have been empty for long enough."""
+        if (now := self._clock.now()) < self._look_at:
             return
         self._look_at = now + _LOOK_S
+        for realm in list(self.by_name.values()):
+            if realm.rules.auth_procedures:
+                realm.offers.reserve_for_components()
         for realm, at in list(self._empty.items()):
             if realm.sessions and realm.open:
                 del self._empty[realm]  # it is told of again when they have left

@@ -3,6 +3,8 @@
 The query of the request has `key`, `timestamp`, `seq`, `nonce` and `signature`: the HMAC-SHA256, in base64 for URLs, of
 the first four and the body, one behind the other, by a secret that the client shares with the router. Nobody remembers
 `seq` and `nonce`: who can read a request can send it again for as long as its timestamp is good, so use TLS.
+
+The signature does not cover the path: paths with the same secret accept each other's requests.
 """
 
 from __future__ import annotations

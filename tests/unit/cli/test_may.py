@@ -185,3 +185,13 @@ def test_a_file_with_a_mistake_gives_no_answer(file: Path) -> None:
     status, answer = asked(file, "guest", "call", "x")
     assert status == 2
     assert "alow" in answer[0]
+
+
+def test_a_reserved_authorizer_is_refused_to_a_role_with_general_access(file: Path) -> None:
+    roles = """\
+      - {name: all, permissions: [{uri: "*", allow: {register: true}}]}
+      - {name: judge, permissions: [{uri: com.example.authorize, allow: {register: true}}]}
+"""
+    file.write_text(FILE.replace("realm_templates:\n", f"{roles}realm_templates:\n"))
+    statuses = {role: asked(file, role, "register", "com.example.authorize")[0] for role in ("all", "judged", "judge")}
+    assert statuses == {"all": 1, "judged": 1, "judge": 0}

@@ -10,7 +10,7 @@ from autobahn.wamp import message as autobahn
 from twisted.internet import defer
 
 from tests.support.core import Node, RecorderClient, hello
-from wampha.components.entrance import METHOD, Identity, Sockets
+from wampha.components.entrance import Identity, Sockets
 from wampha.messages.model import Abort, Welcome
 from wampha.routing.realm_rules import ResumptionRules
 
@@ -29,7 +29,7 @@ def test_it_is_who_its_section_says_whatever_it_offers(details: dict[str, object
     welcome = answer(Node(), hello(**details))
     assert isinstance(welcome, Welcome)
     about = welcome.details
-    assert (about["authid"], about["authrole"], about["authmethod"]) == ("clock", "user", METHOD)
+    assert (about["authid"], about["authrole"], about["authmethod"]) == ("clock", "user", "component")
 
 
 def test_another_realm_is_refused_with_a_sentence() -> None:

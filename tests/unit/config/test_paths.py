@@ -152,3 +152,13 @@ def test_the_examples_of_the_manual_can_be_used(tmp_path: Path, example: str) ->
     file.write_text(re.sub("sha256: .*", "", example) + REALM)
     assert examine(file, {}).warnings == ()
     assert load(file, {}).listeners[0].websocket_paths in (("/ws",), ("/ws", "/public"))
+
+
+@pytest.mark.parametrize(("role", "secret", "count"), [("admin", "s", 1), ("admin", "other", 0), ("guest", "s", 0)])
+def test_check_warns_of_one_bridge_secret_for_two_roles(tmp_path: Path, role: str, secret: str, count: int) -> None:
+    paths = "{path: /a, type: caller, realm: realm1, role: guest, key: k, secret: s}, "
+    paths += f"{{path: /b, type: caller, realm: realm1, role: {role}, key: k, secret: {secret}}}"
+    file = tmp_path / "config.yaml"
+    file.write_text(FILE.format(paths).replace("roles: [", "roles: [{name: admin, authorizer: com.authorize}, "))
+    warnings = examine(file, {}).warnings
+    assert [("paths[1].secret: warning: is also the secret of /a" in each) for each in warnings] == [True] * count

@@ -6,7 +6,7 @@ Who offers a procedure in the whole cluster stands in the replicated registratio
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 
@@ -21,6 +21,7 @@ from wampha.errors import (
 from wampha.messages.model import Options, Register, Registered, Revoked, Unregister, Unregistered
 from wampha.names.uri import EXACT, UriRules, check_match, check_not_reserved
 from wampha.routing import replies
+from wampha.routing.access.auth_procedures import AuthProcedure, ReservedProcedures
 from wampha.routing.access.entitlement import Entitlement
 from wampha.routing.pending_requests import Adoption, PendingRequests
 from wampha.routing.ports import Ports
@@ -110,6 +111,7 @@ class Offers:
         self._holders: Final = holders
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
+        self._reserved: Final = ReservedProcedures(ports, realm)
         # (match, procedure) -> session id -> its offer
         self._offers: Final[dict[tuple[str, str], dict[int, Offer]]] = {}
         self.standing: Final[dict[tuple[int, int], Offer]] = {}  # (registration, session) whose REGISTERED was queued
@@ -126,12 +128,32 @@ class Offers:
         for offers in self._offers.values():
             yield from offers.values()
 
+    def reserve(self, procedures: Iterable[AuthProcedure]) -> None:
+        """Set the realm's authenticators and authorizers, and revoke registrations that may no longer match them."""
+        self._reserved.adapt(procedures)
+        self._reserved.learn()
+        self._revoke_reserved(self if self._reserved.procedures else ())
+
+    def reserve_for_components(self) -> None:
+        """Reserve the authenticators and authorizers that a component has registered since the last call."""
+        if self._reserved.learn():
+            self._revoke_reserved(self)
+
+    def _revoke_reserved(self, offers: Iterable[Offer]) -> None:
+        for offer in list(offers):
+            if refusal := self._reserved.refusal(offer.session, offer.key.match, offer.key.uri):
+                self._deprive(offer, refusal)
+
     def register(self, session: Session, register: Register) -> None:
         """REGISTERED as soon as the row stands everywhere, or ERROR if others' rows are in the way (rules 22, 34)."""
         procedure, options = register.procedure, register.options
         match, terms = check_match(options.get("match", EXACT)), _terms_of(options)
         self._uris.check_pattern(match, procedure)
         check_not_reserved(procedure)
+        if self._reserved.procedures:
+            self.reserve_for_components()
+            if refusal := self._reserved.refusal(session, match, procedure):
+                raise refusal
         session.permissions.require_pattern("register", match, procedure, options)
         conflict = self._conflict_here(match, procedure, session, terms)
         self._check_bound(session)
@@ -209,6 +231,9 @@ class Offers:
         self.standing[row_id, offer.session.id] = offer
         offer.session.registrations[row_id] = offer.key.uri
         offer.pending_request.answer(Registered(offer.pending_request.request, row_id))
+        if self._reserved.procedures:
+            self._revoke_reserved((offer,))  # a resumed session may bring it from a node with other rules
+            self.reserve_for_components()
 
     def refuse(self, offer: Offer, outcome: Outcome) -> None:
         """The procedure has other callees, who leave no room for this one (rule 34), if they are still there."""

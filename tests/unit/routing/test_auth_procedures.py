@@ -1,0 +1,167 @@
+"""Clients cannot take over an authenticator or authorizer."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support import core
+from tests.support.core import Cluster, Node, Peer
+from wampha.components.entrance import Identity
+from wampha.config.load import Loaded, examine
+from wampha.messages.model import Registered, Revoked
+from wampha.routing.realm_rules import rules_of
+
+URI = "com.auth.decide"
+ALL = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
+USER = {"name": "user", "permissions": [{"uri": "*", "allow": ALL}]}
+NAMED = {"name": "provider", "permissions": [{"uri": URI, "allow": {"register": True}}]}
+PATTERN = {"name": "provider", "permissions": [{"uri": "com.auth.*", "allow": {"register": True, "call": True}}]}
+GENERAL = {"name": "provider", "permissions": [{"uri": "com.*", "allow": ALL}]}
+JUDGED = {"name": "judged", "authorizer": URI}
+PROGRAM = {"name": "login", "command": "login", "realm": "realm1", "role": "user"}
+FUNCTION = {"name": "login", "create": "json.load", "procedure": URI, "realm": "realm1", "role": "user"}
+REVOCABLE = {"callee": ("registration_revocation",)}
+ATTEMPTS = (
+    (URI, {}),
+    (URI, {"invoke": "roundrobin"}),
+    (URI, {"force_reregister": True}),
+    ("com.au", {"match": "prefix"}),
+    ("com..decide", {"match": "wildcard"}),
+)
+
+
+class Config:
+    """Configuration files whose path /ws asks the authenticator `URI`."""
+
+    def __init__(self, directory: Path) -> None:
+        self._file = directory / "config.yaml"
+
+    def load(self, *roles: Any, method: Any = None, **more: Any) -> Loaded:
+        auth = {"ticket": {"type": "dynamic", "authenticator": URI, **(method or {})}, "anonymous": {"role": "user"}}
+        listener = {"endpoint": "tcp:8080", "paths": [{"path": "/ws", "type": "websocket", "auth": auth}]}
+        realm = {"name": "realm1", "roles": [USER, *roles], "resumable_sessions": {}}
+        self._file.write_text(json.dumps({"realms": [realm], "listeners": [listener], **more}))
+        return examine(self._file, {})
+
+    def apply(self, node: Node, *roles: Any, **more: Any) -> Node:
+        settings = self.load(*roles, **more).settings
+        node.router.reconfigure(*rules_of(settings, settings.components))
+        return node
+
+
+@pytest.fixture
+def config(tmp_path: Path) -> Config:
+    return Config(tmp_path)
+
+
+def component(node: Node) -> Peer:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(core, "auth_for", lambda _: Identity(realm="realm1", role="user", authid="login"))
+        return node.join()
+
+
+def assert_refused(peer: Peer) -> None:
+    for uri, options in ATTEMPTS:
+        peer.register(uri, **options)
+        assert peer.one().error == "wamp.error.not_authorized", options
+
+
+@pytest.mark.parametrize("role", [NAMED, PATTERN])
+def test_a_role_that_is_meant_for_the_procedure_reserves_it(config: Config, role: Any) -> None:
+    node = config.apply(Node(), role)
+    user = node.join()
+    assert_refused(user)
+    node.join(role="provider").registered(URI, invoke="roundrobin")
+    assert_refused(user)
+    user.registered("com.auth.other")
+    user.registered("org.", match="prefix")
+    assert config.load(role).warnings == ()
+
+
+def test_an_exact_permission_reserves_it_against_patterns(config: Config) -> None:
+    assert_refused(config.apply(Node(), NAMED, {**PATTERN, "name": "other"}).join(role="other"))
+
+
+def test_a_function_reserves_it_against_clients_with_the_same_role(config: Config) -> None:
+    node = config.apply(Node(), components=[FUNCTION])
+    assert_refused(node.join())
+    component(node).registered(URI)
+    assert config.load(components=[FUNCTION]).warnings == ()
+
+
+@pytest.mark.parametrize("roles", [(), (GENERAL,)])
+def test_general_access_is_enough_without_a_provider_and_check_warns(config: Config, roles: Any) -> None:
+    config.apply(Node(), *roles, components=[PROGRAM]).join().registered(URI)
+    (warning,) = config.load(*roles).warnings
+    assert "auth.ticket.authenticator: warning:" in warning and f'"user" can register {URI}' in warning
+
+
+def test_a_component_that_has_registered_it_keeps_it_on_all_nodes_while_it_is_away(config: Config) -> None:
+    cluster = Cluster("a", "b", attends=True)
+    home, other = (config.apply(cluster[name], components=[PROGRAM]) for name in "ab")
+    early, provider = other.join(features=REVOCABLE), component(home)
+    early.register("com.", match="prefix")
+    provider.register(URI)
+    cluster.attend(0.5)
+    cluster.attend(0.5)
+    assert [type(each) for each in early.take()] == [Registered, Revoked]
+    provider.client_leaves()
+    cluster.attend()
+    assert_refused(config.apply(other, components=[PROGRAM]).join())
+    config.apply(other).join().register(URI)  # the operator has removed the component
+    cluster.settle()
+    assert other.ledger.tables.registration("realm1", "exact", URI)
+
+
+def test_an_authenticator_is_reserved_in_every_realm_that_asks_it(config: Config) -> None:
+    """From any realm it could answer with a role of realm1."""
+    templates = [{"name": "tenants.*", "roles": [USER]}]
+    assert_refused(config.apply(Node(), NAMED, realm_templates=templates).join(realm="tenants.a"))
+    (warning,) = config.load(NAMED, realm_templates=templates).warnings
+    assert "another realm reserves it" in warning
+
+
+def test_an_authenticator_with_a_realm_is_reserved_only_there(config: Config) -> None:
+    templates = [{"name": "tenants.*", "roles": [USER, NAMED]}]
+    node = config.apply(Node(), method={"authenticator-realm": "tenants.a"}, realm_templates=templates)
+    assert_refused(node.join(realm="tenants.a"))
+    node.join(realm="tenants.b").registered(URI)
+    node.join().registered(URI)
+
+
+def test_an_authorizer_is_reserved_and_cannot_grant_itself(config: Config) -> None:
+    templates = [{"name": "tenants.*", "roles": [USER, NAMED, JUDGED]}]
+    node = config.apply(Node(), method={"authenticator": "com.other"}, realm_templates=templates)
+    provider = node.join(realm="tenants.a", role="provider")
+    provider.registered(URI)
+    assert_refused(node.join(realm="tenants.a"))
+    assert_refused(node.join(realm="tenants.a", role="judged"))
+    assert provider.take() == []
+
+
+def test_a_reload_revokes_registrations_of_a_procedure_that_it_reserves(config: Config) -> None:
+    node = config.apply(Node(), NAMED, method={"authenticator": "com.former"})
+    user = node.join(features=REVOCABLE)
+    taken = [user.registered(URI), user.registered("com.auth.", match="prefix")]
+    user.registered("com.plain")
+    config.apply(node, NAMED)
+    assert [each.details["registration"] for each in user.take()] == taken
+    assert_refused(user)
+
+
+def test_a_resumed_session_loses_a_procedure_that_its_new_node_reserves(config: Config) -> None:
+    cluster = Cluster("a", "b", attends=True)
+    user = config.apply(cluster["a"]).join(features=REVOCABLE, resumable=True)
+    token = user.opening[0].details["resume_token"]
+    user.register(URI)
+    cluster.attend()
+    user.client_leaves()
+    back = config.apply(cluster["b"], NAMED).join(resume_session=user.session, resume_token=token, features=REVOCABLE)
+    cluster.attend()
+    welcome, revoked = back.take()
+    assert welcome.session == user.session and isinstance(revoked, Revoked)
+    assert cluster["b"].ledger.tables.registration("realm1", "exact", URI) is None

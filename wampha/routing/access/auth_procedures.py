@@ -1,0 +1,168 @@
+"""Authenticator and authorizer procedures: which sessions may register them.
+
+Their callee decides who logs in and who may do what, so general permissions are not enough to register them:
+
+1. If a role's permission names the URI, or a `create` component provides it, only such roles may register it.
+2. Otherwise, if a role has a pattern for it that is not general access, roles need a pattern narrower than `*`.
+   A pattern is general access if it is `*`, or if it allows all four actions.
+3. Otherwise every role may that its permissions allow, as in Crossbar.io.
+
+In cases 2 and 3, only components may register it once a component has done so. Components are the operator's own
+programs: they need only their role's permission.
+
+An authenticator without `authenticator-realm` can admit a client to any realm. It is therefore reserved in all realms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+from wampha.errors import NotAuthorized
+from wampha.names.patterns import matcher
+from wampha.names.uri import EXACT
+from wampha.routing.access.permissions import ACTIONS, Authorizer, Permission, Permissions
+from wampha.routing.ports import Ports
+
+COMPONENT: Final = "component"  # the authmethod of a component's session
+
+Roles = Mapping[str, Permissions | Authorizer]
+
+
+@dataclass(frozen=True, slots=True)
+class AuthProcedure:
+    """An authenticator or authorizer, as seen from one realm or realm template."""
+
+    uri: str
+    realm: str | None  # the only realm in which the router calls it; None: every realm with these rules
+    key: tuple[str | int, ...]  # its place in the configuration
+    permitted: frozenset[str]  # the roles whose permissions allow registering it
+    providers: frozenset[str] | None  # the roles for which it is reserved; None: it is not reserved
+    is_named: bool  # case 1 above
+    has_components: bool  # in the realm
+
+    def refuses(self, role: str) -> bool:
+        """Return True if the configuration reserves the procedure for other roles."""
+        return self.providers is not None and role not in self.providers
+
+    def matches(self, match: str, pattern: str) -> bool:
+        """Return True if a registration of this pattern could receive the procedure's calls."""
+        return pattern == self.uri if match == EXACT else matcher(match, pattern)(self.uri)
+
+
+class _Use(NamedTuple):
+    """A place in the configuration that names a procedure."""
+
+    uri: str
+    realm: str | None
+    sections: Sequence[int]  # the realms and templates in which the router calls it
+
+
+def find(
+    settings: Any, components: Iterable[Any], roles: Sequence[Roles], section_of: Callable[[str], int | None]
+) -> list[list[AuthProcedure]]:
+    """Return the procedures of each section: the realms of the settings, followed by their templates.
+
+    `roles` are those of each section. `section_of` returns the section whose rules apply to a realm name.
+    """
+    found: list[list[AuthProcedure]] = [[] for _ in roles]
+    local = [each for each in components if each.role is not None]
+    hosts = {section_of(each.realm) for each in local}
+    for (uri, realm, sections), key in _uses(settings, section_of).items():
+        grants = {section: dict(_grants(roles[section], uri)) for section in sections}
+        permissions = [each for of_roles in grants.values() for deciding in of_roles.values() for each in deciding]
+        is_named = any(each.uri == uri for each in permissions) or any(
+            each.procedure == uri and realm in (None, each.realm) and section_of(each.realm) in sections
+            for each in local
+        )
+        is_reserved = is_named or any(_is_narrow(each) and len(each.allow) < len(ACTIONS) for each in permissions)
+        for section, of_roles in grants.items():
+            providers = frozenset(
+                role
+                for role, deciding in of_roles.items()
+                if any(each.uri == uri if is_named else _is_narrow(each) for each in deciding)
+            )
+            found[section].append(
+                AuthProcedure(
+                    uri, realm, key, frozenset(of_roles), providers if is_reserved else None, is_named, section in hosts
+                )
+            )
+    return found
+
+
+def _uses(settings: Any, section_of: Callable[[str], int | None]) -> dict[_Use, tuple[str | int, ...]]:
+    """Return each use with the first key that states it."""
+    uses: dict[_Use, tuple[str | int, ...]] = {}
+    sections = [(name, *each) for name in ("realms", "realm_templates") for each in enumerate(getattr(settings, name))]
+    for section, (name, index, realm) in enumerate(sections):
+        for number, role in enumerate(realm.roles):
+            if role.authorizer:
+                uses.setdefault(_Use(role.authorizer, None, (section,)), (name, index, "roles", number, "authorizer"))
+    for index, listener in enumerate(settings.listeners):
+        entries = [((), listener), *((("paths", at), path) for at, path in enumerate(listener.paths))]
+        for within, entry in entries:
+            for name, method in getattr(entry, "auth", None) or ():
+                if uri := getattr(method, "authenticator", None):
+                    realm = method.authenticator_realm
+                    one = None if realm is None else section_of(realm)
+                    where = range(len(sections)) if realm is None else () if one is None else (one,)
+                    key = ("listeners", index, *within, "auth", name, "authenticator")
+                    uses.setdefault(_Use(uri, realm, where), key)
+    return uses
+
+
+def _grants(roles: Roles, uri: str) -> Iterator[tuple[str, Sequence[Permission]]]:
+    """Yield the roles whose permissions allow registering the URI, each with the permissions that decide it."""
+    for name, role in roles.items():
+        if isinstance(role, Permissions):
+            allowed, deciding = role.judge("register", EXACT, uri)
+            if allowed:
+                yield name, deciding
+
+
+def _is_narrow(permission: Permission) -> bool:
+    return bool(permission.uri.strip("."))
+
+
+class ReservedProcedures:
+    """The guard of one realm's authenticators and authorizers."""
+
+    def __init__(self, ports: Ports, realm: str) -> None:
+        self._ledger: Final = ports.ledger
+        self._realm: Final = realm
+        self.procedures: Sequence[AuthProcedure] = ()
+        self._of_components: set[str] = set()  # URIs that a component has registered, on any node
+
+    def adapt(self, procedures: Iterable[AuthProcedure]) -> None:
+        """Apply another configuration. A component keeps its procedure while a reload restarts it."""
+        self.procedures = [each for each in procedures if each.realm in (None, self._realm)]
+        self._of_components &= {each.uri for each in self.procedures if each.has_components and not each.is_named}
+
+    def learn(self) -> bool:
+        """Reserve the procedures that components have registered. Return True if there is a new one."""
+        known = len(self._of_components)
+        for each in self.procedures:
+            if not each.is_named and each.uri not in self._of_components and self._is_of_component(each.uri):
+                self._of_components.add(each.uri)
+        return len(self._of_components) > known
+
+    def _is_of_component(self, uri: str) -> bool:
+        tables = self._ledger.tables
+        row = tables.registration(self._realm, EXACT, uri)
+        sessions = (tables.session_table.get(self._realm, each.session) for each in (row.callees if row else ()))
+        return any(session is not None and session.authmethod == COMPONENT for session in sessions)
+
+    def refusal(self, session: Any, match: str, pattern: str) -> NotAuthorized | None:
+        """Return the error for a registration that could receive the calls of a reserved procedure."""
+        for each in self.procedures:
+            if (
+                (each.refuses(session.authrole) or each.uri in self._of_components)
+                and session.grant.authmethod != COMPONENT
+                and each.matches(match, pattern)
+            ):
+                return NotAuthorized(
+                    f"{each.uri!r} is an authenticator or authorizer. To register it, or a pattern that matches it, "
+                    f"role {session.authrole!r} needs a permission for exactly this URI."
+                )
+        return None

@@ -338,6 +338,13 @@ def test_tls_is_believed_if_its_authority_is_and_only_then(door: Door, wampha: C
         assert done.code == code and words in done.err, done.err
 
 
+@pytest.mark.parametrize(("file", "code"), [("server", Exit.DONE), ("joe", Exit.UNREACHABLE), ("ca", Exit.UNREACHABLE)])
+def test_server_cert_accepts_only_that_certificate(door: Door, wampha: Commands, file: str, code: Exit) -> None:
+    url = f"wss://127.0.0.1:{door.encrypted}/ws"
+    done = wampha("pub", "a.b", "-a", "--url", url, WAMPHA_SERVER_CERT=str(door.folder / f"{file}.pem"))
+    assert done.code == code and ("verify failed" in done.err) == (code != Exit.DONE), done.err
+
+
 def test_subscribers_and_callees_come_back_when_their_node_does(
     fresh_node: Callable[..., NodeProcess], tmp_path: Path
 ) -> None:

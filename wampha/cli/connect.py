@@ -180,8 +180,8 @@ def _creator(host: str, trust: Trust) -> Any:
     """What makes TLS connections to `host`. Raises CommandFailed for files that are no certificates."""
     try:
         own = own_certificate(trust.certificate, trust.key) if trust.certificate and trust.key else None
-        if trust.insecure:
-            return _Insecure(host, own)
+        if trust.insecure or trust.server:
+            return _WithoutAuthority(host, own, certificates_in(trust.server)[0] if trust.server else None)
         authority = None
         if trust.authority is not None:
             root: Any = ssl.trustRootFromCertificates
@@ -192,13 +192,19 @@ def _creator(host: str, trust: Trust) -> Any:
 
 
 @implementer(IOpenSSLClientConnectionCreator)
-class _Insecure:
-    """Encrypts, and asks nobody who the server is."""
+class _WithoutAuthority:
+    """TLS that accepts only the `expected` server certificate, or any certificate if that is None."""
 
-    def __init__(self, host: str, own: Any) -> None:
+    def __init__(self, host: str, own: Any, expected: Any) -> None:
         given = {} if own is None else {"privateKey": own.privateKey.original, "certificate": own.original}
         make: Any = ssl.CertificateOptions
         self._context: Final = make(verify=False, **given).getContext()
+        if expected is not None:
+            wanted = expected.original.to_cryptography()
+            # OpenSSL asks about each certificate of the chain; the server's own has depth 0.
+            self._context.set_verify(
+                SSL.VERIFY_PEER, lambda _, shown, _error, depth, _ok: depth > 0 or shown.to_cryptography() == wanted
+            )
         self._host: Final = host
 
     def clientConnectionForTLS(self, protocol: Any) -> Any:  # noqa: N802 - Twisted's name
@@ -239,7 +245,7 @@ _WORDS: Final[Iterable[tuple[type[BaseException], str]]] = (
 
 
 _HINTS: Final = {
-    "verify failed": "; name its authority with --ca FILE, or see whether it has ended",
+    "verify failed": "; name its authority with --ca FILE, or check that it has not expired and matches --server-cert",
     "wrong version number": "; is it one without TLS (ws://, rs://)?",
 }
 

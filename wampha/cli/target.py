@@ -92,6 +92,7 @@ class Trust:
     authority: Path | None
     certificate: Path | None
     key: Path | None
+    server: Path | None = None  # if given, the server must show exactly this certificate
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,6 +177,12 @@ _OPTIONS: Final[list[Callable[[Any], Any]]] = [
         "for method cryptosign: 64 hexadecimal digits, or PEM in a file",
     ),
     _path("--ca", "ca", "WAMPHA_CA", "PEM file of the authorities that are trusted; else the system's"),
+    _path(
+        "--server-cert",
+        "server_cert",
+        "WAMPHA_SERVER_CERT",
+        "PEM file of the only certificate to accept from the router, whatever its names, CA and dates",
+    ),
     _path("--cert", "cert", "WAMPHA_CERT", "PEM file of the certificate to show, for method tls"),
     _path("--cert-key", "cert_key", "WAMPHA_CERT_KEY", "PEM file of its private key, if that is another file"),
     click.option(
@@ -197,7 +204,8 @@ _OPTIONS: Final[list[Callable[[Any], Any]]] = [
     ),
 ]
 NAMES: Final = (
-    *("urls", "realm", "serializer", "authmethod", "authid", "ca", "cert", "cert_key", "insecure", "connect_timeout_s"),
+    *("urls", "realm", "serializer", "authmethod", "authid", "connect_timeout_s"),
+    *("ca", "server_cert", "cert", "cert_key", "insecure"),
     *(name for secret in ("ticket", "secret", "private_key") for name in (secret, f"{secret}_file")),
 )
 
@@ -222,10 +230,13 @@ def target_of(given: dict[str, Any]) -> Target:
         urls = tuple(Url.read(text) for text in re.split(r"[,\s]+", given["urls"].strip(", ")))
     except ValueError as error:
         raise click.UsageError(f"--url: {error}") from None
-    trust = Trust(given["insecure"], given["ca"], given["cert"], given["cert_key"] or given["cert"])
-    if trust.insecure and trust.authority:
-        raise click.UsageError("--ca and --insecure exclude each other")
-    for option, path in (("--cert", trust.certificate), ("--cert-key", trust.key)):
+    trust = Trust(
+        given["insecure"], given["ca"], given["cert"], given["cert_key"] or given["cert"], given["server_cert"]
+    )
+    checks = {"--ca": trust.authority, "--server-cert": trust.server, "--insecure": trust.insecure}
+    if len(chosen := [option for option, value in checks.items() if value]) > 1:
+        raise click.UsageError(f"{' and '.join(chosen)} exclude each other")
+    for option, path in (("--cert", trust.certificate), ("--cert-key", trust.key), ("--server-cert", trust.server)):
         if path is not None:
             _content(option, path)
     if trust.authority is not None and not os.access(trust.authority, os.R_OK):  # a bundle may be large

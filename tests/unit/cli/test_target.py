@@ -162,6 +162,8 @@ def test_what_is_no_ed25519_key_is_refused_without_showing_it() -> None:
         (["--authmethod", "tls"], "needs --cert"),
         (["--authid", "a", "--ticket", "t", "--secret", "s"], "say which by --authmethod"),
         (["--insecure", "--ca", __file__], "exclude each other"),
+        (["--insecure", "--server-cert", __file__], "--server-cert and --insecure exclude each other"),
+        (["--server-cert", "/nowhere"], "cannot be read"),
         (["--ca", "/nowhere"], "cannot be read"),
         (["--serializer", "xml"], "'json', 'msgpack', 'cbor'"),
     ],

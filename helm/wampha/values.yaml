@@ -122,7 +122,7 @@ peerTls:
   certManager:
     # Whether cert-manager makes the secret
     enabled: false
-    # Who signs: `{name, kind}`; an authority of your own, since whoever has its signature may be a node
+    # The issuer: `{name, kind}`. Use a CA that signs only these nodes, because every certificate from it can join the cluster
     issuerRef: {}
     # How long it is valid
     duration: 2160h

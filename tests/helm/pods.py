@@ -52,9 +52,6 @@ def lay_out(objects: list[Object], template: Object, folder: Path, foreign: dict
 
 
 def _files(objects: list[Object], volume: Object, foreign: dict[str, dict[str, bytes]]) -> dict[str, bytes]:
-    if "configMap" in volume:
-        data = find(objects, "ConfigMap", volume["configMap"]["name"])["data"]
-        return {name: text.encode() for name, text in data.items()}
     if "secret" in volume:
         name = volume["secret"]["secretName"]
         if name in foreign:
@@ -64,7 +61,7 @@ def _files(objects: list[Object], volume: Object, foreign: dict[str, dict[str, b
 
 
 def configuration(objects: list[Object]) -> Object:
-    """wampha's configuration in the chart's ConfigMap."""
-    (text,) = [each["data"]["config.yaml"] for each in of_kind(objects, "ConfigMap") if "config.yaml" in each["data"]]
-    loaded: Object = yaml.load(text, yaml.CSafeLoader)
+    """Return wampha's configuration from the chart's Secret."""
+    (text,) = [each["data"]["config.yaml"] for each in of_kind(objects, "Secret") if "config.yaml" in each["data"]]
+    loaded: Object = yaml.load(base64.b64decode(text), yaml.CSafeLoader)
     return loaded

@@ -20,6 +20,7 @@ from tests.helm.charts import CHART, NAMESPACE, RELEASE, Refused, lint, notes, r
 from tests.helm.pods import Object, configuration, environment, find, lay_out, of_kind
 from wampha import __version__
 from wampha.certs import Authority, write
+from wampha.cluster import authorities
 from wampha.config.difference import differences
 from wampha.config.load import load
 from wampha.config.schema import Settings
@@ -384,6 +385,52 @@ def test_certificates_of_a_secret_of_one_pair_are_that_pair() -> None:
     (template, *_) = [each["spec"]["template"] for each in sets(render({"peerTls": {"existingSecret": "node-tls"}}))]
     variables = {entry["name"]: entry.get("value") for entry in router(template)["env"]}
     assert variables["WAMPHA_PEER_CERTIFICATE"] == "/etc/wampha-tls/peers/tls.crt"
+
+
+# ---- secrets
+
+
+def test_secrets_in_the_values_appear_only_in_a_secret() -> None:
+    auth = {"ticket": {"principals": {"joe": {"ticket": "hidden-ticket", "role": "anonymous"}}}}
+    values = {**CASES["all-on"], "listeners": {"wamp": {"auth": auth}}}
+    objects = render(values)
+    assert "hidden-ticket" in str(configuration(objects))
+    assert "hidden-ticket" not in str([each for each in objects if each["kind"] != "Secret"]) + notes(values)
+
+
+@pytest.mark.parametrize(("case", "secret"), [("tls", "router-tls"), ("cert-manager", "router-wampha-tls")])
+def test_helm_test_accepts_only_the_certificate_of_the_listener(case: str, secret: str) -> None:
+    (pod,) = of_kind(render(CASES[case]), "Pod")
+    (container,) = pod["spec"]["containers"]
+    variables = environment(container, "test", SECRETS)
+    assert "WAMPHA_INSECURE" not in variables
+    file = Path(variables["WAMPHA_SERVER_CERT"])
+    (mount,) = [each for each in container["volumeMounts"] if each["mountPath"] == str(file.parent)]
+    without_the_key = {"secretName": secret, "items": [{"key": "tls.crt", "path": file.name}]}
+    assert find_volume(pod, mount["name"])["secret"] == without_the_key
+
+
+def test_the_nodes_recognise_the_ca_of_the_chart_as_a_node_ca(tmp_path: Path) -> None:
+    assert authorities.warning(settings_of(render({}), tmp_path / "pod")) is None
+
+
+def issued(name: str, kind: str = "Issuer") -> dict[str, Any]:
+    return {"enabled": True, "certManager": {"enabled": True, "issuerRef": {"name": name, "kind": kind}}}
+
+
+@pytest.mark.parametrize(
+    ("values", "warned"),
+    [
+        ({"tls": issued("company"), "peerTls": issued("company")}, True),
+        ({"peerTls": issued("company", "ClusterIssuer")}, True),
+        ({"tls": {"enabled": True, "existingSecret": "both"}, "peerTls": {"existingSecret": "both"}}, True),
+        ({"peerTls": issued("company", "ClusterIssuer"), "clusterSecret": {"existingSecret": "cluster"}}, False),
+        ({"tls": issued("company"), "peerTls": issued("nodes")}, False),
+        ({}, False),
+    ],
+)
+def test_the_notes_warn_about_a_ca_that_signs_more_than_nodes(values: dict[str, Any], warned: bool) -> None:
+    assert ("could join as nodes" in notes(values)) == warned
 
 
 # ---- what restarts nodes

@@ -109,8 +109,8 @@ def test_certificates_of_another_authority_are_replaced() -> None:
 def test_the_secret_of_the_cluster_is_kept() -> None:
     values = {"peerTls": {"enabled": False}}
     before = of_kind(render(values), "Secret")
-    assert of_kind(upgrade(values, before), "Secret")[0]["data"] == before[0]["data"]
-    assert len(base64.b64decode(before[0]["data"]["secret"])) == 48
+    old, new = (find(each, "Secret", "router-wampha-cluster")["data"] for each in (before, upgrade(values, before)))
+    assert new == old and len(base64.b64decode(old["secret"])) == 48
 
 
 def test_the_number_of_observers_is_left_to_who_scales_them() -> None:

@@ -109,6 +109,9 @@ without a proof is asked of `listener.auth.anonymous` in the same way.
 {{- end -}}
 {{- end -}}
 
+{{- define "wampha.configSecret" -}}
+{{ include "wampha.fullname" . }}-node-config
+{{- end -}}
 {{- define "wampha.tlsSecret" -}}
 {{ .Values.tls.existingSecret | default (printf "%s-tls" (include "wampha.fullname" .)) }}
 {{- end -}}
@@ -117,6 +120,17 @@ without a proof is asked of `listener.auth.anonymous` in the same way.
 {{- end -}}
 {{- define "wampha.clusterSecret" -}}
 {{ .Values.clusterSecret.existingSecret | default (printf "%s-cluster" (include "wampha.fullname" .)) }}
+{{- end -}}
+
+{{/* "true" if the values suggest that the CA of the nodes also signs others, and no secret keeps those out. */}}
+{{- define "wampha.sharesPeerCa" -}}
+{{- with .Values -}}
+{{- $own := .peerTls.certManager.issuerRef | default dict -}}
+{{- $sameIssuer := and .tls.certManager.enabled (eq (toString $own.name) (toString (.tls.certManager.issuerRef | default dict).name)) -}}
+{{- $sharedIssuer := and .peerTls.certManager.enabled (or $sameIssuer (hasSuffix "ClusterIssuer" (toString $own.kind))) -}}
+{{- $sameSecret := and .peerTls.existingSecret (eq .peerTls.existingSecret (toString .tls.existingSecret)) -}}
+{{- if and .peerTls.enabled (not .clusterSecret.existingSecret) (or $sharedIssuer $sameSecret) }}true{{ end -}}
+{{- end -}}
 {{- end -}}
 
 {{/* Where each node's pair is: one of its own, or one for all. */}}

@@ -127,7 +127,7 @@ spec:
 {{- define "wampha.volumes" -}}
 {{- $mode := include "wampha.secretMode" . -}}
 - name: config
-  configMap: {name: {{ include "wampha.fullname" . }}}
+  secret: {secretName: {{ include "wampha.configSecret" . }}, defaultMode: {{ $mode }}}
 # A restarted container proves by a file here that its former process is dead; the admin socket is here too.
 - name: run
   emptyDir: {medium: Memory, sizeLimit: 1Mi}

@@ -46,8 +46,8 @@ spec:
         - {name: WAMPHA_TEST_PREFIX, value: {{ .Values.test.prefix | quote }}}
         - {name: WAMPHA_REALM, value: {{ .Values.test.realm | quote }}}
         {{- if $encrypted }}
-        # The certificate is for clients' names, not for those of pods.
-        - {name: WAMPHA_INSECURE, value: "true"}
+        # The certificate need not name the pods, so the test accepts exactly the one in the Secret.
+        - {name: WAMPHA_SERVER_CERT, value: /etc/wampha-server/tls.crt}
         {{- end }}
         {{- with .Values.test.authid }}
         - {name: WAMPHA_AUTHID, value: {{ . | quote }}}
@@ -63,12 +63,21 @@ spec:
       {{- with .Values.securityContext }}
       securityContext: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- if .Values.test.certificateSecret }}
+  {{- if or $encrypted .Values.test.certificateSecret }}
       volumeMounts:
+        {{- if $encrypted }}
+        - {name: server, mountPath: /etc/wampha-server, readOnly: true}
+        {{- end }}
+        {{- if .Values.test.certificateSecret }}
         - {name: certificate, mountPath: /etc/wampha-test, readOnly: true}
-      {{- end }}
-  {{- if .Values.test.certificateSecret }}
+        {{- end }}
   volumes:
+    {{- if $encrypted }}
+    - name: server
+      secret: {secretName: {{ include "wampha.tlsSecret" . }}, items: [{key: tls.crt, path: tls.crt}]}
+    {{- end }}
+    {{- if .Values.test.certificateSecret }}
     - name: certificate
       secret: {secretName: {{ .Values.test.certificateSecret }}, defaultMode: {{ include "wampha.secretMode" . }}}
+    {{- end }}
   {{- end }}

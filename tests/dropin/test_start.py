@@ -194,7 +194,7 @@ def test_the_page_is_served_beside_the_router(node: Node) -> None:
     assert node.http("/") == (200, PAGE)
     assert node.http("/info")[0] == 200
     assert node.http("/none")[0] == 404
-    assert node.http("/../.crossbar/config.json")[0] == 404
+    assert node.http("/../.crossbar/config.json")[0] == 400
     said = json.loads((node.folder / ".crossbar" / "node.pid").read_text())
     assert said["pid"] == node.process.pid
     assert CliRunner().invoke(main, ["stop", "--cbdir", str(node.folder / ".crossbar")]).exit_code == 0

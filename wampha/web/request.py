@@ -14,6 +14,7 @@ from wampha.transport.http_responses import answer
 from wampha.transport.told_client import ForwardingError, ToldClient
 from wampha.transport.websocket_factory import WebSocketFactory
 from wampha.web.bodies import IncomingBody
+from wampha.web.refusal import Refused
 
 if TYPE_CHECKING:
     from wampha.transport.trusted_proxies import TrustedProxies
@@ -57,7 +58,11 @@ class Request(server.Request):
         if path.count(b"/") > _STEPS_MAX:
             self.refuse(HTTPStatus.REQUEST_URI_TOO_LONG, f"A path may have {_STEPS_MAX} steps at most.")
             return
-        self.found = channel.site.routes.find(path)
+        try:
+            self.found = channel.site.routes.find(path)
+        except Refused as refusal:
+            self.refuse(refusal.status, str(refusal))
+            return
         if channel.site.service.proxies is not None and not self._learn_client(channel.site.service.proxies):
             return
         resource = None if self.found is None else self.found.answers

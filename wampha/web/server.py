@@ -7,7 +7,7 @@ first bytes of a connection  ->  choose()  ->  WebSocketFactory of the path, for
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote_to_bytes
@@ -23,6 +23,8 @@ from wampha.transport.websocket_factory import WebSocketFactory
 from wampha.web import access_log
 from wampha.web.channel import Channel
 from wampha.web.context import WebContext
+from wampha.web.path_check import AMBIGUOUS, check_below, check_form
+from wampha.web.refusal import Refused
 from wampha.web.request import Request
 from wampha.web.resources import make_resource
 
@@ -57,7 +59,8 @@ class Routes:
         self._longest: Final = max(map(len, self._by_steps), default=0)  # a request may have thousands of steps
 
     def find(self, path: bytes) -> Found | None:
-        """The longest path that matches."""
+        """Return the longest configured path that matches. Raise Refused if the path has no single meaning."""
+        check_form(path)
         steps = steps_of(path)
         whole = tuple(step for step in steps if step)
         if whole in self._exact and whole not in self._by_steps:
@@ -65,8 +68,15 @@ class Routes:
         for length in range(min(len(steps), self._longest), -1, -1):
             answers = self._by_steps.get(steps[:length])
             if answers is not None:
+                if AMBIGUOUS.search(path):
+                    section = steps[:length]
+                    check_below(steps[length:], _below(section, self._by_steps), _below(section, self._exact))
                 return Found(steps[:length], steps[length:], answers)
         return None
+
+
+def _below(section: Steps, paths: Iterable[Steps]) -> list[Steps]:
+    return [path[len(section) :] for path in paths if path != section and path[: len(section)] == section]
 
 
 def _configured(path: str) -> Steps:
@@ -110,7 +120,10 @@ class WebServer(server.Site):
         """Who takes a connection whose first request begins like this."""
         head = _HEAD.match(data)
         if head is not None and data.endswith(_HEAD_END) and _UPGRADE.search(data):
-            found = self.routes.find(head[1])
+            try:
+                found = self.routes.find(head[1])
+            except Refused:
+                return self  # it answers with the reason
             if found is not None and isinstance(found.answers, WebSocketFactory):
                 return found.answers
         return self

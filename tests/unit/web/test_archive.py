@@ -100,7 +100,8 @@ def test_nothing_is_shown_that_a_folder_would_not_show(tmp_path: Path) -> None:
         archive.writestr(link, "/etc/passwd")
     website = site(place, listing=True)
     paths = (*(f"/{name}" for name in hidden[:-1]), "/%2e%2e/up.txt", "/..%2fup.txt", "/link.txt", "/a/%2E%2E/x")
-    assert set(bodies(website, *paths).values()) == {404}
+    statuses = [website.ask(path).status for path in paths]
+    assert statuses == [404, 404, 404, 400, 400, 404, 400, 400, 404, 404]  # 400: the path leaves its section
     assert bodies(website, "/.well-known/x.txt") == {"/.well-known/x.txt": b"open"}
     page = website.ask("/").body.decode()
     assert [line.split('"')[1] for line in page.splitlines() if "<li>" in line] == [

@@ -114,13 +114,14 @@ def test_nothing_is_shown_that_lies_there_by_chance(tmp_path: Path) -> None:
         browser = website.connect()
         hidden = (
             "/.env", "/config.yaml", "/copy.txt", "/node.key", "/CERT.PEM", "/.git/config", "/%2Egit/config",
-            "/dots/config", "/link.txt", "/out/secret.txt", "/../beside/secret.txt", "/%2e%2e/beside/secret.txt",
-            "/..%2fbeside%2fsecret.txt", "/sub/../../beside/secret.txt", "//etc/passwd", "/pipe", "/node.sock",
+            "/dots/config", "/link.txt", "/out/secret.txt", "/sub/../.env", "//etc/passwd", "/pipe", "/node.sock",
             "/a" * 200, "/" * 200, "/open.txt%00", "/open.txt/", "/%ff", f"/{beside}/secret.txt",
         )  # fmt: skip
         answers = {path: browser.ask(path) for path in hidden}
         assert {path for path, answer in answers.items() if answer.status != 404} == set()
         assert {answer.body for answer in answers.values()} == {b"There is no such file.\n"}
+        above = ("/../beside/secret.txt", "/%2e%2e/beside/secret.txt", "/..%2fbeside%2fsecret.txt", "/sub/../../beside")
+        assert {website.ask(path).status for path in above} == {400}
         listed = browser.ask("/").body.decode()
     assert [line.split('"')[1] for line in listed.splitlines() if "<li>" in line] == [
         "./.well-known/",

@@ -1,0 +1,60 @@
+r"""Refuses request paths that another server could resolve to a place outside their section.
+
+Servers read a path in different ways. Some decode `%2F`, treat `\` as `/`, merge `//`, drop `;parameters` or resolve
+`..`. A backend gets the path as the client wrote it, so the path must be harmless under every such reading.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from http import HTTPStatus
+from typing import Final
+
+from wampha.web.refusal import Refused
+
+AMBIGUOUS: Final = re.compile(rb"[%\\;]|/[/.]")  # all servers agree on a path without these
+_SEPARATOR: Final = re.compile(rb"[/\\]")
+_PARAMETERS: Final = re.compile(rb"[;\0].*", re.DOTALL)  # a server written in C also stops at NUL
+_PARAMETER_WITH_SEPARATOR: Final = re.compile(rb"[^;]*;.*[/\\]", re.DOTALL)
+_NO_NAMES: Final = (b"", b".", b"..")
+
+
+def check_form(path: bytes) -> None:
+    """Raise Refused unless the request target is an absolute path or `*` (RFC 9112, section 3.2)."""
+    if (path[:1] != b"/" and path != b"*") or b"#" in path:
+        raise Refused(HTTPStatus.BAD_REQUEST, "The path must start with / and must not contain #.")
+
+
+def check_below(steps: Sequence[bytes], sections: Iterable[Sequence[bytes]], exact: Iterable[Sequence[bytes]]) -> None:
+    """Raise Refused if the decoded `steps` below a section could leave it or reach a longer configured path.
+
+    `sections` and `exact` are those longer paths, relative to the section. `exact` ones do not cover paths below them.
+    """
+    depth = 0  # the lowest of all readings: only the first piece of a step surely leads down
+    for step in steps:
+        pieces = _pieces((step,))
+        depth += (pieces[0] not in _NO_NAMES) - pieces.count(b"..")
+        if depth < 0:
+            raise Refused(HTTPStatus.BAD_REQUEST, "The path leads out of its section. Send it without `..`.")
+    pieces, names = _pieces(steps), _names(steps)
+    # A server may also skip names: before `..`, within a parameter, or as the host in `//host/path`.
+    skips = b".." in pieces or pieces[:1] == [b""] or any(map(_PARAMETER_WITH_SEPARATOR.match, steps))
+    for paths, covers_below in ((sections, True), (exact, False)):
+        for path in map(_names, paths):
+            if _in_order(path, names) if skips else path == (names[: len(path)] if covers_below else names):
+                raise Refused(HTTPStatus.BAD_REQUEST, "The path could mean another section. Send it in its plain form.")
+
+
+def _pieces(steps: Iterable[bytes]) -> list[bytes]:
+    """Split at every separator that some server accepts, and drop parameters."""
+    return [_PARAMETERS.sub(b"", piece) for step in steps for piece in _SEPARATOR.split(step)]
+
+
+def _names(steps: Iterable[bytes]) -> list[bytes]:
+    return [piece for piece in _pieces(steps) if piece not in _NO_NAMES]
+
+
+def _in_order(wanted: Iterable[bytes], names: Iterable[bytes]) -> bool:
+    remaining = iter(names)
+    return all(name in remaining for name in wanted)

@@ -55,7 +55,8 @@ class Kills:
 
     def _realm_of(self, session: int) -> str | None:
         table = self._ledger.tables.session_table
-        return next((realm for realm in table.realms() if table.get(realm, session) is not None), None)
+        live = next((realm for realm in table.realms() if table.get(realm, session) is not None), None)
+        return live or next((lost.realm for lost in table.locks if lost.id == session), None)
 
 
 _APART: Final[HttpResponse] = text(

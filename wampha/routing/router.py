@@ -256,6 +256,7 @@ class Router:
                 self._relay.lost(owner)
         self._rows.installed()
         self._session_registry.installed()
+        self.session_manager.installed()
         self._meta.installed()
         self._read_index.applied()
 

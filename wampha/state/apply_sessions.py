@@ -45,7 +45,7 @@ from wampha.state.session_updates import (
 )
 
 OF_SESSIONS: Final = (SessionJoined, SessionLeft, TestamentsDue)  # what is published
-_SELECTED: Final[Mapping[str, Callable[[SessionRow], int | str]]] = {
+_SELECTED: Final[Mapping[str, Callable[[SessionRow | LostSession], int | str]]] = {
     SESSION: lambda member: member.id,
     AUTHID: lambda member: member.authid,
     AUTHROLE: lambda member: member.authrole,
@@ -178,7 +178,8 @@ class SessionRules:
         for member in met:
             changes.append(SessionLeft(member, session_table.remove(member).all(), killed=kill))
             session_table.kill(member.owner, member.id)
-        changes.append(SessionsMet(report.owner, report.number, place, tuple(member.id for member in met), kill))
+        lost = tuple(each for each in _lost_met_by(kill, session_table) if each.id != kill.spared)
+        changes.append(SessionsMet(report.owner, report.number, place, tuple(member.id for member in met), kill, lost))
 
     def _modify(self, report: Report, place: int, modify: Modify) -> None:
         session_table = self._session_table
@@ -220,7 +221,14 @@ def _met_by(kill: Kill, session_table: SessionTable) -> list[SessionRow]:
     return [member for member in session_table.within(kill.realm).values() if meets(kill, member)]
 
 
-def meets(kill: Kill, member: SessionRow) -> bool:
+def _lost_met_by(kill: Kill, session_table: SessionTable) -> list[LostSession]:
+    if kill.of == SESSION:
+        lost = session_table.locks.lost(kill.realm, kill.value) if isinstance(kill.value, int) else None
+        return [] if lost is None else [lost]
+    return [lost for lost in session_table.locks if lost.realm == kill.realm and meets(kill, lost)]
+
+
+def meets(kill: Kill, member: SessionRow | LostSession) -> bool:
     """Whether a Kill is about this session of its realm."""
     of = _SELECTED.get(kill.of)
     return of is not None and (kill.of == EVERYBODY or of(member) == kill.value)

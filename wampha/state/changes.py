@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from wampha.state.commands import Owner
-from wampha.state.session_table import SessionRow
+from wampha.state.session_table import LostSession, SessionRow
 from wampha.state.session_updates import Kill, Testament
 
 
@@ -121,6 +121,7 @@ class SessionsMet(Change, frozen=True, gc=False):
     place: int
     sessions: tuple[int, ...]
     kill: Kill | None = None
+    lost: tuple[LostSession, ...] = ()  # sessions of dead nodes that the Kill matches; they are still in the table
 
 
 class CookieForgotten(Change, frozen=True, gc=False):

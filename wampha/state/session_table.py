@@ -142,7 +142,11 @@ class SessionTable:
 
     def has(self, session: int) -> bool:
         """Whether the id is in use, in any realm: ids are of the global scope."""
-        return session in self._members or any(session in ids for ids in self._killed.values())
+        return session in self._members or self.is_killed(session)
+
+    def is_killed(self, session: int) -> bool:
+        """Return True if the session was killed and its home node has not reported its end yet."""
+        return any(session in ids for ids in self._killed.values())
 
     def killed(self, owner: Owner) -> Collection[int]:
         """Ids of sessions that were killed, while their home node has not said that they are over."""

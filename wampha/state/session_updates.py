@@ -116,7 +116,7 @@ class Subscribing(Fact, frozen=True, gc=False, tag=8):
 
 
 class Come(Join, frozen=True, gc=False, tag=11):
-    """The session goes on at this node; it was at another one, or joins here if that one is dead."""
+    """The session continues at this node with a new connection. It joins if the table has no row for it."""
 
 
 class Evidence(msgspec.Struct, frozen=True, array_like=True, gc=False):

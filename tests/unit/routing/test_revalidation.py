@@ -8,6 +8,7 @@ import pytest
 from autobahn.wamp import message as autobahn
 
 from tests.support.core import ALL, Cluster, Node, RecorderClient, SentBack, hello
+from tests.unit.routing.test_cookies import approve_everybody, path
 from tests.unit.routing.test_recovery import reported
 from tests.unit.routing.test_resumption import RULES
 from tests.unit.routing.test_takeover import run
@@ -67,10 +68,10 @@ class Client:
         assert isinstance(self.last, Welcome), self.last
         return self.last
 
-    def back(self, node: Node) -> Client:
+    def back(self, node: Node, at: ListenerAuth | None = None) -> Client:
         """The same client with another connection to its session."""
         details = self.welcome.details
-        return Client(node, None, resume_session=self.welcome.session, resume_token=details["resume_token"])
+        return Client(node, None, at=at, resume_session=self.welcome.session, resume_token=details["resume_token"])
 
 
 def rules(node: Node) -> list[RealmRules]:
@@ -158,7 +159,7 @@ def test_a_session_is_not_taken_by_a_node_where_its_principal_is_not_as_it_was(c
     change(cluster["b"], changed)
     there = joe.back(cluster["b"])
     run(cluster)
-    assert isinstance(there.last, SentBack), "its home may still have it"
+    assert isinstance(there.last, Abort) and there.last.reason == NO_SUCH_PRINCIPAL, "another attempt would fail too"
     assert cluster["b"].router.sessions() == 0
     back = joe.back(cluster["c"])
     run(cluster)
@@ -215,6 +216,27 @@ def test_a_session_of_a_dead_node_is_not_revived_for_a_principal_that_is_not_as_
     assert isinstance(revived.last, Welcome)
     change(cluster["b"], {"new": EVA})
     assert isinstance(revived.last, Goodbye)
+
+
+@pytest.mark.parametrize("where", ["same node", "other node", "after the node died"])
+@pytest.mark.parametrize("dynamic", [False, True], ids=["static", "dynamic"])
+def test_a_token_works_only_at_a_path_that_accepts_its_login(cluster: Cluster, where: str, dynamic: bool) -> None:
+    approve_everybody(cluster["a"])
+    first, same = (path("customers") if dynamic else listener() for _ in range(2))
+    other = path("staff") if dynamic else listener(CHANGES["another ticket"])
+    node = cluster["a" if where == "same node" else "b"]
+    node.listener_auths[:] = [other, same]
+    joe = Client(cluster["a"], at=first, resumable=True)
+    reported(cluster)
+    joe.client_handler.lost()
+    if where == "after the node died":
+        cluster.die("a")
+    refused = joe.back(node, other)
+    run(cluster)
+    assert isinstance(refused.last, Abort) and refused.last.reason == NO_SUCH_PRINCIPAL
+    resumed = joe.back(node, same)
+    run(cluster)
+    assert resumed.welcome.session == joe.welcome.session
 
 
 def test_what_is_told_other_nodes_and_the_log_gives_no_secret_away(cluster: Cluster) -> None:

@@ -1,7 +1,7 @@
 """Changed principals: whether who was let in would be let in again by what the listeners have now.
 
-A session of this node is judged by the listener that let it in. One that comes from another node is judged by all
-listeners of this one, and from then on by the first that would have let it in.
+A session is judged by the listener or path that let it in. A client can resume it only where the same login would
+work. After a move to another node, the listener or path at which it was resumed judges it.
 """
 
 from __future__ import annotations
@@ -15,11 +15,16 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.standing import evidence, evident_by, same_as
 from wampha.auth.steps import Grant, Proved
 from wampha.errors import SessionRefused
+from wampha.routing.resume.tokens import authenticator_of
 from wampha.routing.sessions.session import Session
 from wampha.state.session_updates import Evidence
 
 NO_SUCH_PRINCIPAL: Final = "wamp.error.no_such_principal"
 GONE: Final = "Who was let in here is not known any more, or not as then: the configuration has changed."
+_NOT_HERE: Final = (
+    "This session cannot be resumed here: this listener or path does not accept its login. "
+    "Resume it where it logged in, or open a new session."
+)
 
 
 class Revalidation:
@@ -44,21 +49,38 @@ class Revalidation:
         """Whether the principal of a session is as it was."""
         return session.listener_auth is None or holds(session.grant, session.realm, session.listener_auth)
 
-    def again(self, grant: Grant, realm: str, token: str, shown: Evidence | None) -> tuple[Grant, ListenerAuth | None]:
-        """The grant of a session of another node, and the listener that it belongs to here; may raise SessionRefused.
 
-        `shown` is the evidence of its token; without it (an older node has sent the session) it is taken as it is.
-        """
-        if shown is None:
-            return grant, None
-        same = evident_by(token, shown.proof)
-        proved = Proved(shown.method, shown.name, b"")
-        for listener_auth in self._listener_auths:
-            standing = listener_auth.standing(proved, realm, same)
-            if standing is not None:
-                proved = msgspec.structs.replace(proved, standing=standing)
-                return msgspec.structs.replace(grant, proved=proved), listener_auth
-        raise SessionRefused(NO_SUCH_PRINCIPAL, GONE)
+def check_resume(session: Session, listener_auth: ListenerAuth) -> None:
+    """Raise SessionRefused unless a session of this node may be resumed at this listener or path."""
+    proved = session.grant.proved
+    if proved is None or session.listener_auth in (None, listener_auth):
+        return
+    same_authenticator = authenticator_digest(session) == listener_auth.authenticators.get(proved.method, b"")
+    if not same_authenticator or not holds(session.grant, session.realm, listener_auth):
+        raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
+
+
+def readmit(
+    grant: Grant, realm: str, token: str, shown: Evidence | None, listener_auth: ListenerAuth
+) -> tuple[Grant, ListenerAuth | None]:
+    """Return the grant of another node's session, and the listener that judges it here. Raises SessionRefused.
+
+    `shown` is the evidence of its token. An older node sends none; then the session is accepted as it is.
+    """
+    if shown is None:
+        return grant, None
+    proved = Proved(shown.method, shown.name, b"")
+    standing = listener_auth.standing(proved, realm, evident_by(token, shown.proof))
+    if standing is None or authenticator_of(token) not in (b"", listener_auth.authenticators.get(shown.method)):
+        raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
+    proved = msgspec.structs.replace(proved, standing=standing)
+    return msgspec.structs.replace(grant, proved=proved), listener_auth
+
+
+def authenticator_digest(session: Session) -> bytes:
+    """Return the digest of the authenticator that admitted the session, or nothing."""
+    proved, listener_auth = session.grant.proved, session.listener_auth
+    return b"" if proved is None or listener_auth is None else listener_auth.authenticators.get(proved.method, b"")
 
 
 def holds(grant: Grant, realm: str, listener_auth: ListenerAuth) -> bool:

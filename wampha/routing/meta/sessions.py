@@ -2,7 +2,8 @@
 
 The replicated roll answers, once it shows all that clients were told (`readindex.py`). A session is killed through the
 log: it leaves every table in that entry, its home node ends it when it applies the entry, and the caller is told when
-every node that may be serving has applied it. So no answer is partial.
+every node that may be serving has applied it. So no answer is partial. A kill also ends the sessions of dead nodes that
+could still be resumed (`resume/recovery.py`).
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from wampha.routing.meta.publishing import publish_here
 from wampha.routing.ports import Ports
 from wampha.routing.realm import Realm
 from wampha.routing.sessions import details_like_crossbar
-from wampha.routing.sessions.session_registry import KILLED_REASON
+from wampha.routing.sessions.session_registry import DISCARDED, KILLED_REASON
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.state.changes import SessionJoined, SessionLeft
 from wampha.state.session_table import SessionRow
@@ -92,7 +93,8 @@ class SessionApi:
         kill = _kill(realm, call, SESSION, session)
         if session == call.caller.id:
             raise _no_such(session)  # the specification's answer: there is no *other* session with this id
-        self._found(realm, session)
+        if self._ledger.tables.session_table.locks.lost(realm.name, session) is None:
+            self._found(realm, session)
         self._ask(call, kill, lambda met: call.done() if met else call.refuse(_no_such(session)))
 
     def _kill_by(self, realm: Realm, of: str, call: MetaCall) -> None:
@@ -140,7 +142,7 @@ class SessionApi:
         """Tell the realm's subscribers."""
         member = change.member
         realm = self._realms.get(member.realm)
-        if realm is not None and realm.subscriptions.hears(ON_JOIN):
+        if realm is not None and realm.subscriptions.hears(ON_JOIN) and member.transport != DISCARDED:
             # What is added to its details stands behind the session in the log.
             now = self._within(realm).get(member.id) if realm.rules.sessions_like_crossbar else None
             # A session that subscribes at once would hear of itself, and greet itself: its WELCOME came before.
@@ -151,7 +153,7 @@ class SessionApi:
         """Likewise."""
         member = change.member
         realm = self._realms.get(member.realm)
-        if realm is not None and not is_silent(change):
+        if realm is not None and not is_silent(change) and member.transport != DISCARDED:
             # Handlers that were written in Python for Crossbar fail on a second argument.
             names = [] if realm.rules.sessions_like_crossbar else [member.authid, member.authrole]
             publish_here(realm, ON_LEAVE, _number(member), [member.id, *names])

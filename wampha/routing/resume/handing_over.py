@@ -34,8 +34,10 @@ from wampha.routing.resume.session_state import (
 )
 from wampha.routing.sessions.ends import LOST_ON_ITS_WAY, Ending
 from wampha.routing.sessions.session import Session
+from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Owner
+from wampha.state.session_updates import End
 
 _AGAIN_S: Final = 0.1  # until those are asked again who did not answer
 
@@ -122,12 +124,11 @@ class HandOffs:
         supersede: Callable[[Resumption], None],
         cut: Callable[[Session], None],
         end: Callable[[Session, Ending], None],
-        lost: Callable[[int], None],
+        session_updates: SessionUpdates,
     ) -> None:
         """`arriving`: whether a session is on its way here; `supersede` closes a session's connection.
 
-        `cut` makes it none of this node, `end` ends it for all; `lost` tells the cluster that one is over which was
-        cut, by its id.
+        `cut` makes it none of this node, `end` ends it for all.
         """
         self._ledger: Final = ports.ledger
         self._flush_barrier: Final = flush_barrier
@@ -140,7 +141,7 @@ class HandOffs:
         self._supersede: Final = supersede
         self._cut_off: Final = cut
         self._end: Final = end
-        self._lost: Final = lost
+        self._session_updates: Final = session_updates
         self._hand_offs: Final[dict[int, _HandOff]] = {}  # by session id
         self._moved: Final[dict[int, Owner]] = {}  # session id -> where it went, oldest first
         cluster_queries.answer(TakeSession, self._take, answers=TakeSessionAnswer)
@@ -212,7 +213,8 @@ class HandOffs:
         self._wait(hand_off)
         if hand_off.stage is _Stage.GIVEN:
             hand_off.stage = _Stage.PASSING
-            self._wait_for_all(hand_off)
+            # A report of this node that followed the new home's report would move the session's row back here.
+            self._session_updates.after(lambda: self._wait_for_all(hand_off), soon=True)
         return True
 
     def _rest(self, ask: RestOfSession) -> WaitingPiece:
@@ -295,7 +297,7 @@ class HandOffs:
         table = self._ledger.tables.session_table
         stands = session in table.owned(home) or session in table.killed(home)
         if stands and home == self._ledger.owner and session not in self._sessions:
-            self._lost(session)
+            self._session_updates.state(End(session))
 
     def _forget(self, hand_off: _HandOff) -> None:
         del self._hand_offs[hand_off.resumption.session.id]

@@ -3,27 +3,35 @@
 What a session had was its node's. The cluster remembers who it was and the digest of its token
 (`state/session_table.py`), and decides through the log who gets it, so that it is never at two nodes
 (docs/resumable-sessions.md).
+
+A Kill leaves these records in the table. The node that proposed it then removes them (`session_registry.discarding`).
 """
 
 from __future__ import annotations
 
 import hmac
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
+from wampha.auth.cookie import LOGOUT
+from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Grant
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.routing.access.authentication import Authentication
-from wampha.routing.access.revalidation import Revalidation
+from wampha.routing.access.cookies import KnownCookies
+from wampha.routing.access.permissions import Rights
+from wampha.routing.access.revalidation import readmit
 from wampha.routing.ports import Ports
 from wampha.routing.realm import Realm
 from wampha.routing.realm_rules import ResumptionRules
-from wampha.routing.resume.resumption import Key, Resumption, Resumptions, digest_of, no_such_session
+from wampha.routing.resume.resumption import Key, Resumption, Resumptions, no_such_session
+from wampha.routing.resume.tokens import cookie_of, digest_of
 from wampha.routing.sessions.client_features import ClientFeatures
 from wampha.routing.sessions.session import Connection, Session
-from wampha.routing.sessions.session_registry import transport_of
-from wampha.routing.sessions.session_updates import SessionUpdates
+from wampha.routing.sessions.session_registry import discarding, transport_of
+from wampha.routing.sessions.session_updates import SessionUpdates, Told
+from wampha.state.changes import SessionsMet
 from wampha.state.commands import Owner
 from wampha.state.session_table import LostSession
 from wampha.state.session_updates import End, Revive
@@ -52,7 +60,8 @@ class Recoveries:
         session_updates: SessionUpdates,
         resumptions: Resumptions,
         authentication: Authentication,
-        revalidation: Revalidation,
+        cookies: KnownCookies,
+        realms: Mapping[str, Realm],
         revived: Callable[[Recovery, Resumption, Key], None],
     ) -> None:
         """`revived(recovery, resumption, used key)`: the session is one of this node from now on."""
@@ -62,9 +71,11 @@ class Recoveries:
         self._session_updates: Final = session_updates
         self._resumptions: Final = resumptions
         self._authentication: Final = authentication
-        self._revalidation: Final = revalidation
+        self._cookies: Final = cookies
+        self._realms: Final = realms
         self._revived: Final = revived
         self._deaths: Final[dict[Owner, float]] = {}  # when this node heard of them, or was first asked
+        session_updates.kill_lost = self._kill
 
     def node_gone(self, owner: Owner) -> None:
         """The grace time of its sessions begins."""
@@ -77,17 +88,46 @@ class Recoveries:
         lost = self._ledger.tables.session_table.locks.lost(hello.realm, hello.resume_session)
         if lost is None or not hmac.compare_digest(lost.digest, digest_of(hello.resume_token)):
             return False
+        # The record of a logout expires with its cookie, so an unknown cookie may have been logged out.
+        cookie = cookie_of(hello.resume_token)
+        return self._in_time(lost, rules) and not (cookie and self._cookies.is_logged_out(cookie, if_unknown=True))
+
+    def _in_time(self, lost: LostSession, rules: ResumptionRules) -> bool:
         self.node_gone(lost.owner)  # no news, unless a snapshot told of it
         return self._clock.now() - self._deaths[lost.owner] <= rules.grace_s
 
     def begin(self, connection: Connection, hello: Any, realm: Realm) -> None:
-        """Ask the cluster; the conversation is told what came of it."""
+        """Ask the cluster, and tell the connection the outcome. Raises SessionRefused if it is not admitted here."""
         lost = self._ledger.tables.session_table.locks.lost(hello.realm, hello.resume_session)
         assert lost is not None, "it was looked at just now"
+        recovery = Recovery(connection, hello, realm, lost)
+        self._admit(recovery)  # before the record is used up: another node or path may admit the session
         transport = transport_of(connection.client.describe())
         names = (lost.authid, lost.authrole, lost.authmethod, lost.authprovider)
         revive = Revive(lost.id, lost.realm, *names, transport, lost.digest)
-        self._session_updates.ask(revive, partial(self._decided, Recovery(connection, hello, realm, lost)))
+        self._session_updates.ask(revive, partial(self._decided, recovery))
+
+    def _admit(self, recovery: Recovery) -> tuple[Grant, ListenerAuth | None, Rights]:
+        lost, connection, realm = recovery.lost, recovery.connection, recovery.realm
+        grant = Grant(lost.authid, lost.authrole, lost.authmethod, lost.authprovider)
+        token = recovery.hello.resume_token
+        grant, listener_auth = readmit(grant, realm.name, token, lost.evidence, connection.listener_auth)
+        return grant, listener_auth, self._authentication.permissions(realm, lost.id, grant, connection.client)
+
+    def _kill(self, change: SessionsMet, told: Told) -> None:
+        """Remove the lost sessions that a Kill of this node matched, then report all sessions that it ended."""
+        assert change.kill is not None, "only a Kill matches lost sessions"
+        realm = self._realms.get(change.kill.realm)
+        rules = None if realm is None else realm.resumption
+        # Expired records go too, because a node that joins later does not know their age. The answer omits them.
+        waiting = [lost for lost in change.lost if rules is None or self._in_time(lost, rules)]
+        if change.kill.reason == LOGOUT:  # only its token names the cookie of a lost session
+            users = {(lost.evidence.method, lost.evidence.name) for lost in waiting if lost.evidence}
+            self._cookies.log_out_users(change.kill.realm, users)
+        ended = tuple(dict.fromkeys((*change.sessions, *(lost.id for lost in waiting))))
+        *facts, last = (fact for lost in change.lost for fact in discarding(lost))
+        self._session_updates.state(*facts)
+        self._session_updates.ask(last, lambda met: told(None if met is None else ended))
 
     def _decline(self, lost: LostSession) -> None:
         """It may have become a session of this node, and nobody wants it."""
@@ -99,7 +139,6 @@ class Recoveries:
             self._decline(lost)
             connection.refused(SessionUnavailable(Unavailable.uri, "It could not be decided who gets the session."))
             return
-        grant = Grant(lost.authid, lost.authrole, lost.authmethod, lost.authprovider)
         here = lost.id in self._ledger.tables.session_table.owned(self._ledger.owner)  # else it was killed meanwhile
         rules = realm.resumption  # None: the configuration has changed meanwhile
         if lost.id not in met or not here or rules is None:
@@ -109,10 +148,7 @@ class Recoveries:
             connection.refused(no_such_session())
             return
         try:
-            grant, listener_auth = self._revalidation.again(
-                grant, realm.name, recovery.hello.resume_token, lost.evidence
-            )
-            permissions = self._authentication.permissions(realm, lost.id, grant, connection.client)
+            grant, listener_auth, permissions = self._admit(recovery)
         except SessionRefused as refused:
             self._decline(lost)
             connection.refused(refused)

@@ -16,22 +16,25 @@ from wampha.messages.model import Options
 from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.policy_reload import PolicyReload
-from wampha.routing.access.revalidation import Revalidation
+from wampha.routing.access.revalidation import check_resume
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Ports
 from wampha.routing.realm import Realm
 from wampha.routing.realms import Realms
 from wampha.routing.resume.handing_over import FlushBarrier, HandOffs
 from wampha.routing.resume.recovery import Recoveries, Recovery
-from wampha.routing.resume.resumption import RESUMED, Key, Resumption, Resumptions
+from wampha.routing.resume.resumption import RESUMED, Key, Resumption, Resumptions, no_such_session
 from wampha.routing.resume.takeover import Takeover, Takeovers
+from wampha.routing.resume.tokens import cookie_of
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.sessions.client_features import ClientFeatures
-from wampha.routing.sessions.ends import LOST, Ending
+from wampha.routing.sessions.details_like_crossbar import connection_details
+from wampha.routing.sessions.ends import LOGGED_OUT, LOST, Ending
+from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Connection, Session, who
 from wampha.routing.sessions.session_registry import SessionRegistry, join_of
 from wampha.state.commands import Owner
-from wampha.state.session_updates import End
+from wampha.state.session_updates import Modify
 
 
 class Resumes:
@@ -48,7 +51,7 @@ class Resumes:
         sessions: dict[int, Session],
         connections: dict[Connection, None],
         authentication: Authentication,
-        revalidation: Revalidation,
+        session_killer: SessionKiller,
         welcome: Callable[[Realm, Session, str], Options],
         over: Callable[[Session, Ending], None],
         cookies: KnownCookies,
@@ -66,8 +69,10 @@ class Resumes:
         self._welcome: Final = welcome
         self._over: Final = over
         self._cookies: Final = cookies
+        self._counters: Final = ports.counters
+        self._session_killer: Final = session_killer
         self._policy_reload: Final = policy_reload
-        self._resumptions: Final = Resumptions(ports, end=self.end)
+        self._resumptions: Final = Resumptions(ports, end=self.end, cookie=cookies.digest)
         flush_barrier = FlushBarrier(ledger=ports.ledger, cluster_queries=cluster_queries, clock=ports.clock)
         self._hand_offs: Final = HandOffs(
             ports,
@@ -80,7 +85,7 @@ class Resumes:
             supersede=self._supersede,
             cut=self._part,
             end=self.end,
-            lost=lambda session: session_registry.session_updates.state(End(session)),
+            session_updates=session_registry.session_updates,
         )
         self._takeovers: Final = Takeovers(
             ports,
@@ -89,7 +94,6 @@ class Resumes:
             resumptions=self._resumptions,
             decide_timeout_s=ports.limits.decide_timeout_s,
             authentication=authentication,
-            revalidation=revalidation,
             landed=self._landed,
         )
         self._recoveries: Final = Recoveries(
@@ -97,7 +101,8 @@ class Resumes:
             session_updates=session_registry.session_updates,
             resumptions=self._resumptions,
             authentication=authentication,
-            revalidation=revalidation,
+            cookies=cookies,
+            realms=realms.by_name,
             revived=self._revived,
         )
 
@@ -128,6 +133,9 @@ class Resumes:
         """
         session, realm = self._sessions.get(hello.resume_session), self._all_realms.find(hello.realm)
         if session is None and realm is not None and realm.resumption is not None:
+            if self._ending(hello) is not None:
+                self._counters.add("resumptions_refused")
+                raise no_such_session()
             moved_to = self._hand_offs.moved_to(hello.resume_session)
             if moved_to is None and self._recoveries.can(hello, realm.resumption):
                 self._recoveries.begin(connection, hello, realm)
@@ -135,8 +143,10 @@ class Resumes:
                 self._takeovers.begin(connection, hello, realm, moved_to)
             return
         resumption, used = self._resumptions.opened_by(session, hello)
-        self._supersede(resumption)
         assert session is not None, "what is opened is there"
+        check_resume(session, connection.listener_auth)
+        self._supersede(resumption)
+        self._session_registry.came(session, join_of(session, connection.client.describe()))
         session.features = ClientFeatures.of(hello.roles, undeclared=self._realms[session.realm].undeclared)
         self._resume(session, resumption, used, connection)
 
@@ -197,6 +207,21 @@ class Resumes:
 
     # ---- a session goes on
 
+    def _ending(self, hello: Any) -> Ending | None:
+        """Return why the session of another node must not continue here: it was killed, or its user logged out."""
+        logged_out = self._cookies.is_logged_out(cookie_of(hello.resume_token))
+        return self._session_registry.killed(hello.resume_session) or (LOGGED_OUT if logged_out else None)
+
+    def _stays(self, session: Session, hello: Any, connection: Connection) -> bool:
+        """Link an arriving session to its cookie. End it and return False if it was expelled on its way."""
+        self._cookies.arrived(session, cookie_of(hello.resume_token))
+        ending = self._ending(hello)
+        if ending is not None:
+            self._counters.add("resumptions_refused")
+            connection.refused(no_such_session())
+            self._session_killer.expel([(session, ending)])
+        return ending is None
+
     def _supersede(self, resumption: Resumption) -> None:
         """Close the session's connection, if it has one: the client knows better that it is dead."""
         before = resumption.session.connection
@@ -218,6 +243,10 @@ class Resumes:
     ) -> None:
         realm = self._realms[session.realm]
         session.connection = connection
+        self._cookies.came_back(session, connection.client.cookie())
+        if realm.rules.sessions_like_crossbar:
+            headers = connection_details(connection.client.connection_details())
+            self._session_registry.session_updates.state(Modify(realm.name, session.id, headers))
         owner = self._ledger.owner.name
         resumed = self._resumptions.resume(resumption, used, connection, owner, lost=lost, node_lost=node_lost)
         self._session_registry.locked(session, resumption.key)
@@ -237,6 +266,8 @@ class Resumes:
         self._sessions[session.id] = session
         self._hand_offs.arrived(session.id)
         self._session_registry.came(session, join_of(session, connection.client.describe()))
+        if not self._stays(session, takeover.hello, connection):
+            return
         self._resume(session, takeover.resumption, used, connection, lost=takeover.lost)
         self._policy_reload.arrived(takeover.realm, session)
 
@@ -247,7 +278,8 @@ class Resumes:
         self._sessions[session.id] = session
         recovery.realm.enter(session)
         self._session_registry.revived(session)
-        self._resume(session, resumption, used, recovery.connection, node_lost=True)
+        if self._stays(session, recovery.hello, recovery.connection):
+            self._resume(session, resumption, used, recovery.connection, node_lost=True)
 
     def _part(self, session: Session) -> None:
         """A session goes on at another node."""

@@ -9,17 +9,17 @@ A token is drawn at each WELCOME and works once. Of a token only its hash is kep
 
 from __future__ import annotations
 
-import hashlib
 import hmac
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Options
-from wampha.routing.access.revalidation import evidence_of
+from wampha.routing.access.revalidation import authenticator_digest, evidence_of
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realm_rules import ResumptionRules
 from wampha.routing.resume.session_outbox import SessionOutbox
+from wampha.routing.resume.tokens import digest_of, make_token
 from wampha.routing.sessions.ends import NOT_RESUMED, OVERFLOWED, Ending
 from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.sessions.slow_policy import SlowPolicy
@@ -101,13 +101,16 @@ class Resumption:
 class Resumptions:
     """The sessions of one node that can be resumed, and those that wait for it."""
 
-    def __init__(self, ports: Ports, *, end: Callable[[Session, Ending], None]) -> None:
-        """`end` ends a session for good."""
+    def __init__(
+        self, ports: Ports, *, end: Callable[[Session, Ending], None], cookie: Callable[[Session], bytes]
+    ) -> None:
+        """`end` ends a session for good; `cookie` returns the digest of a session's login cookie."""
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._ids: Final = ports.ids
         self._clock: Final = ports.clock
         self._end: Final = end
+        self._cookie: Final = cookie
         self._detached: Final[dict[Resumption, None]] = {}  # without a connection, oldest first
         self._of_realm: Final[dict[str, int]] = {}  # realm -> how many of them
         self._holders: Final[dict[Resumption, None]] = {}  # for which something waits
@@ -139,8 +142,9 @@ class Resumptions:
 
     def token(self, resumption: Resumption, node: str) -> Options:
         """WELCOME.Details with a new token; `node` is where the session is."""
-        token = f"{node}:{self._ids.secret()}"
-        session_outbox, evidence = resumption.session_outbox, evidence_of(resumption.session.grant, token)
+        session = resumption.session
+        token = make_token(node, self._ids.secret(), self._cookie(session), authenticator_digest(session))
+        session_outbox, evidence = resumption.session_outbox, evidence_of(session.grant, token)
         resumption.key = Key(digest_of(token), session_outbox.sent, session_outbox.dropped, evidence)
         return {"resumable": True, "resume_token": token}
 
@@ -294,16 +298,6 @@ def _gap(resumption: Resumption, used: Key, lost: Sequence[int]) -> Options:
         "invocations": [each for each in session.invocations if each not in waiting],
         "unregistered": list(lost),
     }
-
-
-def digest_of(token: str) -> bytes:
-    """What is kept of a token."""
-    return hashlib.sha256(token.encode(errors="replace")).digest()
-
-
-def home_of(token: str) -> str:
-    """The name of the node that has drawn the token; anything for what is none."""
-    return token.rpartition(":")[0]
 
 
 def no_such_session() -> SessionRefused:

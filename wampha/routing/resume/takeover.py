@@ -15,12 +15,12 @@ from typing import Any, Final
 
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.routing.access.authentication import Authentication
-from wampha.routing.access.revalidation import Revalidation
+from wampha.routing.access.revalidation import readmit
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realm import Realm
 from wampha.routing.resume.handing_over import FlushBarrier
-from wampha.routing.resume.resumption import Resumption, Resumptions, digest_of, home_of, no_such_session
+from wampha.routing.resume.resumption import Resumption, Resumptions, no_such_session
 from wampha.routing.resume.session_state import (
     CutSession,
     LeaveSession,
@@ -31,6 +31,7 @@ from wampha.routing.resume.session_state import (
     WaitingPiece,
     WaitingReader,
 )
+from wampha.routing.resume.tokens import digest_of, home_of
 from wampha.routing.sessions.client_features import ClientFeatures
 from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
@@ -89,7 +90,6 @@ class Takeovers:
         resumptions: Resumptions,
         decide_timeout_s: float,
         authentication: Authentication,
-        revalidation: Revalidation,
         landed: Callable[[Takeover, Any], None],
     ) -> None:
         """`landed(takeover, used key)`: the session is one of this node from now on."""
@@ -101,7 +101,6 @@ class Takeovers:
         self._resumptions: Final = resumptions
         self._decide_timeout_s: Final = decide_timeout_s
         self._authentication: Final = authentication
-        self._revalidation: Final = revalidation
         self._landed: Final = landed
         self._takeovers: Final[dict[int, Takeover]] = {}  # by session id
 
@@ -192,20 +191,19 @@ class Takeovers:
     # ---- making it a session of this node
 
     def _settle(self, takeover: Takeover, session_state: SessionState) -> None:
-        hello, realm = takeover.hello, takeover.realm
+        hello, realm, connection = takeover.hello, takeover.realm, takeover.connection
         try:
-            grant, listener_auth = self._revalidation.again(
-                session_state.grant, realm.name, hello.resume_token, session_state.evidence
+            grant, listener_auth = readmit(
+                session_state.grant, realm.name, hello.resume_token, session_state.evidence, connection.listener_auth
             )
-            permissions = self._authentication.permissions(
-                realm, hello.resume_session, grant, takeover.connection.client
-            )
-        except SessionRefused:
-            self._fail(takeover)
-            return
-        rules = realm.resumption
-        if rules is None:  # the configuration has changed meanwhile
-            self._fail(takeover)
+            permissions = self._authentication.permissions(realm, hello.resume_session, grant, connection.client)
+            rules = realm.resumption
+            if rules is None:  # the configuration has changed meanwhile
+                raise no_such_session()
+        except SessionRefused as refused:  # another attempt here would fail too; the old home keeps the session
+            self._counters.add("resumptions_refused")
+            self._refuse(takeover, refused)
+            self._ask_no_more(takeover)
             return
         resumption = self._resumptions.arrive(
             rules, realm.slow_clients, digest_of(hello.resume_token), session_state.sent

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final
 
@@ -40,14 +41,18 @@ def _router(owner: Owner) -> Options:
 
 def added_details(grant: Grant, claim: LoginRequest) -> dict[str, Any]:
     """What goes through the log beside what is told in any realm."""
-    headers = claim.transport().get(_HEADERS) or {}
+    added = {_AUTHEXTRA: bounded(grant.authextra), **connection_details(claim.transport())}
+    return {name: value for name, value in added.items() if value}
+
+
+def connection_details(transport: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the added details that describe the connection; None removes those of an earlier connection."""
     of_the_client = {
         name: value
-        for name, value in headers.items()
+        for name, value in (transport.get(_HEADERS) or {}).items()
         if not _OF_SECRETS.search(name) and not name.startswith(_OF_THE_HANDSHAKE)
     }
-    added = {_AUTHEXTRA: bounded(grant.authextra), _HEADERS: bounded(of_the_client)}
-    return {name: value for name, value in added.items() if value}
+    return {_HEADERS: bounded(of_the_client) or None}
 
 
 def told(member: SessionRow) -> dict[str, Any]:

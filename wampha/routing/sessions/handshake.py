@@ -275,7 +275,6 @@ class ClientHandler:
         self._realm, self._session = self._session_manager.realm_of(session), session
         self._state = State.RESUMED
         self.client.send(Welcome(session.id, details))
-        self._session_manager.came_back(session, self.client)
         return True
 
     def _proved(self, message: Any) -> None:

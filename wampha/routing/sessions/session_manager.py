@@ -145,11 +145,10 @@ class SessionManager:
             cookies=self._cookies,
             realms=realms,
         )
-        revalidation = Revalidation(listener_auths)
         self._policy_reload: Final = PolicyReload(
             sessions=self.sessions,
             authentication=self.authentication,
-            revalidation=revalidation,
+            revalidation=Revalidation(listener_auths),
             session_killer=self._session_killer,
             clock=ports.clock,
         )
@@ -162,7 +161,7 @@ class SessionManager:
             sessions=self.sessions,
             connections=self._connections,
             authentication=self.authentication,
-            revalidation=revalidation,
+            session_killer=self._session_killer,
             welcome=self._details_of,
             over=self.over,
             cookies=self._cookies,
@@ -298,10 +297,6 @@ class SessionManager:
         self._newcomers.pop(connection, None)  # whoever is asked has a deadline
         self._resumes.resume(hello, connection)
 
-    def came_back(self, session: Session, client: Client) -> None:
-        """A session was resumed by this client."""
-        self._cookies.came_back(session, client.cookie())
-
     def unresumed(self, client: Client, refused: SessionRefused) -> None:
         """A client did not get the session that it wanted."""
         self._audit("resumption_refused", {"peer": client.describe(), "reason": refused.reason})
@@ -398,6 +393,13 @@ class SessionManager:
     def node_gone(self, owner: Owner) -> None:
         """An incarnation is dead: who can prove that a session of it is theirs may go on with it here."""
         self._resumes.node_gone(owner)
+
+    def installed(self) -> None:
+        """Apply the logouts and node deaths that a snapshot has skipped."""
+        for digest in self._cookies.logged_out():
+            self.logged_out(digest)
+        for owner in dict.fromkeys(lost.owner for lost in self._ledger.tables.session_table.locks):
+            self.node_gone(owner)
 
     def logged_out(self, digest: bytes) -> None:
         """The sessions end that the same cookie has let in, in other windows of the same browser."""

@@ -6,7 +6,8 @@ A session joins and leaves here, and that is reported in the next turn of the re
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections import OrderedDict
+from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -19,15 +20,29 @@ from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.state.apply_sessions import meets
-from wampha.state.changes import SessionIdTaken, SessionLeft, SessionsMet
-from wampha.state.session_table import SessionRow
-from wampha.state.session_updates import DETACHED, AnyFact, Come, Detach, End, Join, Kill, Lock, Modify, Transport
+from wampha.state.changes import SessionIdTaken, SessionJoined, SessionLeft, SessionsMet
+from wampha.state.session_table import LOST_MAX, LostSession, SessionRow
+from wampha.state.session_updates import (
+    DETACHED,
+    SESSION,
+    AnyFact,
+    Come,
+    Detach,
+    End,
+    Join,
+    Kill,
+    Lock,
+    Modify,
+    Revive,
+    Transport,
+)
 
 # What is said if whoever killed a session gave no reason (advanced profile, "Session Meta API").
 KILLED_REASON: Final = "wamp.close.killed"
 # Of a session that somebody killed while this node took a snapshot in place of the log: the reason is not known.
 KILLED: Final = Ending(How.EXPELLED, KILLED_REASON)
-_OF_SESSIONS: Final = frozenset((SessionLeft, SessionIdTaken, SessionsMet))  # changes that may end sessions
+_OF_SESSIONS: Final = frozenset((SessionJoined, SessionLeft, SessionIdTaken, SessionsMet))  # these may end sessions
+DISCARDED: Final = Transport("discarded")  # marks a session that joins only to be removed; no event announces it
 
 
 class SessionRegistry:
@@ -39,6 +54,8 @@ class SessionRegistry:
         self._session_killer: Final = session_killer
         self.session_updates: Final = SessionUpdates(ports)
         self._sessions: Final[dict[int, Session]] = {}  # open ones of this incarnation by id
+        # The last sessions that were killed, on any node. One that was moving or lost may still try to join.
+        self._kills: Final[OrderedDict[int, Kill]] = OrderedDict()
 
     # ---- what happens to sessions of this node
 
@@ -58,8 +75,17 @@ class SessionRegistry:
         self.session_updates.state(*facts)
 
     def came(self, session: Session, join: Join) -> None:
-        """The session has come from another node, and goes on here."""
-        self.joined(session, Come(*msgspec.structs.astuple(join)))
+        """Report that a session continues here with a new connection; it may come from another node."""
+        if session.id not in self._sessions:
+            self._begin(session)
+        self.session_updates.state(Come(*msgspec.structs.astuple(join)))
+
+    def killed(self, session: int) -> Ending | None:
+        """Return the ending of a session that was killed recently, on any node."""
+        kill = self._kills.get(session)
+        if kill is not None:
+            return _killed(kill)
+        return KILLED if self._ledger.tables.session_table.is_killed(session) else None
 
     def parted(self, session: Session) -> None:
         """The session goes on at another node, which will say so."""
@@ -87,6 +113,10 @@ class SessionRegistry:
         """The session is over, however it ended."""
         if self._sessions.pop(session.id, None) is not None:
             self.session_updates.state(End(session.id))
+            # If its old node died while it moved here, its old token would still revive it.
+            lost = session.resumable and self._ledger.tables.session_table.locks.lost(session.realm, session.id)
+            if lost:
+                self.session_updates.state(*discarding(lost))
 
     # ---- what the ledger tells
 
@@ -105,7 +135,10 @@ class SessionRegistry:
             return expelled
         for change in changes:
             kind = type(change)
-            if kind is SessionLeft and change.member.owner == owner:
+            if kind is SessionJoined:
+                if change.member.id in self._kills:
+                    self._kill_again(change.member)
+            elif kind is SessionLeft and change.member.owner == owner:
                 expelled[change.member.id] = KILLED if change.killed is None else _killed(change.killed)
             elif kind is SessionIdTaken and change.owner == owner:
                 expelled[change.session] = ID_TAKEN
@@ -113,7 +146,21 @@ class SessionRegistry:
                 self.session_updates.met(change)
                 if change.kill is not None:
                     expelled.update(self._met_on_their_way(change.kill))
+                    expelled.update(self._remember(change.kill, (*change.sessions, *(each.id for each in change.lost))))
         return expelled
+
+    def _remember(self, kill: Kill, sessions: Sequence[int]) -> dict[int, Ending]:
+        """Note killed sessions. Return those that are here, whichever node the table named as their home."""
+        short = msgspec.structs.replace(kill, of=SESSION, value=0, message=None)  # without texts of any length
+        self._kills.update(dict.fromkeys(sessions[-LOST_MAX:], short))
+        while len(self._kills) > LOST_MAX:
+            self._kills.popitem(last=False)
+        return dict.fromkeys((each for each in sessions if each in self._sessions), _killed(kill))
+
+    def _kill_again(self, member: SessionRow) -> None:
+        """End a killed session that another node resumed: an older release, or a node that missed the Kill."""
+        if member.transport != DISCARDED:
+            self.session_updates.state(msgspec.structs.replace(self._kills[member.id], value=member.id))
 
     def _dead(self) -> bool:
         """Whether this incarnation was declared dead: nobody killed its sessions, and the fence says why they end."""
@@ -128,8 +175,9 @@ class SessionRegistry:
         """A snapshot replaced the tables: sessions of this node may be gone from them."""
         self.session_updates.installed()
         if not self._dead():
-            owned = self._ledger.tables.session_table.owned(self._ledger.owner)
-            joining = {join.session for join in self.session_updates.joining()}
+            table = self._ledger.tables.session_table
+            owned = table.owned(self._ledger.owner)
+            joining = {join.session for join in self.session_updates.joining() if not table.is_killed(join.session)}
             gone = [each for each in self._sessions if each not in joining and each not in owned]
             self._end_expelled(dict.fromkeys(gone, KILLED))
         self.session_updates.claim()
@@ -156,6 +204,12 @@ class SessionRegistry:
 
 def _killed(kill: Kill) -> Ending:
     return Ending(How.EXPELLED, kill.reason, kill.message)
+
+
+def discarding(lost: LostSession) -> tuple[AnyFact, ...]:
+    """Return the facts that remove a lost session from the tables of every release: revive it, then end it."""
+    names = (lost.authid, lost.authrole, lost.authmethod, lost.authprovider)
+    return Revive(lost.id, lost.realm, *names, DISCARDED, lost.digest), End(lost.id)
 
 
 def transport_of(client: str) -> Transport:

@@ -60,6 +60,8 @@ class SessionUpdates(LogWriter[_Entry]):
         self._hurried = 0  # of them, those for which somebody waits
         self._reported_at = ports.clock.now() - INTERVAL_S
         self._withheld = False
+        # Completes a Kill of this node that matched sessions of dead nodes (`resume/recovery.py`).
+        self.kill_lost: Callable[[SessionsMet, Told], None] = lambda change, told: told(change.sessions)
 
     # ---- what is to be reported
 
@@ -119,7 +121,11 @@ class SessionUpdates(LogWriter[_Entry]):
         """A Kill or Modify has met these sessions; it may be one of this node's."""
         last = self._last
         if last is not None and (change.owner, change.report) == last[:2]:
-            last[2][change.place].met = change.sessions
+            entry = last[2][change.place]
+            entry.met = change.sessions
+            if change.lost:  # also if the caller has stopped waiting
+                told, entry.told = entry.told, None
+                self.kill_lost(change, told or (lambda met: None))
 
     def installed(self) -> None:
         """A snapshot replaced the tables; what became of Kill and Modify that it has is not known."""

@@ -22,6 +22,7 @@ from tests.support.promlint import complaints, families, value
 from tests.support.wampclient import CALL, EVENT, AnsweredError
 from tests.support.watched import Watched
 from tests.support.web import Answer, ask
+from wampha.cli.admin_client import status_of
 
 
 def reasons(answer: Answer) -> dict[str, str]:
@@ -243,6 +244,21 @@ def test_an_admin_socket_in_use_is_said_in_one_line(fresh_node: Callable[..., No
         assert node.launch().exit_status() == 1
     node.expect_log("cannot start")
     assert "another node listens on" in node.log()
+
+
+def test_a_foreign_host_gets_only_health_and_metrics_but_the_command_works(
+    fresh_node: Callable[..., NodeProcess], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (port,) = free_ports(1)
+    node = fresh_node()
+    node.settings["monitoring"] = {"endpoint": f"tcp:{port}:interface=127.0.0.1", "show_clients": True}
+    node.launch().wait_until_serving()
+    paths = ("/", "/status", "/history", "/sessions", "/topics", "/procedures", "/readyz", "/livez", "/metrics")
+    assert [ask(port, path, Host="other.example").status for path in paths] == [403] * 6 + [200] * 3
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, *rest: resolve("127.0.0.1", *rest))
+    monkeypatch.setenv("no_proxy", "*")
+    assert status_of(f"http://other.example:{port}")["nodes"]
 
 
 def test_monitoring_is_on_by_default_at_loopback(fresh_node: Callable[..., NodeProcess]) -> None:

@@ -15,6 +15,7 @@ import msgspec
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.forward_proxy import ForwardProxy, ProxyFailed, proxy_for
 from wampha.names.urls import shown_url
+from wampha.observe.hosts import PROGRAM_HEADER
 
 ANSWER_S: Final = 10.0  # a node waits one second for the others
 ANSWER_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -143,7 +144,7 @@ def _ask(
     headers: Mapping[str, str] = MappingProxyType({}),
 ) -> _Answer:
     try:
-        connection.request(method, request, headers=headers)
+        connection.request(method, request, headers={**headers, PROGRAM_HEADER: "cli"})
         response = connection.getresponse()
         return _Answer(response.status, response.headers, response.read(ANSWER_BYTES_MAX))
     except TimeoutError:

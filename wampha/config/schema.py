@@ -20,7 +20,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Final, Literal, Self
 
-from pydantic import BeforeValidator, Field, ValidationInfo, field_validator, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo, field_validator, model_validator
 
 from wampha.config.authentication import Auth
 from wampha.config.components import ComponentSettings
@@ -476,6 +476,12 @@ class ListenerSettings(Section):
         return self
 
 
+def _check_host_pattern(pattern: str) -> str:
+    if re.fullmatch(r"[A-Za-z0-9*._-]+", pattern) is None:
+        raise ValueError("should be a host name without scheme and port, such as status.example.com or *.example.com")
+    return pattern
+
+
 class MonitoringSettings(Section):
     """Health, metrics and the status page, over HTTP, for whoever can connect; there is no secret, and no change."""
 
@@ -491,6 +497,11 @@ class MonitoringSettings(Section):
         None,
         description="where people open this node's page, as in https://node1.example.com; the other nodes' pages link "
         "to it",
+    )
+    hosts: tuple[Annotated[str, AfterValidator(_check_host_pattern)], ...] = Field(
+        (),
+        description="further host names by which browsers reach this port, such as status.example.com or "
+        "*.example.com; the node refuses unknown names to prevent DNS rebinding",
     )
 
 

@@ -40,7 +40,7 @@ from wampha.node.entries import Entries
 from wampha.node.expiry_watch import ExpiryWatch
 from wampha.node.lifecycle import Lifecycle
 from wampha.node.listeners import ClientListeners
-from wampha.node.page_address import page_address
+from wampha.node.page_address import page_address, page_hosts
 from wampha.node.reload import Reloaded, Reloading, live_parts
 from wampha.node.shutdown import Shutdown
 from wampha.observe.logs import Audit
@@ -167,7 +167,7 @@ class Node:
         """
         if self.settings.monitoring is not None:
             try:
-                self.monitor.listen(self.settings.monitoring.endpoint, self._reactor)
+                self.monitor.listen(self.settings.monitoring.endpoint, self._reactor, page_hosts(self.settings))
             except StartError as problem:
                 if "monitoring" in self.settings.model_fields_set:
                     raise

@@ -1,9 +1,33 @@
-"""Where people open the status page of a node, so that the pages of others can link to it."""
+"""The address and the host names of a node's status page."""
 
 from __future__ import annotations
 
+import re
+import socket
+from typing import Final
+from urllib.parse import urlsplit
+
 from wampha.config.endpoints import host_of, is_loopback, place_of
 from wampha.config.schema import Settings
+from wampha.observe.hosts import ANY_HOST
+
+_CHART_POD: Final = re.compile(r"[^.]+\.([^.]+)-peers\.([^.]+)\.svc\.(.+)")  # release, namespace, cluster domain
+_CHART_NAMES: Final = ("*.{0}-peers", "*.{0}-peers.{1}", "{0}-peers.{1}", "{0}-monitoring.{1}", "*.svc.{2}")
+
+
+def page_hosts(settings: Settings) -> tuple[str, ...]:
+    """Return patterns of the public host names that the monitoring port accepts."""
+    monitoring, cluster = settings.monitoring, settings.cluster
+    if monitoring is None:
+        return ()
+    place = place_of(monitoring.endpoint)
+    if not (monitoring.hosts or monitoring.show_clients or (place is not None and is_loopback(place.interface))):
+        return ANY_HOST  # the port is open to the network and names no client
+    addresses = (cluster.advertise, *(voter.address for voter in cluster.voters)) if cluster else ()
+    hosts = [socket.gethostname(), urlsplit(monitoring.url or "").hostname or "", *map(host_of, addresses)]
+    pods = filter(None, map(_CHART_POD.fullmatch, hosts))
+    services = [name.format(*pod.groups()) for pod in pods for name in _CHART_NAMES]
+    return tuple(dict.fromkeys(filter(None, (*monitoring.hosts, *hosts, *services))))
 
 
 def page_address(settings: Settings) -> str | None:

@@ -9,7 +9,7 @@ traffic is closed after `IDLE_S`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from io import BytesIO
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, cast
@@ -23,6 +23,7 @@ from twisted.web import http
 
 from wampha.logger import Logger
 from wampha.metrics import Counters
+from wampha.observe.hosts import ANY_HOST, PROGRAM_HEADER, is_allowed
 from wampha.transport.http_channel import HttpChannel
 
 CONNECTIONS_MAX: Final = 64
@@ -64,6 +65,12 @@ Tell = Callable[[HttpResponse], None]
 Handler = Callable[[HttpRequest, Tell], None]
 Routes = Mapping[str, Mapping[str, Handler]]  # path -> method -> handler
 _AS_GET: Final = ("HEAD", "OPTIONS")  # HAProxy's health checks use OPTIONS unless told otherwise
+# Probes and Prometheus use any host name, and these answers name no client.
+_FOR_ANY_HOST: Final = frozenset((b"/livez", b"/startupz", b"/readyz", b"/healthz", b"/metrics"))
+_UNKNOWN_HOST: Final = (
+    "This node does not know the host name in your request, so it refuses it to prevent DNS rebinding. "
+    "Use its IP address, or add the name to monitoring.hosts."
+)
 
 
 def text(sentence: str, status: int = 200) -> HttpResponse:
@@ -114,6 +121,9 @@ class _Request(http.Request):
             return
         self._server.counters.add("monitoring_requests")
         self.notifyFinish().addBoth(self._ended)
+        if not self._has_allowed_host():
+            self._tell(text(_UNKNOWN_HOST, http.FORBIDDEN))
+            return
         methods = self._server.routes.get(self.path.decode("latin-1"))
         if methods is None:
             self._tell(text("There is nothing at this path.", http.NOT_FOUND))
@@ -129,6 +139,12 @@ class _Request(http.Request):
         except Exception:
             self._log.failure("{path} could not be answered", path=self.path)
             self._tell(text("This node could not answer; its log says why.", http.INTERNAL_SERVER_ERROR))
+
+    def _has_allowed_host(self) -> bool:
+        if self.path in _FOR_ANY_HOST or self.requestHeaders.hasHeader(PROGRAM_HEADER):
+            return True
+        hosts = self.requestHeaders.getRawHeaders(b"host", [])
+        return all(is_allowed(host.decode("latin-1"), self._server.hosts) for host in hosts)
 
     def _asked(self) -> HttpRequest:
         _, _, query = self.uri.decode("latin-1").partition("?")  # Twisted leaves out what has no "="
@@ -174,8 +190,10 @@ class Server(http.HTTPFactory):
     protocol: Any = _Channel
     noisy = False
 
-    def __init__(self, routes: Routes, counters: Counters, reactor: Any) -> None:
+    def __init__(self, routes: Routes, counters: Counters, reactor: Any, hosts: Collection[str] = ANY_HOST) -> None:
+        """`hosts`: patterns of the public host names that requests may use."""
         super().__init__(timeout=IDLE_S, reactor=reactor)
+        self.hosts: Final = hosts
         self.routes: Final = routes
         self.counters: Final = counters
         self._channels: Final[dict[_Channel, None]] = {}  # oldest first

@@ -251,10 +251,10 @@ class Monitor:
         """What is only for who may open the admin socket: it names people, and ends their sessions."""
         return {**self._lists.routes(), **self._kill.routes()}
 
-    def listen(self, endpoint_string: str, reactor: Any) -> None:
+    def listen(self, endpoint_string: str, reactor: Any, hosts: Collection[str]) -> None:
         """Answer at a Twisted endpoint string; raises StartError, with a sentence, if it cannot be used."""
         lists = self._lists.routes() if self._show_clients else {}
-        server = Server({**self.routes(), **lists}, self._counters, reactor)
+        server = Server({**self.routes(), **lists}, self._counters, reactor, hosts)
         found: list[Any] = []
         try:
             endpoint = cast(Any, serverFromString)(reactor, endpoint_string)

@@ -39,7 +39,7 @@ class Transport(StringTransportWithDisconnection):
 class Served:
     """A server with some paths."""
 
-    def __init__(self) -> None:
+    def __init__(self, hosts: tuple[str, ...] = ("*",)) -> None:
         self.clock = Clock()
         self.counters = Counters()
         self.later: list[Tell] = []
@@ -47,6 +47,7 @@ class Served:
         self.server = Server(
             {
                 "/hello": {"GET": self._hello},
+                "/metrics": {"GET": self._hello},
                 "/later": {"GET": lambda asked, tell: self.later.append(tell)},
                 "/do": {"POST": lambda asked, tell: tell(json({"done": True}, 202))},
                 "/wrong": {"GET": self._fail},
@@ -54,6 +55,7 @@ class Served:
             },
             self.counters,
             self.clock,
+            hosts,
         )
 
     def _hello(self, asked: HttpRequest, tell: Tell) -> None:
@@ -254,3 +256,20 @@ def test_replies_are_values() -> None:
 
 def test_a_request_may_name_the_server() -> None:
     assert Served().ask("GET http://example.com:9180/hello HTTP/1.1\nHost: example.com\n\n")[0] == 200
+
+
+@pytest.mark.parametrize(
+    ("hosts", "status"),
+    [
+        ("127.0.0.1:9180 [::1]:9180 [::ffff:10.0.0.1] localhost. node-0:9180 a.infra.svc a.svc.cluster.local", 200),
+        ("status.example.com STATUS.example.com.:443 a.nodes.example.com", 200),
+        ("other.example other.example.:9180 com. 127.0.0.1.other.example localhost.other.example", 403),
+        ("a.svc.other.example status.example.com.other.example xstatus.example.com", 403),
+    ],
+)
+def test_only_known_hosts_get_more_than_health_and_metrics(hosts: str, status: int) -> None:
+    served = Served(("Status.example.com", "*.nodes.example.com"))
+    for host in hosts.split():
+        assert served.ask(f"GET /hello HTTP/1.1\nHost: {host}\n\n")[0] == status, host
+        assert served.ask(f"GET /metrics HTTP/1.1\nHost: {host}\n\n")[0] == 200
+        assert served.ask(f"GET /hello HTTP/1.1\nHost: {host}\nSec-Wampha-Client: 1\n\n")[0] == 200

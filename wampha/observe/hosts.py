@@ -1,0 +1,29 @@
+"""Checks the `Host` of requests to the monitoring port, against DNS rebinding.
+
+A web page can point its own domain at the node and then read the port's answers. Its requests still name that domain.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from typing import Final
+
+ANY_HOST: Final = ("*",)
+PROGRAM_HEADER: Final = "Sec-Wampha-Client"  # browsers let no script set a header that starts with Sec-
+_PRIVATE: Final = ("localhost", "*.localhost", "*.local", "*.internal", "*.home.arpa", "*.svc")  # not in public DNS
+_PORT: Final = re.compile(r":\d*\Z")
+
+
+def is_allowed(host: str, patterns: Iterable[str]) -> bool:
+    """Return True if a `Host` header is an IP address or a private name, or matches one of the patterns."""
+    name = _PORT.sub("", host).lower()
+    if "." not in name:  # Compose, or a search domain
+        return True
+    try:
+        ipaddress.ip_address(name.strip("[]"))
+    except ValueError:
+        return any(fnmatchcase(name.rstrip("."), each.lower().rstrip(".")) for each in (*_PRIVATE, *patterns))
+    return True

@@ -69,13 +69,13 @@ DRAINED = replace(DRAINS, seconds=8.0)
 
 
 def takes_nothing_away(patch: Patch) -> None:
-    patch.setattr(PolicyReload, "_look_at", lambda self, holdings: None)
+    patch.setattr(PolicyReload, "_look", lambda self, entitlement: None)
 
 
 def judges_by_what_was(patch: Patch) -> None:
     """Who is there already may do what it could when it came."""
     patch.setattr(PolicyReload, "_judge", lambda self, realm, session: None)
-    patch.setattr(PolicyReload, "_look_at", lambda self, holdings: None)
+    patch.setattr(PolicyReload, "_look", lambda self, entitlement: None)
 
 
 def ends_all_sessions(patch: Patch) -> None:

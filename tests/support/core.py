@@ -243,6 +243,9 @@ class RecorderClient:
     def pass_on(self, frames: list[bytes]) -> None:
         raise AssertionError("a recorder gets messages, not frames")
 
+    def recall(self, unwanted: Any) -> int:
+        return 0
+
     def failed(self) -> None:
         raise AssertionError("nothing here can fail")
 

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from wampha.auth.steps import BrowserCookie, Certificate
 from wampha.limits import Limits
+from wampha.messages.headers import Unwanted
 from wampha.messages.relayed import Relayed
 from wampha.metrics import Counters
 from wampha.names.uri import Ids
@@ -24,6 +25,9 @@ class Client(Protocol):
 
     def pass_on(self, frames: list[bytes]) -> None:
         """Queue events that were framed for `group`, in order."""
+
+    def recall(self, unwanted: Unwanted) -> int:
+        """Remove the unwanted EVENTs and INVOCATIONs from every queue of this client. Return their number."""
 
     def failed(self) -> None:
         """An exception of ours while writing: what the client has got is no longer known."""

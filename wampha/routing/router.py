@@ -104,6 +104,7 @@ class Router:
             announce=self.announce,
             status=status,
             configuration_check=self.configuration_check,
+            ask_again=self.session_manager.policy_reload.ask_again,
         )
         self._read_index: Final = ReadIndex(
             ports, cluster_queries=self.cluster_queries, rows=self._rows, session_updates=self._session_updates

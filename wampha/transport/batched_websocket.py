@@ -28,6 +28,11 @@ class BatchedWebSocketConnection(WebSocketConnection):
         self.outbox.group = self.service.groups.group(self._serializer, batching.framing, UNBOUNDED)
         self.outbox.join = batching.join
 
+    def unframed(self, frame: bytes, bytes_max: int) -> bytes:
+        """Return the first bytes of the message in a batch of one."""
+        skipped = message_batching.PREFIX if self._batching is message_batching.BINARY else 0
+        return super().unframed(frame, skipped + bytes_max)[skipped:]
+
     def consume(self, data: bytes) -> None:
         """The rest of a batch comes before what was received behind it."""
         rest, self._rest = self._rest, None

@@ -13,8 +13,8 @@ from autobahn.websocket.types import ConnectionRequest
 
 from wampha.transport.batched_websocket import BatchedWebSocketConnection
 from wampha.transport.connection import OPEN
-from wampha.transport.deflate import COMPRESSED, Agreement, Expanding, Unreadable, agreement, unpacked
-from wampha.transport.frames import Serializer
+from wampha.transport.deflate import COMPRESSED, Agreement, Expanding, Unreadable, agreement, inflated_prefix, unpacked
+from wampha.transport.frames import Serializer, header_length, websocket_frame
 from wampha.transport.message_batching import Batching
 from wampha.transport.websocket import EXTENSIONS, HEADER_END, UNBOUNDED, WebSocketConnection
 
@@ -74,6 +74,12 @@ class CompressedWebSocketConnection(WebSocketConnection):
     def _compressing(self, framing: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
         assert self.service.compression is not None and self._agreement is not None
         return self.service.compression.framing(framing, self._agreement.window_bits)
+
+    def unframed(self, frame: bytes, bytes_max: int) -> bytes:
+        """Return the first bytes of the message in a frame, inflated if necessary."""
+        if frame[0] & COMPRESSED:
+            frame = websocket_frame(frame[0] ^ COMPRESSED, inflated_prefix(frame[header_length(frame) :], bytes_max))
+        return super().unframed(frame, bytes_max)
 
     # ---- input
 

@@ -11,6 +11,7 @@ from twisted.python.failure import Failure
 from wampha.auth.steps import BrowserCookie, Certificate
 from wampha.errors import InvalidArgument, Later, PayloadSizeExceeded, ProtocolViolation, WamphaError
 from wampha.logger import Logger
+from wampha.messages.headers import Unwanted
 from wampha.messages.model import Abort, Challenge, Error, Event, Invocation, Result, Welcome
 from wampha.messages.payload import NOTHING, Payload
 from wampha.routing.replies import CALL, INVOCATION
@@ -95,6 +96,14 @@ class ClientConnection:
     def close_like_a_loss(self) -> None:
         """The same, for a client to which a clean end means that it is done, or nothing at all."""
         raise NotImplementedError
+
+    def unframed(self, frame: bytes, bytes_max: int) -> bytes:
+        """Return the first bytes of the message in a frame for this client; empty for a control frame."""
+        raise NotImplementedError
+
+    def recall_written(self, unwanted: Unwanted) -> int:
+        """Return 0: bytes that were written to a socket cannot be recalled."""
+        return 0
 
     def unreadable(self, body: bytes) -> None:
         """A message is none of WAMP's: the session ends, and the transport may have a word for it."""

@@ -116,6 +116,11 @@ def unpacked(data: bytes, bytes_max: int) -> bytes:
     return message
 
 
+def inflated_prefix(data: bytes, bytes_max: int) -> bytes:
+    """Return the first bytes of a compressed message that is known to be valid."""
+    return zlib.decompressobj(-_LARGEST_WINDOW_BITS).decompress(data, bytes_max)
+
+
 class Compressor:
     """Compresses for all clients with windows of one size.
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Mapping
+from functools import partial
 from struct import pack
 from typing import Any, Final, Protocol
 
@@ -16,6 +17,7 @@ from twisted.python.failure import Failure
 
 from wampha.auth.steps import BrowserCookie, Certificate
 from wampha.errors import ProtocolViolation
+from wampha.messages.headers import Unwanted, read_header
 from wampha.routing.sessions.ends import Ending, How
 from wampha.transport.connection import ClientConnection, Phase
 from wampha.transport.frames import Serializer
@@ -90,6 +92,7 @@ class Mailbox:
         self._bytes = 0
         self._leaving: list[bytes] | None = None  # the messages of an answer, until somebody was there to hear it
         self._given: list[bytes] = []  # those of the last one, until the client asks for the next
+        self._again = 0  # how many of the oldest messages are repetitions: the client may have them already
         self._mark = ""  # of the request that has got them
         self.repeated = 0  # times in a row that a client has asked for them again
         self._producer: Any = None
@@ -123,6 +126,7 @@ class Mailbox:
         if self._fetch.mark and self._fetch.mark == self._mark:
             self.repeated += 1
             self._messages.extendleft(reversed(given))
+            self._again += len(given)
             self._bytes += sum(map(len, given))
         else:
             self.repeated = 0
@@ -189,16 +193,35 @@ class Mailbox:
             return
         if there:
             self._bytes -= sum(map(len, leaving))
+            self._again = max(0, self._again - len(leaving))
             if self._mark:
                 self._given = leaving
                 self._repeat()
-            if self._full and not self._messages:
-                self._full = False
-                self._producer.resumeProducing()
+            self._refill()
         else:
             self._messages.extendleft(reversed(leaving))
         if self._closed or (self._fetch is not None and self._messages):
             self._answer_soon()
+
+    def _refill(self) -> None:
+        if self._full and not self._messages:
+            self._full = False
+            self._producer.resumeProducing()
+
+    def recall(self, unwanted: Unwanted) -> int:
+        """Remove the unwanted messages that were in no answer yet. Return their number."""
+        before, again = len(self._messages), self._again - len(self._leaving or ())
+        for number in range(before):
+            message = self._messages.popleft()
+            header = read_header(self._kind, partial(_first_bytes, message))
+            if number >= again and header is not None and unwanted(header):
+                self._bytes -= len(message)
+            else:
+                self._messages.append(message)
+        removed = before - len(self._messages)
+        if self._leaving is None:
+            self._refill()
+        return removed
 
     # ---- what the outbox needs of a transport
 
@@ -406,6 +429,15 @@ class LongPollConnection(ClientConnection):
         if not self.flowing:
             self.put_off(b"")
 
+    def unframed(self, frame: bytes, bytes_max: int) -> bytes:
+        """Return the first bytes behind the length."""
+        return frame[_PREFIX : _PREFIX + bytes_max]
+
+    def recall_written(self, unwanted: Unwanted) -> int:
+        """Remove unwanted messages from the mailbox. Return their number."""
+        removed: int = self.transport.recall(unwanted)
+        return removed
+
     def unreadable(self, body: bytes) -> None:
         """The request that has brought it is told."""
         self._problem = "This is no message of WAMP; the session ends."
@@ -486,6 +518,10 @@ def separator_of(subprotocol: Subprotocol) -> bytes | None:
     if subprotocol.batching is None:
         return None
     return b"" if subprotocol.serializer.BINARY else SEPARATOR
+
+
+def _first_bytes(message: bytes, count: int) -> bytes:
+    return message[:count]
 
 
 def _done(_: bool) -> None:

@@ -16,7 +16,7 @@ from wampha.transport.frames import WEBSOCKET_BINARY, WEBSOCKET_TEXT, Serializer
 
 SEPARATOR: Final = b"\x1e"  # the specification's
 AUTOBAHN_SEPARATOR: Final = b"\x18"  # Autobahn|Python's and Crossbar's: its "30" read as an octal number
-_PREFIX: Final = 4  # octets of a length
+PREFIX: Final = 4  # octets of a length
 # What leaves in a turn may be much, and a client must not have to hold all of it before it can read the first message.
 _JOINED_MAX: Final = 65536
 
@@ -71,7 +71,7 @@ def _split_separated(separator: bytes, body: bytes) -> Iterator[bytes]:
 def _split_prefixed(body: bytes) -> Iterator[bytes]:
     at = 0
     while at < len(body) or not body:
-        begin = at + _PREFIX
+        begin = at + PREFIX
         at = begin + int.from_bytes(body[at:begin], "big")
         if at > len(body):
             raise ProtocolViolation("each message of a batch has its length before it, in four octets")

@@ -20,6 +20,7 @@ from zope.interface import implementer
 from wampha.auth.steps import BrowserCookie, Certificate
 from wampha.errors import WamphaError
 from wampha.logger import Logger
+from wampha.messages.headers import Unwanted, read_header
 from wampha.routing.sessions.slow_policy import ON_EVENTS_DROPPED, ON_SLOW, SlowPolicy
 from wampha.sockets import has_been_closed, is_direct, over_tls, unacknowledged, write_direct
 from wampha.transport.frames import FrameGroup
@@ -55,6 +56,12 @@ class OutboxConnection(Protocol):
 
     def unsendable(self, message: Any, problem: WamphaError) -> None:
         """The message cannot be sent to this client: do what is due for its kind."""
+
+    def unframed(self, frame: bytes, bytes_max: int) -> bytes:
+        """Return the first bytes of the message in a frame for this client; empty for a control frame."""
+
+    def recall_written(self, unwanted: Unwanted) -> int:
+        """Remove unwanted messages from the transport's own queue. Return their number."""
 
     def cut(self, why: str | None = None) -> None:
         """Drop the connection at once; `why` is what the log says of it."""
@@ -138,6 +145,17 @@ class ClientOutbox:
         for frame in frames:  # not `extend`: the backlog of a client that does not read counts each, and may be its end
             if self.group is not None:
                 self.queue.append(frame)
+
+    def recall(self, unwanted: Unwanted) -> int:
+        """Remove the unwanted EVENTs and INVOCATIONs that wait for the client to read. Return their number."""
+
+        def unwanted_frame(frame: bytes) -> bool:
+            header = read_header(self.kind[1], partial(self._connection.unframed, frame))
+            return header is not None and unwanted(header)
+
+        self.flush(at_once=True)  # from here on, only the backlog and the transport hold messages
+        removed = 0 if self._backlog is None else self._backlog.remove_frames(unwanted_frame)
+        return removed + self._connection.recall_written(unwanted)
 
     def finish(self) -> None:
         """Close the connection behind all that is queued, within goodbye_timeout_s at the latest."""

@@ -162,6 +162,10 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
 
     # ---- output
 
+    def unframed(self, frame: bytes, bytes_max: int) -> bytes:
+        """Return the first bytes of the message in a frame; empty for PING and PONG."""
+        return frame[_PREFIX : _PREFIX + bytes_max] if frame[0] == RAWSOCKET_MESSAGE else b""
+
     def ping(self) -> bool:
         """Queue a ping, if the client has shown that it knows what that is; whether it has."""
         if self._knows_ping:

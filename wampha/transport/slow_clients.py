@@ -167,6 +167,7 @@ FRAME_OVERHEAD_BYTES: Final = 64
 
 _add: Final = deque.append  # `super` would cost an event as much again
 
+_JOINED: Final = -1  # the position of the frames that were queued before the backlog began, joined into one piece
 _LITTLE_BYTES: Final = 128 * 1024  # more than this in the transport is looked at again before anything is lost for it
 
 
@@ -220,7 +221,7 @@ class Backlog(deque[bytes]):
         self._owed: Final[deque[tuple[int, bytes]]] = deque()  # (events before it since the beginning, frames)
         self._owed_bytes = 0
         if owed:
-            self._keep(owed)
+            self._keep(owed, _JOINED)
 
     @property
     def empty(self) -> bool:
@@ -274,14 +275,14 @@ class Backlog(deque[bytes]):
         if held > self._descriptors and self._full(held):
             self._pass()
             return
-        self._keep(frames)
+        self._keep(frames, self._left + len(self))
         if not keeps_all and self.held_bytes > self._descriptors and self._full(self.held_bytes):
             # By eighths: what is owed and stands behind dropped events is put in order each time.
             self.drop(max(self.held_bytes - self._descriptors, self._slow.bytes_max // 8))
         self.settle()
 
-    def _keep(self, frames: bytes) -> None:
-        self._owed.append((self._left + len(self), frames))
+    def _keep(self, frames: bytes, position: int) -> None:
+        self._owed.append((position, frames))
         self._owed_bytes += len(frames)
         self.held_bytes += len(frames) + FRAME_OVERHEAD_BYTES
 
@@ -298,6 +299,25 @@ class Backlog(deque[bytes]):
             self._left += 1
         self.held_bytes -= len(frames) + FRAME_OVERHEAD_BYTES
         return frames
+
+    def remove_frames(self, unwanted: Callable[[bytes], bool]) -> int:
+        """Remove the unwanted frames and keep the order of the others. Return how many were removed."""
+        events, owed = list(self), list(self._owed)
+        self.clear()
+        self._owed.clear()
+        self.held_bytes = self._owed_bytes = done = 0
+        for position, frames in (*owed, (self._left + len(events), b"")):
+            for frame in events[done : max(done, position - self._left)]:
+                if not unwanted(frame):
+                    _add(self, frame)
+                    self.held_bytes += len(frame) + FRAME_OVERHEAD_BYTES
+            done = max(done, position - self._left)
+            if position == _JOINED:
+                self._keep(frames, _JOINED)
+            elif frames and not unwanted(frames):
+                self._keep(frames, self._left + len(self))
+        self.settle()
+        return len(events) + len(owed) - len(self) - len(self._owed)
 
     def drop(self, excess_bytes: int) -> None:
         """Drop events by policy until `excess_bytes` less are held, or none is left."""

@@ -35,6 +35,7 @@ from wampha.transport.frames import (
     MASKED_HEADER_MIN,
     WEBSOCKET_BINARY,
     WEBSOCKET_TEXT,
+    header_length,
     masked_length,
     websocket_binary,
     websocket_text,
@@ -62,7 +63,7 @@ _OF_NETTY: Final = b"deflate-frame"
 _PING: Final = b"\x89\x00"  # FIN, opcode 9, no payload: the same for all
 _ORIGIN_SHOWN_MAX: Final = 200  # characters of an origin that are repeated
 _CLOSE_REASON_MAX: Final = 123  # bytes (RFC 6455, section 5.5)
-_PORTION_MAX: Final = 65536  # bytes of a batch per turn: no more than a turn reads of other clients
+_CONTROL: Final = 0x08  # the bit in the opcode of every control frame (RFC 6455, section 5.5)
 
 
 leave_plain(autobahn.websocket.protocol, autobahn.twisted.websocket)
@@ -412,6 +413,11 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
     def sendData(self, data: bytes, sync: bool = False, chopsize: int | None = None) -> None:  # noqa: N802 - Autobahn's name
         """Autobahn's way out, for all frames that it makes itself."""
         self.outbox.write(data)
+
+    def unframed(self, frame: bytes, bytes_max: int) -> bytes:
+        """Return the first bytes of the message in a frame; empty for a control frame."""
+        body = header_length(frame)
+        return b"" if frame[0] & _CONTROL else frame[body : body + bytes_max]
 
     def ping(self) -> bool:
         """Queue a ping, which every client knows (RFC 6455, section 5.5.2)."""

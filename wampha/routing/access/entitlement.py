@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from wampha.errors import WampError
+from wampha.errors import NotAuthorized, WampError
+from wampha.routing.access.permissions import Permissions
 from wampha.routing.sessions.session import Session
 
 
@@ -17,3 +18,13 @@ class Entitlement(NamedTuple):
     match: str
     uri: str
     take: Callable[[WampError], None]  # take it away and tell the session, unless it has given it up meanwhile
+
+
+def may_serve(session: Session, procedure: str) -> bool:
+    """Return False if the role's permissions forbid the procedure, even if its registration is not revoked yet."""
+    try:
+        if isinstance(session.permissions, Permissions):  # an authorizer decides about whole registrations only
+            session.permissions.require("register", procedure)
+    except NotAuthorized:
+        return False
+    return True

@@ -2,14 +2,14 @@
 
 A session ends if its realm or role is there no longer, or its principal is not as it was. One whose role may do
 something else keeps its id, and loses what its role may not have any more, as if the meta API had taken it away; also
-what it has asked for and not got yet.
+what it has asked for and not got yet, and the events and calls that are queued for it (`recall.py`).
 All others notice nothing.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final
 
 from wampha.errors import AwaitingAuthorization, NotAuthorized, SessionRefused
@@ -17,6 +17,7 @@ from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.authorizer import Authorization
 from wampha.routing.access.entitlement import Entitlement
 from wampha.routing.access.permissions import Permissions, Rights
+from wampha.routing.access.recall import recall
 from wampha.routing.access.revalidation import GONE, NO_SUCH_PRINCIPAL, Revalidation
 from wampha.routing.ports import Clock
 from wampha.routing.realm import Realm
@@ -27,6 +28,7 @@ from wampha.routing.sessions.session import Session
 CLOSE_REALM: Final = "wamp.close.close_realm"
 NO_SUCH_ROLE: Final = "wamp.error.no_such_role"
 _LOOKED_AT_MAX: Final = 500  # subscriptions and registrations per reactor turn: some 10 ms if all are taken away
+_EXAMINED_MAX: Final = 10_000  # queued messages after which further sessions wait for the next turn: some 40 ms
 _ASKED_MAX: Final = 100  # of which authorizers are asked at once
 _NOTHING: Final = Permissions(())
 _KNOWN_MAX: Final = 10_000  # answers of permissions that are remembered while one looks; more empty the memory
@@ -39,6 +41,7 @@ class PolicyReload:
         self,
         *,
         sessions: Mapping[int, Session],
+        realms: Mapping[str, Realm],
         authentication: Authentication,
         revalidation: Revalidation,
         session_killer: SessionKiller,
@@ -46,6 +49,7 @@ class PolicyReload:
     ) -> None:
         """`sessions` are those of the node."""
         self._sessions: Final = sessions
+        self._realms: Final = realms
         self._authentication: Final = authentication
         self._revalidation: Final = revalidation
         self._session_killer: Final = session_killer
@@ -54,6 +58,9 @@ class PolicyReload:
         self._told: Final[deque[Entitlement]] = deque()  # that an authorizer was asked about, and has answered
         self._asked = 0  # that it has not answered
         self._looking = False  # in this turn or a later one
+        self._recalls: Final[dict[Session, bool]] = {}  # sessions whose queues are unchecked -> lost a registration
+        self._endings: Final[dict[Session, Ending]] = {}  # those among them that end afterwards
+        self._recalling = False  # in a later turn
         self._known: Final[dict[tuple[Permissions, str, str, str], NotAuthorized | None]] = {}
 
     def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
@@ -64,39 +71,41 @@ class PolicyReload:
         for session in self._sessions.values():
             if isinstance(session.permissions, Authorization):
                 session.permissions.purge()
-        ended: list[tuple[Session, Ending]] = []
         for realm, roles in changed.items():
             for session in self._present(realm):
-                if session.authrole in roles and (end := self._judge(realm, session)) is not None:
-                    ended.append((session, end))
+                if session.authrole in roles:
+                    self._check_queues(session, self._judge(realm, session))
+        listeners = self._revalidation.changed()
+        for session in self._sessions.values() if listeners else ():
+            if session.listener_auth in listeners and (end := self._judge_principal(session)) is not None:
+                self._check_queues(session, end)
+        for realm, roles in changed.items():
             if realm.open:
-                self._look_at(_of_roles(realm.holdings(), frozenset(roles)))
-        ended += self._unknown(ended)
-        self._session_killer.expel(ended)
+                self._holdings.append(_of_roles(realm.holdings(), frozenset(roles)))
+        self._start()
 
-    def _unknown(self, ended: Sequence[tuple[Session, Ending]]) -> list[tuple[Session, Ending]]:
-        """Those of the others whose principals are not as they were."""
-        changed = self._revalidation.changed()
-        if not changed:
-            return []
-        over = {session.id for session, _ in ended}
-        found = []
-        for session in self._sessions.values():
-            if session.listener_auth in changed and session.id not in over and not self._revalidation.stands(session):
-                session.permissions = _NOTHING
-                found.append((session, _ended(NO_SUCH_PRINCIPAL, GONE)))
-        return found
-
-    def arrived(self, realm: Realm, session: Session) -> None:
-        """The session comes from another node, where another configuration may have held."""
-        end = self._judge(realm, session)
-        if end is None and not self._revalidation.stands(session):
-            session.permissions = _NOTHING
-            end = _ended(NO_SUCH_PRINCIPAL, GONE)
+    def arrive(self, realm: Realm, session: Session, resume: Callable[[], None]) -> None:
+        """Apply this node's configuration to a session from another node. `resume` sends WELCOME and the queue."""
+        end = self._judge(realm, session) or self._judge_principal(session)
+        recall(session, realm.dealer.callees, unregistered=False)
+        resume()
         if end is not None:
             self._session_killer.expel([(session, end)])
         elif isinstance(session.permissions, Permissions):
-            self._look_at(realm.holdings(session))
+            self._holdings.append(realm.holdings(session))
+            self._start()
+
+    def ask_again(self, realm: Realm, sessions: Iterable[Session]) -> None:
+        """Ask the authorizer about the sessions' subscriptions and registrations, and revoke those that it denies."""
+        self._holdings.extend(realm.holdings(session) for session in sessions)
+        self._start()
+
+    def _judge_principal(self, session: Session) -> Ending | None:
+        """Return why the session must end if its principal has changed."""
+        if self._revalidation.stands(session):
+            return None
+        session.permissions = _NOTHING
+        return _ended(NO_SUCH_PRINCIPAL, GONE)
 
     def _present(self, realm: Realm) -> list[Session]:
         """Its sessions, but for those that are still on their way here."""
@@ -115,23 +124,27 @@ class PolicyReload:
 
     # ---- what they have
 
-    def _look_at(self, holdings: Iterator[Entitlement]) -> None:
-        self._holdings.append(holdings)
+    def _start(self) -> None:
         if not self._looking:
             self._look_at_some()
+        elif not self._recalling:
+            self._recall_some()
 
     def _look_at_some(self) -> None:
         self._looking = False
         for _ in range(_LOOKED_AT_MAX):
             if self._asked >= _ASKED_MAX and not self._told:
-                return  # an answer goes on
+                break  # an answer goes on
             entitlement = self._told.popleft() if self._told else self._next()
             if entitlement is None:
                 self._known.clear()
-                return
+                break
             self._look(entitlement)
-        self._looking = True
-        self._clock.call_later(0, self._look_at_some)
+        else:
+            self._looking = True
+            self._clock.call_later(0, self._look_at_some)
+        if not self._recalling:
+            self._recall_some()
 
     def _next(self) -> Entitlement | None:
         while self._holdings:
@@ -142,7 +155,8 @@ class PolicyReload:
         return None
 
     def _look(self, entitlement: Entitlement) -> None:
-        if not entitlement.session.open:
+        session = entitlement.session
+        if not session.open or session in self._endings:
             return
         try:
             refused = self._refusal(entitlement)
@@ -152,6 +166,7 @@ class PolicyReload:
         else:
             if refused is not None:
                 entitlement.take(refused)
+                self._recalls[session] = entitlement.action == "register" or self._recalls.get(session, False)
 
     def _refusal(self, entitlement: Entitlement) -> NotAuthorized | None:
         """What its permissions say; of those of the configuration it is remembered. May raise AwaitingAuthorization."""
@@ -176,6 +191,29 @@ class PolicyReload:
         if not self._looking:
             self._looking = True
             self._clock.call_later(0, self._look_at_some)
+
+    # ---- queued messages
+
+    def _check_queues(self, session: Session, end: Ending | None) -> None:
+        self._recalls.setdefault(session, False)
+        if end is not None:
+            self._endings.setdefault(session, end)
+
+    def _recall_some(self) -> None:
+        examined, ended = 0, []
+        for session in list(self._recalls):
+            if examined > _EXAMINED_MAX:
+                break
+            unregistered, end = self._recalls.pop(session), self._endings.pop(session, None)
+            if session.open:
+                callees = self._realms[session.realm].dealer.callees
+                examined += recall(session, callees, unregistered=unregistered or end is not None)
+                if end is not None:
+                    ended.append((session, end))
+        self._recalling = bool(self._recalls)
+        if self._recalling:
+            self._clock.call_later(0, self._recall_some)
+        self._session_killer.expel(ended)
 
 
 def _of_roles(holdings: Iterator[Entitlement], roles: Collection[str]) -> Iterator[Entitlement]:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from wampha.auth.steps import no_channel
+from wampha.messages.headers import Unwanted
 from wampha.routing.ports import Client
 
 
@@ -24,6 +25,10 @@ class Unconnected(Client):
 
     def pass_on(self, frames: list[bytes]) -> None:
         """Nor passed on to it."""
+
+    def recall(self, unwanted: Unwanted) -> int:
+        """Return 0: nothing is queued."""
+        return 0
 
     def failed(self) -> None:
         """There is nothing to write."""

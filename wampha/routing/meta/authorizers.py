@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from wampha.routing.access.authorizer import Authorization
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.meta.procedures import MetaCall
 from wampha.routing.realm import Realm
+from wampha.routing.sessions.session import Session
 
 PURGE: Final = "wampha.authorizer.purge"
+
+AskAgain = Callable[[Realm, Iterable[Session]], None]  # `PolicyReload.ask_again`
 
 
 class Forget(Question, frozen=True, tag="Forget"):
@@ -18,12 +21,14 @@ class Forget(Question, frozen=True, tag="Forget"):
 
     realm: str
     authid: str | None
+    revoke: bool = False  # also ask again about their subscriptions and registrations
 
 
 class AuthorizerApi:
     """The decisions that are remembered, of all nodes."""
 
-    def __init__(self, *, realms: Mapping[str, Realm], cluster_queries: ClusterQueries) -> None:
+    def __init__(self, *, realms: Mapping[str, Realm], cluster_queries: ClusterQueries, ask_again: AskAgain) -> None:
+        self._ask_again: Final = ask_again
         self._realms: Final = realms
         self._cluster_queries: Final = cluster_queries
         cluster_queries.answer(Forget, self._forget, answers=int)
@@ -35,17 +40,20 @@ class AuthorizerApi:
     def _purge(self, realm: Realm, call: MetaCall) -> None:
         """Ask again about the next message of each session; tells of how many sessions."""
         authid = call.optional(0, "authid", str, "a string")
+        revoke = call.optional(1, "revoke", bool, "true or false") is True
 
         def query_result(all_of: QueryResult) -> None:
             call.answer_gathered(all_of, sum(all_of.answers.values()))
 
-        self._cluster_queries.ask(Forget(realm.name, authid), query_result)
+        self._cluster_queries.ask(Forget(realm.name, authid, revoke), query_result)
 
     def _forget(self, ask: Forget) -> int:
         realm = self._realms.get(ask.realm)
-        count = 0
+        purged = []
         for session in realm.sessions if realm is not None else ():
             if isinstance(session.permissions, Authorization) and ask.authid in (None, session.authid):
                 session.permissions.purge()
-                count += 1
-        return count
+                purged.append(session)
+        if realm is not None and ask.revoke:
+            self._ask_again(realm, purged)
+        return len(purged)

@@ -10,7 +10,7 @@ from typing import Any, Final
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.meta import registrations, subscriptions
-from wampha.routing.meta.authorizers import AuthorizerApi
+from wampha.routing.meta.authorizers import AskAgain, AuthorizerApi
 from wampha.routing.meta.cluster import Announce, ClusterApi
 from wampha.routing.meta.event_fence import EventFence
 from wampha.routing.meta.events import GET_EVENTS, HistoryApi, RetainedApi
@@ -62,6 +62,7 @@ class MetaApis:
         announce: Announce,
         status: Callable[[], Mapping[str, Any]],
         configuration_check: ConfigurationCheck,
+        ask_again: AskAgain,
     ) -> None:
         """`announce` is `Router.announce`, `status` what the node tells its operator."""
         self._realms: Final = realms
@@ -78,7 +79,7 @@ class MetaApis:
         self._subscriptions: Final = SubscriptionApi(ports, realms=realms, cluster_queries=cluster_queries)
         self._registrations: Final = RegistrationApi(ports, realms=realms, cluster_queries=cluster_queries)
         self._sessions: Final = SessionApi(ports, realms=realms, session_updates=session_updates)
-        self._authorizers: Final = AuthorizerApi(realms=realms, cluster_queries=cluster_queries)
+        self._authorizers: Final = AuthorizerApi(realms=realms, cluster_queries=cluster_queries, ask_again=ask_again)
         self._testaments: Final = TestamentApi(ports, realms=realms, session_updates=session_updates)
         self._event_fence: Final = EventFence(ports, go_on=self._tell_unless_later)
         self._untold: Final[deque[Any]] = deque()  # changes, in the order of the log

@@ -10,6 +10,7 @@ All of it ends here: a session goes on with another connection, and its client g
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from wampha.messages.model import Options
@@ -268,8 +269,8 @@ class Resumes:
         self._session_registry.came(session, join_of(session, connection.client.describe()))
         if not self._stays(session, takeover.hello, connection):
             return
-        self._resume(session, takeover.resumption, used, connection, lost=takeover.lost)
-        self._policy_reload.arrived(takeover.realm, session)
+        resume = partial(self._resume, session, takeover.resumption, used, connection, lost=takeover.lost)
+        self._policy_reload.arrive(takeover.realm, session, resume)
 
     def _revived(self, recovery: Recovery, resumption: Resumption, used: Key) -> None:
         """A session of a dead node goes on here, and has nothing but its identity."""

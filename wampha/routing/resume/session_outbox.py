@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from wampha.auth.steps import BrowserCookie, Certificate, no_channel
+from wampha.messages.headers import Unwanted, header_of
 from wampha.messages.model import Event, Interrupt, Invocation
 from wampha.routing.ports import Cancellable, Client, Clock
 from wampha.routing.sessions.slow_policy import SlowPolicy
@@ -78,14 +79,15 @@ class WaitingMessages:
         self.held_bytes -= size
         return message
 
-    def forget(self, kinds: tuple[type, ...]) -> None:
-        """Forget all messages of these types, which are no events."""
-        for _ in range(len(self._owed)):
-            entry = self._owed.popleft()
-            if type(entry[1]) in kinds:
-                self.held_bytes -= entry[2]
-            else:
-                self._owed.append(entry)
+    def remove(self, unwanted: Callable[[Any], bool]) -> None:
+        """Remove the unwanted messages and keep the order of the others."""
+        for queue in (self._events, self._owed):
+            for _ in range(len(queue)):
+                entry = queue.popleft()
+                if unwanted(entry[1]):
+                    self.held_bytes -= entry[2]
+                else:
+                    queue.append(entry)
 
     def clear(self) -> None:
         """Forget everything."""
@@ -214,6 +216,17 @@ class SessionOutbox:
         for message in messages:
             self._put(message)
 
+    def recall(self, unwanted: Unwanted) -> int:
+        """Remove unwanted messages here and from the connection's queues. They no longer count as sent."""
+        self.flush()
+        unsent = 0 if self._client is None else self._client.recall(unwanted)
+        self.sent -= unsent
+        held = self.held
+        if held:
+            self._waiting_messages.remove(lambda each: (header := header_of(each)) is not None and unwanted(header))
+            self._owner.held()
+        return unsent + held - self.held
+
     def failed(self) -> None:
         """`flush` has raised: what the client will get is no longer known."""
         if self._client is not None:
@@ -296,7 +309,7 @@ class SessionOutbox:
     def forget_work(self) -> None:
         """Forget the INVOCATIONs that wait, and their INTERRUPTs: somebody else was told that they have ended."""
         self.flush()
-        self._waiting_messages.forget((Invocation, Interrupt))
+        self._waiting_messages.remove(lambda message: type(message) in (Invocation, Interrupt))
         self._owner.held()
 
     def precede(self, messages: Iterable[Any]) -> None:

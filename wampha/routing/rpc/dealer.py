@@ -16,6 +16,7 @@ from wampha.messages.options import BINARY
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMore, Reply
 from wampha.names.uri import EXACT, UriRules, is_reserved
+from wampha.routing.access.entitlement import may_serve
 from wampha.routing.access.permissions import PLAIN
 from wampha.routing.details import call_details, fitted
 from wampha.routing.meta.procedures import Procedures
@@ -221,7 +222,11 @@ class Dealer:
         if waits:
             pending.asked().may_wait = True
         if target.owner == self._ledger.owner:
-            return self._invoke_here(pending, self._standing.get((registration.id, target.session)), waits)
+            offer = self._standing.get((registration.id, target.session))
+            # The reload that took the call from one callee may have taken the same right from this one.
+            if pending.attempts > 1 and offer is not None and not may_serve(offer.session, pending.call.procedure):
+                return NotTaken.ABSENT
+            return self._invoke_here(pending, offer, waits)
         return self._invoke_there(pending, registration, target, waits)
 
     def _invoke_here(self, pending: PendingCall, offer: Offer | None, waits: bool) -> NotTaken | None:

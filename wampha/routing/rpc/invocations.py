@@ -278,6 +278,7 @@ class Callees:
     def give_back(self, session: Session, unsent: Iterable[int]) -> None:
         """These INVOCATIONs have not been sent to the session, and will not be: another callee may take the calls."""
         for request in unsent:
+            session.slots.pop(request, None)  # the registration ends too, so no other call gets the slot
             work = session.invocations.pop(request, None)
             if work is None:
                 continue
@@ -286,6 +287,13 @@ class Callees:
                 self._outbox.forward(work.source, not_delivered(work.number))
             else:
                 self._home.declined(work, NotTaken.ABSENT)
+
+    def cancel_progressive(self, callee: Session, work: PendingCall | Served) -> None:
+        """End a progressive call whose callee may not receive its remaining parts."""
+        error = Canceled("The callee has lost its permission to serve this procedure.", {"outcome": "unknown"})
+        self._calls.interrupt(work, error.uri)
+        callee.slots.pop(work.invocation, None)
+        self.failed(callee, replies.refusal(replies.INVOCATION, work.invocation, error))
 
     def leave(self, session: Session) -> None:
         """The session has ended: nobody knows how far it got with what it worked on."""

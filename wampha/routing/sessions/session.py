@@ -14,6 +14,7 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Grant, SendChallenge, no_channel
 from wampha.errors import SessionRefused, WampError
 from wampha.limits import Limits, SessionBounds
+from wampha.messages.headers import Unwanted
 from wampha.messages.model import NO_OPTIONS, Call, Options
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Originator
@@ -97,6 +98,10 @@ class _Nowhere:
 
     def send(self, message: Any) -> None:
         """Nobody gets it."""
+
+    def recall(self, unwanted: Unwanted) -> int:
+        """Return 0: nothing is queued."""
+        return 0
 
     def failed(self) -> None:
         """There is nothing to lose."""

@@ -145,8 +145,9 @@ class SessionManager:
             cookies=self._cookies,
             realms=realms,
         )
-        self._policy_reload: Final = PolicyReload(
+        self.policy_reload: Final = PolicyReload(
             sessions=self.sessions,
+            realms=realms.by_name,
             authentication=self.authentication,
             revalidation=Revalidation(listener_auths),
             session_killer=self._session_killer,
@@ -165,7 +166,7 @@ class SessionManager:
             welcome=self._details_of,
             over=self.over,
             cookies=self._cookies,
-            policy_reload=self._policy_reload,
+            policy_reload=self.policy_reload,
         )
 
     # ---- connections
@@ -388,7 +389,7 @@ class SessionManager:
 
     def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
         """Something else is said of these roles of these realms; what that means for sessions: `policy_reload.py`."""
-        self._policy_reload.revise(changed)
+        self.policy_reload.revise(changed)
 
     def node_gone(self, owner: Owner) -> None:
         """An incarnation is dead: who can prove that a session of it is theirs may go on with it here."""

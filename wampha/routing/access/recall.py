@@ -1,0 +1,47 @@
+"""Recalling the queued events and calls that a session may no longer receive.
+
+The router checks permissions before it queues a message. The message may then wait for a session to be resumed, for a
+slow client, or for a long-poll request. This module decides what to remove; `Client.recall` reaches the queues.
+"""
+
+from __future__ import annotations
+
+from wampha.messages.headers import Header
+from wampha.routing.access.entitlement import may_serve
+from wampha.routing.rpc.invocations import Callees
+from wampha.routing.sessions.session import Session
+
+
+def recall(session: Session, callees: Callees, *, unregistered: bool) -> int:
+    """Remove the forbidden messages from the session's queues. Return the number of messages examined.
+
+    A recalled call goes to another callee, or its caller gets an error. `unregistered`: also recall the calls of
+    registrations that the session no longer has. Otherwise a callee that sent UNREGISTER may finish them.
+    """
+    examined = 0
+    recalled: set[tuple[int, int]] = set()  # (request, registration)
+
+    def forbidden_call(registration: int, procedure: str | None) -> bool:
+        registered = session.registrations.get(registration)
+        return unregistered if registered is None else not may_serve(session, procedure or registered)
+
+    def unwanted(header: Header) -> bool:
+        nonlocal examined
+        examined += 1
+        if not header.request:
+            subscribed = session.subscriptions.get(header.id)
+            return subscribed is None or not session.permissions.hears(header.uri or subscribed)
+        if forbidden_call(header.id, header.uri):
+            recalled.add((header.request, header.id))
+            return True
+        return False
+
+    session.client.recall(unwanted)
+    for request, work in list(session.invocations.items()):
+        if request not in session.invocations:
+            continue
+        if "progress" in work.shown and forbidden_call(work.registration, work.shown.get("procedure")):
+            callees.cancel_progressive(session, work)
+        elif (request, work.registration) in recalled:
+            callees.give_back(session, (request,))
+    return examined

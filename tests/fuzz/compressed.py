@@ -11,8 +11,7 @@ from tests.support.compressed import packed, table
 from tests.support.fakerouter import FakeRouter
 from tests.support.rawclients import CLOSE, CONTINUATION, TEXT, ws_frame
 from tests.support.transports import Bench
-from wampha.transport.compressed_websocket import CompressedWebSocketConnection
-from wampha.transport.deflate import COMPRESSED, Compression
+from wampha.transport.deflate import COMPRESSED
 
 BYTES_MAX: Final = 300  # of an input
 MESSAGE_MAX: Final = 1000
@@ -33,7 +32,7 @@ _ROUTER: Final = FakeRouter()
 _BENCH: Final = Bench(
     router=_ROUTER,
     serializers=[Anything("json", 1, False)],
-    compression=Compression(CompressedWebSocketConnection),
+    compression=True,
     message_bytes_max=MESSAGE_MAX,
 )
 

@@ -63,6 +63,7 @@ class FakeConversation:
     """Remembers what it was told; violations are answered like the core does."""
 
     session: Any = None
+    established = True
 
     def __init__(self, client: Any, router: FakeRouter) -> None:
         self.client = client

@@ -18,6 +18,7 @@ from wampha.limits import Limits
 from wampha.metrics import Counters
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.browsers import BrowserCookies
+from wampha.transport.compressed_websocket import CompressedWebSocketConnection
 from wampha.transport.connection_limits import ConnectionLimit
 from wampha.transport.deflate import Compression
 from wampha.transport.delivery import Delivery
@@ -124,18 +125,18 @@ class Bench:
         serializers: Sequence[Any] | None = None,
         cookies: BrowserCookies | None = None,
         proxies: Mapping[str, Any] | None = None,
-        compression: Compression | None = None,
         *,
+        compression: bool = False,
         get_status: int = 426,
         unnamed_subprotocol: str | None = None,
         **limits: Any,
     ) -> None:
         """`proxies`: as `trusted_proxies` of a configuration has them."""
-        self.compression = compression
         self.get_status = get_status
         self.unnamed_subprotocol = unnamed_subprotocol
         self.router = router or FakeRouter()
         self.clock = Clock()
+        self.compression = Compression(CompressedWebSocketConnection, self.clock) if compression else None
         self.counters = Counters()
         self.audit: list[tuple[str, dict[str, Any]]] = []
         self.limits = Limits(**limits)

@@ -82,7 +82,7 @@ def listener(reactor: Any) -> Listener:
             limits=limits,
             counters=counters,
             reactor=reactor,
-            compression=Compression(CompressedWebSocketConnection),
+            compression=Compression(CompressedWebSocketConnection, reactor),
         ),
         descriptors=DescriptorReserve(descriptors=1000, limits=limits, counters=counters),
         connection_limit=ConnectionLimit(limits=limits, counters=counters),

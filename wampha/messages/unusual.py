@@ -22,7 +22,12 @@ from wampha.metrics import Counters
 FORMAT_NAMES: Final = {Family.JSON: "JSON", Family.MSGPACK: "MessagePack", Family.CBOR: "CBOR"}
 _SELF_DESCRIBED: Final = b"\xd9\xd9\xf7"  # a tag that may stand before any CBOR and means no more (RFC 8949, 3.4.6)
 # What a client may always say of itself. Until it is let in, it costs memory for as long as it likes.
-_OPENING_BYTES: Final = 16 * KIB
+OPENING_BYTES: Final = 16 * KIB
+
+
+def opening_bytes_max(limits: Limits) -> int:
+    """Return the size limit for HELLO, AUTHENTICATE, ABORT, GOODBYE, and for any message outside a session."""
+    return max(limits.options_bytes_max, OPENING_BYTES)
 
 
 class TooManyElements(ProtocolViolation):
@@ -40,7 +45,7 @@ class UnusualReader:
         self._depth_max: Final = limits.nesting_depth_max
         self._elements_max: Final = limits.message_elements_max
         self._options_bytes_max: Final = limits.options_bytes_max
-        self._opening_bytes_max: Final = max(limits.options_bytes_max, _OPENING_BYTES)
+        self._opening_bytes_max: Final = opening_bytes_max(limits)
 
     def refuse_elements(self, data: bytes) -> Any:
         """A message that has too many elements: only its header is read."""

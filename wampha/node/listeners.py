@@ -182,7 +182,7 @@ class ClientListeners:
         from wampha.transport.deflate import Compression  # noqa: PLC0415 - few listeners compress
 
         if self._compression is None:
-            self._compression = Compression(CompressedWebSocketConnection)
+            self._compression = Compression(CompressedWebSocketConnection, self._reactor)
         return self._compression
 
     def _cookies(self, listener: ListenerSettings, auth: Auth) -> BrowserCookies | None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from twisted.python.failure import Failure
+
 from wampha.errors import ProtocolViolation
 from wampha.transport import message_batching
 from wampha.transport.connection import Phase
@@ -47,7 +49,15 @@ class BatchedWebSocketConnection(WebSocketConnection):
         """Hand the messages of a batch to the core, in order."""
         if self._batching is message_batching.TEXT and body.endswith(message_batching.AUTOBAHN_SEPARATOR):
             self.use(message_batching.AUTOBAHN_TEXT)  # no message ends like that: the client can only be one of these
-        self._route_messages(self._batching.split(body))
+        self._route_messages(self._split(body))
+
+    def _split(self, body: bytes) -> Iterator[bytes]:
+        return self._batching.split(body)
+
+    def gone(self, reason: Failure | None = None) -> None:
+        """Free the rest of the batch."""
+        self._rest = None
+        super().gone(reason)
 
     def _route_messages(self, messages: Iterator[bytes]) -> None:
         """Route a turn's portion; if anything is left, `put_off` and `resume` follow."""

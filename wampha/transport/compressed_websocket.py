@@ -6,19 +6,44 @@ messages Autobahn gathers the octets as they are, and they are unpacked at the e
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Iterator
+from itertools import starmap
+from typing import Any, Final, NamedTuple
 
 from autobahn.websocket.types import ConnectionRequest
+from twisted.python.failure import Failure
 
+from wampha.limits import KIB, MIB
+from wampha.messages.unusual import opening_bytes_max
 from wampha.transport.batched_websocket import BatchedWebSocketConnection
+from wampha.transport.compression_limits import CompressionLimits, InflationQueue
 from wampha.transport.connection import OPEN
-from wampha.transport.deflate import COMPRESSED, Agreement, Expanding, Unreadable, agreement, inflated_prefix, unpacked
+from wampha.transport.deflate import (
+    COMPRESSED,
+    Agreement,
+    Expanding,
+    Unreadable,
+    agreement,
+    inflated_pieces,
+    inflated_prefix,
+    unpacked,
+)
 from wampha.transport.frames import Serializer, header_length, websocket_frame
 from wampha.transport.message_batching import Batching
 from wampha.transport.websocket import EXTENSIONS, HEADER_END, UNBOUNDED, WebSocketConnection
 
 _PORTION_MAX: Final = 65536  # bytes unpacked per turn, as many as a turn reads of others: 16 MiB may come in 16 KiB
+# A message needs no place in an `InflationQueue` if it is as short as a portion, or grows no more than usual data does.
+_RATIO: Final = 8
+_BEFORE_LOGIN_BYTES: Final = 4 * KIB  # replaces the portion outside a session
+
+
+class _Deflated(NamedTuple):
+    """A WebSocket message in compressed form."""
+
+    body: bytes
+    exceeds: int = 0  # its inflated size is known to be larger than this
+    span: tuple[int, int] | None = None  # the inflated bytes of the one WAMP message that was parsed and must wait
 
 
 class _Gathering:
@@ -45,6 +70,8 @@ class CompressedWebSocketConnection(WebSocketConnection):
 
     _agreement: Agreement | None = None
     _unpacked_bytes = 0  # in this turn
+    _source: _Deflated | None = None  # of the message that is being routed, or waits
+    _held_bytes = 0  # its share of `CompressionLimits.held_bytes`
     _isMessageCompressed: bool  # Autobahn's  # noqa: N815
 
     # ---- opening handshake
@@ -102,25 +129,117 @@ class CompressedWebSocketConnection(WebSocketConnection):
         super().onMessage(payload, isBinary)
 
     def route(self, body: bytes) -> None:
-        """Unpack the message if it is compressed; after many octets everybody else has a turn."""
+        """Inflate the message if it is compressed, and route it."""
         if not self._first & COMPRESSED:
             super().route(body)
             return
-        bytes_max = self.maxMessagePayloadSize
-        try:
-            message = unpacked(body, bytes_max)
-        except Expanding as problem:
-            self._max_message_size_exceeded(bytes_max + 1, bytes_max, f"a compressed message is too large: {problem}")
-        except Unreadable as problem:
-            self._fail_connection(
-                self.CLOSE_STATUS_CODE_INVALID_PAYLOAD, f"a compressed message cannot be unpacked: {problem}"
-            )
+        self._route_deflated(_Deflated(body))
+        self._release()
+
+    def _route_deflated(self, deflated: _Deflated) -> None:
+        message = self._inflate(deflated)
+        if message is None:
+            return
+        self._source = _Deflated(deflated.body, len(message) - 1, (0, len(message)))
+        super().route(message)
+        self._count(len(message))
+
+    def _count(self, size: int) -> None:
+        """Let other clients go first after many inflated bytes."""
+        self._unpacked_bytes += size
+        if self._unpacked_bytes > _PORTION_MAX and self.flowing:
+            self.stop_flow()
+            self.service.write_batcher.let_go(self)
+
+    def _inflate(self, deflated: _Deflated) -> bytes | None:
+        """Return the inflated message. Return None if it is refused, or must wait in `_kept`.
+
+        Only inflating reveals its size, so this tries growing limits.
+        """
+        assert self._client_handler is not None
+        body, exceeds, _ = deflated
+        limits, bytes_max = self._limits, self.maxMessagePayloadSize
+        steps: tuple[tuple[int, InflationQueue | None], ...]
+        if self._client_handler.established:
+            steps = ((max(_PORTION_MAX, _RATIO * len(body)), None), (MIB, limits.medium), (bytes_max, limits.large))
         else:
-            super().route(message)
-            self._unpacked_bytes += len(message)
-            if self._unpacked_bytes > _PORTION_MAX and self.flowing:
+            bytes_max = min(bytes_max, opening_bytes_max(self.service.limits))
+            steps = ((max(_BEFORE_LOGIN_BYTES, _RATIO * len(body)), None), (bytes_max, limits.before_login))
+        for step, queue in steps:
+            allowed = min(step, bytes_max)
+            if allowed <= exceeds:
+                continue
+            if queue is not None and not queue.admit(self):
+                self._kept = deflated._replace(exceeds=exceeds)
                 self.stop_flow()
-                self.service.write_batcher.let_go(self)
+                return None
+            try:
+                message = unpacked(body, allowed)
+            except Expanding:
+                exceeds = allowed
+                continue
+            except Unreadable as problem:
+                sentence = f"a compressed message cannot be unpacked: {problem}"
+                self._fail_connection(self.CLOSE_STATUS_CODE_INVALID_PAYLOAD, sentence)
+                return None
+            else:
+                allowed = len(message)
+                return message
+            finally:
+                if queue is not None:
+                    queue.spend(allowed)
+        sentence = f"a compressed message is too large: it has more than {bytes_max} octets"
+        self._max_message_size_exceeded(bytes_max + 1, bytes_max, sentence)
+        return None
+
+    # ---- messages that wait
+
+    @property
+    def _limits(self) -> CompressionLimits:
+        assert self.service.compression is not None
+        return self.service.compression.limits
+
+    def _put_aside(self, message: Any) -> None:
+        """Keep the message if the node has room for it. Otherwise, keep only its compressed form."""
+        source = self._source
+        if source is not None and source.span is not None and not self._held_bytes:
+            size = source.span[1] - source.span[0]
+            if self._limits.hold(size):
+                self._held_bytes = size
+            else:
+                message = source
+        self._kept = message
+
+    def _hand_in_again(self) -> bool:
+        if type(self._kept) is _Deflated and self.phase is OPEN:
+            deflated, self._kept = self._kept, None
+            self._try_again(deflated)
+        else:
+            super()._hand_in_again()
+        self._release()
+        return self.flowing or self.phase is not OPEN
+
+    def _try_again(self, deflated: _Deflated) -> None:
+        if deflated.span is None:
+            self._route_deflated(deflated)
+        elif (message := self._inflate(deflated)) is not None:
+            assert self._serializer is not None
+            self._kept = self._serializer.parse(message[slice(*deflated.span)])  # it was parsed before
+            super()._hand_in_again()
+            self._count(len(message))
+
+    def _release(self) -> None:
+        """Free the memory of the last message, unless it still waits."""
+        if self._kept is None:
+            self._source = None
+            if self._held_bytes:
+                self._limits.held_bytes -= self._held_bytes
+                self._held_bytes = 0
+
+    def gone(self, reason: Failure | None = None) -> None:
+        """Free the memory of a message that waits."""
+        super().gone(reason)
+        self._release()
 
 
 class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, BatchedWebSocketConnection):  # type: ignore[misc]  # as `WebSocketConnection`
@@ -132,6 +251,22 @@ class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, Batche
         assert self._serializer is not None
         framing = self._compressing(batching.framing)
         self.outbox.group = self.service.groups.group(self._serializer, framing, UNBOUNDED)
+
+    def _split(self, body: bytes) -> Iterator[bytes]:
+        """Inflate a long batch a second time, in pieces, so that its rest waits in compressed form."""
+        source, self._source = self._source, None
+        if source is None or len(body) <= _PORTION_MAX:
+            return super()._split(body)
+        return self._messages_of(source)
+
+    def _messages_of(self, source: _Deflated) -> Iterator[bytes]:
+        def note(offset: int, message: bytes) -> bytes:
+            self._source = _Deflated(source.body, source.exceeds, (offset, offset + len(message)))
+            return message
+
+        # A loop variable would keep a long message in memory while the connection is paused.
+        yield from starmap(note, self._batching.split_pieces(inflated_pieces(source.body)))
+        self._source = None
 
 
 CompressedWebSocketConnection.batched = BatchedCompressedWebSocketConnection

@@ -11,9 +11,11 @@ from twisted.python.failure import Failure
 from wampha.auth.steps import BrowserCookie, Certificate
 from wampha.errors import InvalidArgument, Later, PayloadSizeExceeded, ProtocolViolation, WamphaError
 from wampha.logger import Logger
-from wampha.messages.headers import Unwanted
+from wampha.messages.headers import Unwanted, message_type
 from wampha.messages.model import Abort, Challenge, Error, Event, Invocation, Result, Welcome
 from wampha.messages.payload import NOTHING, Payload
+from wampha.messages.unusual import OPENING_BYTES, opening_bytes_max
+from wampha.messages.validation import SESSION_FORMS
 from wampha.routing.replies import CALL, INVOCATION
 from wampha.routing.sessions.ends import LOST, Ending, How
 from wampha.routing.sessions.slow_policy import SlowPolicy
@@ -201,14 +203,17 @@ class ClientConnection:
     def route(self, body: bytes) -> None:
         """Hand one message to the core; a long one in a later turn, so that everybody else has one in between."""
         assert self._client_handler is not None and self._serializer is not None
+        long = len(body) > OPENING_BYTES
+        if long and self._refuses(body):
+            return
         try:
             message = self._serializer.parse(body)
         except ProtocolViolation as violation:
             self.unreadable(body)
             self._client_handler.violated(violation)
         else:
-            if len(body) > LONG_MESSAGE:
-                self._kept = message
+            if long and len(body) > LONG_MESSAGE:
+                self._put_aside(message)
                 self.stop_flow()
                 self.service.write_batcher.let_go(self)
                 return
@@ -217,8 +222,26 @@ class ClientConnection:
             except Later as later:
                 self._keep_message(message, later)
 
-    def _keep_message(self, message: Any, later: Later) -> None:
+    def _refuses(self, body: bytes) -> bool:
+        """Refuse a session message, or any message outside a session, that is too long to parse. Return True if so."""
+        assert self._client_handler is not None and self._serializer is not None
+        bytes_max = opening_bytes_max(self.service.limits)
+        if len(body) <= bytes_max:
+            return False
+        name = SESSION_FORMS.get(message_type(self._serializer.SERIALIZER_ID, body) or 0)
+        if name is None and self._client_handler.established:
+            return False
+        self.service.counters.add("messages_too_large")
+        sentence = f"{name or 'a message outside a session'} has more than {bytes_max} bytes"
+        self._client_handler.violated(ProtocolViolation(sentence))
+        return True
+
+    def _put_aside(self, message: Any) -> None:
+        """Keep a parsed message until `_hand_in_again`."""
         self._kept = message
+
+    def _keep_message(self, message: Any, later: Later) -> None:
+        self._put_aside(message)
         self.service.backpressure.wait(self, later.awaited)
 
     def _hand_in_again(self) -> bool:

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from wampha.errors import WamphaError
+from wampha.transport.backpressure import Reactor
+from wampha.transport.compression_limits import CompressionLimits
 from wampha.transport.frames import header_length, websocket_frame
 
 COMPRESSED: Final = 0x40  # RSV1, in the first octet of a message that is compressed (section 6)
@@ -45,6 +47,8 @@ _COMPRESSED_BYTES_MAX: Final = 1024 * 1024
 # Of a long message a piece from the middle shows whether it shrinks: random octets cost most, 2 ms for 64 KiB.
 _SAMPLE: Final = 2048
 _LONG: Final = 8 * _SAMPLE
+
+_PIECE_BYTES: Final = 16 * 1024
 
 _BLOCK_END: Final = b"\0\0\xff\xff"  # of an empty block, which each message ends with and does not carry
 _LAST_BLOCK: Final = b"\3\0"  # it is empty, too: who has read it has missed nothing before
@@ -121,19 +125,30 @@ def inflated_prefix(data: bytes, bytes_max: int) -> bytes:
     return zlib.decompressobj(-_LARGEST_WINDOW_BITS).decompress(data, bytes_max)
 
 
+def inflated_pieces(data: bytes) -> Iterator[bytes]:
+    """Inflate a valid message in small pieces."""
+    inflating = zlib.decompressobj(-_LARGEST_WINDOW_BITS)
+    for at in range(0, len(data), _PIECE_BYTES):
+        rest = data[at : at + _PIECE_BYTES]
+        while piece := inflating.decompress(rest, _PIECE_BYTES):
+            yield piece
+            rest = inflating.unconsumed_tail
+
+
 class Compressor:
     """Compresses for all clients with windows of one size.
 
     To make one for each message would take 100 us. Instead the same one forgets, by a full flush, what it has seen.
     """
 
-    def __init__(self, window_bits: int) -> None:
+    def __init__(self, window_bits: int, may_compress: Callable[[int], bool] = lambda size: True) -> None:
+        self._may_compress: Final = may_compress
         self._window_bits: Final = window_bits
         self._idle: zlib._Compress | None = None
 
     def compressed(self, frame: bytes) -> bytes:
         """The frame with its message compressed; as it is, if that is not worth it."""
-        if not _FRAME_MIN <= len(frame) <= _COMPRESSED_BYTES_MAX:
+        if not _FRAME_MIN <= len(frame) <= _COMPRESSED_BYTES_MAX or not self._may_compress(len(frame)):
             return frame
         body = memoryview(frame)[header_length(frame) :]
         if len(body) > _LONG:
@@ -156,9 +171,10 @@ class Compressor:
 class Compression:
     """What the connections of a node share that compress."""
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: Any, reactor: Reactor) -> None:
         """`connection`: the class of connections that may compress (`compressed_websocket.py`)."""
         self.connection: Final = connection
+        self.limits: Final = CompressionLimits(reactor)
         self._compressors: Final[dict[int, Compressor]] = {}  # by the bits of their windows
         self._framings: Final[dict[tuple[Callable[[bytes], bytes], int], Callable[[bytes], bytes]]] = {}
 
@@ -166,6 +182,6 @@ class Compression:
         """`plain`, a function that makes frames, and compression behind it; the same object for the same arguments."""
         key = (plain, window_bits)
         if key not in self._framings:
-            compressor = self._compressors.setdefault(window_bits, Compressor(window_bits))
+            compressor = self._compressors.setdefault(window_bits, Compressor(window_bits, self.limits.may_compress))
             self._framings[key] = lambda body: compressor.compressed(plain(body))
         return self._framings[key]

@@ -35,6 +35,10 @@ class ClientHandler(Protocol):
     @property
     def session(self) -> Session | None: ...
 
+    @property
+    def established(self) -> bool:
+        """Return True while a session is open."""
+
     def receive(self, message: Any) -> None:
         """Raises Later, and nothing else, if the message is to be handed in again when `Backpressure` says so."""
 

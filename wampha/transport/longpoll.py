@@ -8,10 +8,11 @@ stands where they have their socket, and holds what the next request will fetch.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from itertools import chain, islice
 from struct import pack
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from twisted.python.failure import Failure
 
@@ -37,6 +38,14 @@ _REPEATED_MAX: Final = 5  # as often a browser gets an answer again; after two o
 ENDED: Final = "The session has ended."
 
 Sent = Callable[[str | None], None]  # is told that a message was handled, or what was wrong with it
+
+
+class _Request(NamedTuple):
+    """The unhandled messages of one `send` request."""
+
+    message: bytes
+    rest: Iterator[bytes]
+    sent: Sent
 
 
 class Fetch(Protocol):
@@ -302,7 +311,7 @@ class LongPollConnection(ClientConnection):
         self._shown: Final = certificate
         self._cookie: Final = cookie
         self._details = details
-        self._waiting: Final[deque[tuple[bytes, Sent | None]]] = deque()  # messages, and whom to tell behind each
+        self._waiting: Final[deque[_Request]] = deque()
         self._waiting_bytes = 0  # of all requests that are not answered, whether their client is still there or not
         self._handled: list[Sent] = []  # whom to tell as soon as the next message may come
         self._problem: str | None = None  # with the message in hand
@@ -324,21 +333,19 @@ class LongPollConnection(ClientConnection):
     def send(self, body: bytes, sent: Sent) -> None:
         """A message of the client, or a batch; `sent` is called once, later than this returns."""
         sent = self._count(len(body) + _REQUEST_BYTES, sent)
-        messages = [body]
-        if self._subprotocol.batching is not None:
-            split = (BINARY if self._subprotocol.serializer.BINARY else TEXT).split
-            try:
-                messages = list(split(body))
-            except ProtocolViolation as violation:
-                self.service.reactor.callLater(0, sent, str(violation))
-                self.violated(str(violation))
-                return
-        what: list[tuple[bytes, Sent | None]] = [(each, None) for each in messages[:-1]]
-        what.append((messages[-1], sent))
-        if self._order is not None and len(messages) == 1:
-            self._order.add(body, what)
+        batching = BINARY if self._subprotocol.serializer.BINARY else TEXT
+        messages = iter((body,)) if self._subprotocol.batching is None else batching.split(body)
+        try:
+            first, *second = islice(messages, 2)  # the others are split off in portions: there may be millions
+        except ProtocolViolation as violation:
+            self.service.reactor.callLater(0, sent, str(violation))
+            self.violated(str(violation))
+            return
+        request = _Request(first, chain(second, messages), sent)
+        if self._order is not None and not second:
+            self._order.add(body, request)
         else:
-            self._take_in(what)
+            self._take_in(request)
 
     def _count(self, size: int, sent: Sent) -> Sent:
         """So much waits more, until what this returns is called; too much ends the session."""
@@ -352,14 +359,12 @@ class LongPollConnection(ClientConnection):
             self.cut(f"{self._waiting_bytes} bytes that it has sent wait to be handled")
         return count_off
 
-    def _take_in(self, messages: list[tuple[bytes, Sent | None]]) -> None:
-        self._waiting.extend(messages)
+    def _take_in(self, request: _Request) -> None:
+        self._waiting.append(request)
         self._go_on_later()
 
-    def _tell_repeated(self, messages: list[tuple[bytes, Sent | None]]) -> None:
-        for _, sent in messages:
-            if sent is not None:
-                self.service.reactor.callLater(0, sent, None)
+    def _tell_repeated(self, request: _Request) -> None:
+        self.service.reactor.callLater(0, request.sent, None)
 
     def _go_on_later(self) -> None:
         if self._going_on is None:
@@ -374,19 +379,29 @@ class LongPollConnection(ClientConnection):
             if handled > _PORTION_BYTES:
                 self._go_on_later()
                 return
-            message, sent = self._waiting.popleft()
-            handled += len(message)
-            self._problem = None
+            message, rest, sent = self._waiting.popleft()
+            handled += len(message) + _PREFIX
+            self._problem = following = None
             if self.phase is not Phase.OPEN:
                 self._problem = ENDED
             else:
                 self.dataReceived(message)
-            if sent is not None:
-                if self._problem is None:
-                    self._handled.append(sent)
-                else:
-                    sent(self._problem)
+                following = self._next_message(rest)
+            if following is not None:
+                self._waiting.appendleft(_Request(following, rest, sent))
+            elif self._problem is None:
+                self._handled.append(sent)
+            else:
+                sent(self._problem)
             self._tell_handled()
+
+    def _next_message(self, rest: Iterator[bytes]) -> bytes | None:
+        try:
+            return next(rest, None)
+        except ProtocolViolation as violation:
+            self._problem = str(violation)
+            self.violated(self._problem)
+            return None
 
     def _tell_handled(self) -> None:
         if self.transport.reading:
@@ -482,7 +497,7 @@ class LongPollConnection(ClientConnection):
         if self._order is not None:
             self._order.stop()
             self._order = None
-        waiting = [*self._handled, *(sent for _, sent in self._waiting if sent is not None)]
+        waiting = [*self._handled, *(request.sent for request in self._waiting)]
         self._handled.clear()
         self._waiting.clear()
         for sent in waiting:

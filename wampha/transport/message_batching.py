@@ -6,7 +6,7 @@ message has its length before it, in four octets.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from struct import pack
 from typing import Final, NamedTuple
@@ -24,15 +24,43 @@ _JOINED_MAX: Final = 65536
 class Batching:
     """How the messages of one kind of client are put into WebSocket messages, and taken out of them."""
 
-    def __init__(
-        self, first: int, framing: Callable[[bytes], bytes], split: Callable[[bytes], Iterator[bytes]]
-    ) -> None:
+    def __init__(self, first: int, framing: Callable[[bytes], bytes], separator: bytes) -> None:
+        """`separator` follows each message. If it is empty, each message has its length before it."""
+        self._separator: Final = separator
         self.framing: Final = framing
         """One message as a finished frame, a batch of one."""
-        self.split: Final = split
+        self.split: Final = partial(_split_separated, separator) if separator else _split_prefixed
         """The messages of a batch, one after the other; ProtocolViolation where it cannot go on."""
         self.join: Final[Callable[[Sequence[bytes]], bytes]] = partial(joined, first)
         """Finished frames of one client put together: `joined`."""
+
+    def split_pieces(self, pieces: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
+        """Like `split`, for a batch that comes in pieces. Yield each message with its offset in the batch.
+
+        While the generator is paused, it holds about one piece, and not the message that it yielded.
+        """
+        pending, offset = bytearray(), 0
+        for piece in pieces:
+            searched = len(pending)
+            pending += piece
+            while pending:
+                if self._separator:
+                    begin, end = 0, pending.find(self._separator, searched)
+                else:
+                    begin, end = PREFIX, PREFIX + int.from_bytes(pending[:PREFIX], "big")
+                if not 0 <= end <= len(pending):
+                    break
+                used = end + len(self._separator)
+                yield offset + begin, _cut(pending, begin, end, used)
+                offset, searched = offset + used, 0
+        if pending:
+            next(self.split(bytes(pending)))  # raises the violation
+
+
+def _cut(pending: bytearray, begin: int, end: int, used: int) -> bytes:
+    message = bytes(memoryview(pending)[begin:end])
+    del pending[:used]
+    return message
 
 
 def joined(first: int, frames: Sequence[bytes]) -> bytes:
@@ -90,9 +118,9 @@ def _frame_binary(body: bytes) -> bytes:
     return websocket_frame(WEBSOCKET_BINARY, pack(">L", len(body)) + body)
 
 
-TEXT: Final = Batching(WEBSOCKET_TEXT, _frame_text, partial(_split_separated, SEPARATOR))
-AUTOBAHN_TEXT: Final = Batching(WEBSOCKET_TEXT, _frame_autobahn_text, partial(_split_separated, AUTOBAHN_SEPARATOR))
-BINARY: Final = Batching(WEBSOCKET_BINARY, _frame_binary, _split_prefixed)
+TEXT: Final = Batching(WEBSOCKET_TEXT, _frame_text, SEPARATOR)
+AUTOBAHN_TEXT: Final = Batching(WEBSOCKET_TEXT, _frame_autobahn_text, AUTOBAHN_SEPARATOR)
+BINARY: Final = Batching(WEBSOCKET_BINARY, _frame_binary, b"")
 
 
 class Subprotocol(NamedTuple):

@@ -14,7 +14,7 @@ from tests.support.transports import Bench, RecordingTransport, websocket_reques
 from tests.unit.transport.test_outbox import event, subscribers
 from wampha.routing.sessions.ends import How
 from wampha.transport.compressed_websocket import CompressedWebSocketConnection
-from wampha.transport.deflate import COMPRESSED, Compression, Compressor, unpacked
+from wampha.transport.deflate import COMPRESSED, Compressor, unpacked
 from wampha.transport.frames import header_length
 from wampha.transport.websocket import WebSocketConnection
 
@@ -25,7 +25,7 @@ SMALL_WINDOW: Final = "Sec-WebSocket-Extensions: permessage-deflate; server_max_
 
 
 def compressing(**limits: Any) -> Bench:
-    return Bench(compression=Compression(CompressedWebSocketConnection), **limits)
+    return Bench(compression=True, **limits)
 
 
 def received(bench: Bench) -> list[Any]:

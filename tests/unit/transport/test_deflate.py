@@ -10,6 +10,7 @@ from typing import Final
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from twisted.internet.task import Clock
 
 from tests.support.compressed import packed, table
 from wampha.transport.deflate import COMPRESSED, Compression, Compressor, Expanding, Unreadable, agreement, unpacked
@@ -134,7 +135,7 @@ def test_a_message_that_could_not_be_compressed_leaves_nothing_to_the_next(monke
 
 
 def test_framings_are_the_same_for_who_agreed_on_the_same() -> None:
-    compression = Compression(object)
+    compression = Compression(object, Clock())
     assert compression.framing(websocket_text, 15) is compression.framing(websocket_text, 15)
     assert compression.framing(websocket_text, 15) is not compression.framing(websocket_text, 10)
     assert compression.framing(websocket_binary, 15)(table(1000))[0] == WEBSOCKET_BINARY | COMPRESSED

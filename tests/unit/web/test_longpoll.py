@@ -406,3 +406,27 @@ def test_what_a_client_does_before_its_node_ends_is_told_to_it() -> None:
     other.conversation.client.send_back("Another node serves.", clean=False)
     website.bench.turn()
     assert waiting.answer().status == 404
+
+
+def test_recalled_events_leave_the_mailbox_and_the_backlog_and_later_ones_move_up() -> None:
+    client = Client(longpoll())
+    outbox = client.conversation.client
+    for subscription in (2, 2, 2, 1, 2, 1):  # the first two fill the mailbox
+        outbox.send([36, subscription, 7, {}, ["x" * 40_000]])
+        client.website.bench.turn()
+    assert outbox.recall(lambda header: header.id == 2) == 4
+    assert [json.loads(client.receive().body)[1] for _ in range(2)] == [1, 1]
+    assert not outbox.slow
+
+
+def test_a_long_message_before_login_is_refused_without_parsing() -> None:
+    client = Client(longpoll(options_bytes_max=20_000))
+    client.conversation.established = False
+    client.send(b"[1," + b"x" * 20_000)
+    assert client.conversation.violations == ["HELLO has more than 20000 bytes"]
+
+
+def test_a_batch_is_split_while_it_is_handled() -> None:
+    client = Client(longpoll(), "wamp.2.json.batched")
+    assert client.send(b"[1]\x1e[2]\x1e[3]\x1e[4").status == 400
+    assert (client.conversation.received, len(client.conversation.violations)) == ([[1], [2], [3]], 1)

@@ -74,7 +74,8 @@ class Limits(BaseModel):
     identity_failures_max: int = Field(
         10,
         ge=0,
-        description="failed authentications of one authid before it waits; one is forgiven in 6 s; 0: never",
+        description="failed logins of one authid from one address before it must wait there; one expires in 6 s. After "
+        "three times as many from all addresses together, each address that fails waits up to a minute; 0: no limit",
     )
     address_failures_max: int = Field(
         100,

@@ -7,7 +7,6 @@ import os
 import re
 import signal
 import socket
-import time
 import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -92,12 +91,9 @@ def test_two_workers_are_one_node_and_each_can_die(node: NodeProcess, sessions: 
     assert f"\nwampha_connections {SESSIONS}.0\n" in metrics
     assert f'wampha_messages_received_total{{type="SUBSCRIBE"}} {SESSIONS}.0\n' in metrics
 
-    # A limit that holds for both together, as soon as each knows of the other's clients.
-    time.sleep(0.3)
-    with node.session():
-        time.sleep(0.3)
-        with pytest.raises(ConnectionEndedError):
-            node.session()
+    # A limit that holds for both together.
+    with node.session(), pytest.raises(ConnectionEndedError):
+        node.session()
 
     # The first worker has the page and, as any, clients: those of the other notice nothing.
     first = pid_of(node, 1)

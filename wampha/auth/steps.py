@@ -88,7 +88,7 @@ class LoginRequest(msgspec.Struct, frozen=True, kw_only=True):
     cookie: BrowserCookie | None = None
     identity: Identity | None = None  # who has proved something with that cookie in this realm
     method: str = ""  # the kind of method by which it is to be proved
-    account: str = ""  # whose failures are counted together
+    account: str = ""  # whose failures are counted together; empty if nothing has to be proved
     edition: int = 0  # of the listener's methods, one of which lets it in
 
     def returned_extra(self) -> Mapping[str, Any]:
@@ -121,6 +121,9 @@ class Compute(msgspec.Struct, frozen=True):
     """Calculate in another thread; `run` takes no lock and must not raise."""
 
     run: Callable[[], Any]
+    telltale: bool = (
+        False  # the delay tells the client that its first try was wrong: a failure, unless the result is used
+    )
 
 
 class CallProcedure(msgspec.Struct, frozen=True):

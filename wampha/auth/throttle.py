@@ -1,7 +1,7 @@
-"""Throttling of failed logins: who fails too often, by name or by address, waits before the next attempt is looked at.
+"""Token buckets for failed logins; `routing/access/login_limits.py` applies them.
 
-A bucket of attempts per (realm, authid) and per address; a failure takes one, time gives them back. With an empty
-bucket even the right secret is refused: else guessing would go on unseen. Only failures count, so nobody else notices.
+A failure takes a token, and time gives it back. With an empty bucket even the right secret is rejected, or guessing
+could go on. Only failures count.
 
 Behind a balancer that nobody has named as a trusted proxy, many people share one address. So names that have logged in
 from there lately are still heard when its bucket is empty, for as many failures again. These count in the same bucket,
@@ -15,11 +15,31 @@ from __future__ import annotations
 import ipaddress
 import math
 from collections.abc import Hashable
-from typing import Final
+from typing import Final, Protocol
 
 _BUCKETS_MAX: Final = 10_000  # remembered; more and those are forgotten that failed longest ago
 _KNOWN_MAX: Final = 10_000  # names at their addresses; more and those are forgotten that logged in longest ago
 _IPV6_GROUPS: Final = 4  # of an IPv6 address that are one household: 64 bits
+
+
+class SharedCounts(Protocol):
+    """Counts that the workers of a node add up. To take a place, publish the new count first, then read the others."""
+
+    def publish(self, key: bytes, count: int) -> None:
+        """Set this worker's count."""
+
+    def elsewhere(self, key: bytes) -> int:
+        """Return the sum of the other workers' counts."""
+
+
+class Unshared:
+    """The `SharedCounts` of a node that is one process."""
+
+    def publish(self, key: bytes, count: int) -> None:
+        pass
+
+    def elsewhere(self, key: bytes) -> int:
+        return 0
 
 
 class Throttle:
@@ -33,10 +53,15 @@ class Throttle:
 
     def wait_s(self, who: Hashable, now: float, *, known: bool = False) -> int:
         """Whole seconds until the next attempt is looked at; 0: now. `known`: it may use the second burst."""
-        if not self._burst:
+        if not self._burst or who not in self._full_at:
             return 0
-        missing = (self._full_at.get(who, now) - now) / self._refill_s
-        return max(0, math.ceil((missing - self._burst * (1 + known) + 1) * self._refill_s))
+        return max(0, math.ceil((1 - self.left(who, now, known=known)) * self._refill_s))
+
+    def left(self, who: Hashable, now: float, *, known: bool = False) -> float:
+        """Return the number of tokens in the bucket."""
+        if not self._burst:
+            return math.inf
+        return self._burst * (1 + known) - max(0.0, self._full_at.get(who, now) - now) / self._refill_s
 
     def failed(self, who: Hashable, now: float, *, known: bool = False) -> None:
         """An attempt has failed."""

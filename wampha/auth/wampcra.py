@@ -81,7 +81,7 @@ class WampCra:
         signed = answer.signature.encode(errors="replace")
         right = hmac.compare_digest(signed, _signature(holder.secret, challenge))
         if holder.salted is not None and not right:  # so that every refusal takes equally long
-            key = yield Compute(partial(derived, holder.secret, holder.salted))
+            key = yield Compute(partial(derived, holder.secret, holder.salted), telltale=True)
             right = hmac.compare_digest(signed, _signature(key, challenge))
         if not found.known or not right:
             raise failed("unknown authid" if not found.known else "wrong signature")

@@ -7,13 +7,12 @@ moment, so only a few wait to hear it; any further ones are closed without a wor
 from __future__ import annotations
 
 import resource
-from collections import Counter
-from collections.abc import Mapping, Sized
+from collections.abc import Sized
 from typing import Any, Final
 
 from twisted.internet.address import IPv4Address, IPv6Address
 
-from wampha.auth.throttle import household
+from wampha.auth.throttle import SharedCounts, Unshared, household
 from wampha.limits import Limits
 from wampha.logger import Logger
 from wampha.metrics import Counters
@@ -21,6 +20,7 @@ from wampha.routing.ports import Audit, no_audit
 
 _ROOMY: Final = 0.9  # so full or less, it may be said again that there is no room
 _TURNED_AWAY_MAX: Final = 1000  # who wait to hear that they are too many
+_ALL: Final = b"*"  # the key of all connections in the shared counts
 
 FULL: Final = "This node has as many clients as it may have; connect to another one, or try again later."
 CROWDED: Final = "This node has as many connections from your address as it may have; close some, or try again later."
@@ -39,19 +39,7 @@ class ConnectionLimit:
         self._by_address: Final[dict[str, int]] = {}  # household -> connections, at least one
         self._turned_away = 0
         self._told = False
-        # Those of the node's other workers, in all and by address.
-        self.elsewhere: Counter[str] = Counter()
-        self.all_elsewhere = 0
-        self.changed: set[str] | None = None  # addresses that have more or fewer connections now, if anybody asks
-
-    def at(self, address: str) -> int:
-        """How many there are from that address."""
-        return self._by_address.get(address, 0)
-
-    @property
-    def by_address(self) -> Mapping[str, int]:
-        """All that are there, by where they come from."""
-        return self._by_address
+        self.shared: SharedCounts = Unshared()  # workers replace it
 
     def __len__(self) -> int:
         return self._there
@@ -64,10 +52,14 @@ class ConnectionLimit:
         Returns None if it may stay, the sentence for it if not; an empty one if there is no time to say anything. To
         each call belongs one of `leave`.
         """
-        refusal = (FULL if full else self._full()) or (None if proxy else self._crowded(address_of(peer)))
+        address = address_of(peer)
+        refusal = FULL if full else self._refusal(address, proxy, more=1)
         if refusal is None:
-            self._count(address_of(peer), 1)
-            return None
+            self._count(address, 1)
+            refusal = self._refusal(address, proxy, more=0)  # another worker may have taken the last place meanwhile
+            if refusal is None:
+                return None
+            self._count(address, -1)
         self._turned_away += 1
         return refusal if self._turned_away <= _TURNED_AWAY_MAX else ""
 
@@ -85,52 +77,61 @@ class ConnectionLimit:
 
     def hand_over(self, proxy: Any, client: Any) -> str | None:
         """A connection from one address is another's from now on; returns the sentence for who has too many already."""
-        refusal = self._crowded(address_of(client))
+        address = address_of(client)
+        refusal = self._crowded(address, more=1)
         if refusal is None:
-            self._count(address_of(proxy), -1)
-            self._count(address_of(client), 1)
+            self._count_at(address, 1)
+            refusal = self._crowded(address, more=0)  # as in `enter`
+            self._count_at(address if refusal else address_of(proxy), -1)
         return refusal
 
     def _count(self, address: str, change: int) -> None:
         self._there += change
+        self.shared.publish(_ALL, self._there)
+        self._count_at(address, change)
+
+    def _count_at(self, address: str, change: int) -> None:
         there = self._by_address.get(address, 0) + change
         if there:
             self._by_address[address] = there
         else:
             del self._by_address[address]
-        if self.changed is not None:
-            self.changed.add(address)
+        self.shared.publish(address.encode(), there)
 
     @property
     def is_full(self) -> bool:
         """Whether the node has `connections_max` of them."""
-        return self._there + self.all_elsewhere >= self._limits.connections_max
+        return self._there + self.shared.elsewhere(_ALL) >= self._limits.connections_max
 
-    def _full(self) -> str | None:
-        limits, there = self._limits, self._there + self.all_elsewhere
-        if self.is_full:
+    def _refusal(self, address: str, proxy: bool, *, more: int) -> str | None:
+        """Return the message for the client if `more` further connections would exceed a limit."""
+        most, there = self._limits.connections_max, self._there + self.shared.elsewhere(_ALL)
+        if there + more > most:
             self._counters.add("connections_refused_max")
-            self._tell_full()
+            self._tell_full(there + more - 1)
             return FULL
-        if self._told and there < limits.connections_max * _ROOMY:
+        if self._told and there < most * _ROOMY:
             self._told = False
             self._log.info("there is room for clients again")
-        return None
+        return None if proxy else self._crowded(address, more=more)
 
-    def _crowded(self, address: str) -> str | None:
+    def _crowded(self, address: str, *, more: int) -> str | None:
         most = self._limits.address_connections_max
-        if most and address and self._by_address.get(address, 0) + self.elsewhere[address] >= most:
+        if (
+            most
+            and address
+            and self._by_address.get(address, 0) + self.shared.elsewhere(address.encode()) + more > most
+        ):
             self._counters.add("connections_refused_address")
             self._audit("connection_refused", {"address": address, "limit": "address_connections_max"})
             return CROWDED
         return None
 
-    def _tell_full(self) -> None:
+    def _tell_full(self, there: int) -> None:
         if not self._told:
             self._told = True
             self._log.warn(
-                "new clients are refused: there are {there}, and limits.connections_max allows no more",
-                there=self._there + self.all_elsewhere,
+                "new clients are refused: there are {there}, and limits.connections_max allows no more", there=there
             )
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -12,10 +14,12 @@ from twisted.logger import InvalidLogLevelError
 
 from tests.support.core import Cluster, Node
 from tests.unit.routing.test_authentication import attempt
+from tests.unit.routing.test_login_limits import HASHED, Device, calculate, states, threads
 from wampha.filewatch import marks_of
 from wampha.limits import Limits
 from wampha.messages.model import Welcome
 from wampha.metrics import Counters, Distribution
+from wampha.node.workers.counts import WorkerCounts, clear_table, create_tables
 from wampha.node.workers.limits import TELL_S, CommonLimits
 from wampha.node.workers.metrics import NodeMetrics
 from wampha.node.workers.orders import Orders, reload_missed
@@ -40,17 +44,27 @@ def peer(host: str) -> IPv4Address:
 # ---- limits
 
 
-def bounded(node: Node) -> ConnectionLimit:
-    """The connections of a worker that shares its limits."""
-    connections = ConnectionLimit(limits=Limits(connections_max=4, address_connections_max=2), counters=Counters())
-    CommonLimits(
-        ledger=node.ledger,
-        cluster_queries=node.router.cluster_queries,
-        authentication=node.router.session_manager.authentication,
-        connections=connections,
-        clock=node.clock,
-    )
-    return connections
+@pytest.fixture
+def tables() -> Iterator[int]:
+    descriptor = create_tables(2)
+    yield descriptor
+    os.close(descriptor)
+
+
+def bounded(cluster: Cluster, tables: int) -> list[ConnectionLimit]:
+    """Let the two workers share their limits; return the connections of each."""
+    made = []
+    for number, node in enumerate((cluster[FIRST], cluster[SECOND]), 1):
+        made.append(ConnectionLimit(limits=Limits(connections_max=4, address_connections_max=2), counters=Counters()))
+        CommonLimits(
+            ledger=node.ledger,
+            cluster_queries=node.router.cluster_queries,
+            logins=node.router.session_manager.authentication.limits,
+            connections=made[-1],
+            counts=WorkerCounts(tables, number, "secret"),
+            clock=node.clock,
+        )
+    return made
 
 
 def tell(cluster: Cluster) -> None:
@@ -59,66 +73,90 @@ def tell(cluster: Cluster) -> None:
     cluster.settle()
 
 
-def test_an_address_has_its_connections_at_all_workers_together(cluster: Cluster) -> None:
-    first, second, other = (bounded(cluster[name]) for name in (FIRST, SECOND, OTHER))
+def test_connections_count_at_all_workers_at_once(cluster: Cluster, tables: int) -> None:
+    first, second = bounded(cluster, tables)
     assert first.enter(peer("192.0.2.1")) is None
-    tell(cluster)
     assert second.enter(peer("192.0.2.1")) is None
     assert second.enter(peer("192.0.2.1")) is not None  # the third
-    assert other.enter(peer("192.0.2.1")) is None  # another node
-    tell(cluster)
     assert first.enter(peer("192.0.2.1")) is not None
     assert first.enter(peer("192.0.2.2")) is None
+    assert first.hand_over(peer("192.0.2.2"), peer("192.0.2.1")) is not None
     assert second.enter(peer("192.0.2.3")) is None
-    tell(cluster)
     assert first.enter(peer("192.0.2.4")) is not None  # the fifth of all
 
     second.leave(peer("192.0.2.1"), refused=False)
-    tell(cluster)
     assert first.enter(peer("192.0.2.1")) is None
 
 
-def test_who_was_connected_to_a_worker_that_is_gone_does_not_count(cluster: Cluster) -> None:
-    first, second = bounded(cluster[FIRST]), bounded(cluster[SECOND])
+@pytest.mark.parametrize("by_proxy", [False, True])
+def test_two_workers_never_both_take_the_last_place(
+    cluster: Cluster, tables: int, monkeypatch: pytest.MonkeyPatch, by_proxy: bool
+) -> None:
+    first, second = bounded(cluster, tables)
+    client, proxy, publish = peer("192.0.2.1"), peer("192.0.2.9"), first.shared.publish
+    assert first.enter(client) is first.enter(proxy, proxy=True) is None
+
+    def overtaken(key: bytes, count: int) -> None:
+        monkeypatch.undo()
+        assert second.enter(client) is None
+        publish(key, count)
+
+    monkeypatch.setattr(first.shared, "publish", overtaken)
+    assert (first.hand_over(proxy, client) if by_proxy else first.enter(client)) is not None
+    assert first._by_address == {"192.0.2.1": 1, "192.0.2.9": 1}
+
+
+def test_the_connections_of_a_dead_worker_do_not_count(cluster: Cluster, tables: int) -> None:
+    first, second = bounded(cluster, tables)
     for _ in range(2):
         assert second.enter(peer("192.0.2.1")) is None
-    tell(cluster)
-    assert first.enter(peer("192.0.2.1")) is not None
-    cluster.die(SECOND)
-    tell(cluster)
+    clear_table(tables, 2)
     assert first.enter(peer("192.0.2.1")) is None
 
-    third = bounded(cluster.add(THIRD))
+
+def test_a_key_that_finds_its_row_full_is_not_shared(tables: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wampha.node.workers.counts._ROWS", 1)
+    first, second = WorkerCounts(tables, 1, "secret"), WorkerCounts(tables, 2, "secret")
+    keys = [b"%d" % number for number in range(9)]
+    for key in keys:
+        first.publish(key, 3)
+    assert [second.elsewhere(key) for key in keys] == [3] * 8 + [0]
+    first.publish(keys[0], 0)
+    first.publish(keys[8], 4)
+    assert [second.elsewhere(key) for key in keys] == [0] + [3] * 7 + [4]
+
+
+@pytest.mark.parametrize(
+    ("ticket", "outcome"), [("wrong", {"Abort": 10, "SentBack": 30}), ("right", {"Welcome": 40})], ids=str
+)
+def test_parallel_logins_share_one_limit_at_all_workers_and_no_other_node(
+    cluster: Cluster, tables: int, ticket: str, outcome: dict[str, int]
+) -> None:
+    bounded(cluster, tables)
+    workers = {cluster[name]: threads(cluster[name]) for name in (FIRST, SECOND)}
+    devices = [Device(node, HASHED, ticket) for _ in range(20) for node in workers]
+    for _ in range(5):
+        for node, later in workers.items():  # the reports of failures are still on their way
+            calculate(node, later)
+        tell(cluster)
+    assert states(devices) == outcome
+    assert Device(cluster[OTHER], HASHED, "right").state == "Welcome"
+
+
+def test_a_failure_is_reported_later_if_too_many_requests_are_pending(tables: int) -> None:
+    cluster = Cluster(FIRST, SECOND, limits=Limits(gathers_max=1, identity_failures_max=3))
+    bounded(cluster, tables)
+    for _ in range(2):
+        attempt(cluster[FIRST], "wrong")
     cluster.settle()
     tell(cluster)
-    assert third.elsewhere == {"192.0.2.1": 1}  # a new one hears of all that are there
+    attempt(cluster[SECOND], "wrong")
+    assert attempt(cluster[SECOND], "right") is None
 
 
-def test_what_one_has_missed_it_is_told_again(cluster: Cluster) -> None:
-    first, second = bounded(cluster[FIRST]), bounded(cluster[SECOND])
-    tell(cluster)
-    assert second.enter(peer("192.0.2.1")) is None
-    cluster[SECOND].clock.advance(TELL_S)
-    cluster.wires.clear()  # the link was cut for too long
-    for _ in range(4):
-        cluster[SECOND].clock.advance(Limits().gather_timeout_s)
-    tell(cluster)
-    assert (first.elsewhere, first.all_elsewhere) == ({"192.0.2.1": 1}, 1)
-
-
-def test_a_failed_login_counts_at_all_workers_and_at_no_other_node(cluster: Cluster) -> None:
-    for name in (FIRST, SECOND, OTHER):
-        bounded(cluster[name])
-    failures = {name: cluster[name].router.session_manager.authentication for name in (FIRST, SECOND, OTHER)}
-    failures[FIRST].failed(b"joe", "192.0.2.1")
-    cluster.settle()
-    assert [len(failures[name]._identities) for name in (SECOND, OTHER)] == [1, 0]
-    assert [len(failures[name]._addresses) for name in (SECOND, OTHER)] == [1, 0]
-
-
-def test_who_has_logged_in_at_one_worker_is_heard_at_all_when_others_have_used_up_the_address() -> None:
+def test_who_has_logged_in_at_one_worker_is_heard_at_all_when_others_have_used_up_the_address(tables: int) -> None:
     cluster = Cluster(FIRST, SECOND, limits=Limits(address_failures_max=3))
-    bounded(cluster[FIRST]), bounded(cluster[SECOND])
+    bounded(cluster, tables)
     assert isinstance(attempt(cluster[FIRST], "right"), Welcome)
     tell(cluster)
     for number in range(3):

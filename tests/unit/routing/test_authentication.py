@@ -172,10 +172,10 @@ def test_buckets_that_are_full_again_are_dropped_in_time() -> None:
     for number in range(50):
         attempt(node, "wrong", f"guess{number}")
     authentication = node.router.session_manager.authentication
-    assert len(authentication._identities) == 50
+    assert len(authentication.limits._names) == 50
     node.clock.advance(61)
     attempt(node, "wrong")
-    assert len(authentication._identities) == 1
+    assert len(authentication.limits._names) == 1
 
 
 def test_the_audit_log_gets_one_event_each_and_no_secret() -> None:
@@ -243,6 +243,6 @@ def test_a_name_of_a_stranger_takes_no_more_memory_than_another_one() -> None:
     for name in ("x" * 100_000, "\ud800" * 100_000):
         attempt(node, "wrong", name)
         assert attempt(node, "wrong", name).reason == "wamp.error.authentication_failed"
-    buckets = node.router.session_manager.authentication._identities._full_at
+    buckets = node.router.session_manager.authentication.limits._names._full_at
     assert len(buckets) == 2
     assert all(len(str(key)) < 200 for key in buckets)

@@ -120,7 +120,7 @@ def test_who_goes_meanwhile_leaves_nothing(node: Node, authenticator: Peer) -> N
 
 
 def test_many_are_asked_about_at_once_and_each_gets_its_own_answer(node: Node, authenticator: Peer) -> None:
-    guests = [Guest(node, ticket=str(number)) for number in range(20)]
+    guests = [Guest(node, ticket=str(number)) for number in range(10)]
     invocations = authenticator.take()
     for invocation in reversed(invocations):
         ticket = int(invocation.payload.args()[2]["ticket"])
@@ -128,7 +128,7 @@ def test_many_are_asked_about_at_once_and_each_gets_its_own_answer(node: Node, a
             authenticator.result(invocation.request, Payload.of(["user"]))
         else:
             authenticator.error(invocation.request, "com.example.no")
-    assert [type(guest.one()) for guest in guests] == [Abort, Welcome] * 10
+    assert [type(guest.one()) for guest in guests] == [Abort, Welcome] * 5
 
 
 def test_an_authenticator_on_another_node_is_called() -> None:

@@ -1,21 +1,22 @@
 """Limits of a node hold for all its workers together.
 
 Memory is divided, as are requests to other servers: each worker has an equal part. Connections and failed logins are
-counted together: each worker tells the others of its own, of failures at once, of connections and of who has come in
-ten times a second.
+counted together. Connections and login attempts in progress are in shared memory (`counts.py`). Each worker reports its
+failed logins to the others at once, and its successful ones ten times a second.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, TypeVar
 
+from wampha.auth.throttle import SharedCounts
 from wampha.config.paths import ProgramPath, ProxyPath
 from wampha.config.schema import ListenerSettings, Realm, Settings
 from wampha.errors import Unavailable
 from wampha.names.workers import node_of
-from wampha.routing.access.authentication import Authentication
+from wampha.routing.access.login_limits import LoginLimits
 from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.ports import Clock, Ledger
 from wampha.state.commands import Owner
@@ -24,6 +25,7 @@ from wampha.transport.connection_limits import ConnectionLimit
 _Realm = TypeVar("_Realm", bound=Realm)
 
 TELL_S: Final = 0.1
+_CONFIRM_S: Final = 5.0  # the longest that a failed attempt keeps its places until the other workers confirm it
 _DIVIDED: Final = ("clients_queue_bytes_max", "detached_sessions_max", "detached_bytes_max", "logins_waiting_max")
 
 
@@ -64,135 +66,87 @@ def _part(whole: int, workers: int) -> int:
     return -(-whole // workers)
 
 
-class Failed(Question, frozen=True, tag="FailedLogin"):
-    """Somebody could not prove who he is. Count it, too; the answer means nothing."""
+class Failed(Question, frozen=True, tag="FailedLogins"):
+    """Count these failed logins too. The answer only confirms it."""
 
-    identity: bytes | None
-    address: str
+    who: list[tuple[bytes | None, str]]  # identity, address
 
 
 class Proved(Question, frozen=True, tag="ProvedAt"):
-    """These have proved who they are, each from that address. Know them, too; the answer means nothing."""
+    """Note these successful logins too. The answer means nothing."""
 
-    who: list[tuple[bytes, str]]
-
-
-class Connected(Question, frozen=True, tag="ConnectedAt"):
-    """So many clients are connected to this worker. Count them, too; the answer means nothing."""
-
-    worker: Owner
-    all: int
-    by_address: dict[str, int]  # of those that have changed
-    afresh: bool  # of all: there are no others
+    who: list[tuple[bytes | None, str]]  # identity, address
 
 
 class CommonLimits:
-    """Of one worker."""
+    """Connects one worker's limits to those of the others."""
 
     def __init__(
         self,
         *,
         ledger: Ledger,
         cluster_queries: ClusterQueries,
-        authentication: Authentication,
+        logins: LoginLimits,
         connections: ConnectionLimit,
+        counts: SharedCounts,
         clock: Clock,
     ) -> None:
         self._ledger: Final = ledger
         self._cluster_queries: Final = cluster_queries
-        self._authentication: Final = authentication
-        self._connections: Final = connections
+        self._logins: Final = logins
         self._clock: Final = clock
-        self._told: set[Owner] = set()  # who knows of this worker's connections, but for those that have just changed
-        self._there: Final[dict[Owner, dict[str, int]]] = {}  # those of each other worker, by address
-        self._all: Final[dict[Owner, int]] = {}  # and in all
-        self._changed: set[str] = set()
-        self._proved: dict[tuple[bytes, str], None] = {}  # identities and addresses, of which nobody was told yet
-        connections.changed = self._changed
-        authentication.failed = self._tell_failed
-        authentication.proved = self._note_proved
-        cluster_queries.answer(Failed, self._failed, answers=bool)
+        # Not reported yet:
+        self._failed: list[tuple[bytes | None, str, Callable[[], None]]] = []
+        self._proved: dict[tuple[bytes | None, str], None] = {}
+        connections.shared = logins.shared = counts
+        logins.tell_failed, logins.tell_proved = self._note_failed, self._note_proved
+        cluster_queries.answer(Failed, self._count, answers=bool)
         cluster_queries.answer(Proved, self._know, answers=bool)
-        cluster_queries.answer(Connected, self._connected, answers=bool)
         clock.call_later(TELL_S, self._tell)
 
     def _others(self) -> list[Owner]:
         own = self._ledger.owner.name
         return [owner for owner in self._ledger.tables.up if owner.name != own and node_of(owner.name) == node_of(own)]
 
-    # ---- failed logins
+    def _note_failed(self, identity: bytes | None, address: str, told: Callable[[], None]) -> None:
+        self._failed.append((identity, address, told))
+        if len(self._failed) == 1:  # else the next `_tell` reports it with the earlier ones
+            self._tell_failed()
 
-    def _tell_failed(self, identity: bytes | None, address: str) -> None:
-        with suppress(Unavailable):  # too much is being asked already; it is counted here in any case
-            self._cluster_queries.ask(Failed(identity, address), lambda _: None, nodes=self._others())
-
-    def _failed(self, told: Failed) -> bool:
-        self._authentication.count(told.identity, told.address)
-        return True
-
-    def _note_proved(self, identity: bytes, address: str) -> None:
+    def _note_proved(self, identity: bytes | None, address: str) -> None:
         self._proved[identity, address] = None
 
-    def _tell_proved(self, others: list[Owner]) -> None:
+    def _tell(self) -> None:
+        self._clock.call_later(TELL_S, self._tell)
+        if self._failed:
+            self._tell_failed()
         proved, self._proved = list(self._proved), {}
-        if proved and others:
-            with suppress(Unavailable):  # they are as strangers there
-                self._cluster_queries.ask(Proved(proved), lambda _: None, nodes=others)
+        if proved:
+            with suppress(Unavailable):  # too many requests are pending; the next login is reported again
+                self._cluster_queries.ask(Proved(proved), lambda _: None, nodes=self._others())
+
+    def _tell_failed(self) -> None:
+        failed = self._failed
+
+        def confirmed(_: object = None) -> None:
+            timer.cancel()
+            for _, _, told in failed:
+                told()
+
+        timer = self._clock.call_later(_CONFIRM_S, confirmed)  # a fenced worker gets no answer
+        try:
+            self._cluster_queries.ask(Failed([each[:2] for each in failed]), confirmed, nodes=self._others())
+        except Unavailable:  # too many requests are pending; `_tell` tries again
+            timer.cancel()
+        else:
+            self._failed = []
+
+    def _count(self, told: Failed) -> bool:
+        for identity, address in told.who:
+            self._logins.count(identity, address)
+        return True
 
     def _know(self, told: Proved) -> bool:
         for identity, address in told.who:
-            self._authentication.know(identity, address)
+            self._logins.know(identity, address)
         return True
-
-    # ---- connections
-
-    def _tell(self) -> None:
-        """Let the others know what has changed, and a new one all."""
-        self._clock.call_later(TELL_S, self._tell)
-        others, connections = self._others(), self._connections
-        self._tell_proved(others)
-        for gone in [owner for owner in self._there if owner not in others]:
-            del self._all[gone]
-            self._count(self._there.pop(gone))
-        if self._changed:
-            by_address = {address: connections.at(address) for address in self._changed}
-            self._changed.clear()
-            self._say(by_address, [owner for owner in others if owner in self._told], afresh=False)
-        new = [owner for owner in others if owner not in self._told]
-        self._told = set(others)
-        if new:
-            self._say(dict(connections.by_address), new, afresh=True)
-
-    def _say(self, by_address: dict[str, int], to: list[Owner], *, afresh: bool) -> None:
-        """Who does not confirm it is told all, next time."""
-        if not to:
-            return
-        question = Connected(self._ledger.owner, len(self._connections), by_address, afresh)
-        try:
-            self._cluster_queries.ask(question, lambda heard: self._forget(to, heard.answers), nodes=to)
-        except Unavailable:  # too much is being asked already
-            self._forget(to)
-
-    def _forget(self, asked: Iterable[Owner], confirmed: Collection[Owner] = ()) -> None:
-        self._told.difference_update(owner for owner in asked if owner not in confirmed)
-
-    def _connected(self, told: Connected) -> bool:
-        there = self._there.setdefault(told.worker, {})
-        changed = {**there, **told.by_address} if told.afresh else told.by_address
-        if told.afresh:
-            there.clear()
-        there.update(told.by_address)
-        self._all[told.worker] = told.all
-        self._count(changed)
-        return True
-
-    def _count(self, addresses: Iterable[str]) -> None:
-        """Add up anew what the other workers have from these addresses, and in all."""
-        elsewhere = self._connections.elsewhere
-        for address in list(addresses):
-            elsewhere[address] = sum(there.get(address, 0) for there in self._there.values())
-            if not elsewhere[address]:
-                del elsewhere[address]
-                for there in self._there.values():
-                    there.pop(address, None)
-        self._connections.all_elsewhere = sum(self._all.values())

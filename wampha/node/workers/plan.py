@@ -35,6 +35,7 @@ class Worker:
     log_levels: str = ""  # `Logs.by_hand`
     paths: Mapping[str, int] = field(default_factory=dict)  # of listeners at a path: the descriptor of the socket
     fresh_ids: bool = False  # see `Node`; a parent of an earlier release, whose workers have none, does not say so
+    counts: int | None = None  # the descriptor of the shared counts; a parent of an earlier release has none
 
     @classmethod
     def of(cls, environment: MutableMapping[str, str]) -> Worker | None:

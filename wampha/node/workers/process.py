@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from twisted.internet import defer
 
+from wampha.auth.throttle import Unshared
 from wampha.clock import ReactorClock
 from wampha.config.consistency import missing_roles
 from wampha.config.difference import merged
@@ -23,6 +24,7 @@ from wampha.errors import ConfigError
 from wampha.filewatch import Stamps, marks_of
 from wampha.node.dead_sockets import remove_dead_sockets
 from wampha.node.signals import stop_never
+from wampha.node.workers.counts import WorkerCounts
 from wampha.node.workers.limits import CommonLimits, divided
 from wampha.node.workers.links import WorkerEndpoints
 from wampha.node.workers.metrics import NodeMetrics
@@ -114,11 +116,13 @@ class WorkerProcess:
         metrics = NodeMetrics(ledger=node.ledger, cluster_queries=queries, read=monitor.read, clock=clock)
         reload_missed(self._read, ledger=node.ledger, reload=reload, clock=clock)
         self.orders = Orders(ledger=node.ledger, cluster_queries=queries, reload=reload, level=level)
+        worker = self.worker
         CommonLimits(
             ledger=node.ledger,
             cluster_queries=queries,
-            authentication=node.router.session_manager.authentication,
+            logins=node.router.session_manager.authentication.limits,
             connections=node.client_listeners.connection_limit,
+            counts=Unshared() if worker.counts is None else WorkerCounts(worker.counts, worker.number, worker.secret),
             clock=clock,
         )
         if not self.worker.serves:

@@ -41,6 +41,7 @@ from wampha.node.signals import let_through, stop, stop_once
 from wampha.node.systemd import Reports, manager
 from wampha.node.terminal import own_terminal
 from wampha.node.workers.cores import cores
+from wampha.node.workers.counts import clear_table, create_tables
 from wampha.node.workers.output import WorkerOutput
 from wampha.node.workers.plan import LOST, Worker, processes
 from wampha.node.workers.ports import bind
@@ -173,13 +174,15 @@ class WorkersService(Service):
         except StartError as error:
             self._log.critical("wampha cannot start: {error}", error=error)
             raise SystemExit(1) from None
-        self._children = ChildProcesses(reactor, files=[each.fileno() for each in self._paths.values()])
+        total = processes(self._count, alone=self._settings.cluster is None)
+        counts = create_tables(total)
+        self._children = ChildProcesses(reactor, files=[counts, *(each.fileno() for each in self._paths.values())])
         self._children.clean(folder)
         self._logs.tell_losses(folder)
         self._command = [*COMMAND, _reactor_option(reactor), *self._options]
         secret = secrets.token_hex(32)
         self._log.info("{name} has {count} workers", name=self._settings.node.name, count=self._count)
-        for number in range(1, processes(self._count, alone=self._settings.cluster is None) + 1):
+        for number in range(1, total + 1):
             worker = Worker(
                 number=number,
                 count=self._count,
@@ -188,6 +191,7 @@ class WorkersService(Service):
                 log=self._logs.form(self._settings.log.format),
                 paths={path: each.fileno() for path, each in self._paths.items()},
                 fresh_ids=self._settings.cluster is None,
+                counts=counts,
             )
             self._processes.append(self._make(worker, reactor, clock))
         self._heed_signals(reactor, clock)
@@ -225,12 +229,17 @@ class WorkersService(Service):
             told = replace(worker, log_levels=self._logs.by_hand).told()
             return {"PYTHONUNBUFFERED": "1", **told, **reports.variables()}
 
+        def ended() -> None:
+            assert worker.counts is not None, "this process has made them"
+            clear_table(worker.counts, worker.number)
+            reports.ended()
+
         child = self._children.add(
             name,
             self._command,
             place="what it printed before",
             environment=begin,
-            on_end=reports.ended,
+            on_end=ended,
             on_failure=lambda: self._failed(made),
             output=WorkerOutput(self._logs.tell),
             said=lambda environment: f"{json.dumps(dict(environment))}\n{self._said}",

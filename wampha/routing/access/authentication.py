@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 from wampha.auth.anonymous import METHOD as ANONYMOUS
@@ -11,24 +11,22 @@ from wampha.auth.anonymous import Anonymous
 from wampha.auth.cookie import METHOD as COOKIE
 from wampha.auth.cookie import CookieFirst, came_by_cookie
 from wampha.auth.listener_methods import ListenerAuth
-from wampha.auth.steps import Authenticate, Grant, LoginRequest, RandomSource, Steps
-from wampha.auth.throttle import Known, Throttle, household
-from wampha.errors import LoginDenied, LoginFailed, SessionRefused, SessionUnavailable, Unavailable
+from wampha.auth.steps import Grant, LoginRequest, RandomSource, Steps
+from wampha.auth.throttle import household
+from wampha.auth.tls import METHOD as TLS
+from wampha.errors import LoginFailed, SessionRefused
 from wampha.messages.model import NO_OPTIONS
 from wampha.routing.access.authority_questions import AuthorityQuestions
 from wampha.routing.access.authorizer import Authorization
 from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.internal_session import InternalSessions
+from wampha.routing.access.login_limits import LoginLimits
 from wampha.routing.access.permissions import Permissions, Rights
 from wampha.routing.ports import Client, Ports, Workers
 from wampha.routing.realm import Realm
 from wampha.routing.realms import Realms
 from wampha.routing.sessions.client_features import is_first_command_line
 from wampha.routing.sessions.session import Session
-
-_IDENTITY_PER_MINUTE: Final = 10  # failures that are forgiven
-_ADDRESS_PER_MINUTE: Final = 60
-_FORGET_S: Final = 60.0  # how often buckets that are full again are dropped
 
 
 class Authentication:
@@ -55,21 +53,13 @@ class Authentication:
         self._audit: Final = ports.audit
         self._ids: Final = ports.ids
         self._realms: Final = realms
-        self._identities: Final = Throttle(burst=ports.limits.identity_failures_max, per_minute=_IDENTITY_PER_MINUTE)
-        self._addresses: Final = Throttle(burst=ports.limits.address_failures_max, per_minute=_ADDRESS_PER_MINUTE)
-        self._known: Final = Known()  # (address, identity)
-        self._forgotten_at = ports.clock.now()
-        # Told of each failure: by whose name, if it had one, and from which address.
-        self.failed: Callable[[bytes | None, str], None] = lambda identity, address: None
-        # Told of each name that has come in from an address from which it was not known.
-        self.proved: Callable[[bytes, str], None] = lambda identity, address: None
+        self.limits: Final = LoginLimits(ports)
         self.failures: Final[dict[str, int]] = {}  # kind of method -> clients that could not prove who they are
 
     def begin(self, hello: Any, client: Client, listener_auth: ListenerAuth) -> tuple[LoginRequest, Steps]:
         """What HELLO claims, and the steps that prove it.
 
-        Raises SessionRefused if there is no such realm, no method fits, or too many attempts by that name or from that
-        address have failed.
+        Raises SessionRefused if there is no such realm, or no method fits.
         """
         try:
             return self._begin(hello, client, listener_auth)
@@ -99,47 +89,14 @@ class Authentication:
             channel_data=client.channel_data,
             cookie=cookie,
             identity=identity,
-            account=self._account(hello, realm, listener_auth) if proves else "",
+            account=_account(hello, realm, listener_auth) if proves else "",
         )
-        steps = method.steps(claim, self._chance)
-        if not proves:
-            return claim, steps
-        self._check_failures(claim)
-        return claim, self._throttled(steps, claim)
+        return claim, method.steps(claim, self._chance)
 
-    def _account(self, hello: Any, realm: str, listener_auth: ListenerAuth) -> str:
-        """Whose failures are counted; a realm that is not there does not count, or who guesses would name another."""
-        named = realm if listener_auth.asks_about(hello.authmethods) and self._realms.has(realm) else ""
-        return f"{named} {hello.authid}"
-
-    def _throttled(self, steps: Steps, claim: LoginRequest) -> Steps:
-        """The same steps, but an answer is not looked at if too many have failed since the challenge.
-
-        Else whoever has a thousand challenges at a time could guess a thousand times.
-        """
-        try:
-            answer = yield next(steps)
-            while True:
-                if isinstance(answer, Authenticate):
-                    self._check_failures(claim)
-                answer = yield steps.send(answer)
-        except StopIteration as end:
-            return end.value  # type: ignore[no-any-return]
-        finally:
-            steps.close()
-
-    def _check_failures(self, claim: LoginRequest) -> None:
-        now = self._clock.now()
-        wait_s = self._addresses.wait_s(_address(claim), now, known=self._knows(claim))
-        if claim.authid is not None:
-            wait_s = max(wait_s, self._identities.wait_s(_identity(claim), now))
-        if wait_s:
-            self._counters.add("authentications_throttled")
-            # Not for good: it may be somebody else who has failed, under this name or behind the same proxy.
-            raise SessionUnavailable(Unavailable.uri, f"Too many attempts have failed; try again in {wait_s} s.")
-
-    def _knows(self, claim: LoginRequest) -> bool:
-        return (_address(claim), _identity(claim)) in self._known
+    @staticmethod
+    def origin(claim: LoginRequest) -> tuple[bytes | None, str]:
+        """Return the identity and the address under which the client's failures count."""
+        return None if claim.authid is None else _identity(claim), _address(claim)
 
     def permissions(self, realm: Realm, session: int, grant: Grant, client: Client) -> Rights:
         """What a session with this grant may do; raises SessionRefused if the realm has no such role.
@@ -167,50 +124,35 @@ class Authentication:
 
     def granted(self, claim: LoginRequest, grant: Grant, session: Session) -> None:
         """The client is in."""
-        if claim.authid is not None and grant.authmethod != ANONYMOUS:
-            if not self._knows(claim):
-                self.proved(_identity(claim), _address(claim))
-            self.know(_identity(claim), _address(claim))
+        if claim.account:
+            identity, address = self.origin(claim)
+            if grant.authmethod in (ANONYMOUS, TLS):  # these do not check the name in HELLO
+                identity = None
+            self.limits.know(identity, address)
+            self.limits.tell_proved(identity, address)
         fields = {"realm": session.realm, "session": claim.session, "authid": grant.authid, "authrole": grant.authrole}
         method = COOKIE if came_by_cookie(grant) else grant.authmethod
         self._audit("authenticated", {**_who(claim), **fields, "authmethod": method})
-
-    def know(self, identity: bytes, address: str) -> None:
-        """Somebody has proved this identity from there, here or at another worker of this node."""
-        self._known.add((address, identity))
 
     def refused(self, claim: LoginRequest, refused: SessionRefused) -> None:
         """The client could not prove who it is."""
         if isinstance(refused, LoginFailed):
             self._counters.add("authentications_failed")
             self.failures[claim.method] = self.failures.get(claim.method, 0) + 1
-            if claim.authid is not None or not isinstance(refused, LoginDenied):
-                self._count(claim)
         self._tell_refused({**_who(claim), "authid": claim.authid}, refused)
-
-    def _count(self, claim: LoginRequest) -> None:
-        """It may have been a guess; not if it names nobody, and an authenticator tells it to log in first."""
-        identity, address = None if claim.authid is None else _identity(claim), _address(claim)
-        self.count(identity, address)
-        self.failed(identity, address)
-
-    def count(self, identity: bytes | None, address: str) -> None:
-        """An attempt has failed, here or at another worker of this node."""
-        now = self._clock.now()
-        if identity is not None:
-            self._identities.failed(identity, now)
-        self._addresses.failed(address, now, known=(address, identity) in self._known)
-        self._forget(now)
 
     def _tell_refused(self, fields: Mapping[str, Any], refused: SessionRefused) -> None:
         why = {"reason": refused.reason, "cause": refused.cause or str(refused)}
         self._audit("authentication_failed", {**fields, **why})
 
-    def _forget(self, now: float) -> None:
-        if now - self._forgotten_at >= _FORGET_S:
-            self._forgotten_at = now
-            self._identities.forget(now)
-            self._addresses.forget(now)
+
+def _account(hello: Any, realm: str, listener_auth: ListenerAuth) -> str:
+    """Return the name under which failures count.
+
+    The realm is part of it only if that realm has its own authenticator. Otherwise a client could invent realms.
+    """
+    own = listener_auth.asks_about(hello.authmethods) and listener_auth.needs_realm(hello.authmethods)
+    return f"{realm if own else ''} {hello.authid}"
 
 
 def _who(claim: LoginRequest) -> dict[str, Any]:

@@ -1,0 +1,78 @@
+"""Counts that the workers of a node share in memory, so that a limit holds when clients arrive at the same moment.
+
+Each worker writes its own table and reads those of the others. There is no lock, so a blocked worker delays no other.
+To take a place, a worker first publishes its new count and then reads the others. Of two workers that race for the last
+place, at least one sees the other and gives it up.
+
+An entry is one aligned 64-bit word, a fingerprint of the key and its count, so a reader never sees half of an update.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import mmap
+import os
+import tempfile
+import threading
+from typing import Final
+
+_ROWS: Final = 2**15
+_ROW_ENTRIES_MAX: Final = 8  # a key that finds its row full counts at its own worker only
+_TABLE_ENTRIES: Final = _ROWS * _ROW_ENTRIES_MAX
+_TABLE_BYTES: Final = _TABLE_ENTRIES * 8
+_COUNT_BITS: Final = 24
+_COUNT_MASK: Final = 2**_COUNT_BITS - 1
+
+
+def create_tables(workers: int) -> int:
+    """Return the descriptor of empty tables for this many workers."""
+    if hasattr(os, "memfd_create"):
+        descriptor = os.memfd_create("wampha-counts")
+    else:  # Python was built against an old C library
+        descriptor, path = tempfile.mkstemp(dir="/dev/shm")
+        os.unlink(path)
+    os.ftruncate(descriptor, workers * _TABLE_BYTES)
+    return descriptor
+
+
+def clear_table(descriptor: int, worker: int) -> None:
+    """Drop the counts of a worker that has ended. Workers are numbered from 1."""
+    with mmap.mmap(descriptor, _TABLE_BYTES, offset=(worker - 1) * _TABLE_BYTES) as table:
+        table.write(bytes(_TABLE_BYTES))
+
+
+class WorkerCounts:
+    """One worker's view of the tables; implements `throttle.SharedCounts`."""
+
+    def __init__(self, descriptor: int, worker: int, secret: str) -> None:
+        """`secret` is the same for all workers. It keeps clients from choosing keys that fill a row."""
+        self._entries: Final = memoryview(mmap.mmap(descriptor, 0)).cast("Q")
+        self._own: Final = (worker - 1) * _TABLE_ENTRIES
+        self._others: Final = [start for start in range(0, len(self._entries), _TABLE_ENTRIES) if start != self._own]
+        self._secret: Final = secret.encode()
+        self._fence: Final = threading.Lock()
+
+    def publish(self, key: bytes, count: int) -> None:
+        """Set this worker's count."""
+        row, mark = self._place(key)
+        start = self._own + row
+        marks = [entry >> _COUNT_BITS for entry in self._entries[start : start + _ROW_ENTRIES_MAX]]
+        wanted = mark if mark in marks else 0
+        if wanted in marks:
+            with self._fence:  # a memory barrier: the processor must not move later reads before this write
+                self._entries[start + marks.index(wanted)] = mark << _COUNT_BITS | count if count else 0
+
+    def elsewhere(self, key: bytes) -> int:
+        """Return the sum of the other workers' counts."""
+        row, mark = self._place(key)
+        return sum(
+            entry & _COUNT_MASK
+            for table in self._others
+            for entry in self._entries[table + row : table + row + _ROW_ENTRIES_MAX]
+            if entry >> _COUNT_BITS == mark
+        )
+
+    def _place(self, key: bytes) -> tuple[int, int]:
+        """Return the index of the key's row, and its fingerprint, which is never 0."""
+        digest = int.from_bytes(hashlib.blake2b(self._secret + key, digest_size=8).digest())
+        return digest % _ROWS * _ROW_ENTRIES_MAX, digest >> _COUNT_BITS or 1

@@ -1,0 +1,217 @@
+"""The limits on failed logins.
+
+Failures are counted in three token buckets: per name at an address, per address, and per name at all addresses. The
+last one slows down guessing from many addresses. It never applies to an address that has logged in under the name or
+has had no failure with it for a minute, so guessing locks no other address out.
+
+An attempt needs a *place* before the client learns its result. A bucket has as many places as it has failures left, and
+attempts get them in the order of arrival. So parallel guesses reveal no more than guesses in a row, even if a right
+answer is faster than a wrong one. An attempt without a place waits; only real failures get it rejected.
+
+Each authenticator has its own places. Logins that wait for an absent authenticator must not block its own login.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from wampha.auth.throttle import Known, SharedCounts, Throttle, Unshared
+from wampha.errors import SessionUnavailable, Unavailable
+from wampha.routing.ports import Ports
+
+_NAME_PER_MINUTE: Final = 10  # failures that expire
+_ADDRESS_PER_MINUTE: Final = 60
+_EVERYWHERE: Final = 3  # a name may fail at all addresses together as often as at this many
+_FORGET_S: Final = 60.0  # how often buckets that are full again are dropped
+_POLL_S: Final = 0.02  # for places that other addresses or workers give up
+
+_Queue = tuple[str, bytes]  # address, authenticator
+_Wake = Callable[[SessionUnavailable | None], None]
+
+
+class Attempt:
+    """One check of a client's credentials."""
+
+    __slots__ = ("address", "authenticator", "identity", "places", "wake")
+
+    def __init__(self, identity: bytes | None, address: str, authenticator: bytes) -> None:
+        """`identity` is None if the client gave no name; `authenticator` is empty if the router does the check."""
+        self.identity: Final = identity
+        self.address: Final = address
+        self.authenticator: Final = authenticator
+        self.places: list[bytes] = []  # empty while it waits
+        self.wake: _Wake | None = None  # while it waits
+
+
+class LoginLimits:
+    """The failure counts and login attempts of one process."""
+
+    def __init__(self, ports: Ports) -> None:
+        self._clock: Final = ports.clock
+        self._counters: Final = ports.counters
+        burst = ports.limits.identity_failures_max
+        self._names: Final = Throttle(burst=burst, per_minute=_NAME_PER_MINUTE)  # by (address, identity)
+        self._recent: Final = Throttle(burst=1, per_minute=1)  # by (address, identity)
+        self._everywhere: Final = Throttle(burst=burst * _EVERYWHERE, per_minute=_NAME_PER_MINUTE * _EVERYWHERE)
+        self._addresses: Final = Throttle(burst=ports.limits.address_failures_max, per_minute=_ADDRESS_PER_MINUTE)
+        self._known: Final = Known()  # (address, identity)
+        self._forgotten_at = ports.clock.now()
+        self._taken: Final[dict[bytes, int]] = {}  # places, by bucket
+        self._waiting: Final[dict[_Queue, dict[bytes | None, dict[Attempt, None]]]] = {}  # by identity, oldest first
+        self._eager: Final[dict[str, dict[Attempt, Callable[[], None]]]] = {}  # by address; see `start_early`
+        self._due: Final[set[_Queue]] = set()
+        self._polling = False
+        # Workers replace these three. `tell_failed` calls its last argument when all workers have counted the failure.
+        self.shared: SharedCounts = Unshared()
+        self.tell_failed: Callable[[bytes | None, str, Callable[[], None]], None] = lambda _, __, told: told()
+        self.tell_proved: Callable[[bytes | None, str], None] = lambda identity, address: None
+
+    # ---- attempts
+
+    def check(self, identity: bytes | None, address: str) -> None:
+        """Raise SessionUnavailable if too many logins have failed."""
+        if wait_s := self._wait_s(identity, address):
+            raise self._rejection(wait_s)
+
+    def admit(self, attempt: Attempt, wake: _Wake) -> None:
+        """Give the attempt its places, or queue it. Then `wake` gets None when it has them, or else its rejection."""
+        queue = attempt.address, attempt.authenticator
+        if attempt.identity in self._waiting.get(queue, ()) or self._take(attempt) is not None:
+            attempt.wake = wake
+            self._waiting.setdefault(queue, {}).setdefault(attempt.identity, {})[attempt] = None
+            if not self._polling:
+                self._polling = True
+                self._clock.call_later(_POLL_S, self._poll)
+
+    def start_early(self, attempt: Attempt, start: Callable[[], None]) -> None:
+        """Call `start` if a login from the address succeeds while the attempt waits.
+
+        It may then ask its authenticator and hold the result back. Otherwise a slow authenticator would get a fleet's
+        logins ten at a time, and the last ones would time out.
+        """
+        self._eager.setdefault(attempt.address, {})[attempt] = start
+
+    def end(self, attempt: Attempt, *, failed: bool) -> None:
+        """Count a failure, and give up the attempt's places or its position in the queue."""
+        if attempt.wake is not None:
+            self._dequeue(attempt)
+        if failed:
+            self.count(attempt.identity, attempt.address)
+            self.tell_failed(attempt.identity, attempt.address, partial(self._release, attempt))
+        else:
+            self._release(attempt)
+
+    # ---- results, of this worker or another one
+
+    def count(self, identity: bytes | None, address: str) -> None:
+        """Count a failed login."""
+        now, pair = self._clock.now(), (address, identity)
+        if identity is not None:
+            self._names.failed(pair, now)
+            self._recent.failed(pair, now)
+            self._everywhere.failed(identity, now)
+        self._addresses.failed(address, now, known=pair in self._known)
+        if now - self._forgotten_at >= _FORGET_S:
+            self._forgotten_at = now
+            for throttle in (self._names, self._recent, self._everywhere, self._addresses):
+                throttle.forget(now)
+
+    def know(self, identity: bytes | None, address: str) -> None:
+        """Note a successful login."""
+        if identity is not None:
+            self._known.add((address, identity))
+        for start in self._eager.pop(address, {}).values():
+            self._clock.call_later(0, start)
+
+    # ---- places
+
+    def _wait_s(self, identity: bytes | None, address: str) -> int:
+        now, pair = self._clock.now(), (address, identity)
+        known = pair in self._known
+        everywhere = 0 if known else min(self._everywhere.wait_s(identity, now), self._recent.wait_s(pair, now))
+        return max(everywhere, self._names.wait_s(pair, now), self._addresses.wait_s(address, now, known=known))
+
+    def _rejection(self, wait_s: int) -> SessionUnavailable:
+        self._counters.add("authentications_throttled")
+        # Not final: another client may have failed, behind the same proxy for example.
+        return SessionUnavailable(Unavailable.uri, f"Too many attempts have failed; try again in {wait_s} s.")
+
+    def _take(self, attempt: Attempt) -> Throttle | None:
+        """Take a place in each bucket, or return the one that has none."""
+        identity, address, now = attempt.identity, attempt.address, self._clock.now()
+        pair, at = (address, identity), b"%b %b" % (attempt.authenticator, address.encode())
+        known = pair in self._known
+        if self._occupy(attempt, b"a" + at) > self._addresses.left(address, now, known=known):
+            return self._give_back(attempt, self._addresses)
+        if identity is None:
+            return None
+        here = self._occupy(attempt, b"n" + identity + at)
+        if here > self._names.left(pair, now):
+            return self._give_back(attempt, self._names)
+        everywhere = self._occupy(attempt, b"e" + identity + attempt.authenticator)
+        exempt = known or (here == 1 and not self._recent.wait_s(pair, now))
+        if not exempt and everywhere > self._everywhere.left(identity, now):
+            return self._give_back(attempt, self._everywhere)
+        return None
+
+    def _occupy(self, attempt: Attempt, bucket: bytes) -> int:
+        """Take one place; return the number that all workers hold now."""
+        attempt.places.append(bucket)
+        taken = self._taken[bucket] = self._taken.get(bucket, 0) + 1
+        self.shared.publish(bucket, taken)
+        return taken + self.shared.elsewhere(bucket)
+
+    def _give_back(self, attempt: Attempt, full: Throttle | None = None) -> Throttle | None:
+        while attempt.places:
+            bucket = attempt.places.pop()
+            if taken := self._taken.pop(bucket) - 1:
+                self._taken[bucket] = taken
+            self.shared.publish(bucket, taken)
+        return full
+
+    def _release(self, attempt: Attempt) -> None:
+        self._give_back(attempt)
+        queue = attempt.address, attempt.authenticator
+        if queue in self._waiting and queue not in self._due:
+            self._due.add(queue)
+            self._clock.call_later(0, self._advance, queue)
+
+    # ---- the queues
+
+    def _poll(self) -> None:
+        self._polling = bool(self._waiting)
+        if self._polling:
+            self._clock.call_later(_POLL_S, self._poll)
+        for queue in list(self._waiting):
+            self._advance(queue)
+
+    def _advance(self, queue: _Queue) -> None:
+        """Wake the attempts that can have their places now, and those that must be rejected."""
+        self._due.discard(queue)
+        ready = []
+        for identity, attempts in self._waiting.get(queue, {}).items():
+            full, wait_s = None, self._wait_s(identity, queue[0])
+            for attempt in attempts:
+                if not wait_s and (full := self._take(attempt)) is not None:
+                    break
+                ready.append((attempt, wait_s))
+            if full is self._addresses:
+                break
+        for attempt, wait_s in ready:
+            if (wake := attempt.wake) is not None:  # else it has ended meanwhile
+                self._dequeue(attempt)
+                wake(self._rejection(wait_s) if wait_s else None)
+
+    def _dequeue(self, attempt: Attempt) -> None:
+        attempt.wake = None
+        queue = attempt.address, attempt.authenticator
+        names, eager = self._waiting[queue], self._eager.get(attempt.address, {})
+        del names[attempt.identity][attempt]
+        if not names[attempt.identity]:
+            del names[attempt.identity]
+        if not names:
+            del self._waiting[queue]
+        if eager.pop(attempt, None) and not eager:
+            del self._eager[attempt.address]

@@ -118,7 +118,7 @@ class Dynamic(Generic[P]):
             extra = load(MSGPACK, dump(MSGPACK, said.extra)) if said.extra else {}
         except (msgspec.ValidationError, ValueError, Untranscodable) as error:
             raise failed(f"what {self._procedure} answered makes no sense: {error}") from None
-        return PrincipalLookup(said.authid or claim.authid, principal, known=True, extra=extra)
+        return PrincipalLookup(said.authid or claim.authid, principal, known=True, extra=extra, claimed=not said.authid)
 
     def mark(self, principal: P) -> bytes:
         """The same for all."""

@@ -12,9 +12,10 @@ from collections.abc import Callable, Generator, Iterable, Mapping
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from wampha.auth.standing import standing
-from wampha.auth.steps import LoginRequest, Step, unnamed
+from wampha.auth.steps import LoginRequest, Step, failed, unnamed
 
 STATIC: Final = "static"
+ROUTER_AUTHID: Final = "wampha"  # of the router's own sessions
 
 
 class Principal(Protocol):
@@ -43,12 +44,15 @@ class PrincipalLookup(NamedTuple, Generic[P]):
     principal: P  # of a stranger: what decides how the challenge looks
     known: bool
     extra: Mapping[str, Any] = {}  # WELCOME.Details.authextra
+    claimed: bool = False  # `authid` is the client's choice: an authenticator has answered without a name
 
     @property
     def name(self) -> str:
-        """The authid that the session will have; raises SessionRefused if nobody has said one."""
+        """The authid that the session will have; raises SessionRefused if there is none, or it is the router's."""
         if not self.authid:
             raise unnamed("no authid, neither in HELLO nor in what the authenticator answers")
+        if self.claimed and self.authid == ROUTER_AUTHID:
+            raise failed("the client claims the router's authid, and the authenticator's answer does not confirm it")
         return self.authid
 
 

@@ -66,7 +66,7 @@ class PresentedCertificate:
         if certificate is None:
             raise failed("no client certificate")
         found = yield from self._source.find(claim, METHOD)
-        authid = found.authid or certificate.common_name or certificate.sha256
+        authid = (None if found.claimed else found.authid) or certificate.common_name or certificate.sha256
         principal, proved = found.principal, Proved(METHOD, "", self._source.mark(found.principal))
         grant = Grant(authid, principal.role, METHOD, self._source.provider, found.extra, proved=proved)
         return grant.within(principal.realm)

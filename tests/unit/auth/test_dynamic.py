@@ -94,6 +94,16 @@ def test_an_answer_may_rename_the_client_send_it_elsewhere_and_tell_it_more() ->
     assert ticket().end(ProcedureResult(answer)) == grant.within("realm2")
 
 
+@pytest.mark.parametrize("confirmed", [True, False])
+def test_a_client_gets_the_authid_of_the_router_only_if_the_authenticator_names_it(confirmed: bool) -> None:
+    talk = Talk(Ticket(Dynamic("com.auth", None, dynamic.ticket_holder)).steps(claim("wampha"), chance()))
+    talk.send(Authenticate("token", {}))
+    if confirmed:
+        assert talk.end(ProcedureResult({"role": "user", "authid": "wampha"})).authid == "wampha"
+    else:
+        assert "the router's authid" in talk.refused(ProcedureResult("user"))
+
+
 def test_what_only_some_serializers_know_reaches_the_client_in_the_form_that_all_do() -> None:
     extra = {"born": datetime.date(2026, 1, 2), "many": {3}, "big": 2**70}
     assert ticket().end(ProcedureResult({"role": "user", "extra": extra})).authextra == {

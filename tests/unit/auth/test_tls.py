@@ -64,6 +64,16 @@ def test_an_authenticator_sees_the_certificate() -> None:
     assert end.value.value == Grant("Joe", "user", "tls", "dynamic", proved=Proved("tls", "", ASKED))
 
 
+@pytest.mark.parametrize("claimed", ["boss", "wampha"])
+@pytest.mark.parametrize(("answer", "authid"), [("user", "Joe"), ({"role": "user", "authid": "boss"}, "boss")])
+def test_only_the_authenticator_can_choose_another_name(claimed: str, answer: object, authid: str) -> None:
+    steps = PresentedCertificate(Dynamic("com.auth", None, dynamic.ticket_holder)).steps(shown(claimed), chance())
+    next(steps)
+    with pytest.raises(StopIteration) as end:
+        steps.send(ProcedureResult(answer))
+    assert end.value.value.authid == authid
+
+
 def test_without_a_certificate_nobody_is_asked() -> None:
     with pytest.raises(SessionRefused):
         next(PresentedCertificate(Dynamic("com.auth", None, dynamic.ticket_holder)).steps(claim(), chance()))

@@ -6,6 +6,7 @@ import itertools
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from wampha.auth.principals import ROUTER_AUTHID
 from wampha.auth.steps import CallProcedure, Grant, ProcedureResult
 from wampha.errors import Unavailable, WampError
 from wampha.messages.model import Call, Error
@@ -19,7 +20,7 @@ from wampha.routing.rpc.calls import Calls
 from wampha.routing.sessions.session import Session
 
 _EVERYTHING: Final = Permissions([Permission(uri="", match="prefix", allow=frozenset(ACTIONS))])
-_GRANT: Final = Grant("wampha", "trusted", "internal", "internal")  # the role as Crossbar calls it
+_GRANT: Final = Grant(ROUTER_AUTHID, "trusted", "internal", "internal")  # the role as Crossbar calls it
 
 
 class InternalSession(Unconnected):

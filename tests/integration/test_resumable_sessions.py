@@ -281,7 +281,7 @@ def test_when_the_home_node_died_the_session_goes_on_and_is_told_what_is_lost(
 ) -> None:
     cluster = fresh_cluster().start()
     topic, procedure = fresh("topic"), fresh("procedure")
-    session = joined(cluster["c"].port)
+    session, killed = joined(cluster["c"].port), joined(cluster["c"].port)
     session.subscribe(topic)
     session.register(procedure)
     with plain(cluster["a"].port) as witness:
@@ -289,12 +289,15 @@ def test_when_the_home_node_died_the_session_goes_on_and_is_told_what_is_lost(
         left, came = witness.subscribe("wamp.session.on_leave"), witness.subscribe("wamp.session.on_join")
         cluster["c"].kill()
         session.close()
+        killed.close()
         again = eventually(lambda: attempt(cluster["b"].port, session), 20.0, "the session is resumed")
         assert again.welcome["x_gap"]["node_lost"] is True
         assert again.welcome["authid"] == session.welcome["authid"]
-        told = {event[1]: event[4][0] for event in (witness.next(EVENT), witness.next(EVENT))}
-        assert told[left] == session.id
-        assert told[came]["session"] == session.id
+        told = [witness.next(EVENT) for _ in range(3)]
+        assert {event[4][0] for event in told if event[1] == left} == {session.id, killed.id}
+        assert [event[4][0]["session"] for event in told if event[1] == came] == [session.id]
+        assert witness.call("wamp.session.kill_by_authid", [killed.welcome["authid"]])[0] == [[killed.id]]
+        refused(cluster["b"].port, killed.id, killed.welcome["resume_token"])
         again.subscribe(topic)
         again.register(procedure)
         witness.publish(topic, [1])

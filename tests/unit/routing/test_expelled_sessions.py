@@ -14,6 +14,8 @@ from tests.unit.routing.test_takeover import run
 from wampha.auth.cookie import LOGOUT
 from wampha.messages.model import Abort, Goodbye, Result, Welcome
 from wampha.observe.kills import Kills
+from wampha.routing.access.permissions import Permissions
+from wampha.routing.realm_rules import RealmRules
 from wampha.state.commands import Report
 from wampha.state.session_updates import AnyFact, Come, Revive
 
@@ -250,3 +252,21 @@ def test_the_meta_api_shows_the_address_of_the_new_connection(
     (details,) = answer(cluster, admin)
     assert details["transport"] == {"type": "rawsocket", "protocol": "cbor", "peer": "tcp4:192.0.2.9:1"}
     assert watcher.take() == []
+
+
+@pytest.mark.parametrize("name", "ab")
+@pytest.mark.parametrize("headers", [{}, {"x-forwarded-for": "192.0.2.9"}])
+def test_details_like_crossbar_show_the_headers_of_the_new_connection(
+    monkeypatch: pytest.MonkeyPatch, name: str, headers: dict[str, str]
+) -> None:
+    cluster, transport = Cluster("a", "b", attends=True), {"http_headers_received": {"x-forwarded-for": "192.0.2.8"}}
+    rules = RealmRules("realm1", {"user": Permissions((ALL,))}, resumption=RULES, sessions_like_crossbar=True)
+    for node in cluster.nodes.values():
+        node.router.reconfigure([rules])
+    monkeypatch.setattr(RecorderClient, "connection_details", lambda _: transport)
+    joe, admin = logged_in(cluster), cluster["b"].join()
+    transport["http_headers_received"] = headers
+    resuming(cluster[name], joe)
+    run(cluster)
+    admin.ask("wamp.session.get", joe.session)
+    assert answer(cluster, admin)[0]["transport"]["http_headers_received"] == headers

@@ -1,4 +1,4 @@
-"""How long it takes until every node that may serve has applied what this one has."""
+"""Measure how long it takes until every node with a lease has applied an entry that this node has applied."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from wampha.metrics import Counters
 
 
 class ApplyLag:
-    """Of one membership. It looks at two indices in each turn and keeps one mark, so it costs next to nothing."""
+    """Samples one log entry at a time, which costs almost nothing. Create a new one for each cluster."""
 
     def __init__(self, counters: Counters) -> None:
         self._seconds: Final = counters.seconds
         self._distribution: Final = counters.distributions["raft_applied_everywhere_seconds"]
-        self._index = 0  # of the entry that is waited for; 0: none
+        self._index = 0  # log index of the current sample, or 0
         self._since = 0.0
 
     def update(self, applied: int, safe: int) -> None:
-        """`applied` here, and by all who may serve up to `safe` (rule 21)."""
+        """Finish or start a sample, given the index applied here and the `safe` one applied everywhere (rule 21)."""
         if self._index and safe >= self._index:
             self._distribution.add(self._seconds() - self._since)
             self._index = 0

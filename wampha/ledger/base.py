@@ -1,4 +1,4 @@
-"""The interface of a ledger: `routing.ports.Ledger`, driven by a node. Two exist: `local.py` and `raft.py`."""
+"""The interface through which a node starts and stops its ledger. `local.py` and `raft.py` implement it."""
 
 from __future__ import annotations
 
@@ -9,23 +9,21 @@ from wampha.routing.ports import Ledger
 
 
 class NodeLedger(Ledger, Protocol):
-    """A ledger as `node/node.py` starts and stops it."""
-
     @property
     def recovering(self) -> bool:
-        """Whether this node is a voter that counts for nothing yet (rule 40)."""
+        """True if this node is a voter that has started with empty state and may not vote yet (rule 40)."""
 
     def start(self) -> None:
-        """Begin to work; `LedgerEvents.serving_changed(True)` follows when this node may serve."""
+        """Start the ledger. It calls `LedgerEvents.serving_changed(True)` when this node may serve."""
 
     def transfer_leadership(self, done: Callable[[], None]) -> None:
-        """Let another node lead, then call `done()`: in a later turn, within `Timing.hand_over_s`, led or not.
+        """Try to make another node the leader. A leader that shuts down calls this before `leave`.
 
-        For a node that leads and is to stop, before `leave`. `stop` forgets `done`.
+        Calls `done()` within `Timing.hand_over_s`, even if the transfer fails, unless `stop` is called first.
         """
 
     def leave(self, done: Callable[[], None]) -> None:
-        """Stop for good (rule 5): serve no longer, leave through the log, then call `done()`; within two seconds."""
+        """Stop serving permanently, leave through the log (rule 5), and call `done()` within two seconds."""
 
     def stop(self) -> None:
-        """End every timer at once."""
+        """Cancel all timers immediately."""

@@ -1,8 +1,10 @@
-"""How a cluster comes into being, and ends: by exclusive pledges of recovering voters (rules 50-54, 56).
+"""Found a new cluster, and detect a cluster that has lost its quorum forever (rules 50-54, 56).
 
-If *all* configured voters are recovering they found a cluster at once: that is the first start. If a majority of them
-lost its memory, the cluster can never decide anything again: then that majority founds another one after a grace.
-Every voter that remembers the former cluster notices the same and forgets it, as if it had crashed.
+A voter is *recovering* while it has no Raft state. Recovering voters found a cluster by pledging themselves to it, and
+each may pledge only once. If all configured voters are recovering, as at the first start, they do so immediately.
+
+If a majority has lost its state, the old cluster can never commit again. That majority founds a new cluster after a
+grace period. The voters that remember the old cluster detect this too, and discard their state as if they had crashed.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from typing import Final, Protocol
 from wampha.ledger.context import LedgerContext
 from wampha.ledger.frames import AnyFrame, Found, Go, State
 
-FRESH_PINGS: Final = 10  # a voter's state counts for so many ping periods
+FRESH_PINGS: Final = 10  # a state report is valid for this many ping periods
 
 
 class BootstrapHost(Protocol):
@@ -26,7 +28,7 @@ class BootstrapHost(Protocol):
 
 
 class Bootstrap:
-    """One life of a voter, until it is a member of a cluster and, for the founder, afterwards."""
+    """A voter's part in founding a cluster. The voter creates a new one whenever it discards its Raft state."""
 
     def __init__(self, context: LedgerContext, host: BootstrapHost, *, life: int, now: float) -> None:
         self._name: Final = context.name
@@ -39,19 +41,19 @@ class Bootstrap:
         self._received_states: Final[
             dict[str, tuple[State, float]]
         ] = {}  # voter -> its last state, and when that arrived
-        self._sent_states: Final[dict[str, State]] = {}  # by the present links
+        self._sent_states: Final[dict[str, State]] = {}  # the state last sent to each voter over its current link
         self._pledged_at = now
         self._founder = False
-        self._min_uptime = 0.0  # of those whom the founder asks
+        self._min_uptime = 0.0  # the founder asks only voters with at least this uptime
         self._held_until = 0.0
         self.pledge: int | None = None
         self.recovering = True
-        self.settled = False  # all voters are members of one cluster, and know that of each other
+        self.settled = False  # all voters are in one cluster and have reported that to each other
 
     def tick(self, cluster: int | None, leaderless_s: float, now: float) -> None:
-        """Every ping period: tell the others what we are, if it is news (rule 50), and do what is due.
+        """Send this voter's state to the voters that need it (rule 50), then found or abandon a cluster if that is due.
 
-        `leaderless_s`: for how long this voter has heard no leader.
+        Call this once per ping period. `leaderless_s` is the time since this voter last heard from a leader.
         """
         state = self._state(cluster, now)
         outdated = [voter for voter in self._voters if voter != self._name and not self._is_in_sync(voter, state)]
@@ -68,49 +70,58 @@ class Bootstrap:
         if self._founder:
             self._propose(now)
         if self.recovering and self.pledge is not None and now - self._pledged_at > self._timing.pledge_s:
-            self._host.drop_life()  # rule 52; it is a crash, and those are safe
+            self._host.drop_life()  # rule 52: this is equivalent to a crash, which is always safe
 
     def on_state(self, voter: str, state: State, now: float) -> None:
-        """Note another voter's state; answer a late pledge (rule 53)."""
+        """Record another voter's state. As the founder, answer a late pledge with `Go` (rule 53)."""
         self._received_states[voter] = (state, now)
         if self._founder and not self.recovering and state.recovering and state.pledge == self.pledge:
             self._host.send(voter, Go(state.pledge or 0, state.life, max(0.0, self._held_until - now)))
 
     def _is_in_sync(self, voter: str, state: State) -> bool:
-        """Whether a voter has been told, and like this one is a member of the cluster with nothing to decide."""
+        """Return True if both this voter and `voter` vote in one cluster, and have reported that to each other."""
         sent, (theirs, _) = self._sent_states.get(voter), self._received_states.get(voter, (None, 0.0))
         if sent is None or theirs is None or sent.recovering or state.recovering or theirs.recovering:
             return False
         return sent.cluster == state.cluster == theirs.cluster
 
     def on_link_lost(self, voter: str) -> None:
-        """The link to the voter is down: what it said may not be true any more."""
+        """Forget the states exchanged with a voter whose link went down, because they may be outdated."""
         self._received_states.pop(voter, None)
         self._sent_states.pop(voter, None)
-        self.settled = False  # the next link begins with what each of the two is
+        self.settled = False  # both sides send their state again on the next link
 
     def on_found(self, voter: str, found: Found, cluster: int | None, now: float) -> None:
-        """Rule 52: pledge to the first that asks this life, for ever; but not if it is in that `cluster` already."""
+        """Pledge this voter to the first new cluster that asks (rule 52). A pledge is permanent.
+
+        Ignore a request that names an earlier life id, or the `cluster` that this voter has already joined.
+        """
         if self.recovering and self.pledge is None and found.life == self._life and found.cluster != cluster:
             self.pledge, self._pledged_at = found.cluster, now
             self._host.send(voter, self._state(cluster, now))
 
     def on_go(self, go: Go, now: float) -> None:
-        """Rule 53: the cluster we pledged ourselves to exists."""
+        """Join the cluster that this voter pledged itself to, which now exists (rule 53)."""
         if self.recovering and self.pledge == go.cluster and go.life == self._life:
             self._join(now + min(max(0.0, go.hold), self._timing.stretched_lease_s))
 
     def wants_open(self, now: float) -> bool:
-        """Rule 42: whether this life is older than any vote of a former one, and has not pledged itself."""
+        """Return True if this recovering voter should ask the leader to restore its vote (rule 42).
+
+        It must be unpledged, and any vote that it cast before it lost its state must have expired.
+        """
         return self.recovering and self.pledge is None and now - self._started_at > self._timing.embargo_s
 
     def on_vote_restored(self) -> None:
-        """The cluster's leader has opened this life (rule 44): it has memory now."""
+        """End the recovery, because the leader allows this voter to vote again (rule 44)."""
         self.recovering = False
 
     def _may_propose(self, leaderless_s: float, now: float) -> bool:
-        """Rule 51: the smallest name of those without memory and pledge, if they are all voters, or a majority that has
-        waited long enough for a leader and for the others."""
+        """Return True if this voter should propose a new cluster (rule 51).
+
+        It must have the smallest name among the recovering, unpledged voters. These must be either all voters, or a
+        majority that has waited the whole grace period for a leader and for the other voters.
+        """
         uptimes = {voter: state.uptime for voter, state in self._fresh_states(now).items() if _is_unpledged(state)}
         uptimes[self._name] = now - self._started_at
         if len(uptimes) == len(self._voters):
@@ -121,7 +132,7 @@ class Bootstrap:
         return leaderless_s > grace and 2 * len(old_enough) > len(self._voters) and self._name == min(old_enough)
 
     def _quorum_is_lost(self, cluster: int | None, now: float) -> bool:
-        """Rule 56: whether so many voters are without memory or in other clusters that ours can have no quorum."""
+        """Return True if so many voters are recovering or in other clusters that `cluster` has no quorum (rule 56)."""
         gone = sum(state.recovering or state.cluster != cluster for state in self._fresh_states(now).values())
         return 2 * (len(self._voters) - gone) <= len(self._voters)
 
@@ -134,7 +145,7 @@ class Bootstrap:
                 if _is_unpledged(state) and state.uptime >= self._min_uptime:
                     self._host.send(voter, Found(self.pledge, state.life))
             return
-        # Rule 54: an observer of a former cluster may still hold a lease which that cluster's last quorum gave it.
+        # Rule 54: an observer may still hold a lease from the previous cluster. Grant none until it has expired.
         youngest = min([now - self._started_at, *(state.uptime for state in pledged.values())])
         hold = max(0.0, self._timing.stretched_lease_s - youngest)
         self._held_until = now + hold
@@ -148,7 +159,7 @@ class Bootstrap:
         self._host.on_founded(self.pledge, held_until)
 
     def _fresh_states(self, now: float) -> dict[str, State]:
-        """What the other voters said lately."""
+        """Return the states that other voters have reported recently, by voter name."""
         oldest = now - FRESH_PINGS * self._timing.ping_s
         return {voter: state for voter, (state, at) in self._received_states.items() if at >= oldest}
 

@@ -1,8 +1,9 @@
-"""Which cluster this process is a member of, and as whom (rules 4, 40-57).
+"""Track which cluster this process belongs to, and under which identity (rules 4, 40-57).
 
-life          what other voters know about this process ends with it: it forgets everything, as a crash would
-incarnation   whom clients are served as; it ends when the cluster declares it dead, or when it served too long ago
-member        all that was heard and decided in one cluster
+* life: A random id for the process's Raft state. It changes when the process discards that state.
+* incarnation: A random id under which the node serves clients. It changes when the node is fenced, which means that
+  the cluster has declared it dead, or that it has had no lease for too long.
+* member: Everything that the process has received and decided in one cluster.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from wampha.logger import Logger
 from wampha.state.commands import Owner
 from wampha.state.machine import Machine
 
-SUPERSEDED: Final = "this node's cluster was superseded"
-PREDECESSORS_MAX: Final = 20  # own dead incarnations that `up` names; older ones fall by rule 26
+SUPERSEDED: Final = "a new cluster has replaced this node's cluster"
+PREDECESSORS_MAX: Final = 20  # dead incarnations that `Up` lists; the leader removes older ones by rule 26
 
 
 class ControlLinks(Protocol):
@@ -35,23 +36,23 @@ class ControlLinks(Protocol):
 
 
 class IdentityEvents(Protocol):
-    """What the ledger hears; each call comes in the midst of the change that it tells of."""
+    """Notifications for the ledger. Each is called synchronously, while the change is still in progress."""
 
     def entered(self) -> None:
-        """This process is a member of another cluster than before."""
+        """Handle this node's entry into a cluster."""
 
     def exited(self) -> None:
-        """It is a member of none; `fenced` follows."""
+        """Handle this node's exit from its cluster. `fenced` is called next."""
 
     def fenced(self, reason: str) -> None:
-        """The incarnation has ended; `owner` is the next one already."""
+        """Handle the end of this node's incarnation. `ClusterIdentity.owner` is already the new incarnation."""
 
     def safe_moved(self) -> None:
         """Handle a rise of `safe`, the log index that all nodes with a lease have applied."""
 
 
 class ClusterIdentity:
-    """Of one process; the cluster, the life and the incarnation change."""
+    """The current cluster, life id and incarnation of this process."""
 
     _log = Logger(namespace="wampha.ledger")
 
@@ -71,16 +72,15 @@ class ClusterIdentity:
         self._events: Final = events
         self._incarnations: Final = incarnations
         self.connected: Final[dict[str, int]] = {}  # connected peer -> its life id; `Peers` keeps it up to date
-        self._empty_machine: Final = machine_factory(None)  # the tables of a node that is in no cluster
+        self._empty_machine: Final = machine_factory(None)  # used while this node is in no cluster
         self.life = context.rng.getrandbits(63)
         self.owner = self._new_owner()
-        self.predecessors = list(
-            incarnations.predecessors[-PREDECESSORS_MAX:] if incarnations else ()
-        )  # known to be dead
+        dead = incarnations.predecessors if incarnations else ()
+        self.predecessors = list(dead[-PREDECESSORS_MAX:])  # this node's incarnations that are known to be dead
         self.member: RaftMember | None = None
         self.bootstrap = self._new_bootstrap() if context.name in context.voters else None
-        self.leaving = False  # for good: nothing is joined any more
-        self.refused: str | None = None  # why this process is in no cluster and never will be
+        self.leaving = False  # the node is shutting down and joins no cluster again
+        self.refused: str | None = None  # the reason why this process can never join a cluster
 
     @property
     def cluster(self) -> int | None:
@@ -88,49 +88,49 @@ class ClusterIdentity:
 
     @property
     def machine(self) -> Machine:
-        """What holds the tables of the present membership."""
+        """The state machine of the current cluster, or an empty one if this node is in no cluster."""
         return self.member.machine if self.member else self._empty_machine
 
     @property
     def recovering(self) -> bool:
-        """Rule 40: a voter that has not been opened; an observer never is one."""
+        """True for a voter that may not vote yet (rule 40). Always False for an observer."""
         return self.bootstrap is not None and self.bootstrap.recovering
 
-    # ---- what changes it
+    # ---- changes
 
     def restore_vote(self, leader: str, reply: Reply, member: RaftMember) -> None:
-        """Rule 44; never after a pledge, which is for another cluster."""
+        """Start to vote if the leader's reply allows it (rule 44), unless this voter is pledged to a new cluster."""
         bootstrap = self.bootstrap
         if bootstrap and bootstrap.pledge is None and member.restore_vote(leader, reply, self.life):
             bootstrap.on_vote_restored()
             self._log.info("{name} votes again", name=self._name)
 
     def on_other_cluster(self, reply: Reply) -> None:
-        """Rule 55: a cluster with a quorum supersedes one without a leader; who is in none joins it."""
+        """Join the cluster that sent `reply`, if it has a quorum and this node has no live leader (rule 55)."""
         member, bootstrap, timing = self.member, self.bootstrap, self._context.timing
         if self.leaving or not reply.quorate or (member and member.engine.heard_leader(timing.election_max_s)):
             return
         if bootstrap and bootstrap.pledge is not None and bootstrap.recovering:
-            return  # a pledge is exclusive; without `go` this life ends soon
+            return  # a pledge is exclusive; it times out soon if no `Go` arrives
         if bootstrap and (member or not bootstrap.recovering):
             self.drop_life()
         self._enter(reply.cluster, recovering=bootstrap is not None, held_until=-math.inf)
 
     def refuse(self, reason: str) -> None:
-        """This release cannot know the tables: serve nobody, follow nobody, until it is replaced."""
+        """Leave the cluster permanently, because this release is too old to read its log or snapshot."""
         self.refused = f"wampha on this node is too old: {reason}"
         self._context.counters.add("versions_refused")
         self._log.critical("{sentence}", sentence=self.refused)
         self._exit(self.refused)
 
     def reset_state(self, reason: str) -> None:
-        """An invariant does not hold: forget everything, as a crash would, and join again."""
+        """Discard all Raft state and rejoin, as after a crash. Called when a protocol invariant is violated."""
         self._context.counters.add("invariants_violated")
-        self._log.critical("{name} forgets its state: {sentence}", name=self._name, sentence=reason)
+        self._log.critical("{name} hit a bug; please report it: {sentence}", name=self._name, sentence=reason)
         self.drop_life(reason)
 
     def fence(self, reason: str) -> None:
-        """Rule 4: this incarnation has ended; the next one begins to join."""
+        """End this node's incarnation and start a new one, which must join the cluster again (rule 4)."""
         self.predecessors = [*self.predecessors, self.owner.incarnation][-PREDECESSORS_MAX:]
         self.owner = self._new_owner()
         if self.member:
@@ -138,15 +138,15 @@ class ClusterIdentity:
         self._events.fenced(reason)
         self._links.identity_changed()
 
-    # ---- inner
+    # ---- helpers
 
     def on_founded(self, cluster: int, held_until: float) -> None:
         self._log.info("{name} is a founding member of a new cluster", name=self._name)
         self._enter(cluster, recovering=False, held_until=held_until)
 
     def drop_life(self, reason: str = SUPERSEDED) -> None:
-        """Forget everything this process knows, as a crash would: always safe (rule 56)."""
-        self._log.warn("{name} begins without memory again", name=self._name)
+        """Discard all Raft state and choose a new life id. This is as safe as a crash (rule 56)."""
+        self._log.warn("{name} discards its cluster state and rejoins", name=self._name)
         self.life = self._context.rng.getrandbits(63)
         if self.bootstrap:
             self.bootstrap = self._new_bootstrap()
@@ -164,7 +164,7 @@ class ClusterIdentity:
         self._events.entered()
 
     def _exit(self, reason: str = SUPERSEDED) -> None:
-        """Rule 57: nothing of a cluster outlives it, the incarnation included."""
+        """Leave the current cluster, if any, discard its state and end the incarnation (rule 57)."""
         if self.member:
             self.member.stop()
             self.member = None

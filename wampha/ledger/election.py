@@ -1,8 +1,8 @@
-"""Who may become a candidate: pre-vote, and fast failover with it (rules 40, 45; D14 of README.md).
+"""Decide when a voter may start an election: pre-vote and fast failover (rules 40, 45; D14 in README.md).
 
-A node that can send but not hear must not raise the term and depose a healthy leader. So before a candidacy it asks
-all voters whether they would vote for it; they say yes only if they too miss a leader. Asking changes nothing anywhere,
-so it may begin at once when the connection to the leader breaks, and be repeated soon.
+A node that can send but not receive must not raise the term and depose a healthy leader. So a voter first asks all
+others whether they would vote for it, and they agree only if they have no leader either. A pre-vote changes no term. It
+can therefore start as soon as the connection to the leader breaks, and can be repeated quickly.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from wampha.ledger.frames import PreVote, PreVoted, TimeoutNow
 
 
 class Election:
-    """The pre-votes of one member."""
+    """Runs the pre-vote rounds of this node and answers those of other voters."""
 
     def __init__(self, context: LedgerContext, sender: RaftSender, engine: Engine) -> None:
         self._name: Final = context.name
@@ -25,11 +25,11 @@ class Election:
         self._send: Final = sender.send_raft
         self._engine: Final = engine
         self._round = 0
-        self._round_started_at: float | None = None  # when the present round began
-        self._granted: dict[str, int] = {}  # voter -> its term, in the present round
+        self._round_started_at: float | None = None
+        self._granted: dict[str, int] = {}  # voter that agreed in this round -> its term
 
     def tick(self) -> None:
-        """Begin a round of pre-votes if no leader was heard for long enough."""
+        """Start a pre-vote round if the election timeout has expired."""
         engine = self._engine
         if not engine.election_due():
             return
@@ -44,7 +44,7 @@ class Election:
         self._campaign_if_majority()
 
     def on_pre_vote(self, peer: str, request: PreVote) -> None:
-        """Say yes if that voter could get our vote and we miss a leader as it does; else say nothing."""
+        """Grant a pre-vote if the peer's log is up to date and this voter has no live leader. Otherwise don't reply."""
         engine = self._engine
         if peer not in self._voters or not engine.may_vote or engine.has_live_leader(self._timing.election_min_s):
             return
@@ -52,19 +52,19 @@ class Election:
         if theirs < ours:
             return
         if theirs == ours and self._round_is_open() and self._name < peer:
-            return  # we ask at the same moment; of two equals one has to give way
+            return  # both ask at once with equal logs, and the smaller name wins
         self._round_started_at = None
-        engine.postpone(*self._timing.pre_vote_s)  # rule 45: no split vote
+        engine.postpone(*self._timing.pre_vote_s)  # rule 45: avoid a split vote
         self._send(peer, PreVoted(request.round, engine.term))
 
     def on_pre_voted(self, peer: str, answer: PreVoted) -> None:
-        """Count a yes to the present round."""
+        """Count a granted pre-vote if it belongs to the current round."""
         if peer in self._voters and answer.round == self._round and self._round_is_open():
             self._granted[peer] = answer.term
             self._campaign_if_majority()
 
     def on_timeout_now(self, peer: str, request: TimeoutNow) -> None:
-        """The leader of this very term hands over: campaign without asking whether anybody misses it."""
+        """Start an election without a pre-vote, because the leader of the current term is transferring leadership."""
         engine = self._engine
         if request.term == engine.term and engine.leader == peer:
             self._round_started_at = None

@@ -1,6 +1,6 @@
-"""Messages between ledgers on the control channel: typed MessagePack, nothing else is read.
+"""The control frames that ledgers exchange, encoded as typed MessagePack. Anything else is rejected.
 
-Whoever sent a frame is known from its link, not from the frame.
+Frames don't name their sender, because the link identifies it. A `life` is the random id of a node's Raft state.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ import msgspec
 
 Count = Annotated[int, msgspec.Meta(ge=0)]
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
-Entry = tuple[bytes, Count, Count]  # command with its type byte, index, term
+Entry = tuple[bytes, Count, Count]  # command including its type byte, index, term
 
 
 class BadFrameError(ValueError):
-    """Bytes that are no frame."""
+    """The bytes are not a valid control frame."""
 
 
 class Body(msgspec.Struct, frozen=True, array_like=True):
-    """One message of Raft."""
+    """A Raft message."""
 
 
 class Append(Body, frozen=True, tag=1):
-    """append_entries of the leader; also its heartbeat."""
+    """Raft's AppendEntries request. Without entries, it is the leader's heartbeat."""
 
     term: Count
     commit: Count
@@ -34,18 +34,18 @@ class Append(Body, frozen=True, tag=1):
 
 
 class Piece(Body, frozen=True, tag=2):
-    """append_entries with a piece of a snapshot; with `snapshot` 0 only the heartbeat for one who waits for pieces."""
+    """A piece of the leader's snapshot. If `snapshot` is 0, it is only a heartbeat for a peer that needs a snapshot."""
 
     term: Count
     commit: Count
-    snapshot: Count  # the index up to which it goes
-    number: Count  # of the piece, from 0
+    snapshot: Count  # the last log index that the snapshot covers
+    number: Count  # counts from 0
     data: bytes
-    ends: tuple[Entry, Entry] | None  # the entries at that index and before it, with the last piece; it has no data
+    ends: tuple[Entry, Entry] | None  # the last two entries covered; only in the final piece, which has no data
 
 
 class Answer(Body, frozen=True, tag=3):
-    """How far the follower is; `term` is that of the message answered (repair 2)."""
+    """A follower's response to `Append` or to a complete snapshot. `term` is the term that it responds to (D3)."""
 
     term: Count
     next_index: Count
@@ -64,25 +64,25 @@ class Vote(Body, frozen=True, tag=5):
 
 
 class Forwarded(Body, frozen=True, tag=6):
-    """Commands for the leader: the first one, and `more` for one whose `Reply` says that it reads groups."""
+    """Commands that a follower forwards to the leader. `more` is used only if the leader has set `Reply.groups`."""
 
     command: bytes
-    request: Count | None  # number of the first; the others have those behind it
+    request: Count | None  # request number of the first command; the others are numbered consecutively
     more: tuple[bytes, ...] = ()
 
 
 class Placed(Body, frozen=True, tag=7):
-    """Where the leader put a forwarded command, or why not; and those that came with it, one behind the other."""
+    """The leader's response to `Forwarded`: the log position of `count` consecutive commands, or an error code."""
 
     request: Count
     error: Count | None
     index: Count
     term: Count
-    count: Count = 1  # more only for those that came in one group
+    count: Count = 1  # above 1 only for commands that were forwarded together
 
 
 class PreVote(Body, frozen=True, tag=8):
-    """Would you vote for me? Disturbs nobody."""
+    """Asks a voter whether it would vote for the sender, without changing any term."""
 
     round: Count
     last_index: Count
@@ -90,20 +90,20 @@ class PreVote(Body, frozen=True, tag=8):
 
 
 class PreVoted(Body, frozen=True, tag=9):
-    """Yes, and my term."""
+    """Grants a `PreVote`, and reports the sender's current term."""
 
     round: Count
     term: Count
 
 
 class TimeoutNow(Body, frozen=True, tag=10):
-    """Become the leader, in a term above this one of mine."""
+    """The leader's request that the receiver start an election now, in a term above `term`."""
 
     term: Count
 
 
 class Taken(Body, frozen=True, tag=11):
-    """So many pieces of this snapshot have been taken."""
+    """A follower's acknowledgement of the first `pieces` pieces of a snapshot."""
 
     term: Count
     snapshot: Count
@@ -114,11 +114,11 @@ RaftBody = Append | Piece | Answer | RequestVote | Vote | Forwarded | Placed | P
 
 
 class Frame(msgspec.Struct, frozen=True, array_like=True):
-    """One control frame."""
+    """A control frame."""
 
 
 class Raft(Frame, frozen=True, tag=1):
-    """A message of Raft within one cluster, from one life of a node."""
+    """A Raft message, together with the sender's cluster, life id and recovery state."""
 
     cluster: Count
     life: Count
@@ -127,46 +127,46 @@ class Raft(Frame, frozen=True, tag=1):
 
 
 class Ping(Frame, frozen=True, tag=2):
-    """Rule 10. Without a cluster: a probe."""
+    """A node's progress report and lease request (rule 10). Without `cluster`, it is a search for any leader."""
 
     cluster: Count | None
     term: Count
     incarnation: Count
     life: Count
     sent: float
-    echo: float | None  # the leader's stamp heard last in this term
+    echo: float | None  # the last `Reply.stamp` received in this term
     applied: Count
     recovering: bool
     wants_open: bool
-    patient: bool = False  # the answer may wait for the leader's next heartbeat
+    patient: bool = False  # the leader may delay its reply until its next heartbeat
 
 
 class Reply(Frame, frozen=True, tag=3):
-    """Rule 13."""
+    """The leader's response to a `Ping`. It grants a lease of `left` seconds, counted from `sent` (rule 13)."""
 
     cluster: Count
     term: Count
     incarnation: Count
-    sent: float  # of the ping
+    sent: float  # copied from the ping
     left: Seconds
     stamp: float
     claim: Count
     dead: bool
-    opens: Count | None  # the life that may vote from now on (rule 43)
+    opens: Count | None  # the life id that may vote from now on (rule 43)
     quorate: bool
-    held: Seconds = 0.0  # for how long the leader kept the ping
-    groups: bool = False  # the leader reads `Forwarded.more`
+    held: Seconds = 0.0  # how long the leader delayed this reply
+    groups: bool = False  # the leader accepts `Forwarded.more`
 
 
 class Claim(Frame, frozen=True, tag=4):
-    """Rule 21."""
+    """The leader's announcement that every node that may hold a lease has applied the log up to `index` (rule 21)."""
 
     cluster: Count
     index: Count
 
 
 class State(Frame, frozen=True, tag=5):
-    """Rule 50: what a voter is."""
+    """A voter's report of its state to the other voters (rule 50)."""
 
     life: Count
     recovering: bool
@@ -176,14 +176,14 @@ class State(Frame, frozen=True, tag=5):
 
 
 class Found(Frame, frozen=True, tag=6):
-    """Rule 51: will you, in this life, be of this cluster?"""
+    """Asks the voter with this life id to pledge itself to a new cluster (rule 51)."""
 
     cluster: Count
     life: Count
 
 
 class Go(Frame, frozen=True, tag=7):
-    """Rules 53, 54: the cluster exists; nothing is granted in it for `hold` seconds."""
+    """Announces that the new cluster exists. Its leader must grant no lease for `hold` seconds (rules 53, 54)."""
 
     cluster: Count
     life: Count
@@ -196,11 +196,10 @@ _DECODER: Final = msgspec.msgpack.Decoder(AnyFrame)
 
 
 encode: Final[Callable[[AnyFrame], bytes]] = msgspec.msgpack.Encoder().encode
-"""The frame as bytes."""
 
 
 def decode(data: bytes) -> AnyFrame:
-    """The frame of these bytes; raises BadFrameError and nothing else, whatever they are."""
+    """Decode a control frame. Invalid input always raises BadFrameError, never another exception."""
     try:
         frame: AnyFrame = _DECODER.decode(data)
         return frame

@@ -1,8 +1,9 @@
-"""The death certificate of a process's predecessors (docs/protocol.md, rule 27): a file that only one process can hold.
+"""Prove with a file lock that a node's earlier processes are dead (the "death certificate" of protocol rule 27).
 
-A lock on a file ends with the process that holds it, however it ends. So whoever gets the lock knows that all who wrote
-into the file before are dead, and the cluster need not wait until their leases are over. The folder has to be local to
-the machine, or of a file system whose locks work between machines.
+Each process writes its incarnations into a file that it keeps locked. The lock is released when the process ends, for
+whatever reason. The next process that gets the lock therefore knows that all incarnations in the file are dead, and the
+cluster need not wait for their leases. The directory must be local, or on a file system whose locks work across
+machines.
 """
 
 from __future__ import annotations
@@ -16,8 +17,8 @@ from typing import Final, Protocol
 from wampha.errors import StartError
 from wampha.logger import Logger
 
-INCARNATIONS_KEPT: Final = 20  # incarnations that are read; those before them fall by rule 26
-LINE_BYTES: Final = 17  # 64 bits in hexadecimal, and the end of the line
+INCARNATIONS_KEPT: Final = 20  # the leader removes older ones by rule 26
+LINE_BYTES: Final = 17  # 16 hexadecimal digits and a newline
 
 
 class IncarnationLog(Protocol):
@@ -30,51 +31,53 @@ class IncarnationLog(Protocol):
 
 
 class IncarnationLock:
-    """Held from its creation until `close`, or until the process ends."""
+    """The locked file of a node's incarnations. The lock is held until `close`, or until the process ends."""
 
     _log = Logger(namespace="wampha.ledger")
 
     def __init__(self, directory: Path, name: str) -> None:
-        """Take the lock of the node `name` in `directory`; without it `predecessors` is empty and nothing is written.
+        """Lock the file of node `name`. Raises StartError if the file cannot be opened.
 
-        Raises StartError if the file cannot be opened.
+        If locking fails, `predecessors` is empty and `add` does nothing.
         """
         path = directory / f"{name}.incarnations"
         try:
             self._file: Final = path.open("a+b", buffering=0)
         except OSError as error:
             raise StartError(
-                f"node.run_dir: {path}: {error.strerror}; let the node's user write there, or choose another folder"
+                f"node.run_dir: cannot open {path}: {error.strerror}; "
+                "give the node's user write access, or choose another directory"
             ) from None
         self._held: Final = self._lock(path)
         self.predecessors: Final = self._read() if self._held else ()
 
     def add(self, incarnation: int) -> None:
-        """Write down an incarnation of this process, for its successor; never raises OSError."""
+        """Record an incarnation of this process for the node's next process. Write errors are logged, not raised."""
         if not self._held or self._file.closed:
             return
         try:
             self._file.write(f"{incarnation:016x}\n".encode())
         except OSError as error:
-            self._log.warn("the incarnation was not written down: {reason}", reason=error.strerror)
+            self._log.warn("cannot record this node's incarnation in node.run_dir: {reason}", reason=error.strerror)
 
     def close(self) -> None:
-        """Give the lock back."""
         self._file.close()
 
     def _lock(self, path: Path) -> bool:
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
-            reason = "another process has it" if isinstance(error, BlockingIOError) else error.strerror
+            reason = "another process holds the lock" if isinstance(error, BlockingIOError) else error.strerror
             self._log.warn(
-                "{path} is not locked, so nothing is known of predecessors: {reason}", path=path, reason=reason
+                "cannot lock {path}: {reason}; the cluster must wait for this node's previous process to time out",
+                path=path,
+                reason=reason,
             )
             return False
         return True
 
     def _read(self) -> tuple[int, ...]:
-        """The youngest incarnations, oldest first; the file is cut down to them. A line that is none is left out."""
+        """Return the newest incarnations, oldest first, and remove all else from the file. Skip malformed lines."""
         length = self._file.seek(0, os.SEEK_END)
         self._file.seek(max(0, length - INCARNATIONS_KEPT * LINE_BYTES))
         lines = self._file.read(INCARNATIONS_KEPT * LINE_BYTES).split(b"\n")

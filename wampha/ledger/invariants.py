@@ -1,4 +1,4 @@
-"""Invariants 1 to 3 of the protocol (section 4), as far as one node sees them, in production."""
+"""Check in production the protocol invariants that a single node can observe (protocol section 4)."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ from wampha.ledger.member import RaftMember
 
 
 class Invariants:
-    """Of one membership, thrown away with it.
+    """Checks invariants 1 and 2. Create a new one for each cluster.
 
-    Invariant 3, that no incarnation serves that has applied its own end, is kept by construction: `serving` asks
-    whether the incarnation is in `up`, and that entry took it out.
+    Invariant 3 says that an incarnation never serves after it has applied its own death. It needs no check: that entry
+    removes the incarnation from `up`, which `serving` tests.
     """
 
     def __init__(self) -> None:
         self._applied = 0
 
     def find_violation(self, member: RaftMember, serving: bool) -> str | None:
-        """The sentence of one that does not hold. Such a state is not worth keeping."""
+        """Describe a violated invariant, or return None. After a violation, the node must discard its state."""
         engine = member.engine
         applied = engine.applied
         before, self._applied = self._applied, applied
@@ -25,5 +25,5 @@ class Invariants:
         if engine.contradiction:
             return f"{engine.contradiction} (invariant 1)"
         if serving and applied < member.safe:
-            return f"this node serves and has applied {applied}, but {member.safe} was claimed (invariant 2)"
+            return f"this node serves and has applied {applied}, but the leader claimed {member.safe} (invariant 2)"
         return None

@@ -1,8 +1,8 @@
-"""What a node alone keeps over a restart, in a file of `node.data_dir`: retained events, histories, browsers' cookies.
+"""Persist a standalone node's retained events, event histories and cookies in a file in `node.data_dir`.
 
-The file begins with a snapshot of these tables and goes on with the commands that have changed them since
-(`journal_file.py`). It is written anew while the node works, once it is much longer than what it began with. Sessions
-and what they want end with the process: clients bring that back.
+The file holds a snapshot of these tables, followed by the commands applied since (`journal_file.py`). When it has grown
+much larger than its snapshot, the running node rewrites it. Sessions, subscriptions and registrations are not
+persisted; clients recreate them.
 """
 
 from __future__ import annotations
@@ -40,29 +40,26 @@ from wampha.state.machine import Machine
 from wampha.state.snapshot import Encoder
 from wampha.state.tables import Tables
 
-REWRITE_BYTES: Final = 16 * MIB  # of commands, and as much as the snapshot has, before the file is written anew
-WAITING_BYTES_MAX: Final = 64 * MIB  # for a disk that hangs; what comes then is written when it works again
-RETRY_S: Final = 10.0  # from a failure to another try
-_SNAPSHOT_QUEUE_BYTES: Final = 4 * MIB  # of a snapshot that wait for the disk: a few pieces
-_SPEED_UP_BYTES: Final = 4 * MIB  # that came while a snapshot is written; each time as much, one more piece in a turn
-_CLOSE_S: Final = 3.0  # for the disk to take the rest
-_POLL_S: Final = 0.001  # meanwhile
-_TORN_BYTES: Final = 1 * MIB  # that a power failure may have torn; more behind the last whole frame is damage
+REWRITE_BYTES: Final = 16 * MIB  # rewrite the file when its commands exceed its snapshot's size by this much
+WAITING_BYTES_MAX: Final = 64 * MIB  # queue limit if the disk hangs; a later rewrite saves the skipped commands
+RETRY_S: Final = 10.0  # minimum time between two rewrites, also after a failure
+_SNAPSHOT_QUEUE_BYTES: Final = 4 * MIB  # pause a rewrite while more than this is queued for the disk
+_SPEED_UP_BYTES: Final = 4 * MIB  # per this many bytes of new commands, a rewrite adds one piece per tick
+_CLOSE_S: Final = 3.0  # timeout for the final writes
+_POLL_S: Final = 0.001  # polling interval during the final writes
+_TORN_BYTES: Final = 1 * MIB  # a power failure can tear this much at the end of the file; more means damage
 _PERSISTED: Final = frozenset((Keep, RememberCookie, ForgetCookie, EndPeriod))
-_TOO_SLOW: Final = "the disk takes too long"
-_ADVICE: Final = "start the release that wrote it, or move the file away, and what it keeps is forgotten"
+_TOO_SLOW: Final = "the disk is too slow"
+_ADVICE: Final = "start the release that wrote it, or move the file away to start without its data"
 
 
 class Journal:
-    """Of one node. No other process can have its folder until `close`, or until this one ends."""
+    """A node's journal. It locks its directory until `close`, or until the process ends."""
 
     _log = Logger(namespace="wampha.ledger")
 
     def __init__(self, directory: Path, machine: Machine, wall_ms: Callable[[], int]) -> None:
-        """Make the folder if it is missing, and bring `machine`, which is new, to where the last one was.
-
-        Raises StartError.
-        """
+        """Create the directory if necessary, and load the journal into the empty `machine`. Raises StartError."""
         self._path: Final = directory / "journal"
         self._machine: Final = machine
         self._wall_ms: Final = wall_ms
@@ -77,20 +74,20 @@ class Journal:
                 self._writer: Final = JournalWriter(self._path, self._file, replay.snapshot_ends)
             except OSError as error:
                 raise StartError(f"node.data_dir: {_directory_error(directory, error)}") from None
-            except RuntimeError as error:  # as a container with too few processes says it
-                raise StartError(f"node.data_dir: {error}; allow this process more tasks") from None
+            except RuntimeError as error:  # the writer thread cannot start, for example at a container's process limit
+                raise StartError(f"node.data_dir: {error}; raise this process's limit on threads (tasks)") from None
             opened.pop_all()
-        self.index: Final = replay.index  # up to which the log has gone
-        self._encoder: Encoder | None = None  # of the snapshot with which another file begins
-        self._frames_since_snapshot = bytearray()  # frames that came since it was begun
-        self._gap = False  # something is in no file, and so nothing that follows may be
-        self._replaced = 0  # what `_writer.replaced` is when nothing of the kind is under way
+        self.index: Final = replay.index  # the last log index after loading
+        self._encoder: Encoder | None = None  # encodes the snapshot during a rewrite
+        self._frames_since_snapshot = bytearray()
+        self._gap = False  # a command was skipped, so no later one may be appended until the next rewrite
+        self._replaced = 0  # the value of `_writer.replaced` once all rewrites have finished
         self._retry_at = 0.0
         self._failing = False
         if expiry:
             self.add(expiry)
 
-    # ---- what a former process has left
+    # ---- loading
 
     def _restore(self) -> Replay:
         file = self._file
@@ -103,8 +100,8 @@ class Journal:
                     replay.add(frame, file.tell())
             except UnreadableError as error:
                 raise StartError(f"node.data_dir: {self._path} cannot be read: {error} {_ADVICE}") from None
-        elif not HEAD.startswith(head):  # else it is new, or was torn as it began
-            cause = "a newer release wrote it" if head.startswith(NAME) else "it is no journal of wampha"
+        elif not HEAD.startswith(head):  # a prefix of HEAD means a new file, or a torn first write
+            cause = "a newer release wrote it" if head.startswith(NAME) else "it is not a Wampha journal"
             raise StartError(f"node.data_dir: {self._path} cannot be read: {cause}; {_ADVICE}")
         whole = file.tell() if head == HEAD and not replay.in_snapshot else 0
         torn = file.seek(0, os.SEEK_END) - whole
@@ -116,27 +113,27 @@ class Journal:
         return replay
 
     def _truncate(self, whole: int, torn: int, *, damaged: bool) -> None:
-        """Take out what is behind the last whole frame: what is written behind it could not be read."""
+        """Cut the file after its last complete frame, so that new frames are readable. Back it up first if damaged."""
         if damaged:
             copy = self._path.with_name("journal.damaged")
             self._file.seek(0)
             with open_private(copy, "wb") as other:
                 shutil.copyfileobj(self._file, other)
             self._log.error(
-                "{path} is damaged behind byte {whole}, and what stood there is forgotten; {copy} is as it was",
+                "{path} is damaged after byte {whole}; the rest is dropped; the original is saved as {copy}",
                 path=self._path,
                 whole=whole,
                 copy=copy,
             )
         elif torn:
-            self._log.warn("the last {torn} bytes of {path} were not written whole", torn=torn, path=self._path)
+            self._log.warn("dropped an incomplete write: the last {torn} bytes of {path}", torn=torn, path=self._path)
         self._file.truncate(whole)
         self._file.seek(whole)
 
-    # ---- what is written
+    # ---- writing
 
     def add(self, command: Command) -> None:
-        """The machine has applied it. Nothing is written here, and nothing fails."""
+        """Queue an applied command for writing if it changes persistent tables. Never blocks or raises."""
         if type(command) not in _PERSISTED:
             return
         frame = pack(Frame(COMMAND, self._wall_ms(), encode(command)))
@@ -148,13 +145,13 @@ class Journal:
             self._writer.append(frame)
 
     def ticked(self, now: float, index: int) -> None:
-        """Go on writing the file anew, or begin with it when that is due; `index`: of the last command applied."""
+        """Continue a rewrite of the file, or start one if it is due. `index` is the last applied log index."""
         writer = self._writer
         if self._encoder:
             self._continue_rewrite(self._encoder)
             return
         if writer.failure is None and writer.replaced < self._replaced:
-            return  # the disk is about to have it
+            return  # the writer is still finishing the last rewrite
         failure = writer.failure or (_TOO_SLOW if self._gap else None)
         self._log_failure_change(failure)
         long = writer.length > REWRITE_BYTES + 2 * writer.snapshot_bytes
@@ -163,9 +160,12 @@ class Journal:
             self._begin_rewrite(index)
 
     def close(self, index: int) -> None:
-        """Write the rest, and give the folder back; while the disk hangs it is ours until the process has ended."""
+        """Write the queued data, waiting at most three seconds, and unlock the directory.
+
+        If the disk hangs for longer, the directory stays locked until the process ends.
+        """
         writer, until = self._writer, time.monotonic() + _CLOSE_S
-        if writer.failure or self._gap:  # who has made room on a full disk may well restart the node next
+        if writer.failure or self._gap:  # try again: an operator may have freed disk space just before this restart
             self._gap = True
             self._begin_rewrite(index)
             while self._encoder and time.monotonic() < until:
@@ -177,7 +177,7 @@ class Journal:
             self._lock.close()
 
     def _begin_rewrite(self, index: int) -> None:
-        """Begin another file, with a snapshot that has no sessions and nodes: those are new in each process."""
+        """Start a new file with a snapshot of the persistent tables, which exclude sessions and nodes."""
         present, kept = self._machine.tables, Tables()
         kept.newest, kept.cookies = present.newest, present.cookies
         kept.kept.archives.update(present.kept.archives)
@@ -186,9 +186,10 @@ class Journal:
         self._writer.begin()
 
     def _continue_rewrite(self, encoder: Encoder) -> None:
-        """One piece in a turn, and more the more has come meanwhile: else there would be no end under load.
+        """Queue the next snapshot pieces. After the last one, add the newer commands and replace the old file.
 
-        Behind the last one follows what came meanwhile, and the file takes the former one's place.
+        The more commands have arrived since the snapshot, the more pieces one call writes. Otherwise a rewrite might
+        never finish under load.
         """
         writer = self._writer
         if writer.failure or len(self._frames_since_snapshot) > WAITING_BYTES_MAX:
@@ -206,22 +207,20 @@ class Journal:
             writer.fill(pack(Frame(PIECE, self._wall_ms(), piece)))
 
     def _log_failure_change(self, failure: str | None) -> None:
-        """Say that nothing is written, and when it is again."""
+        """Log once when writing starts to fail, and once when it works again."""
         if failure and not self._failing:
             self._log.error(
-                "node.data_dir: {path} cannot be written: {failure}; what is kept from now on would be lost in a "
-                "restart; it is tried again until it works",
+                "node.data_dir: cannot write {path}: {failure}; a restart would lose new retained events, histories "
+                "and cookies; the node keeps retrying",
                 path=self._path,
                 failure=failure,
             )
         elif self._failing and not failure:
-            self._log.info("node.data_dir: {path} is written again, and has everything", path=self._path)
+            self._log.info("node.data_dir: {path} is writable again and up to date", path=self._path)
         self._failing = bool(failure)
 
 
 def _directory_error(directory: Path, error: OSError) -> str:
     if error.errno == errno.EWOULDBLOCK:
-        return f"another process has the folder {directory}; give each node its own"
-    return (
-        f"the folder {directory} cannot be used: {error.strerror}; make it, for the node's user, or choose another one"
-    )
+        return f"another process is using the directory {directory}; give each node its own"
+    return f"cannot use the directory {directory}: {error.strerror}; create it for the node's user, or choose another"

@@ -1,9 +1,10 @@
-"""The file of a journal: its frames, and the thread that writes them, since a disk may make one wait.
+"""The journal's file format, and the thread that writes the file so that a slow disk cannot block the node.
 
-    "wampha journal 1\\n", then frames:
-    length of the content (4), CRC-32 of all behind it (4), kind (1), milliseconds since 1970 (8), content
+The file starts with the line "wampha journal 1". Frames follow, with these fields (sizes in bytes):
 
-What was being written when the power went has another length or sum. With it the file ends.
+    content length (4), CRC-32 of the remaining fields (4), kind (1), milliseconds since 1970 (8), content
+
+A frame that was torn by a power failure has a wrong length or checksum. Reading stops at that frame.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ from typing import IO, Final, NamedTuple
 FORMAT: Final = 1
 NAME: Final = b"wampha journal "
 HEAD: Final = b"%s%d\n" % (NAME, FORMAT)
-PIECE, END, COMMAND = range(3)  # of a snapshot; behind its last piece, with the index up to which it went; since then
+PIECE, END, COMMAND = range(3)  # frame kinds: snapshot piece, snapshot end with its log index, later command
 INDEX_BYTES: Final = 8
 
-_SYNC_S: Final = 1.0  # from what was written first to the command that brings it to the disk
-_FRAME_MAX: Final = 16 * 2**20  # far above the largest piece: more is damage
+_SYNC_S: Final = 1.0  # maximum time between a write and its fdatasync
+_FRAME_MAX: Final = 16 * 2**20  # far above the largest snapshot piece; a longer frame means damage
 _KIND_AND_TIME: Final = struct.Struct(">BQ")
 _LENGTH_AND_CRC: Final = struct.Struct(">II")
 
@@ -34,7 +35,7 @@ _Data = bytes | bytearray
 
 
 class Frame(NamedTuple):
-    """One of a file."""
+    """A journal record."""
 
     kind: int
     time_ms: int
@@ -42,13 +43,12 @@ class Frame(NamedTuple):
 
 
 def pack(frame: Frame) -> bytes:
-    """Its bytes."""
     checked = _KIND_AND_TIME.pack(frame.kind, frame.time_ms) + frame.content
     return _LENGTH_AND_CRC.pack(len(frame.content), zlib.crc32(checked)) + checked
 
 
 def frames(file: IO[bytes]) -> Iterator[Frame]:
-    """Those behind the head; afterwards the file stands behind the last one that is whole."""
+    """Yield the frames from the file's current position, and leave the position after the last complete frame."""
     while True:
         begin = file.tell()
         head = file.read(_LENGTH_AND_CRC.size)
@@ -64,52 +64,51 @@ def frames(file: IO[bytes]) -> Iterator[Frame]:
 
 
 class JournalWriter:
-    """Writes into a file, and beside it the one that is to take its place.
+    """Appends to the journal file in a background thread, and writes the new file during a rewrite.
 
-    What is asked for is done in that order. After a failure nothing more is written until another file took the place.
-    The attributes are for any thread to read.
+    Operations run in the order of the calls. After a failure, appends are dropped until a new file has replaced the old
+    one. Any thread may read the public attributes.
     """
 
     def __init__(self, path: Path, file: IO[bytes], snapshot_bytes: int) -> None:
-        """`file` is the one at `path`, and stands at its end; raises RuntimeError if the system has no thread left."""
+        """Start the thread, or raise RuntimeError. `file` must be the open file at `path`, positioned at its end."""
         self.length = file.tell()  # in bytes
-        self.snapshot_bytes = snapshot_bytes  # with how many the file began
-        self.failure: str | None = None  # why nothing is written
-        self.replaced = 0  # how often another file took the place
+        self.snapshot_bytes = snapshot_bytes  # size of the file up to the end of its snapshot
+        self.failure: str | None = None  # the error that stopped writing
+        self.replaced = 0  # number of completed rewrites
         self._path: Final = path
         self._new_path: Final = path.with_name(f"{path.name}.new")
-        self._new_path.unlink(missing_ok=True)  # of a process that was killed
+        self._new_path.unlink(missing_ok=True)  # left over if a process was killed
         self._file: IO[bytes] | None = file
         self._next: IO[bytes] | None = None
-        self._queued = self._written = 0  # bytes; each is written by one thread only
+        self._queued = self._written = 0  # byte counts; only one thread changes each
         self._tasks: Final[SimpleQueue[tuple[Callable[[_Data], None], _Data] | None]] = SimpleQueue()
         self._thread: Final = Thread(target=self._work, name="wampha_journal", daemon=True)
         self._thread.start()
 
     @property
     def queued_bytes(self) -> int:
-        """How many bytes are yet to be written."""
         return self._queued - self._written
 
     def append(self, data: _Data) -> None:
-        """Write behind what there is."""
+        """Append to the current file."""
         self._queue(self._append, data)
 
     def begin(self) -> None:
-        """Begin another file; whether that fails is to be seen from now on."""
+        """Start a new file, and clear `failure` so that it shows the result of this attempt."""
         self.failure = None
         self._queue(self._begin, HEAD)
 
     def fill(self, data: _Data) -> None:
-        """Write into that one."""
+        """Append to the new file."""
         self._queue(self._fill, data)
 
     def replace(self) -> None:
-        """Let it take the place of the former one."""
+        """Atomically replace the current file with the new file."""
         self._queue(self._replace, b"")
 
     def close(self, within_s: float) -> bool:
-        """Write what is left; False if that takes too long, and then it may still be written."""
+        """Finish the queued writes and stop the thread. Return False on timeout; the thread then continues to write."""
         self._tasks.put(None)
         self._thread.join(within_s)
         return not self._thread.is_alive()
@@ -118,10 +117,10 @@ class JournalWriter:
         self._queued += len(data)
         self._tasks.put((task, data))
 
-    # ---- in the thread
+    # ---- in the writer thread
 
     def _work(self) -> None:
-        unsynced: float | None = None  # when something was written that may not be on the disk
+        unsynced: float | None = None  # time of the oldest write that is not synced yet
         while True:
             left_s = None if unsynced is None else unsynced + _SYNC_S - time.monotonic()
             if left_s is not None and left_s <= 0:
@@ -149,7 +148,7 @@ class JournalWriter:
     def _close_files(self) -> None:
         for file in (self._file, self._next):
             if file is not None:
-                with suppress(OSError):  # it tries once more to write what it could not
+                with suppress(OSError):  # closing retries the failed write
                     file.close()
         self._file = self._next = None
         with suppress(OSError):
@@ -162,7 +161,7 @@ class JournalWriter:
             self.length += len(data)
 
     def _begin(self, data: _Data) -> None:
-        if self._next is not None:  # it was given up; what it has not written yet would come into the new one
+        if self._next is not None:  # an abandoned rewrite: its buffered data must not end up in the new file
             self._next.close()
         self._next = open_private(self._new_path, "wb")
         self._next.write(data)
@@ -191,16 +190,16 @@ class JournalWriter:
         os.fdatasync(self._file.fileno())
         on_disk, ours = os.stat(self._path), os.fstat(self._file.fileno())
         if not os.path.samestat(on_disk, ours) or ours.st_size != self.length:
-            raise OSError("somebody else has moved or changed it")
+            raise OSError("another process has moved or changed the file")
 
 
 def open_private(path: Path, mode: str) -> IO[bytes]:
-    """Open a file in binary; one that is made is for this user only."""
+    """Open a binary file. If this creates the file, only the current user can access it."""
     return open(path, mode, opener=lambda name, flags: os.open(name, flags, 0o600))
 
 
 def sync_directory(directory: Path) -> None:
-    """Let the disk know which files there are."""
+    """Flush a directory's entries to the disk, so that a new or renamed file survives a power failure."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         os.fsync(descriptor)

@@ -1,4 +1,4 @@
-"""Reading a journal: the tables as they were when the process ended that wrote it."""
+"""Rebuild the tables from the frames of a journal."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ from wampha.state.commands import Command, EndPeriod, Keep, Leave, Owner, Unread
 from wampha.state.cookie_table import PERIOD_S
 from wampha.state.machine import Machine, Restoring
 
-_REPLAY_OWNER: Final = Owner("", 0)  # in whose name the commands of former processes are repeated
+_REPLAY_OWNER: Final = Owner("", 0)  # replaces the original owners of replayed commands
 
 
 class Replay:
-    """Brings a machine that is new to where another one was, frame by frame."""
+    """Loads journal frames, one at a time, into an empty state machine."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine: Final = machine
         self._restoring: Restoring | None = None
-        self.index = 0  # up to which the log went
-        self.snapshot_ends = 0  # where in the file
-        self._keep_count = 0  # commands about kept events that have been repeated
-        self._time_ms = 0  # of the latest frame: a clock may have been wrong for a while
-        self._owner_is_up = False  # whether _PAST is up
+        self.index = 0  # the last log index applied
+        self.snapshot_ends = 0  # file offset of the end of the snapshot
+        self._keep_count = 0  # number of `Keep` commands replayed
+        self._time_ms = 0  # the highest time of any frame, because the wall clock may have been wrong for a while
+        self._owner_is_up = False
 
     def add(self, frame: Frame, end_offset: int) -> None:
-        """The next frame, and where it ends; raises UnreadableError if this release does not know what it says."""
+        """Apply the next frame, which ends at `end_offset` in the file. Raises UnreadableError for unknown content."""
         self._time_ms = max(self._time_ms, frame.time_ms)
         if frame.kind == PIECE:
             self._restoring = self._restoring or Restoring(self._machine)
@@ -41,15 +41,18 @@ class Replay:
         elif frame.kind == COMMAND:
             self._replay(decode(frame.content))
         else:
-            raise UnreadableError(f"It has a frame of kind {frame.kind}.")
+            raise UnreadableError(f"It has a frame of the unknown kind {frame.kind}.")
 
     @property
     def in_snapshot(self) -> bool:
-        """Whether the end of a snapshot is missing: without it nothing of it is there."""
+        """True if a snapshot has started but not ended. Nothing of such a snapshot is in the tables."""
         return self._restoring is not None
 
     def end(self, now_ms: int) -> EndPeriod | None:
-        """Forget what has run out since the last frame; returns what the next process has to know of that."""
+        """Finish the replay, and remove the cookies that have expired since the last frame was written.
+
+        Return the command that records this expiry, for the caller to add to the journal, or None if none is needed.
+        """
         if self._owner_is_up:
             self._execute(Leave(_REPLAY_OWNER))
         self._machine.take_changes()
@@ -65,7 +68,7 @@ class Replay:
         if not self._owner_is_up:
             self._owner_is_up = True
             self._execute(Up(_REPLAY_OWNER, (), "", "", self._machine.reads))
-        if isinstance(command, EndPeriod):  # the last one of several, if no process was there to end them
+        if isinstance(command, EndPeriod):  # it may stand for several periods that passed while no node ran
             cookies = self._machine.tables.cookies
             cookies.end_periods(max(0, command.period - cookies.period))
         if isinstance(command, Keep):

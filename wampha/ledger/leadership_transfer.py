@@ -1,11 +1,13 @@
-"""How a leader makes another voter lead before it stops (Raft thesis section 3.10; protocol rules 5, 11-17, 20, 45).
+"""Transfer leadership to another voter before a shutdown (Raft thesis section 3.10; rules 5, 11-17, 20, 45).
 
-It takes no further commands, waits until a voter holds its whole log, and tells that one to campaign at once. Whoever
-hears of the higher term votes: nobody refuses for the old leader's sake, and nothing relies on that. A lease that the
-old leader granted is over at Tq + F, and Tq lies before the vote of a majority (rule 11), so a new leader waits for its
-holders however it was elected (rule 20 b); the old leader's own lease is over at Tq + LS (rules 16, 20 c). The vote is
-used within raftMax of the candidacy, as any (rule 45). A voter without memory is never told to campaign: it has
-acknowledged nothing (rule 41).
+The leader stops appending commands, waits until a voter has its whole log, and asks that voter to start an election.
+Voters never refuse a vote to protect the old leader, and safety does not depend on such a refusal:
+
+    * Leases that the old leader granted end at Tq + F, and Tq precedes the vote of a majority (rule 11).
+      Every new leader waits for their holders, however it was elected (rule 20 b).
+    * The old leader's own lease ends at Tq + LS (rules 16, 20 c).
+    * Like any vote, these votes count only within raftMax of the start of the election (rule 45).
+    * A recovering voter is never chosen, because its acknowledgements do not count (rule 41).
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from wampha.ledger.lease import LeaseBook
 
 
 class LeadershipTransfer:
-    """One leader's attempt in one term; over when it leads no longer, or after `Timing.hand_over_s`."""
+    """An attempt to transfer leadership. It ends when this node stops leading, or after `Timing.hand_over_s`."""
 
     def __init__(self, context: LedgerContext, sender: RaftSender, engine: Engine, now: float) -> None:
         self._engine: Final = engine
@@ -34,7 +36,10 @@ class LeadershipTransfer:
         engine.hold_commands(True)
 
     def advance(self, book: LeaseBook | None, now: float) -> bool:
-        """Ask whoever can lead, one after the other, the one heard last first; False when all is over."""
+        """Ask the next caught-up voter to start an election. Return False when the attempt has ended.
+
+        Voters are asked in rotation, starting with the one that the leader has heard from most recently.
+        """
         engine = self._engine
         if book is None or not engine.is_leader or engine.term != self._term or now >= self._deadline:
             engine.hold_commands(False)
@@ -49,29 +54,31 @@ class LeadershipTransfer:
 
 
 class LeadershipTransfers:
-    """Those of one node: one attempt at a time, and who wants to be told when it is over."""
+    """Runs at most one leadership transfer at a time, and collects the callbacks that wait for its end."""
 
     def __init__(self) -> None:
         self._attempt: LeadershipTransfer | None = None
         self._waiting: list[Callable[[], None]] = []
 
     def request(self, done: Callable[[], None], begin: Callable[[], LeadershipTransfer] | None) -> None:
-        """`done` is among those that `advance` returns later; `begin` makes an attempt, if this node leads."""
+        """Start a transfer with `begin` unless one is running. `advance` returns `done` once no transfer is running.
+
+        Pass None as `begin` if this node is not the leader.
+        """
         self._waiting.append(done)
         if self._attempt is None and begin is not None:
             self._attempt = begin()
 
     @property
     def pending(self) -> bool:
-        """Whether there is an attempt."""
         return self._attempt is not None
 
     def abandon(self) -> None:
-        """This node has left the cluster in which it led."""
+        """Drop the running transfer, because this node has left the cluster that it led."""
         self._attempt = None
 
     def advance(self, book: LeaseBook | None, now: float) -> list[Callable[[], None]]:
-        """Go on with the attempt; returns whom to tell that there is none, or none any more."""
+        """Continue the running transfer. If it has ended, or there is none, return the waiting callbacks."""
         if self._attempt is not None and self._attempt.advance(book, now):
             return []
         self._attempt = None

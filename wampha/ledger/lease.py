@@ -1,6 +1,6 @@
-"""Leases: who may serve for how long, and what everybody who may serve has applied (rules 11-21).
+"""The leader's lease bookkeeping: which nodes may serve, and which log index they have all applied (rules 11-21).
 
-Pure: every instant is given by the caller, from the leader's own clock.
+This module reads no clock. The caller passes in all times, measured on the leader's clock.
 """
 
 from __future__ import annotations
@@ -19,24 +19,24 @@ from wampha.state.tables import Tables
 
 @dataclass
 class LeaseRecord:
-    """What is known of one incarnation (rule 14)."""
+    """The leader's record of one incarnation (rule 14)."""
 
-    end: float  # on the leader's clock, stretched by k: the lease is over then on every clock
+    end: float  # end of the lease, with a margin (factor K) so that it has expired on every clock
     applied: int
-    seen: float  # the last ping; later by the time in which the leader stood still since
-    out_of_contact: bool = False  # it had not heard this leader for long when it sent that
+    seen: float  # time of the last ping, moved forward by any pause of the leader since then
+    out_of_contact: bool = False  # when it sent that ping, the node had not heard from this leader for a long time
 
 
 class LeaseBook:
-    """One term of one leader; thrown away with it (rule 12)."""
+    """The leases of one leader in one term. Each term starts with an empty book (rule 12)."""
 
     def __init__(
         self, *, timing: Timing, name: str, voters: tuple[str, ...], term: int, now: float, held_until: float
     ) -> None:
-        """`held_until`: nothing is granted or claimed before (rule 54)."""
+        """The leader grants no lease and claims no index before `held_until` (rule 54)."""
         self._timing: Final = timing
         self._held_until: Final = held_until
-        # Each other voter -> the latest stamp that it echoed in this term, and that of a majority; see `quorum_time`.
+        # Other voter -> the latest of this leader's timestamps that it has echoed in this term.
         self._echoes: Final = {voter: -math.inf for voter in voters if voter != name}
         self._echoed_by_majority = self._majority_of_echoes()
         self.records: Final[dict[Owner, LeaseRecord]] = {}
@@ -44,66 +44,65 @@ class LeaseBook:
         self.voter_recoveries: Final = VoterRecoveries()
         self.term: Final = term
         self.since: Final = now
-        self._silent_since = now  # who has never pinged this leader
-        self._applied_history: Final[deque[tuple[float, int]]] = deque()  # (when, own applied index), of the last lease
-        self.start: int | None = None  # index where this leader's first command was applied, at the latest
+        self._silent_since = now  # applies to nodes that have never pinged this leader
+        self._applied_history: Final[deque[tuple[float, int]]] = deque()  # (time, leader's applied index)
+        self.start: int | None = None  # an index at or after this leader's first command, once that is applied
         self.claim = 0
 
     # ---- quorum
 
     def record_echo(self, voter: str, stamp: float, now: float) -> None:
-        """Rule 11: in this term the voter has heard what this leader sent at `stamp`. Not for recovering voters."""
+        """Record that a voter has received this leader's timestamp `stamp` (rule 11). Skip recovering voters."""
         if voter in self._echoes and stamp <= now:
             self._echoes[voter] = max(stamp, self._echoes[voter])
             self._echoed_by_majority = self._majority_of_echoes()
 
     def echo(self, voter: str) -> float:
-        """The latest stamp that the voter echoed in this term; minus infinity if none."""
+        """Return the latest timestamp that the voter has echoed in this term, or minus infinity."""
         return self._echoes.get(voter, -math.inf)
 
     def quorum_time(self, now: float) -> float:
-        """Tq: a majority of the voters followed this leader at that time or later."""
+        """Return the latest time at which a majority of the voters is known to have followed this leader (Tq)."""
         return min(now, self._echoed_by_majority)
 
     def _majority_of_echoes(self) -> float:
-        """The latest stamp that a majority echoed, which this node counts to; infinity if it is one alone."""
+        """Return the latest timestamp echoed by a majority that includes the leader, or infinity for a single voter."""
         return sorted([math.inf, *self._echoes.values()], reverse=True)[(len(self._echoes) + 1) // 2]
 
     def quorate(self, now: float) -> bool:
         return self.quorum_time(now) + self._timing.lease_s > now
 
     def must_step_down(self, now: float) -> bool:
-        """Rule 17."""
+        """Return True if no majority has confirmed this leader for the longest lease time (rule 17)."""
         return now - max(self.quorum_time(now), self.since) > self._timing.lease_s
 
     # ---- leases
 
     def may_grant(self, now: float) -> bool:
-        """Whether leases may be granted and indices claimed at all (rules 12, 54)."""
+        """Return True if this leader may already grant leases and claim indexes (rules 12, 54)."""
         return self.start is not None and now >= self._held_until
 
     def own_lease_end(self, now: float) -> float:
-        """Rule 16; the leader holds no lease before it could grant one."""
+        """Return the end of the leader's own lease (rule 16), or minus infinity while it may not grant leases."""
         return self.quorum_time(now) + self._timing.leader_lease_s if self.may_grant(now) else -math.inf
 
     def record_ping(self, owner: Owner, applied: int, now: float, heard: float = math.inf) -> None:
-        """Rule 14, for every ping; `heard`: the latest stamp of this term that the incarnation has heard."""
+        """Record a node's ping (rule 14). `heard` is the leader's latest timestamp that the node got in this term."""
         record = self.records.setdefault(owner, LeaseRecord(-math.inf, 0, now))
         record.applied = max(record.applied, applied)
         record.seen = now
         record.out_of_contact = now - heard > self._timing.election_max_s
 
     def has_ample_lease(self, owner: Owner, now: float) -> bool:
-        """Whether the incarnation's lease has more than half of its time left."""
+        """Return True if more than half of the incarnation's lease is left."""
         record = self.records.get(owner)
         return record is not None and record.end - now > self._timing.granted_s / 2
 
     def grant(self, owner: Owner, applied: int, tables: Tables, now: float, asked: float) -> float:
-        """Rules 13, 14: the seconds for which the incarnation may serve; 0 if it may not. `note` comes first.
+        """Grant a lease and return its length in seconds, or 0 to refuse it (rules 13, 14). Call `record_ping` first.
 
-        They count from when it has asked, which this node heard at `asked`.
-
-        One that lags behind the claim gets nothing, so nobody waits for it longer than k F (rule 24).
+        The lease counts from the node's request, which arrived here at `asked`. A node that lags behind the claim gets
+        no lease, so other nodes wait for it at most k F (rule 24).
         """
         if not self.may_grant(now) or owner not in tables.up or owner in self.dying:
             return 0.0
@@ -117,13 +116,13 @@ class LeaseBook:
         return left
 
     def next_end(self, now: float) -> float:
-        """When the next booked lease will be over; infinity if none runs."""
+        """Return the time at which the next running lease expires, or infinity."""
         return min((record.end for record in self.records.values() if record.end > now), default=math.inf)
 
     # ---- barrier
 
     def advance(self, own: Owner, applied: int, tables: Tables, now: float) -> bool:
-        """Rules 20, 21: raise `claim` as far as every possible holder of a lease allows; True if it moved."""
+        """Raise `claim` to the index that all possible lease holders have applied (rules 20, 21). True if it rose."""
         if not self.may_grant(now):
             return False
         self._record_applied(applied, now)
@@ -144,9 +143,9 @@ class LeaseBook:
             history.popleft()
 
     def _required_index(self, now: float) -> int:
-        """Rule 24: what the leader had applied a lease ago. Whoever has less gets nothing.
+        """Return the index that the leader had applied one lease time ago. A node needs it to get a lease (rule 24).
 
-        Else it would hold up the claim for ever: what it reports bounds the claim, and it would never miss the claim.
+        Comparing with the claim is not enough. A stuck node holds the claim back, so it would always meet it.
         """
         at, applied = self._applied_history[0] if self._applied_history else (now, 0)
         return applied if at <= now - self._timing.lease_s else 0
@@ -156,8 +155,11 @@ class LeaseBook:
         return record.applied if record else 0
 
     def _may_hold(self, owner: Owner, tables: Tables, now: float) -> bool:
-        """Whether the incarnation may hold a lease. One that is not in `up` any more holds none: it left, was proven
-        dead, or was declared dead after its lease (rules 5, 26-28)."""
+        """Return True if an incarnation in `up` may hold a lease.
+
+        Incarnations outside `up` hold none: they left, were proven dead, or were declared dead after their lease had
+        expired (rules 5, 26-28).
+        """
         if owner in self.dying:
             return False
         record = self.records.get(owner)
@@ -171,16 +173,19 @@ class LeaseBook:
     # ---- death
 
     def discount_pause(self, seconds: float, now: float) -> None:
-        """Rule 26: nobody was silent while this process could not hear. A ping may have been read since it woke."""
+        """Don't count a pause of this process as silence of the other nodes (rule 26).
+
+        No time moves beyond `now`, because a ping may already have been read since the pause ended.
+        """
         if seconds > 0:
             self._silent_since = min(now, self._silent_since + seconds)
             for record in self.records.values():
                 record.seen = min(now, record.seen + seconds)
 
     def mark_dying(self, own: Owner, tables: Tables, now: float, hung_up: Mapping[str, float]) -> list[Owner]:
-        """Rule 26: the incarnations to be declared dead now; they get no lease any more in this term.
+        """Return the incarnations to declare dead now, and deny them leases for the rest of this term (rule 26).
 
-        `hung_up`: the peers that have ended their link, and since when they have not come back.
+        `hung_up` maps each peer that has closed its link and not reconnected to the time at which it closed the link.
         """
         if self.start is None or now - self.since <= self._timing.stretched_lease_s:
             return []
@@ -204,13 +209,13 @@ class LeaseBook:
         return now - since >= self._timing.lease_s and not (record and self._was_partitioned(record, since))
 
     def _was_partitioned(self, record: LeaseRecord, since: float) -> bool:
-        """Whether there was no contact already when the link ended: it ended for that, and the process may live.
+        """Return True if the node had already lost contact when its link closed, so that its process may still run.
 
-        Its clients are sent away first then (rule 4); until that they are sent what others publish.
+        Such a node gets time to disconnect its clients (rule 4). Until then, events are still forwarded to it.
         """
         return record.out_of_contact or since - record.seen > self._timing.election_min_s
 
 
 def _newest(up: Mapping[Owner, int]) -> dict[str, Owner]:
-    """By name, the incarnation that came up last."""
+    """Map each node name to its most recent incarnation."""
     return {owner.name: owner for owner, _ in sorted(up.items(), key=lambda item: item[1])}

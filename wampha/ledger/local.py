@@ -1,4 +1,4 @@
-"""The ledger of a node alone: every command is applied at once, and a journal keeps what is to outlive the process."""
+"""The ledger of a standalone node. It applies commands immediately, and can persist some tables in a journal."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from wampha.state.commands import (
 )
 from wampha.state.machine import Machine
 
-RECONCILE_S: Final = 0.05  # as often as the ledger of a cluster
+RECONCILE_S: Final = 0.05  # tick interval, the same as in a cluster
 _BATCHED_COMMANDS: Final = frozenset((AddRoute, RemoveRoute, AddRegistration, RemoveRegistration))
 
 
 class LocalLedger:
-    """Applies commands to the machine it is given, in the order in which they are proposed."""
+    """Applies commands to a state machine in the order in which they are proposed."""
 
     _log = Logger(namespace="wampha.ledger")
 
@@ -41,20 +41,23 @@ class LocalLedger:
         flush_follows: Callable[[], bool] = lambda: False,
         journal: Journal | None = None,
     ) -> None:
-        """`flush_follows`: whether `flush` will be called behind what is being done now. `journal`: the machine's."""
+        """`flush_follows()` returns True if `flush` will be called after the current work, so that no timer is needed.
+
+        `journal` must be the one that loaded `machine`.
+        """
         self.machine: Final = machine
         self.owner: Final = owner
-        self.tables: Final = machine.tables  # no snapshot will ever replace them
+        self.tables: Final = machine.tables  # never replaced, because there are no snapshots to install
         self._clock: Final = clock
         self._events: Final = events
         self._version: Final = version
         self._journal: Final = journal
         self.applied = journal.index if journal else 0
-        self.safe = self.applied  # all that has been applied: nobody else serves
+        self.safe = self.applied  # always equal to `applied`, because no other node serves
         self._serving = False
         self._timer: Cancellable | None = None
-        self._unreported = False  # rows have changed
-        self._report_timer: Cancellable | None = None  # of that, in the next turn
+        self._unreported = False  # routes or registrations have changed
+        self._report_timer: Cancellable | None = None
         self._flush_follows: Final = flush_follows
 
     def __repr__(self) -> str:
@@ -68,10 +71,10 @@ class LocalLedger:
         return self._serving
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
-        """Apply the command; `outcome` is called before this returns, and so is `LedgerEvents.applied`.
+        """Apply a command, and call `LedgerEvents.applied` and `outcome` before returning.
 
-        But many routes and registrations may change in one turn: that is told together by `flush`, or before any other
-        change.
+        Changes of routes and registrations can be numerous, so they are reported in batches instead: by `flush`, or
+        together with the next change of another kind.
         """
         self.applied = self.safe = index = self.applied + 1
         result = self.machine.execute(index, command)
@@ -86,13 +89,15 @@ class LocalLedger:
         outcome(result)
 
     def flush(self) -> None:
-        """Tell which rows have changed; at the latest done in the next turn. Raises nothing: whoever calls it is not
-        to blame."""
+        """Report the batched changes of routes and registrations. Errors are logged, not raised.
+
+        If nothing else calls this method, a timer does so in the next event-loop iteration.
+        """
         if self._unreported:
             try:
                 self._report_changes()
             except Exception:
-                self._log.failure("changes could not be told")
+                self._log.failure("reporting changed routes and registrations to the router failed")
 
     def _report_changes(self) -> None:
         self._unreported = False
@@ -105,25 +110,24 @@ class LocalLedger:
         self.flush()
 
     def start(self) -> None:
-        """Come up and serve."""
         self.propose(Up(self.owner, (), "", self._version, self.machine.reads), _assert_ok)
         self._serving = True
         self._events.serving_changed(True)
         self._tick()
 
     def transfer_leadership(self, done: Callable[[], None]) -> None:
-        """There is nobody to lead instead: call `done()` at once."""
+        """Call `done()` immediately, because there is no other node."""
         done()
 
     def leave(self, done: Callable[[], None]) -> None:
-        """Serve no longer, leave, call `done()`; all at once."""
+        """Stop serving, apply `Leave`, and call `done()` before returning."""
         if self._serving:
             self._serving = False
             self.propose(Leave(self.owner), _assert_ok)
         done()
 
     def stop(self) -> None:
-        """Serve no longer; the next tick is cancelled."""
+        """Stop serving, cancel the timers and close the journal."""
         self._serving = False
         for timer in (self._timer, self._report_timer):
             if timer:
@@ -132,7 +136,7 @@ class LocalLedger:
             self._journal.close(self.applied)
 
     def status(self) -> dict[str, Any]:
-        """What an operator or a test asks."""
+        """Return the ledger's state for status reports."""
         return {
             "name": self.owner.name,
             "role": "single",
@@ -152,4 +156,4 @@ class LocalLedger:
 
 
 def _assert_ok(outcome: Outcome) -> None:
-    assert outcome is Outcome.OK, f"a node alone was refused by its own table: {outcome}"
+    assert outcome is Outcome.OK, f"a standalone node's state machine refused a membership command: {outcome}"

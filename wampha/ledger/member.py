@@ -1,4 +1,4 @@
-"""One member of the Raft cluster: proposals from commands to outcomes, and the engine that decides them."""
+"""This node's part in one Raft cluster: its pending proposals, its engine and its lease."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from wampha.state.commands import Command, Lead, Outcome, Owner, encode, version
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 
-_DELAY_SAMPLES: Final = 32  # over which `late_s` is an average, about: some seconds
-_LATE_SHARE: Final = 0.2  # of the election timeout
+_DELAY_SAMPLES: Final = 32  # `late_s` averages roughly this many samples, which span a few seconds
+_LATE_SHARE: Final = 0.2  # fraction of the election timeout above which the average delay counts as late
 
 
 @attrs.define(eq=False, repr=False)
@@ -42,7 +42,7 @@ class _Proposal:
 
 
 class Proposals:
-    """The proposals of one node. Outcomes are collected while the engine works and told by `tell`."""
+    """Tracks this node's proposals. Outcomes are collected while the engine runs, and delivered by `run_callbacks`."""
 
     _log = Logger(namespace="wampha.ledger")
 
@@ -50,34 +50,34 @@ class Proposals:
         self._deadline_s: Final = deadline_s
         self._counters: Final = counters
         self._times: Final = counters.distributions["raft_commit_seconds"]
-        self._open: Final[deque[_Proposal]] = deque()  # by deadline; settled ones stay until their turn comes
+        self._open: Final[deque[_Proposal]] = deque()  # in deadline order; settled ones stay until they reach the front
         self._decided: list[tuple[_Proposal, Outcome]] = []
 
     def add(self, callback: Callable[[Outcome], None], now: float) -> ResultCallback:
-        """A new proposal; what is returned takes the engine's result, any number of times, first one counts."""
+        """Track a new proposal, and return the callback for the engine's result. Only its first call counts."""
         proposal = _Proposal(self, callback, now + self._deadline_s, self._counters.seconds())
         self._open.append(proposal)
         return proposal
 
     @property
     def pending(self) -> bool:
-        """Whether an outcome is waited for, or was until now."""
+        """True if any proposal awaits its outcome, or has not been removed by `expire` yet."""
         return bool(self._open)
 
     def expire(self, now: float) -> None:
-        """The outcome of what is past its deadline is unknown."""
+        """Give overdue proposals the outcome UNKNOWN, and remove settled ones."""
         while self._open and (self._open[0].settled or self._open[0].deadline <= now):
             proposal = self._open.popleft()
             if not proposal.settled:
                 self.decide(proposal, Outcome.UNKNOWN)
 
     def abandon(self) -> None:
-        """The outcome of everything under way will never be known."""
+        """Give all pending proposals the outcome UNKNOWN."""
         while self._open:
             self.decide(self._open.popleft(), Outcome.UNKNOWN)
 
     def run_callbacks(self) -> None:
-        """Call those whose outcome has been decided; they may propose again."""
+        """Call the callbacks of the proposals that have an outcome. A callback may propose again."""
         decided, self._decided = self._decided, []
         for proposal, outcome in decided:
             try:
@@ -87,7 +87,7 @@ class Proposals:
                 self._log.failure("a proposal's callback failed")
 
     def decide(self, proposal: _Proposal, outcome: Outcome) -> None:
-        """Note the outcome, to be told by `tell`, unless there was one."""
+        """Record a proposal's outcome for `run_callbacks`, unless it already has one."""
         if proposal.settled:
             return
         proposal.settled = True
@@ -99,7 +99,7 @@ class Proposals:
 
 
 class RaftMember:
-    """Everything heard and decided in one cluster, by one life."""
+    """This node's engine, tables and lease in one cluster. A change of cluster discards all of it (rule 57)."""
 
     def __init__(
         self,
@@ -126,9 +126,9 @@ class RaftMember:
         self.book: LeaseBook | None = None  # while this node leads
         self._lead_proposed = -math.inf
         self.lease_end = -math.inf
-        self._leader_at = self._now()  # when this node led last, or when it began
-        self.safe = 0  # the highest claim heard (rule 21)
-        self._echo: tuple[int, float] | None = None  # (term, stamp) of the leader's reply heard last
+        self._leader_at = self._now()  # the last time this node was the leader, or the time it joined
+        self.safe = 0  # the highest index that a leader has claimed (rule 21)
+        self._echo: tuple[int, float] | None = None  # (term, timestamp) of the leader's last reply
 
     @property
     def tables(self) -> Tables:
@@ -137,14 +137,14 @@ class RaftMember:
     # ---- Raft
 
     def tick(self) -> None:
-        """Let elections and the engine do what is due."""
+        """Run the due work of the election and of the engine."""
         if self.engine.has_repair("elections"):
             self._election.tick()
         self.engine.tick()
         self.sync_lease_book()
 
     def received(self, peer: str, body: RaftBody, recovering: bool) -> None:
-        """A message of Raft; `recovering` is what the sender says of itself."""
+        """Handle a Raft message. `recovering` is the state that the sender reports."""
         if isinstance(body, PreVote):
             if not recovering:
                 self._election.on_pre_vote(peer, body)
@@ -158,11 +158,11 @@ class RaftMember:
         self.sync_lease_book()
 
     def leaderless_s(self) -> float:
-        """For how long this node has neither heard a leader nor been it (rules 51, 56)."""
+        """Return the seconds since this node last heard from a leader or was the leader (rules 51, 56)."""
         return self._now() - max(self._leader_at, self.engine.last_append_at)
 
     def propose(self, command: Command, settled: ResultCallback) -> None:
-        """Append a command; one that a node that is up could not read is refused."""
+        """Propose a command. Refuse it if its version is too new for any member of the cluster."""
         version = version_of(command)
         if version > 1 and version > self.tables.readable():
             settled(Outcome.REFUSED, SUCCESS)
@@ -171,19 +171,19 @@ class RaftMember:
 
     @property
     def is_late(self) -> bool:
-        """Whether that is more than a network for which the election timeout was chosen explains."""
+        """True if the average delay `late_s` is too high for the configured election timeout."""
         return self.late_s > self._timing.election_min_s * _LATE_SHARE
 
     def record_delay(self, seconds: float) -> None:
-        """One more answer, or tick of a leader, has come so late."""
+        """Add the delay of a leader's reply, or of the leader's own tick, to the average `late_s`."""
         self.late_s += (seconds - self.late_s) / _DELAY_SAMPLES
 
     def leadership_transfer(self) -> LeadershipTransfer:
-        """Begin to make another voter lead; `LeadershipTransfer.go_on` carries it out."""
+        """Start to transfer leadership to another voter. `LeadershipTransfer.advance` continues the transfer."""
         return LeadershipTransfer(self._context, self._sender, self.engine, self._now())
 
     def sync_lease_book(self) -> None:
-        """Begin or end to keep a book, as the engine became or ceased to be leader (rule 12)."""
+        """Create a lease book if this node has become the leader, and drop it if it no longer leads (rule 12)."""
         engine, book = self.engine, self.book
         if not engine.is_leader:
             self.book = None
@@ -215,9 +215,9 @@ class RaftMember:
     # ---- leases and the barrier
 
     def supervise(self, own: Owner) -> bool:
-        """As a leader, step down without a quorum (rule 17), else renew the own lease (16) and raise the claim (20).
+        """As the leader, renew this node's lease and raise the claim, or step down without a quorum (rules 16, 17, 20).
 
-        True if `safe` rose.
+        Return True if `safe` rose.
         """
         book, now = self.book, self._now()
         if book is None:
@@ -231,14 +231,14 @@ class RaftMember:
         return book.advance(own, self.engine.applied, self.tables, now) and self.raise_safe(book.claim)
 
     def raise_safe(self, index: int) -> bool:
-        """Every possible holder of a lease has applied `index`; true for ever (rule 21). True if `safe` rose."""
+        """Record that every possible lease holder has applied `index` (rule 21). Return True if `safe` rose."""
         if index <= self.safe:
             return False
         self.safe = index
         return True
 
     def ping(self, owner: Owner, life: int, *, leaving: bool, wants_open: bool) -> Ping:
-        """What this node tells its leader (rule 10). One that is leaving asks for no lease, but still echoes."""
+        """Build a ping for the leader (rule 10). A leaving node asks for no lease, but still echoes the timestamp."""
         term = self.engine.term
         return Ping(
             cluster=self.cluster,
@@ -254,7 +254,7 @@ class RaftMember:
         )
 
     def on_ping(self, owner: Owner, ping: Ping) -> bool:
-        """Take what a ping says (rules 11, 14); True if its answer may wait for the next heartbeat."""
+        """As the leader, record a ping (rules 11, 14). Return True if the reply may wait for the next heartbeat."""
         book, now = self.book, self._now()
         if book is None or ping.cluster != self.cluster:
             return False
@@ -266,7 +266,7 @@ class RaftMember:
         return ping.patient and not ping.wants_open and echo > -math.inf and book.has_ample_lease(owner, now)
 
     def answer(self, owner: Owner, ping: Ping, asked: float) -> Reply | None:
-        """The leader's answer to a ping or probe that came at `asked` (rule 13); None if this node does not lead."""
+        """Build the reply to a ping that arrived at `asked` (rule 13). Return None if this node is not the leader."""
         book, now = self.book, self._now()
         if book is None:
             return None
@@ -302,14 +302,14 @@ class RaftMember:
         )
 
     def restore_vote(self, leader: str, reply: Reply, life: int) -> bool:
-        """Rule 44: True if this answer of its leader makes this voter, in its present `life`, vote again."""
+        """End this voter's recovery and return True if the reply allows that for `life` in this term (rule 44)."""
         if not self.engine.recovering or reply.opens != life or reply.term != self.engine.term:
             return False
         self.engine.restore_vote(leader)
         return True
 
     def on_reply(self, reply: Reply, owner: Owner) -> bool:
-        """Take the leader's answer (rule 15); True if it is the first one of its term."""
+        """Extend this node's lease from the leader's reply (rule 15). Return True for the first reply of a term."""
         if reply.term != self.engine.term or reply.incarnation != owner.incarnation or self.book:
             return False
         now = self._now()
@@ -330,4 +330,4 @@ class RaftMember:
 
 
 def _ignore_result(result: object, code: int) -> None:
-    """The outcome shows in the table, or the command is proposed again."""
+    """Do nothing. `Lead` is proposed again until the tables show it."""

@@ -1,4 +1,4 @@
-"""Membership commands of the log: a node is up, it leaves, others are dead (rules 5, 25, 26)."""
+"""Propose the commands by which nodes join the cluster, leave it, or are declared dead (rules 5, 25, 26)."""
 
 from __future__ import annotations
 
@@ -34,17 +34,17 @@ class MembershipProposals:
     _in_flight: set[tuple[type[Command], Owner]] = attrs.field(init=False, factory=set)
 
     def propose_up(self, owner: Owner, succeeds: Sequence[int], tables: Tables) -> None:
-        """Rule 25: propose `up` until the row is there. A recovering voter too: it may serve, it only may not vote."""
+        """Propose `Up` unless the incarnation has joined (rule 25). A recovering voter joins too: it may serve."""
         if owner not in tables.up:
             self._propose_once(Up(owner, tuple(succeeds), self._address, self._version, self._reads), owner)
 
     def propose_down(self, owners: Iterable[Owner], term: int) -> None:
-        """Rule 26: propose `down` for those that the leader of `term` has condemned."""
+        """As the leader of `term`, propose that these incarnations are dead (rule 26)."""
         for owner in owners:
             self._propose_once(Down(owner, term), owner)
 
     def leave(self, owner: Owner, tables: Tables, done: Callable[[], None]) -> None:
-        """Rule 5: propose `leave` until it is applied, then call `done()`; at the latest after `leave_s`, never now."""
+        """Propose `Leave` until it is applied or `leave_s` has passed, then call `done()` asynchronously (rule 5)."""
         self._on_left = done
         wait_s = self._leave_s if owner in tables.up else 0.0
         self._leave_timer = self._clock.call_later(wait_s, self._finish)
@@ -52,7 +52,7 @@ class MembershipProposals:
             self._propose_leave(owner)
 
     def stop(self) -> None:
-        """Forget a deadline that runs."""
+        """Cancel the timeout of a running `leave`."""
         if self._leave_timer:
             self._leave_timer.cancel()
 

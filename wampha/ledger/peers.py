@@ -1,7 +1,7 @@
-"""Heartbeats between the connected nodes: pings and answers, claims, the state of voters.
+"""Exchange control frames with connected nodes: pings and replies, claims, and the states of voters.
 
-A frame counts only if it comes from the life and the cluster that it should come from (rules 15, 40, 55). Pings begin
-every exchange about leases (rule 10); who hears no leader asks all voters which cluster there is.
+Frames with an unexpected life id or cluster are ignored (rules 15, 40, 55). A node pings its leader to get a lease
+(rule 10). A node without a leader pings all voters to find a cluster.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from wampha.state.commands import Owner
 
 
 class Peers:
-    """Those whose control link is up."""
+    """Tracks which peers have a control link, and dispatches their frames."""
 
     def __init__(self, context: LedgerContext, cluster_identity: ClusterIdentity, events: IdentityEvents) -> None:
         self._name: Final = context.name
@@ -37,15 +37,15 @@ class Peers:
             Found: self._on_found,
             Go: self._on_go,
         }
-        self._last_life: Final[dict[str, int]] = {}  # every peer ever connected -> its last life
-        self.hung_up: Final[dict[str, float]] = {}  # peers that have ended the link and not come back -> since when
-        self._reported = 0  # applied index in the last ping
-        self._unanswered: Final[dict[str, tuple[Ping, float]]] = {}  # peer -> its last ping, and when it came
+        self._last_life: Final[dict[str, int]] = {}  # every peer ever connected -> its latest life id
+        self.hung_up: Final[dict[str, float]] = {}  # peer that closed its link and has not reconnected -> since when
+        self._reported = 0  # the applied index in this node's last ping
+        self._unanswered: Final[dict[str, tuple[Ping, float]]] = {}  # peer -> its last ping, and when that arrived
 
     # ---- links
 
     def up(self, name: str, life: int) -> bool:
-        """A control link to the peer is up; False if it was so before, for this life."""
+        """Register a control link to a peer. Return False if the peer was already connected with this life id."""
         if self.connected.get(name) == life:
             return False
         self.down(name, hung_up=False)
@@ -60,9 +60,9 @@ class Peers:
         return True
 
     def down(self, name: str, hung_up: bool) -> bool:
-        """The control link to the peer is gone, and with it what was under way; False if there was none.
+        """Unregister a peer's control link; frames in flight are lost. Return False if there was no link.
 
-        `hung_up`: the peer has ended it, and may have ended itself.
+        `hung_up` means that the peer closed the link, so its process may have ended.
         """
         self._unanswered.pop(name, None)
         if self.connected.pop(name, None) is None:
@@ -76,15 +76,14 @@ class Peers:
         return True
 
     def discount_pause(self, seconds: float, now: float) -> None:
-        """Nobody could come back while this process could not hear (rule 26)."""
+        """Don't count a pause of this process as time in which a peer failed to reconnect (rule 26)."""
         if seconds > 0:
             for name, since in self.hung_up.items():
                 self.hung_up[name] = min(now, since + seconds)
 
-    # ---- what they say
+    # ---- incoming frames
 
     def received(self, name: str, frame: AnyFrame) -> None:
-        """A frame of a connected peer."""
         self._handlers[type(frame)](name, frame)
 
     def _on_raft(self, name: str, frame: Raft) -> None:
@@ -101,7 +100,7 @@ class Peers:
             self._answer(member, name)
 
     def all_await_reply(self, members: int) -> bool:
-        """Whether all others of so many members have pinged this leader, and wait for its next heartbeat (rule 13)."""
+        """Return True if all other members, out of `members` in total, await a reply to their ping (rule 13)."""
         return len(self._unanswered) == members - 1
 
     def _answer(self, member: RaftMember, name: str) -> None:
@@ -126,7 +125,7 @@ class Peers:
         if reply.dead and reply.incarnation == identity.owner.incarnation:
             identity.fence("the cluster declared this node dead")
         elif member.on_reply(reply, identity.owner):
-            self._ping_leader(member)  # the leader needs an echo before it can grant
+            self._ping_leader(member)  # the leader needs an echo before it can grant a lease
 
     def _on_claim(self, name: str, claim: Claim) -> None:
         member = self._identity.member
@@ -148,16 +147,15 @@ class Peers:
         if bootstrap and name in self._voters:
             bootstrap.on_go(go, self._now())
 
-    # ---- what they are told
+    # ---- outgoing frames
 
     def send_claim(self, member: RaftMember) -> None:
-        """Tell all what the leader claims (rule 21)."""
+        """Send this leader's claim to all connected peers (rule 21)."""
         for peer in sorted(self.connected):
             self._send(peer, Claim(member.cluster, member.safe))
 
     def ping(self) -> None:
-        """Rule 10: to the leader, which answers what has waited; a node that hears none asks all voters which cluster
-        there is."""
+        """Ping the leader, or as the leader, answer the delayed pings. Without a leader, ping all voters (rule 10)."""
         member = self._identity.member
         if member and member.engine.heard_leader(2 * self._timing.election_max_s):
             for name in list(self._unanswered):
@@ -167,12 +165,11 @@ class Peers:
             self._probe(self._now())
 
     def report_progress(self, member: RaftMember) -> None:
-        """Ping the leader if more is applied than it knows."""
+        """Ping the leader if this node has applied more entries since its last ping."""
         if member.engine.applied != self._reported:
             self._ping_leader(member)
 
     def _ping_leader(self, member: RaftMember) -> None:
-        """Ping the leader, if there is one and this node is not it."""
         leader = member.engine.leader
         if leader and leader != self._name:
             identity = self._identity

@@ -1,5 +1,4 @@
-"""pysyncobj as this ledger uses it: what is switched off, what is replaced, and guards for what a next version may
-change."""
+"""Adapt pysyncobj to the ledger: configure it, replace pickle and some private methods, and check its version."""
 
 from __future__ import annotations
 
@@ -28,29 +27,27 @@ REPAIRS: Final = frozenset({"known", "next", "answer-term", "tail", "recovering"
 
 @dataclass(frozen=True)
 class Options:
-    """Repairs that are on, and sizes."""
+    """The enabled repairs of pysyncobj's defects, and the size limits of the log."""
 
     repairs: frozenset[str] = REPAIRS
-    log_entries_max: int = 50_000  # then its older half goes; who needs that gets a snapshot
-    log_bytes_max: int = 32 << 20  # likewise; kept events make entries of up to COMMAND_BYTES_MAX
-    batch_bytes_max: int = 1 << 19  # of one append_entries; some thousand entries, which take some milliseconds
+    log_entries_max: int = 50_000  # above this, the older half is dropped; a peer that needs it gets a snapshot
+    log_bytes_max: int = 32 << 20  # the same limit in bytes; an entry with events can reach COMMAND_BYTES_MAX
+    batch_bytes_max: int = 1 << 19  # per AppendEntries message: a few thousand entries, or a few milliseconds
 
 
-# Takes pickle out of pysyncobj: what it would pickle is written as MessagePack.
-#
-# The library calls the functions of its own module `pysyncobj.pickle` by name, so replacing them suffices; `journal`
-# imports two of them. Replaced for the whole process, once, when this module is imported. Reading with
-# `use_list=False` matters: the library needs log entries to be tuples.
+# Replace pickle with MessagePack in pysyncobj, for the whole process, when this module is imported. The library looks
+# up the functions of `pysyncobj.pickle` by name, except in `journal`, which imports two of them. `use_list=False` is
+# required, because the library needs log entries to be tuples.
 
 
 def dumps(value: Any, protocol: int | None = None) -> bytes:
-    """`value` as MessagePack; a set becomes a list and a Node its id, since nobody reads them back."""
+    """Encode a value as MessagePack. Sets become lists and nodes become their ids, because they are never read back."""
     packed: bytes = msgpack.packb(value, default=_plain)
     return packed
 
 
 def loads(data: bytes) -> Any:
-    """The value; raises ValueError and nothing else, runs nothing."""
+    """Decode MessagePack without executing any code. Invalid input always raises ValueError."""
     try:
         return msgpack.unpackb(data, use_list=False)
     except (ValueError, RecursionError, msgpack.UnpackException) as error:
@@ -58,12 +55,10 @@ def loads(data: bytes) -> Any:
 
 
 def dump(value: Any, file: IO[bytes], protocol: int | None = None) -> None:
-    """Write `dumps(value)`."""
     file.write(dumps(value))
 
 
 def load(file: IO[bytes]) -> Any:
-    """`loads` of the rest of the file."""
     return loads(file.read())
 
 
@@ -72,28 +67,22 @@ def _plain(value: Any) -> Any:
         return sorted(str(each) for each in value)
     if isinstance(value, Node):
         return value.id
-    raise TypeError(f"nothing of type {type(value).__name__} belongs into a log or snapshot")
+    raise TypeError(f"cannot encode a {type(value).__name__} for the log or a snapshot")
 
 
-def _install() -> None:
-    for name, function in {"dumps": dumps, "loads": loads, "dump": dump, "load": load}.items():
-        setattr(pysyncobj.pickle, name, function)
-    pysyncobj.journal.dumps = dumps
-    pysyncobj.journal.loads = loads
+for _function in (dumps, loads, dump, load):
+    setattr(pysyncobj.pickle, _function.__name__, _function)
+pysyncobj.journal.dumps = dumps
+pysyncobj.journal.loads = loads
 
-
-_install()
-
-
-# pysyncobj, with those of its methods replaced that have to be, and a check that all private names used are there.
 
 LIBRARY_VERSION: Final = "0.3.17"
-SENDING_MAX_S: Final = 0.01  # to one peer that catches up; it gets the rest of the log in the next turns
-APPLIED_PER_TICK_MAX: Final = 2000  # entries; a node that catches up applies the rest in its next turns
+SENDING_MAX_S: Final = 0.01  # time per tick for sending to a lagging peer; later ticks send the rest
+APPLIED_PER_TICK_MAX: Final = 2000  # entries; a lagging node applies the rest in later ticks
 QUEUED_MAX: Final = 10_000  # commands that wait for a leader
-GROUP_BYTES_MAX: Final = 1 << 16  # of commands in one message to the leader: some hundreds, which take it a millisecond
+GROUP_BYTES_MAX: Final = 1 << 16  # per `Forwarded` message: a few hundred commands, or a millisecond of work
 NEVER_S: Final = 1e9
-NOT_READY: Final = 1  # the library's serializer then takes a snapshot for not ready, and has nothing to send
+NOT_READY: Final = 1  # the serializer state in which the library has no snapshot to send
 
 METHODS: Final = (
     "__connectedToAnyone",
@@ -137,7 +126,7 @@ def _mangled(name: str) -> str:
 
 
 def check_library() -> None:
-    """Raise StartError unless pysyncobj is exactly the version whose private names are used here."""
+    """Raise StartError unless the installed pysyncobj is exactly the version whose private names we use."""
     missing = [name for name in METHODS if not callable(getattr(SyncObj, _mangled(name), None))]
     if VERSION != LIBRARY_VERSION or missing:
         raise StartError(
@@ -147,15 +136,15 @@ def check_library() -> None:
 
 
 def settings(timing: Timing, options: Options) -> SyncObjConf:
-    """The settings of the library; nothing in them is for users."""
+    """Build pysyncobj's configuration. Users cannot change it."""
     return SyncObjConf(
         autoTick=False,
         appendEntriesUseBatch=True,
-        appendEntriesPeriod=timing.append_s - timing.tick_s / 2,  # it is due at the nearest tick, early or late
+        appendEntriesPeriod=timing.append_s - timing.tick_s / 2,  # round to the nearest tick
         appendEntriesBatchSizeBytes=options.batch_bytes_max,
         raftMinTimeout=timing.election_min_s,
         raftMaxTimeout=timing.election_max_s,
-        leaderFallbackTimeout=NEVER_S,  # rule 17 instead
+        leaderFallbackTimeout=NEVER_S,  # rule 17 replaces this check
         connectionTimeout=timing.election_max_s,
         commandsQueueSize=QUEUED_MAX,
         commandsWaitLeader=True,
@@ -169,54 +158,46 @@ def settings(timing: Timing, options: Options) -> SyncObjConf:
 
 
 class Driver(Protocol):
-    """Whom the library asks (`engine.Engine`)."""
+    """The engine, as the library's replaced methods use it."""
 
-    @property
-    def campaigning(self) -> bool:
-        """Whether a candidacy may begin now."""
-
-    @property
-    def holding(self) -> bool:
-        """Whether commands wait."""
-
-    @property
-    def batching_term(self) -> int:
-        """The term whose leader takes several commands in one message."""
+    campaigning: bool  # the library may start an election now
+    holding: bool  # proposed commands must stay queued
+    batching_term: int  # the term whose leader accepts several commands in one message
 
     @property
     def may_truncate(self) -> bool:
-        """Whether a follower's log may lose what stands behind the entries that came."""
+        """True if the follower may delete conflicting entries from its log while it handles the current message."""
 
     def has_repair(self, repair: str) -> bool:
-        """Whether this one of `REPAIRS` is on."""
+        """Return True if this repair from `REPAIRS` is enabled."""
 
     def election_timeout(self) -> float:
-        """Seconds until the next candidacy."""
+        """Return a random election timeout in seconds."""
 
     def apply(self, index: int, entry: bytes) -> Any:
-        """Apply one entry of the log; never raises (D6)."""
+        """Apply a log entry and return its result. Errors are logged, never raised (D6)."""
 
     def seconds(self) -> float:
-        """The clock that measures how long that takes."""
+        """Read the clock that is used for metrics."""
 
     def on_batch_applied(self, count: int, size: int, began: float) -> None:
-        """So many entries, of so many bytes together, have been applied since then."""
+        """Record that `count` entries with a total of `size` bytes were applied, starting at the time `began`."""
 
     def send(self, peer: Peer, body: RaftBody) -> bool:
-        """Send a message; False if the peer is not connected."""
+        """Send a Raft message. Return False if the peer is not connected."""
 
     def trim(self) -> None:
-        """Cut a log that has grown too long."""
+        """Drop old entries if the log has grown too long."""
 
     def lagging_peers(self) -> list[Peer]:
-        """Who gets a snapshot, and no entries."""
+        """Return the peers that need a snapshot instead of log entries."""
 
-    def send_heartbeats(self, lagging: list[Peer]) -> None:
-        """The heartbeat for those, after that of the others."""
+    def send_heartbeats(self, lagging: list[Peer], /) -> None:
+        """Send a heartbeat to the peers that need a snapshot. Called after AppendEntries went to the other peers."""
 
 
 class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
-    """The library with those of its methods replaced that have to be; each asks the engine."""
+    """A `SyncObj` whose defective or slow private methods are overridden to call the engine."""
 
     _SyncObj__raftCommitIndex: int
     _SyncObj__raftLastApplied: int
@@ -227,21 +208,21 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self, engine: Driver, conf: SyncObjConf, me: Peer | None, others: Iterable[Peer], transport: LinkTransport
     ) -> None:
         self._engine: Final = engine
-        self._queue: Final[deque[tuple[bytes, Proposer]]] = deque()  # commands that wait for a leader, or the next tick
-        # Number of the last command that a leader was sent. A leader may still hold commands of the node's former life,
-        # so each life counts from its first microsecond.
+        self._queue: Final[deque[tuple[bytes, Proposer]]] = deque()  # commands waiting for a leader or the next tick
+        # The request number of the last forwarded command. The leader may still hold requests from this node's previous
+        # engine, so numbering starts at the current time in microseconds.
         self._requests = int(pysyncobj.syncobj.monotonicTime() * 1e6)
         super().__init__(me, others, conf, transport=transport)
         missing = [field for field in FIELDS if not hasattr(self, _mangled(field))]
         missing += [field for field in SERIALIZER_FIELDS if not hasattr(self._SyncObj__serializer, field)]
         assert not missing, f"pysyncobj lacks {missing}"
-        self._SyncObj__serializer._Serializer__pid = NOT_READY  # it never has a snapshot
+        self._SyncObj__serializer._Serializer__pid = NOT_READY  # never use the library's snapshots
 
     def _SyncObj__generateRaftTimeout(self) -> float:  # noqa: N802  # the library's name
         return self._engine.election_timeout()
 
     def _SyncObj__connectedToAnyone(self) -> bool:  # noqa: N802  # the library's name
-        # The library asks this before it becomes a candidate, and nowhere else.
+        # The library calls this only to decide whether to start an election.
         if self._engine.has_repair("elections"):
             return self._engine.campaigning
         return bool(super()._SyncObj__connectedToAnyone())
@@ -252,7 +233,7 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         count: int | None = None,
         maxSizeBytes: int | None = None,  # noqa: N803  # the library's name
     ) -> list[Any]:
-        # Only a follower that is about to cut its log asks without a count.
+        # The library omits both limits only when a follower is about to truncate its log.
         if count is None and maxSizeBytes is None and not self._engine.may_truncate:
             count = 1
         entries: list[Any] = super()._SyncObj__getEntries(fromIDx, count, maxSizeBytes)
@@ -276,11 +257,8 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             self._forward(leader, queue)
 
     def _append(self, queue: Iterable[tuple[bytes, Proposer]]) -> None:
-        log, term, waiting = (
-            self._SyncObj__raftLog,
-            self._SyncObj__raftCurrentTerm,
-            self._SyncObj__commandsWaitingCommit,
-        )
+        log, term = self._SyncObj__raftLog, self._SyncObj__raftCurrentTerm
+        waiting = self._SyncObj__commandsWaitingCommit
         index = log[-1][1]
         forwarded: list[tuple[int, Origin]] = []
         for command, proposer in queue:
@@ -294,7 +272,7 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             self._answer(forwarded, term)
 
     def _answer(self, forwarded: Sequence[tuple[int, Origin]], term: int) -> None:
-        """Say where these commands are: one message for those of a group that stand one behind the other."""
+        """Report the log positions of forwarded commands to their senders, in one message per consecutive batch."""
         index, (peer, request) = forwarded[0]
         count = 1
         for position, origin in forwarded[1:]:
@@ -322,7 +300,7 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             first += len(group)
 
     def _groups(self, commands: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
-        """What goes to the leader in one message: each alone, if it does not take more."""
+        """Split commands into batches for the leader, or into single commands if the leader does not accept batches."""
         if self._engine.batching_term != self._SyncObj__raftCurrentTerm:
             yield from ([command] for command in commands)
             return

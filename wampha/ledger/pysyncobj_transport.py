@@ -1,6 +1,6 @@
-"""pysyncobj's public Transport, over whatever carries our control frames.
+"""Implement pysyncobj's `Transport` on top of our control frames.
 
-The library's messages are dictionaries; here, and nowhere else, they become typed frames and back.
+This is the only module that converts between the library's message dictionaries and typed frames.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from pysyncobj.transport import Transport
 
 from wampha.ledger.frames import Answer, Append, Forwarded, Piece, Placed, RaftBody, RequestVote, Vote
 
-Message = dict[str, Any]  # as pysyncobj builds and reads them
+Message = dict[str, Any]  # a message in pysyncobj's format
 
 
 class Peer(Node):  # type: ignore[misc]  # pysyncobj has no types
-    """A node by its name. Its hash is the same in every process, so that a seeded run can be repeated."""
+    """A node, identified by its name. Its hash is the same in every process, so seeded simulations are repeatable."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
@@ -33,9 +33,9 @@ class Peer(Node):  # type: ignore[misc]  # pysyncobj has no types
 
 
 class LinkTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
-    """Hands messages of the library to `outgoing`, and tells it who is connected.
+    """Passes the library's messages to `outgoing`, and reports connected and disconnected peers to the library.
 
-    It opens no socket: links are made elsewhere, and `outgoing` never calls back synchronously.
+    It opens no sockets. `outgoing` must never call back synchronously.
     """
 
     def __init__(self, me: Peer | None, voters: Iterable[Peer], outgoing: Callable[[Peer, RaftBody], bool]) -> None:
@@ -45,14 +45,14 @@ class LinkTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
         self._connected: Final[dict[str, Peer]] = {}
 
     def send(self, node: Peer, message: Message) -> bool:
-        """Called by the library; False if the peer is not connected."""
-        return node.name in self._connected and self._outgoing(node, _WRITERS[message["type"]](message))
+        """Send a message for the library. Return False if the peer is not connected."""
+        return node.name in self._connected and self._outgoing(node, _to_frame(message))
 
     def is_connected(self, peer: Peer) -> bool:
         return peer.name in self._connected
 
     def connected(self, peer: Peer) -> None:
-        """A link to the peer is up. Voters get the log and vote; all others are observers and get the log."""
+        """Report a new link to the library. A peer that is not a voter is an observer, which only receives the log."""
         if peer.name in self._connected:
             return
         self._connected[peer.name] = peer
@@ -62,94 +62,42 @@ class LinkTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
         if self._connected.pop(peer.name, None):
             (self._onNodeDisconnected if peer in self._voters else self._onReadonlyNodeDisconnected)(peer)
 
-    def receive(self, peer: Peer, body: RaftBody) -> None:
-        """Hand a message to the library."""
-        self._onMessageReceived(peer, _READERS[type(body)](body))
+    def receive(self, peer: Peer, body: Append | Piece | Answer | RequestVote | Vote) -> None:
+        """Pass an incoming message to the library."""
+        self._onMessageReceived(peer, _to_message(body))
 
 
-# ---- from the library
+def _to_frame(message: Message) -> RaftBody:  # noqa: PLR0911  # one for each type of message
+    match message["type"]:
+        case "append_entries" if "serialized" in message:  # has no data: snapshots.py replaces the library's snapshots
+            return Piece(message["term"], message["commit_index"], 0, 0, b"", None)
+        case "append_entries":
+            assert "transmission" not in message, "Engine.propose ensures that an entry fits into one message"
+            previous = message["prevLogIdx"], message["prevLogTerm"]
+            return Append(message["term"], message["commit_index"], *previous, tuple(message["entries"]))
+        case "next_node_idx":  # the library omits the term; `Follower.correct_answer` fills it in
+            return Answer(0, message["next_node_idx"], message["reset"], message["success"])
+        case "request_vote":
+            return RequestVote(message["term"], message["last_log_index"], message["last_log_term"])
+        case "response_vote":
+            return Vote(message["term"])
+        case "apply_command":
+            return Forwarded(message["command"], message.get("request_id"))
+        case "apply_command_response":
+            position = message.get("log_idx", 0), message.get("log_term", 0)
+            return Placed(message["request_id"], message.get("error"), *position)
+    raise KeyError(message["type"])
 
 
-def _write_append(message: Message) -> RaftBody:
-    if "serialized" in message:  # never with data: the library has no snapshots, see snapshots.py
-        return Piece(message["term"], message["commit_index"], 0, 0, b"", None)
-    assert "transmission" not in message, "an entry never fills a message: Engine.propose sees to it"
-    previous = message["prevLogIdx"], message["prevLogTerm"]
-    return Append(message["term"], message["commit_index"], *previous, tuple(message["entries"]))
-
-
-def _write_answer(message: Message) -> Answer:
-    # The library does not say which term it answers; the engine does.
-    return Answer(0, message["next_node_idx"], message["reset"], message["success"])
-
-
-def _write_request_vote(message: Message) -> RequestVote:
-    return RequestVote(message["term"], message["last_log_index"], message["last_log_term"])
-
-
-def _write_placed(message: Message) -> Placed:
-    place = message.get("log_idx", 0), message.get("log_term", 0)
-    return Placed(message["request_id"], message.get("error"), *place)
-
-
-_WRITERS: Final[dict[str, Callable[[Message], RaftBody]]] = {
-    "append_entries": _write_append,
-    "next_node_idx": _write_answer,
-    "request_vote": _write_request_vote,
-    "response_vote": lambda message: Vote(message["term"]),
-    "apply_command": lambda message: Forwarded(message["command"], message.get("request_id")),
-    "apply_command_response": _write_placed,
-}
-
-# ---- to the library
-
-
-def _read_append(append: Append) -> Message:
-    return {
-        "type": "append_entries",
-        "term": append.term,
-        "commit_index": append.commit,
-        "entries": append.entries,
-        "prevLogIdx": append.previous_index,
-        "prevLogTerm": append.previous_term,
-    }
-
-
-def _read_piece(piece: Piece) -> Message:
-    return {
-        "type": "append_entries",
-        "term": piece.term,
-        "commit_index": piece.commit,
-        "serialized": None,
-    }
-
-
-def _read_answer(answer: Answer) -> Message:
-    return {
-        "type": "next_node_idx",
-        "next_node_idx": answer.next_index,
-        "reset": answer.reset,
-        "success": answer.success,
-    }
-
-
-def _read_request_vote(request: RequestVote) -> Message:
-    return {
-        "type": "request_vote",
-        "term": request.term,
-        "last_log_index": request.last_index,
-        "last_log_term": request.last_term,
-    }
-
-
-def _read_vote(vote: Vote) -> Message:
-    return {"type": "response_vote", "term": vote.term}
-
-
-_READERS: Final[dict[type[RaftBody], Callable[[Any], Message]]] = {
-    Append: _read_append,
-    Piece: _read_piece,
-    Answer: _read_answer,
-    RequestVote: _read_request_vote,
-    Vote: _read_vote,
-}
+def _to_message(body: Append | Piece | Answer | RequestVote | Vote) -> Message:
+    if isinstance(body, Answer):
+        return {"type": "next_node_idx", "next_node_idx": body.next_index, "reset": body.reset, "success": body.success}
+    if isinstance(body, Append):
+        log = {"prevLogIdx": body.previous_index, "prevLogTerm": body.previous_term, "entries": body.entries}
+        return {"type": "append_entries", "term": body.term, "commit_index": body.commit, **log}
+    if isinstance(body, Piece):
+        return {"type": "append_entries", "term": body.term, "commit_index": body.commit, "serialized": None}
+    if isinstance(body, RequestVote):
+        last = {"last_log_index": body.last_index, "last_log_term": body.last_term}
+        return {"type": "request_vote", "term": body.term, **last}
+    return {"type": "response_vote", "term": body.term}

@@ -1,4 +1,18 @@
-"""The Raft ledger of one node: the replicated log, its leases, and what a node does when it has none."""
+"""The ledger of a cluster node: a log replicated with Raft, plus leases (docs/protocol.md).
+
+    RaftLedger                    timers, proposals, and notifications to `LedgerEvents`
+      Peers                       incoming frames, pings and claims
+      ClusterIdentity             the current cluster and incarnation
+        Bootstrap                 founding a cluster
+        RaftMember                Engine, Election, LeaseBook and Machine of one cluster
+
+The ledger ticks every 50 ms, and also runs once after each burst of frames and proposals. An idle node ticks with the
+leader's heartbeat instead. Once such a tick leaves nothing to do, the node is *settled*: further ticks only renew
+leases, until something other than a heartbeat happens.
+
+A restarted voter joins and serves immediately, but it is *recovering*. It does not count towards a quorum until the
+leader restores its vote, about 1.2 s after its start (rules 40-44).
+"""
 
 from __future__ import annotations
 
@@ -30,30 +44,12 @@ from wampha.state.commands import Command, Outcome, Owner
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 
-# The ledger of a cluster: `propose -> outcome` over Raft, with leases (docs/protocol.md).
-#
-#     received, peer_up, peer_down        clock
-#               |                           |  tick, every 50 ms; at rest with the leader's heartbeat
-#               v                           v
-#           RaftLedger ------------------ turn ---------> LedgerEvents
-#               |                          (coalesced: after frames and proposals)
-#          Affiliation
-#            |      |
-#       Founding  Member: Engine, Election, LeaseBook, Machine
-#
-# A voter that restarts joins, follows and serves at once, but is *recovering*: it counts for nothing until the leader
-# opens it, about 1.2 s after its start (rules 40-44).
-#
-# An idle node ticks with the leader's heartbeat. Once such a tick leaves nothing to do, the node is `_settled`. Further
-# ticks then only call `_renew_leases`, until something other than a heartbeat calls `_schedule_processing`.
-
-
-_LEASE_FRAMES: Final = frozenset({Ping, Reply})  # change nothing else, unless `safe` moves
-_HEARTBEATS: Final = _LEASE_FRAMES | {Append, Answer, State}  # prolong something, unless the log has changed
+_LEASE_FRAMES: Final = frozenset({Ping, Reply})  # these affect only leases, unless `safe` rises
+_HEARTBEATS: Final = _LEASE_FRAMES | {Append, Answer, State}  # these only reset timeouts, unless the log has changed
 
 
 class RaftLedger:
-    """One node's ledger. All methods are called in the reactor's thread."""
+    """The ledger of one cluster node. Call all methods in the reactor thread."""
 
     _log = Logger(namespace="wampha.ledger")
 
@@ -74,13 +70,10 @@ class RaftLedger:
         timing: Timing | None = None,
         options: Options | None = None,
     ) -> None:
-        """`send(peer, data)` queues a control frame (False: no link) and never calls back synchronously.
+        """Create the ledger. Raises StartError if the installed pysyncobj is not the supported version.
 
-        `machine_factory(cluster)` makes the tables of a member of that cluster, or of none. `identity_changed()` asks
-        the links to shake hands anew, with another life or incarnation. A node whose name is not among the `voters` is
-        an observer. `predecessors` are incarnations of this name that are known to be dead, and `incarnated` is told
-        each incarnation before it is used (rule 27). Raises StartError if the installed pysyncobj is not the supported
-        one.
+        A node whose name is not among `voters` is an observer. `machine_factory` takes a cluster id, or None, and
+        returns an empty state machine. `incarnations` knows which earlier incarnations of this node are dead (rule 27).
         """
         check_library()
         self._name: Final = name
@@ -101,7 +94,7 @@ class RaftLedger:
             context, machine_factory=machine_factory, links=links, events=self, incarnations=incarnations
         )
         self._peers: Final = Peers(context, self._cluster_identity, self)
-        self._apply_lag = ApplyLag(counters)  # of the present membership
+        self._apply_lag = ApplyLag(counters)  # replaced when the cluster changes
         self._suspension: Final = Suspension(self._timing)
         self._proposals: Final = Proposals(deadline_s=self._timing.proposal_s, counters=counters)
         self._membership: Final = MembershipProposals(
@@ -116,14 +109,14 @@ class RaftLedger:
         self._processing_call: Cancellable | None = None
         self._running = False
         self._leadership_transfers: Final = LeadershipTransfers()
-        self._invariants = Invariants()  # of the present membership
+        self._invariants = Invariants()  # replaced when the cluster changes
         self._reported_serving = False
         self._installed = 0
         self._next_ping = -math.inf
-        self._idle = False  # the next tick comes late, since there is nothing to do
+        self._idle = False  # there is nothing to do, so the next tick comes later
         self._answers: Final[dict[str, bytes]] = {}  # peer -> its last answer to a heartbeat, while settled
-        self._settled = False  # the last tick left nothing to do, and nothing has happened since but heartbeats
-        self.ticking = False  # `LedgerEvents.ticked` will be told behind what is being done now
+        self._settled = False  # the last tick left nothing to do, and only heartbeats have arrived since
+        self.ticking = False  # `LedgerEvents.ticked` will be called after the current work
         self._worked_at = clock.now()
 
     def __repr__(self) -> str:
@@ -141,12 +134,11 @@ class RaftLedger:
 
     @property
     def tables(self) -> Tables:
-        member = self._cluster_identity.member  # asked for each message: without a detour in the usual case
+        member = self._cluster_identity.member  # hot path: avoid the property calls
         return member.machine.tables if member is not None else self.machine.tables
 
     @property
     def machine(self) -> Machine:
-        """What holds the tables of the present membership."""
         return self._cluster_identity.machine
 
     @property
@@ -160,11 +152,10 @@ class RaftLedger:
 
     @property
     def recovering(self) -> bool:
-        """Rule 40: a voter that has not been opened; an observer never is one."""
         return self._cluster_identity.recovering
 
     def serving(self) -> bool:
-        """Rule 1: up, and the lease is not over at this instant."""
+        """Return True if this node is a member and its lease is valid at this instant (rule 1)."""
         identity = self._cluster_identity
         member = identity.member
         return (
@@ -176,7 +167,7 @@ class RaftLedger:
         )
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
-        """Append a command; `outcome` is called once, in a later turn."""
+        """Propose a command. `outcome` is called exactly once, in a later event-loop iteration."""
         settled = self._proposals.add(outcome, self._clock.now())
         member = self._cluster_identity.member
         if member is not None:
@@ -190,15 +181,13 @@ class RaftLedger:
         self._tick()
 
     def transfer_leadership(self, done: Callable[[], None]) -> None:
-        """Let another voter lead; `done()` once this node leads no longer, or after a bound."""
         member = self._member
-        self._leadership_transfers.request(
-            done, member.leadership_transfer if member and member.engine.is_leader else None
-        )
+        begin = member.leadership_transfer if member and member.engine.is_leader else None
+        self._leadership_transfers.request(done, begin)
         self._schedule_processing()
 
     def leave(self, done: Callable[[], None]) -> None:
-        """Rule 5, in its order: never serve again, hand the lease back, leave through the log; then `done()`."""
+        """Stop serving, give up the lease, leave through the log, and call `done()`. Rule 5 requires this order."""
         self._cluster_identity.leaving = True
         if self._member:
             self._member.lease_end = -math.inf
@@ -213,22 +202,22 @@ class RaftLedger:
         if self._member:
             self._member.stop()
 
-    # ---- what the links call
+    # ---- called by the links
 
     def peer_up(self, name: str, life: int, incarnation: int) -> None:
-        """A control link to the peer is up, and the peer has shown who it is."""
+        """Handle a new control link to an authenticated peer."""
         if self._peers.up(name, life):
             self._schedule_processing()
 
     def peer_down(self, name: str, hung_up: bool) -> None:
-        """The control link to the peer is gone, and with it what was under way; `hung_up`: the peer has ended it."""
+        """Handle the loss of a control link and its frames in flight. `hung_up` means that the peer closed the link."""
         if self._peers.down(name, hung_up):
             self._schedule_processing()
 
     def received(self, name: str, data: bytes) -> None:
-        """A control frame of a connected peer. Bytes that are none are counted and dropped."""
+        """Handle a control frame from a connected peer. Invalid frames are counted and dropped."""
         if self._settled and data == self._answers.get(name):
-            return  # to another heartbeat, in the same words as before: all stands as it did then
+            return  # the same answer as to the previous heartbeat, so nothing has changed
         try:
             frame = decode(data)
         except BadFrameError:
@@ -251,10 +240,10 @@ class RaftLedger:
             self._schedule_processing()
 
     def _ticks_with_leader(self) -> bool:
-        """What will be due soon is done with the leader's heartbeat, so an idle process need not wake for it."""
+        """Return True if an idle node should tick now, on the leader's heartbeat, to save a separate wake-up."""
         return self._idle and self._clock.now() - self._worked_at > self._timing.append_s / 4
 
-    # ---- what the affiliation tells
+    # ---- called by ClusterIdentity and MembershipProposals
 
     @property
     def _member(self) -> RaftMember | None:
@@ -283,9 +272,9 @@ class RaftLedger:
 
     def up_refused(self, owner: Owner) -> None:
         if owner == self.owner:
-            self._cluster_identity.fence("the cluster holds this node's incarnation for dead")
+            self._cluster_identity.fence("the cluster rejected this node's incarnation as dead")
 
-    # ---- time
+    # ---- ticks
 
     def _tick(self) -> None:
         self.ticking = True
@@ -295,33 +284,30 @@ class RaftLedger:
         self.ticking = False
 
     def _set_timer(self) -> None:
-        """The next tick comes after 50 ms. If there is nothing to do it comes with the leader's heartbeat, unless that
-        does not come in time."""
+        """Schedule the next tick in 50 ms. An idle node ticks with the leader's heartbeat, or when that is overdue."""
         self._idle = self._is_idle()
         wait_s = self._timing.tick_s
         member = self._member
         if self._idle and member is not None:
             leads = member.engine.is_leader
             wait_s = self._timing.append_s if leads else self._timing.election_min_s - self._timing.ping_s
-        elif member is not None and member.book is not None:  # an acknowledgement may wait for the end of a lease
+        elif member is not None and member.book is not None:  # an acknowledgement may be waiting for a lease to expire
             now = self._clock.now()
             wait_s = min(wait_s, max(0.001, member.book.next_end(now) - now))
         self._ticker.set(wait_s)
 
     def _is_idle(self) -> bool:
-        """Whether this node serves, hears a leader, and everything that it knows of is applied everywhere."""
+        """Return True if this node serves, has a live leader, and all serving nodes have applied its whole log."""
         member = self._member
         if member is None or not self._reported_serving:
             return False
-        engine = member.engine
-        return engine.is_fully_applied(member.tables.term, member.safe) and engine.has_live_leader(
-            1.5 * self._timing.append_s
-        )
+        engine, within_s = member.engine, 1.5 * self._timing.append_s
+        return engine.is_fully_applied(member.tables.term, member.safe) and engine.has_live_leader(within_s)
 
     def _work(self) -> None:
         now = self._clock.now()
         passed_s, self._worked_at = now - self._worked_at, now
-        # A healthy leader may stall for so long: it is busy, and hears everybody in between.
+        # A healthy but busy leader may stall for up to the election timeout. Only the excess counts as a pause.
         paused_s = passed_s - self._timing.election_min_s
         if self._member and self._member.book:
             self._member.record_delay(max(0.0, passed_s - self._timing.append_s))
@@ -348,7 +334,7 @@ class RaftLedger:
         self._settled = self._is_settled()
 
     def _is_settled(self) -> bool:
-        """Whether this node rests, and nothing in its ledger waits for an outcome, a time, or another voter's word."""
+        """Return True if this node is idle and has no pending work, proposal, leadership transfer or bootstrap."""
         return (
             self._processing_call is None
             and self._is_idle()
@@ -360,14 +346,14 @@ class RaftLedger:
     def _ping_is_due(self, now: float) -> bool:
         if now < self._next_ping:
             return False
-        self._next_ping = now + self._timing.ping_s - self._timing.tick_s / 2  # the nearest tick, early or late
+        self._next_ping = now + self._timing.ping_s - self._timing.tick_s / 2  # round to the nearest tick
         return True
 
     def _renew_leases(self, now: float) -> bool:
-        """All that a tick has to do while nothing changes: prolong leases, and the leader's term.
+        """Run the cheap tick of a settled node. Return False if a full tick is needed, for example for a silent peer.
 
-        That is a follower's ping (rule 10); the leader's answers to those of all others (rule 13), its heartbeat, and
-        its own lease (rules 16, 17). False if there may be more to do: somebody is silent, or lacks something.
+        A follower pings the leader (rule 10). The leader answers all pings (rule 13), sends its heartbeat and renews
+        its own lease (rules 16, 17).
         """
         member = self._member
         if member is None or not self.serving():
@@ -386,7 +372,7 @@ class RaftLedger:
         return True
 
     def _schedule_processing(self) -> None:
-        """Have one turn soon, however often this is called."""
+        """Run `_process` in the next event-loop iteration, once for any number of calls."""
         self._settled = False
         if self._running and self._processing_call is None:
             self._processing_call = self._clock.call_later(0, self._process_scheduled)
@@ -398,7 +384,7 @@ class RaftLedger:
             self._set_timer()
 
     def _process(self) -> None:
-        """Let the engine work; then tell outcomes, changes, acknowledgeable indices, and whether we serve."""
+        """Run the engine, then report proposal outcomes, table changes, the safe index and the serving state."""
         member = self._member
         if member is None:
             self._proposals.run_callbacks()
@@ -428,7 +414,7 @@ class RaftLedger:
             self._schedule_processing()
 
     def _reset_if_broken(self, member: RaftMember, *, serving: bool) -> bool:
-        """Whether an invariant did not hold: then this node has forgotten everything, and joins again."""
+        """Discard this node's state and rejoin if a protocol invariant is violated. Return True if one was."""
         violation = self._invariants.find_violation(member, serving)
         if violation:
             self._cluster_identity.reset_state(violation)
@@ -456,16 +442,16 @@ class RaftLedger:
         self._guarded(self._events.serving_changed, serving)
 
     def _fence_if_suspended_for_long(self, awake_s: float) -> None:
-        """Rule 4."""
+        """End this incarnation if it has had no lease for too long (rule 4)."""
         if self._suspension.timed_out(awake_s, lambda: not (self.serving() or self._cluster_identity.leaving)):
-            self._cluster_identity.fence("this node had no contact to the cluster for too long")
+            self._cluster_identity.fence("this node had no contact with the cluster for too long")
 
     def safe_moved(self) -> None:
         self._settled = False
         self._guarded(self._events.safe_moved)
 
     def _guarded(self, call: Callable[..., Any], *args: Any) -> None:
-        """A failure of ours is logged and counted, and time goes on."""
+        """Call a function, and log and count any exception so that the ledger keeps running."""
         try:
             call(*args)
         except Exception:
@@ -473,7 +459,7 @@ class RaftLedger:
             self._log.failure("the ledger failed in {call}", call=getattr(call, "__qualname__", call))
 
     def status(self) -> dict[str, Any]:
-        """What an operator or a test asks: leader, term, indices, lease, members."""
+        """Return the leader, term, log indexes, lease and members for status reports."""
         member, now = self._member, self._clock.now()
         engine = member.engine if member else None
         return {

@@ -1,4 +1,4 @@
-"""Replicating the log: entries, the leader's side and the follower's side of AppendEntries."""
+"""The leader's and the follower's side of Raft's AppendEntries, with the repairs that engine.py lists."""
 
 from __future__ import annotations
 
@@ -17,22 +17,22 @@ from wampha.logger import Logger
 
 
 def contiguous(append: Append) -> bool:
-    """Whether each entry follows the one before it."""
+    """Return True if the message's entries have consecutive indexes that follow its previous index."""
     previous = append.previous_index
     return previous is None or all(entry[1] == index for index, entry in enumerate(append.entries, start=previous + 1))
 
 
 def connects(append: Append, log: Sequence[Entry]) -> bool:
-    """Whether the entry before those of the message is in `log` (never empty), with the same term."""
+    """Return True if the non-empty `log` has the entry that precedes the message's entries, with the same term."""
     previous, first, last = append.previous_index, log[0][1], log[-1][1]
     return previous is not None and first <= previous <= last and log[previous - first][2] == append.previous_term
 
 
 def first_conflicting_index(append: Append, log: Sequence[Entry], committed: int) -> int | None:
-    """Where the leader should begin again if the message does not connect, for another term stands in its place.
+    """Return the index from which the leader should resend after a conflict, or None if `log` lacks the previous index.
 
-    That is the first entry of that term which is not committed: what is committed is in the leader's log. One step back
-    for each message, as the library would have it, takes as many of them as a deposed leader took commands (D19).
+    This is the first uncommitted entry of the conflicting term, because the leader has all committed entries. The
+    library would go back one entry per round trip, for every command that a deposed leader had accepted (D19).
     """
     previous, first = append.previous_index, log[0][1]
     if previous is None or not first <= previous <= log[-1][1]:
@@ -44,11 +44,11 @@ def first_conflicting_index(append: Append, log: Sequence[Entry], committed: int
 
 
 def without_known(append: Append, log: Sequence[Entry]) -> Append:
-    """The same message, which connects, without the entries that `log` holds already.
+    """Return the message without the entries that `log` already has. The message must connect to `log`.
 
-    The library cuts its log behind the previous entry of a message, always, and takes the whole log that results for
-    verified. So it gets, as the previous entry, the last one that both have; and the commit index of the message
-    reaches no further than the message itself, since a tail that stays in the log is verified by nothing.
+    The library always truncates its log after the message's previous entry, and treats the resulting log as verified.
+    So the last common entry becomes the previous entry. The commit index is capped at the end of the message, because
+    nothing has verified the entries that remain after it.
     """
     known = 0
     while known < len(append.entries) and _holds(log, append.entries[known]):
@@ -67,22 +67,19 @@ def _holds(log: Sequence[Entry], entry: Entry) -> bool:
     return offset < len(log) and log[offset][2] == entry[2]
 
 
-# What a leader sends, and what it makes of the answers: the repairs next, answer-term, steps and recovering.
-
-
 class Leader:
-    """Leads the library by the hand while it leads; idle otherwise."""
+    """Sends log entries and corrects the library's handling of the answers, while this node is the leader."""
 
     def __init__(self, context: LedgerContext, sender: RaftSender, replica: Replica, transport: LinkTransport) -> None:
         self._replica: Final = replica
         self._transport: Final = transport
         self._send: Final = sender.send_raft
         self._repairs: Final = context.options.repairs
-        self._flushed = (0, 0)  # last log index and commit index when append_entries were sent last
-        self.has_unsent = False  # whether a connected peer lacks entries that were not sent for lack of time
+        self._flushed = (0, 0)  # the last log index and the commit index at the previous flush
+        self.has_unsent = False  # the last send ran out of time before a connected peer had all entries
 
     def flush(self) -> None:
-        """Send what the library would keep until its next period."""
+        """Send new entries and a new commit index now, instead of with the library's next heartbeat."""
         replica = self._replica
         end = (replica.log_end[1], replica.committed)
         if replica.is_leader and (end != self._flushed or self.has_unsent):
@@ -90,25 +87,25 @@ class Leader:
             replica.send()
 
     def force_next_flush(self) -> None:
-        """Some peer lacks what was sent: the next `flush` sends in any case."""
+        """Make the next `flush` send even if the log is unchanged, because a peer has missed entries."""
         self._flushed = (0, 0)
 
     def send_heartbeats(self, lagging: list[Peer]) -> None:
-        """The heartbeat for those who get a snapshot instead of entries, after that of the others."""
+        """Send a heartbeat to the peers that need a snapshot, and note whether other peers still lack entries."""
         replica = self._replica
         self.has_unsent = replica.has_unsent()
         for peer in lagging:
             self._send(peer.name, Piece(replica.term, replica.committed, 0, 0, b"", None))
 
     def on_answer(self, peer: Peer, answer: Answer, recovering: bool) -> None:
-        """An answer to append_entries, or to a snapshot."""
+        """Update a peer's progress from its answer to AppendEntries or to a snapshot."""
         replica = self._replica
         if not replica.is_leader or peer not in replica.match_index:
             return
         if "answer-term" in self._repairs and answer.term != replica.term:
             return
         if answer.next_index == replica.log_end[1] + 1 and not answer.reset and replica.is_caught_up(peer):
-            return  # to a heartbeat; it says what is known
+            return  # the answer to a heartbeat, with no news
         answer = msgspec.structs.replace(answer, next_index=min(answer.next_index, replica.log_end[1] + 1))
         next_index = replica.next_index
         before = next_index[peer]
@@ -117,13 +114,13 @@ class Leader:
         else:
             self._transport.receive(peer, answer)
         if (answer.reset and "steps" in self._repairs) or before <= replica.log_begin:
-            self.force_next_flush()  # begin again, or go on after a snapshot, in this turn
+            self.force_next_flush()  # resend, or continue after a snapshot, without waiting for the next heartbeat
         if "next" in self._repairs:
             lowest = max(2, replica.match_index[peer] + 1)
             next_index[peer] = max(lowest, next_index[peer] if answer.reset else max(before, next_index[peer]))
 
     def send_idle_heartbeat(self, now: float) -> bool:
-        """Send the heartbeat, if it is due and all who get it hold the whole log; else leave it to the library."""
+        """Send the heartbeat if it is due and all peers are caught up. Return False if nothing was sent."""
         replica = self._replica
         peers = replica.receivers()
         if now <= replica.append_due or not all(map(replica.is_caught_up, peers)):
@@ -136,21 +133,17 @@ class Leader:
         return True
 
     def reset_match_index(self, peer: Peer) -> None:
-        """What the peer acknowledged is gone."""
         match = self._replica.match_index
         if peer in match:
             match[peer] = 0
 
     def is_caught_up(self, peer: Peer) -> bool:
-        """Whether a voter is connected and holds the whole log."""
+        """Return True if the voter is connected and has acknowledged the whole log."""
         return self._transport.is_connected(peer) and self._replica.match_index[peer] == self._replica.log_end[1]
 
 
-# What a member takes from a leader, and what it answers: the repairs known, steps and tail, and D3.
-
-
 class Follower:
-    """Leads the library by the hand while it follows."""
+    """Checks a leader's messages before the library sees them, and corrects the library's answers."""
 
     _log = Logger(namespace="wampha.ledger.engine")
 
@@ -171,15 +164,12 @@ class Follower:
         self._election_timeout: Final = context.election_timeout
         self._counters: Final = context.counters
         self._repairs: Final = context.options.repairs
-        self.last_append_at = -NEVER_S  # when the last append_entries of a leader came
-        self.contradiction: str | None = None  # what a leader said last that contradicts invariant 1
+        self.last_append_at = -NEVER_S
+        self.contradiction: str | None = None  # describes the last message that violated invariant 1
         self.may_truncate = "known" not in self._repairs
-        self._answer_override: tuple[int, bool] | None = (
-            None  # (next index, reset) to be answered instead of the library's
-        )
+        self._answer_override: tuple[int, bool] | None = None  # (next index, reset)
 
     def on_append(self, peer: Peer, append: Append) -> None:
-        """Entries of a leader, or its heartbeat."""
         if append.term < self._replica.term or not self._accept(peer, append.term):
             return
         if self._is_plain_heartbeat(peer, append):
@@ -196,7 +186,7 @@ class Follower:
             first_new = append.entries[0][1] if append.entries else end + 1
             if first_new <= committed:
                 self._report_conflict(
-                    "entry {index} of {peer} contradicts what is committed", peer=peer.name, index=first_new
+                    "entry {index} from {peer} conflicts with a committed entry", peer=peer.name, index=first_new
                 )
                 return
             self.may_truncate = first_new <= end
@@ -209,7 +199,7 @@ class Follower:
             self._answer_override = None
 
     def _is_plain_heartbeat(self, peer: Peer, append: Append) -> bool:
-        """Whether it is but a heartbeat: it comes from the leader that is followed, who has just this log."""
+        """Return True if this is a heartbeat of the current leader, with the same log end and commit index as ours."""
         replica = self._replica
         return (
             not append.entries
@@ -220,18 +210,18 @@ class Follower:
         )
 
     def on_piece(self, peer: Peer, piece: Piece) -> None:
-        """A piece of a leader's snapshot; or of none, which is a heartbeat."""
+        """Handle a snapshot piece, or the heartbeat that a leader sends while this node waits for a snapshot."""
         if piece.term < self._replica.term or not self._accept(peer, piece.term):
             return
         capped = piece
         if "tail" in self._repairs:
             capped = msgspec.structs.replace(piece, commit=min(piece.commit, self._replica.committed))
-        self._transport.receive(peer, capped)  # for the library it is a heartbeat
+        self._transport.receive(peer, capped)  # the library treats it as a heartbeat
         if piece.snapshot:
             self._snapshots.receive(peer.name, piece)
 
     def correct_answer(self, answer: Answer) -> Answer:
-        """Say which term is answered (D3), and after a conflict where to go on."""
+        """Add the term to the library's answer (D3). After a conflict, also set the index to resend from (D19)."""
         next_index, reset = self._answer_override or (answer.next_index, answer.reset)
         return Answer(self._replica.term, next_index, reset, answer.success)
 
@@ -239,15 +229,13 @@ class Follower:
         if peer.name not in self._voters:
             return False
         if term == self._replica.term and self._replica.is_leader:
-            self._report_conflict(
-                "{peer} says that it leads term {term}, which this node does", peer=peer.name, term=term
-            )
+            self._report_conflict("both {peer} and this node claim to lead term {term}", peer=peer.name, term=term)
             return False
         self.last_append_at = self._now()
         return True
 
     def _report_conflict(self, message: str, **fields: Any) -> None:
-        """Invariant 1 of the protocol does not hold; whoever says so is not followed."""
+        """Record and log a leader's message that violates invariant 1. The caller must ignore that message."""
         self.contradiction = message.format(**fields)
         self._counters.add("log_conflicts")
         self._log.critical(message, **fields)

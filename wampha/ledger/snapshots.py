@@ -1,4 +1,4 @@
-"""Snapshots of the tables, and how a leader sends one to a follower that is too far behind."""
+"""Trim the log, and transfer snapshots of the tables to followers that need entries which the log no longer has."""
 
 from __future__ import annotations
 
@@ -6,36 +6,38 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
+import attrs
+
 from wampha.ledger.context import LedgerContext, RaftSender
 from wampha.ledger.frames import Answer, Entry, Piece, Taken
 from wampha.ledger.replica import Replica
 from wampha.logger import Logger
 from wampha.state.commands import UnsupportedError
 
-UNDER_WAY_MAX: Final = 4  # pieces under way to one receiver; bounds what it has to read in one turn
+UNDER_WAY_MAX: Final = 4  # unacknowledged pieces per receiver; limits its work in one event-loop iteration
 RESEND_S: Final = 1.0  # unacknowledged pieces are sent again after this time
 UNKNOWN_OUTCOME: Final = 7  # a result code of pysyncobj
 LOG_TIMES_MAX: Final = 4  # at this multiple of its limit, the log is cut even if a peer still needs the entries
 
 
 class Source(Protocol):
-    """A snapshot of a table as it was when it began."""
+    """Encodes the tables, as they were when the snapshot started, in pieces."""
 
     def piece(self) -> bytes | None:
-        """The next piece, or None after the last."""
+        """Return the next piece, or None after the last one."""
 
     def stop(self) -> None:
-        """No more pieces are wanted."""
+        """Abandon the snapshot."""
 
 
 class Sink(Protocol):
-    """A table that is made from pieces."""
+    """Builds new tables from the pieces of a snapshot."""
 
     def add(self, piece: bytes) -> None:
-        """Take the next piece; raises ValueError if it cannot be read."""
+        """Add the next piece. Raises ValueError if it is unreadable."""
 
     def install(self) -> None:
-        """Replace the present table by what the pieces made; raises ValueError if some are missing."""
+        """Replace the current tables with the new ones. Raises ValueError if pieces are missing."""
 
 
 class StateMachine(Protocol):
@@ -49,52 +51,48 @@ class StateMachine(Protocol):
     def begin_restore(self) -> Sink: ...
 
 
+@attrs.define(eq=False, repr=False)
 class Snapshot:
-    """Pieces, made when they are asked for and kept for others."""
+    """A snapshot whose pieces are encoded on demand and cached for further receivers."""
 
-    def __init__(self, source: Source, ends: tuple[Entry, Entry]) -> None:
-        """`ends`: the last two entries that the table has applied."""
-        self._source: Final = source
-        self._pieces: Final[list[bytes]] = []
-        self._complete = False
-        self.ends: Final = ends
-        self.index: Final = ends[1][1]
+    source: Source
+    ends: tuple[Entry, Entry]  # the last two log entries that the snapshot covers
+    index: int  # of the last one
+    _pieces: list[bytes] = attrs.field(init=False, factory=list)
+    _complete: bool = attrs.field(init=False, default=False)
 
     def piece(self, number: int) -> bytes | None:
-        """The piece of that number, at most the next one to be made; None after the last."""
+        """Return a piece by its number, or None after the last one. Pieces must first be requested in order."""
         if number == len(self._pieces) and not self._complete:
-            piece = self._source.piece()
+            piece = self.source.piece()
             if piece is None:
                 self._complete = True
             else:
                 self._pieces.append(piece)
         return self._pieces[number] if number < len(self._pieces) else None
 
-    def stop(self) -> None:
-        self._source.stop()
-
 
 @dataclass
 class _Progress:
     snapshot: Snapshot
-    progressed_at: float  # when the receiver took something last
+    progressed_at: float  # time of the last acknowledgement or resend
     sent: int = 0
     taken: int = 0
-    last: int | None = None  # number of the last piece, once it was sent
+    last: int | None = None  # number of the final piece, once it has been sent
 
 
 class SnapshotSender:
-    """What one leader sends."""
+    """The leader's running snapshot transfers."""
 
     def __init__(self, sender: RaftSender, begin: Callable[[], Snapshot]) -> None:
         self._send: Final = sender.send_raft
         self._begin: Final = begin
         self._snapshot: Snapshot | None = None
         self._to: Final[dict[str, _Progress]] = {}
-        self._began: Final[dict[str, float]] = {}  # receiver -> when its transfer began; it has at most one a second
+        self._began: Final[dict[str, float]] = {}  # receiver -> start of its transfer; at most one starts per RESEND_S
 
     def send_pieces(self, receivers: Iterable[str], *, first: int, term: int, commit: int, now: float) -> None:
-        """Send what can be sent to those, and to nobody else; `first` is the index where the log begins."""
+        """Start or continue the transfers to `receivers`, and cancel all others. `first` is the log's first index."""
         wanted = list(receivers)
         for name in [name for name in self._to if name not in wanted]:
             del self._to[name]
@@ -109,7 +107,10 @@ class SnapshotSender:
             self._send_to(name, progress, term, commit, now)
 
     def on_taken(self, name: str, index: int, count: int, now: float) -> None:
-        """The receiver has taken so many pieces of the snapshot up to `index`; fewer than before if it lost them."""
+        """Record that a receiver has `count` pieces of the snapshot at `index`.
+
+        If that is fewer than before, resend.
+        """
         progress = self._to.get(name)
         if progress and progress.snapshot.index == index and count <= progress.sent:
             if count < progress.taken:
@@ -117,26 +118,26 @@ class SnapshotSender:
             progress.taken, progress.progressed_at = count, now
 
     def needed(self) -> int | None:
-        """The first index of the log that must stay for those who receive."""
+        """Return the first log index that the running transfers need afterwards, or None if there are none."""
         return min((progress.snapshot.index for progress in self._to.values()), default=None)
 
     def on_link_lost(self, name: str) -> None:
-        """The link to the receiver is down: it begins anew."""
+        """Cancel the transfer to a disconnected receiver. It restarts when the receiver reconnects."""
         self._to.pop(name, None)
         self._began.pop(name, None)
 
     def stop(self) -> None:
-        """Nobody receives anything any more."""
+        """Cancel all snapshot transfers."""
         self._to.clear()
         if self._snapshot:
-            self._snapshot.stop()
+            self._snapshot.source.stop()
             self._snapshot = None
 
     def _current_snapshot(self, first: int) -> Snapshot:
-        """The present snapshot, if the log goes on where it ends."""
+        """Return the cached snapshot, or start a new one if the log no longer reaches back to its end."""
         if self._snapshot is None or self._snapshot.index < first:
             if self._snapshot:
-                self._snapshot.stop()
+                self._snapshot.source.stop()
             self._snapshot = self._begin()
         return self._snapshot
 
@@ -156,31 +157,27 @@ class SnapshotSender:
 
 
 class SnapshotReceiver:
-    """What one follower receives of one snapshot from one leader."""
+    """Collects the pieces of one snapshot from one leader."""
 
     def __init__(self, leader: str, piece: Piece, sink: Sink) -> None:
         self._from: Final = (leader, piece.term, piece.snapshot)
-        self._sink: Final = sink
+        self.sink: Final = sink
         self.taken = 0
 
     def matches(self, leader: str, piece: Piece) -> bool:
-        """Whether the piece belongs to this snapshot."""
+        """Return True if the piece belongs to this snapshot."""
         return self._from == (leader, piece.term, piece.snapshot)
 
     def add(self, piece: Piece) -> None:
-        """Take it, if it is the next one; raises ValueError if it cannot be read."""
+        """Add a piece if it is the next in order, and ignore it otherwise. Raises ValueError if it is unreadable."""
         if piece.number == self.taken:
             if piece.data:
-                self._sink.add(piece.data)
+                self.sink.add(piece.data)
             self.taken += 1
-
-    def install(self) -> None:
-        """Replace the table; raises ValueError if pieces are missing."""
-        self._sink.install()
 
 
 class Snapshots:
-    """What is sent, what is received, and how long the log is."""
+    """Sends and receives this node's snapshots, and limits the length of its log."""
 
     _log = Logger(namespace="wampha.ledger.engine")
 
@@ -194,22 +191,22 @@ class Snapshots:
         self._sending: Final = SnapshotSender(sender, self._begin)
         self._receiving: SnapshotReceiver | None = None
         self.installed = 0
-        self._log_bytes = 0  # of what the log had when it was cut last, and of what has been applied since
+        self._log_bytes = 0  # the log's size after the last trim, plus the entries applied since
         self._cut_at_bytes = context.options.log_bytes_max
 
     def on_applied(self, size: int) -> None:
-        """Entries of so many bytes have been applied."""
+        """Add `size` bytes of applied entries to the estimated size of the log."""
         self._log_bytes += size
 
     def on_link_lost(self, name: str) -> None:
-        """The link to the peer is down: what was under way begins anew."""
+        """Cancel the snapshot transfer to this peer, and any incoming one. Both restart from the beginning."""
         self._sending.on_link_lost(name)
         self._receiving = None
 
     def trim(self) -> None:
-        """Cut the older half of a log that has grown too long, but for what connected peers still need.
+        """Drop the older half of the log if it exceeds its limit, but keep the entries that connected peers need.
 
-        It grows no longer than LOG_TIMES_MAX times its bound for their sake.
+        Above `LOG_TIMES_MAX` times the limit, drop those entries too.
         """
         replica, entries_max, bytes_max = self._replica, self._options.log_entries_max, self._options.log_bytes_max
         length = len(replica.log)
@@ -225,10 +222,10 @@ class Snapshots:
             keep = min(keep, needed)
         replica.discard_before(keep)
         self._log_bytes = sum(len(entry[0]) for entry in replica.log[:])
-        self._cut_at_bytes = max(bytes_max, self._log_bytes + bytes_max // 8)  # others may need it
+        self._cut_at_bytes = max(bytes_max, self._log_bytes + bytes_max // 8)  # peers may have blocked the trim
 
     def _index_for_half(self, bytes_max: int) -> int:
-        """The first index from which on the log has half of so many bytes."""
+        """Return the index after which the log holds at most half of `bytes_max`, or 0 if the whole log fits."""
         room = bytes_max // 2
         log: list[Entry] = list(self._replica.log[:])
         for command, index, _ in reversed(log):
@@ -237,10 +234,10 @@ class Snapshots:
                 return index
         return 0
 
-    # ---- out
+    # ---- sending
 
     def send_pieces(self) -> None:
-        """Send what can be sent to those who need it."""
+        """Send the next snapshot pieces to all peers that need a snapshot."""
         replica = self._replica
         self._sending.send_pieces(
             [peer.name for peer in replica.lagging_peers()],
@@ -254,17 +251,16 @@ class Snapshots:
         log = self._replica.log
         offset = self._replica.applied - log[0][1]
         assert offset > 0, "the log always has the last two entries that were applied"
-        return Snapshot(self._machine.begin_snapshot(), (log[offset - 1], log[offset]))
+        return Snapshot(self._machine.begin_snapshot(), (log[offset - 1], log[offset]), log[offset][1])
 
     def on_taken(self, name: str, taken: Taken) -> None:
-        """A receiver says how far it is."""
         if taken.term == self._replica.term:
             self._sending.on_taken(name, taken.snapshot, taken.pieces, self._now())
 
-    # ---- in
+    # ---- receiving
 
     def receive(self, leader: str, piece: Piece) -> None:
-        """Take a piece of the leader's snapshot, and say how far we are."""
+        """Add and acknowledge a piece of the leader's snapshot. Install the snapshot after the final piece."""
         if piece.snapshot <= self._replica.applied:
             self._receiving = None
             self._answer(leader, reset=True)
@@ -284,34 +280,34 @@ class Snapshots:
             else:
                 self._send(leader, Taken(self._replica.term, piece.snapshot, receiving.taken))
         except UnsupportedError:
-            self._receiving = None  # whoever drives this engine sees the reason at the machine
+            self._receiving = None  # the ledger finds the reason in `Machine.unsupported`
             self._counters.add("snapshots_refused")
         except Exception:
-            # The answer says what is true all the same: everything applied is in the leader's log (D18).
+            # Answer with the applied index, not with the snapshot's: the leader has all applied entries (D18).
             self._receiving = None
             self._counters.add("snapshots_refused")
-            self._log.failure("a snapshot could not be installed")
+            self._log.failure("cannot install the leader's snapshot; requesting it again")
             self._answer(leader, reset=True)
 
     def _answer(self, leader: str, *, reset: bool) -> None:
         self._send(leader, Answer(self._replica.term, self._replica.applied + 1, reset, True))
 
     def _install(self, receiving: SnapshotReceiver, ends: tuple[Entry, Entry]) -> None:
-        """Replace table and log by a snapshot that is complete."""
+        """Replace the tables and the log with a complete snapshot."""
         previous, last = ends
         if last[1] != previous[1] + 1 or last[1] <= self._replica.applied:
-            raise ValueError("the entries at the end of the snapshot do not fit")
+            raise ValueError("the snapshot's last two entries are not consecutive, or are already applied")
         tail = self._verified_tail(last[1], last[2])
-        receiving.install()
+        receiving.sink.install()
         self._replica.replace((previous, last, *tail), last[1])
         self.installed += 1
-        # Nobody will ever say what became of proposals that the snapshot jumped over (D7).
+        # The results of proposals that the snapshot covers are lost (D7).
         self._replica.fail_pending_up_to(last[1], UNKNOWN_OUTCOME)
 
     def _verified_tail(self, index: int, term: int) -> list[Entry]:
-        """The entries behind a snapshot that ends at (index, term), if the log has that entry (Raft section 7).
+        """Return the entries after a snapshot's last entry (index, term), if the log has that entry (Raft section 7).
 
-        They may have been acknowledged: the leader may count on them.
+        They must be kept, because this node may have acknowledged them to the leader.
         """
         log: list[Entry] = list(self._replica.log[:])
         offset = index - log[0][1]

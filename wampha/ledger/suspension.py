@@ -1,4 +1,4 @@
-"""For how long an incarnation that served has not served (rule 4)."""
+"""Measure how long a node has been suspended, which means without a lease after it has served (rule 4)."""
 
 from __future__ import annotations
 
@@ -9,24 +9,27 @@ from wampha.ledger.timing import Timing
 
 
 class Suspension:
-    """Of one process; what it counts begins again with each incarnation, and whenever that serves."""
+    """The suspension timer. It restarts whenever the node serves, and is off until an incarnation first serves."""
 
     def __init__(self, timing: Timing) -> None:
         self._timing: Final = timing
-        self._lasted_s: float | None = None  # None: this incarnation never served
+        self._lasted_s: float | None = None  # None until this incarnation has served
 
     def reset(self) -> None:
-        """Another incarnation begins."""
+        """Switch the timer off for a new incarnation."""
         self._lasted_s = None
 
     def on_serving(self, *, leading: bool) -> None:
-        """It serves now. Leases are shorter than F; its clients need not suffer from that."""
+        """Restart the timer. Leases are shorter than the maximum F, and the node gets the difference as extra time."""
         lease_s = self._timing.leader_lease_s if leading else self._timing.granted_s
         self._lasted_s = lease_s - self._timing.lease_s
 
     def timed_out(self, awake_s: float, suspended: Callable[[], bool]) -> bool:
-        """Look at it, at each tick, `awake_s` after the last one. While the process stood still it could ask nobody:
-        that time does not count, and it will be told."""
+        """Add `awake_s` to the timer if the node is suspended. Return True if the suspension has lasted too long.
+
+        Call this on every tick. `awake_s` excludes time in which the process was paused, because it could not ask for a
+        lease then. If the cluster has declared the node dead meanwhile, the leader reports that.
+        """
         if self._lasted_s is None or not suspended():
             return False
         self._lasted_s += awake_s

@@ -1,4 +1,4 @@
-"""Every time of the cluster protocol, derived from one setting (protocol section 2)."""
+"""All timeouts of the cluster protocol, derived from the election timeout (protocol section 2)."""
 
 from __future__ import annotations
 
@@ -6,39 +6,39 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
-RHO: Final = 0.01  # how wrong the rate of a node's clock may be
-K: Final = 1.05  # a time measured by another clock is stretched by this before it is relied upon
-ROUND_TRIP_S: Final = 0.01  # allowed for two nodes of one cluster
+RHO: Final = 0.01  # the largest tolerated error in the rate of a node's clock
+K: Final = 1.05  # safety factor for a duration that another node's clock measures
+ROUND_TRIP_S: Final = 0.01  # assumed maximum between two nodes
 
 
 @dataclass(frozen=True)
 class Timing:
-    """The constants of section 2, in seconds; an instance keeps all inequalities stated there.
+    """The protocol's durations in seconds. Raises ValueError if they violate an inequality of protocol section 2.
 
-    Raises ValueError otherwise.
+    Field names are part of the configuration hash that nodes compare, so renaming one breaks rolling upgrades.
     """
 
     election_min_s: float  # raftMin
     election_max_s: float  # raftMax
     lease_s: float  # F, the longest lease
-    silence_s: float  # D, silence before `down`
+    silence_s: float  # D, silence after which a node is declared dead
     leader_lease_s: float = 0.5  # LS, the leader's own lease
     ping_s: float = 0.1  # P
     tick_s: float = 0.05
-    append_s: float = 0.1  # heartbeat of the engine; no latency depends on it
-    suspended_s: float = 3.5  # S, suspended before every client is sent away
-    grace_s: float = 5.0  # G, before a cluster is founded without some of its voters
-    pledge_s: float = 3.0  # a pledge without `go` ends the life (rule 52)
-    proposal_s: float = 1.0  # an outcome that is not known by then is UNKNOWN
-    hand_over_s: float = 1.0  # a leader that could not hand over by then leads on
-    hand_over_step_s: float = 0.2  # without effect by then, another voter is told to campaign
-    leave_s: float = 2.0  # a clean stop that is not through by then happens without it
-    failover_s: tuple[float, float] = (0.02, 0.15)  # a candidacy after the connection to the leader broke
-    pre_vote_s: tuple[float, float] = (0.1, 0.3)  # between pre-vote rounds; postponement of rule 45
+    append_s: float = 0.1  # Raft heartbeat interval; latency does not depend on it
+    suspended_s: float = 3.5  # S, time without a lease after which a node disconnects its clients
+    grace_s: float = 5.0  # G, wait before founding a cluster without some of its voters
+    pledge_s: float = 3.0  # a pledged voter that gets no `Go` in this time resets its state (rule 52)
+    proposal_s: float = 1.0  # after this, a proposal's outcome is UNKNOWN
+    hand_over_s: float = 1.0  # timeout of a leadership transfer; the old leader then continues
+    hand_over_step_s: float = 0.2  # after this, the leader asks another voter to start an election
+    leave_s: float = 2.0  # after this, a stopping node no longer waits for its `Leave` command
+    failover_s: tuple[float, float] = (0.02, 0.15)  # election delay after the connection to the leader breaks
+    pre_vote_s: tuple[float, float] = (0.1, 0.3)  # pause between pre-vote rounds, and the delay of rule 45
 
     @classmethod
     def of(cls, election_timeout_s: float = 0.5) -> Timing:
-        """All times from the shortest election timeout (at least 0.35 s: above three heartbeats)."""
+        """Derive all durations from the shortest election timeout (at least 0.35 s, to exceed three heartbeats)."""
         longest = 2 * election_timeout_s
         lease = longest + 0.5
         return cls(
@@ -50,26 +50,26 @@ class Timing:
 
     @property
     def embargo_s(self) -> float:
-        """E: how long a new life waits before it asks to be opened (rule 42)."""
+        """How long a voter that has lost its state waits before it asks to vote again (E in rule 42)."""
         return 1.1 * self.election_max_s
 
     @cached_property
     def granted_s(self) -> float:
-        """What a leader grants of F at a time: after the death of a node the others wait for the rest of that.
+        """The length of the leases that a leader grants. After a node dies, the others wait for its lease to expire.
 
-        Whoever misses its leader for less than raftMin keeps its lease, with two pings to spare.
+        A node that hears nothing from its leader for less than raftMin keeps its lease, with two pings to spare.
         """
         return min(self.lease_s, self.election_min_s + 2 * self.ping_s)
 
     @property
     def stretched_lease_s(self) -> float:
-        """k F: after it, no lease granted before is valid on any clock."""
+        """The time after which every earlier lease has expired on every node's clock (k F)."""
         return K * self.lease_s
 
     def __post_init__(self) -> None:
         for holds, inequality in self._inequalities():
             if not holds:
-                raise ValueError(f"The times of the cluster do not fit together: {inequality} does not hold.")
+                raise ValueError(f"The cluster's timeouts are inconsistent: {inequality} does not hold.")
 
     def _inequalities(self) -> list[tuple[bool, str]]:
         return [

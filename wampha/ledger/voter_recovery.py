@@ -1,4 +1,4 @@
-"""Recovery of voters: when the leader lets one vote again that has lost its memory (rules 42, 43)."""
+"""Decide when the leader lets a voter that has lost its state vote again (rules 42, 43)."""
 
 from __future__ import annotations
 
@@ -8,31 +8,33 @@ from typing import Final
 
 @dataclass(frozen=True)
 class RecoveryRequest:
-    """What was true of the leader when a new life first asked."""
+    """The leader's time and last log index when a recovering voter first asked to vote again."""
 
     life: int
     at: float  # on the leader's clock
-    last_index: int  # end of the leader's log
+    last_index: int
 
 
 class VoterRecoveries:
-    """The lives that asked one leader in one term; thrown away with its lease book.
+    """The recovery requests that a leader has received in its term. A voter may vote again on two conditions.
 
-    A majority without the voter has to confirm the leader after the note: then no vote that a former life gave away
-    elects anybody else. And the voter has to hold all that the leader's log held: then nothing that was decided with
-    the help of a former life can be decided otherwise with the help of the new one.
+    First, a majority without that voter has confirmed the leader since the request. A vote that the voter cast before
+    it lost its state can then no longer elect another leader.
+
+    Second, the voter has applied everything that the leader's log held at the request. It then cannot help to overturn
+    an entry that it helped to commit earlier.
     """
 
     def __init__(self) -> None:
-        self._requests: Final[dict[str, RecoveryRequest]] = {}  # voter -> its present life
+        self._requests: Final[dict[str, RecoveryRequest]] = {}  # by voter name
 
     def on_request(
         self, voter: str, life: int, applied: int, *, last_index: int, quorum_time: float, now: float
     ) -> int | None:
-        """A ping with `wants_open` has come at `now`: the life to be opened, or None as long as it has to wait.
+        """Handle a ping with `wants_open`. Return `life` if the voter may vote again, or None if it must wait.
 
-        `applied` is the voter's index, `last_index` the end of the leader's log, `quorum_time` is Tq, in which no
-        recovering voter counts.
+        `applied` is the voter's applied index, and `last_index` is the end of the leader's log. `quorum_time` is the
+        leader's Tq, which excludes recovering voters.
         """
         request = self._requests.get(voter)
         if request is None or request.life != life:

@@ -1,4 +1,4 @@
-"""PatternIndex: which patterns match a URI (advanced profile, "Pattern-based Subscription")."""
+"""Match URIs against exact, prefix and wildcard patterns (advanced profile, "Pattern-based Subscription")."""
 
 from __future__ import annotations
 
@@ -7,33 +7,35 @@ from itertools import chain, takewhile
 from operator import itemgetter
 from typing import Final, Generic, TypeVar
 
+import attrs
+
 from wampha.names.uri import EXACT, PREFIX, WILDCARD
 
 T = TypeVar("T")
 
-_OTHER: Final = "#"  # a component that no URI and no pattern has, nor begins with
-_REMEMBERED_MAX: Final = 10_000  # URIs whose matches are remembered; more empty the memory
+_OTHER: Final = "#"  # a placeholder component that no valid URI or pattern contains
+_MATCH_CACHE_MAX: Final = 10_000  # cached lookups; the cache is cleared when it is full
 
 
 def matcher(match: str, pattern: str) -> Callable[[str], bool]:
-    """Whether a concrete URI matches the pattern."""
+    """Return a function that tests whether a concrete URI matches the pattern."""
     if match == PREFIX:
         return lambda uri: uri.startswith(pattern)
     if match == EXACT:
         return lambda uri: uri == pattern
     wanted = pattern.split(".")
-    gaps = pattern.count(".")
-    places = [place for place, component in enumerate(wanted) if component]
-    if not places:
-        return lambda uri: uri.count(".") == gaps
-    literal_of = itemgetter(*places)  # a comparison of each component would take four times as long
+    dots = pattern.count(".")
+    indexes = [index for index, component in enumerate(wanted) if component]
+    if not indexes:
+        return lambda uri: uri.count(".") == dots
+    literal_of = itemgetter(*indexes)  # four times faster than comparing component by component
     literal = literal_of(wanted)
-    longest = max(wanted, key=len)  # most URIs that do not match lack it
-    return lambda uri: longest in uri and uri.count(".") == gaps and literal_of(uri.split(".")) == literal
+    longest = max(wanted, key=len)  # a quick test that rejects most URIs
+    return lambda uri: longest in uri and uri.count(".") == dots and literal_of(uri.split(".")) == literal
 
 
 def beginning(match: str, pattern: str) -> str:
-    """What all URIs begin with that match the pattern."""
+    """Return the literal prefix that all URIs matching the pattern share."""
     if match != WILDCARD:
         return pattern
     components = pattern.split(".")
@@ -42,42 +44,43 @@ def beginning(match: str, pattern: str) -> str:
 
 
 def overlap(match: str, uri: str, other_match: str, other: str) -> bool:
-    """Whether some URI may match both; of two patterns, neither need be concrete."""
+    """Return True if some URI could match both patterns."""
     return common(match, uri, other_match, other) is not None
 
 
 def common(match: str, uri: str, other_match: str, other: str, depth: int = 1) -> str | None:
-    """A name that both match, and of all other patterns only those that match everything that both do.
+    """Return the most general name that matches both patterns, or None if they don't overlap.
 
-    It has `_OTHER` wherever a name of its own may stand, and so is no URI. `depth`: components of the longest wildcard
-    pattern that must not match it by its length alone. None if nothing matches both.
+    A third pattern matches this name only if it covers the whole overlap. The name has the placeholder `_OTHER`
+    wherever any component would fit, so it may not be a valid URI. For two prefixes it gets `depth` extra components.
+    Pass the length of the longest wildcard pattern as `depth`, so that none matches merely because of its length.
     """
     if PREFIX not in (match, other_match):
         mine, theirs = uri.split("."), other.split(".")
-        if len(mine) != len(theirs) or not all(map(_meet, mine, theirs)):
+        if len(mine) != len(theirs) or not all(map(_compatible, mine, theirs)):
             return None
         return ".".join(a or b or _OTHER for a, b in zip(mine, theirs, strict=True))
     if match == other_match:
         longer, shorter = (uri, other) if len(uri) >= len(other) else (other, uri)
         return f"{longer}{_OTHER}{f'.{_OTHER}' * depth}" if longer.startswith(shorter) else None
     prefix, pattern = (uri, other) if match == PREFIX else (other, uri)
-    *whole, begun = prefix.split(".")
+    *whole, partial = prefix.split(".")
     components = pattern.split(".")
-    if len(whole) >= len(components) or not all(map(_meet, whole, components)):
+    if len(whole) >= len(components) or not all(map(_compatible, whole, components)):
         return None
     at = components[len(whole)]
-    if at and not at.startswith(begun):
+    if at and not at.startswith(partial):
         return None
     rest = components[len(whole) + 1 :]
-    return ".".join((*whole, at or f"{begun}{_OTHER}", *(each or _OTHER for each in rest)))
+    return ".".join((*whole, at or f"{partial}{_OTHER}", *(each or _OTHER for each in rest)))
 
 
-def _meet(component: str, other: str) -> bool:
+def _compatible(component: str, other: str) -> bool:
     return component == other or "" in (component, other)
 
 
-def _begun(components: list[str], literal: int) -> int:
-    """How many characters come before the first component that is not among the literal ones."""
+def _literal_prefix_length(components: list[str], literal: int) -> int:
+    """Return the length of a wildcard pattern's literal prefix. `literal` is a bit mask of its literal components."""
     length = 0
     for index, component in enumerate(components, 1):
         if not literal >> (len(components) - index) & 1:
@@ -86,31 +89,31 @@ def _begun(components: list[str], literal: int) -> int:
     return length - 1
 
 
-class _Fork(Generic[T]):
-    """One level of the wildcard tree: what may follow, by component (an empty one stands for any)."""
+@attrs.define(eq=False, repr=False)
+class _Node(Generic[T]):
+    """A node of the wildcard tree. Its children are keyed by URI component; the empty key matches any component."""
 
-    __slots__ = ("next", "value")
-
-    def __init__(self) -> None:
-        self.next: dict[str, _Fork[T]] = {}
-        self.value: T | None = None
+    next: dict[str, _Node[T]] = attrs.Factory(dict)
+    value: T | None = None
 
 
 class PatternIndex(Generic[T]):
-    """Values by (match, pattern), found by the URIs that the patterns match.
+    """Maps (match policy, pattern) to a value, and finds the values of all patterns that match a URI.
 
-    Matches come in a fixed order: the exact one, then prefixes from the longest to the shortest, then wildcards, the
-    one with the longer literal beginning first. A lookup costs at most one probe per length of a prefix that is
-    present and one per fork of the wildcard tree that fits; it is remembered until a change that could alter it.
+    Matches have a fixed order: the exact one, then prefixes from longest to shortest, then wildcards. Among wildcards,
+    the longer literal prefix comes first.
+
+    A lookup costs one probe per distinct prefix length, and one per matching node of the wildcard tree. `match` caches
+    its results until a change could affect them.
     """
 
-    __slots__ = ("_lengths", "_remembered", "_tables", "_tree")
+    __slots__ = ("_cache", "_lengths", "_tables", "_tree")
 
     def __init__(self) -> None:
         self._tables: Final[dict[str, dict[str, T]]] = {EXACT: {}, PREFIX: {}, WILDCARD: {}}
-        self._lengths: dict[int, int] = {}  # length of a prefix -> how many have it; longest first
-        self._tree: _Fork[T] = _Fork()
-        self._remembered: Final[dict[str, tuple[T, ...]]] = {}
+        self._lengths: dict[int, int] = {}  # prefix length -> number of such prefixes; longest first
+        self._tree: _Node[T] = _Node()
+        self._cache: Final[dict[str, tuple[T, ...]]] = {}
 
     def __len__(self) -> int:
         return sum(map(len, self._tables.values()))
@@ -119,110 +122,107 @@ class PatternIndex(Generic[T]):
         return any(self._tables.values())
 
     def __iter__(self) -> Iterator[T]:
-        """All values, by policy and then in the order in which they were added."""
+        """Iterate over all values, grouped by match policy and then in insertion order."""
         return chain.from_iterable(table.values() for table in self._tables.values())
 
     def get(self, match: str, uri: str) -> T | None:
-        """The value of exactly this pattern, if there is one."""
+        """Return the value stored under exactly this pattern, or None."""
         return self._tables[match].get(uri)
 
     def add(self, match: str, uri: str, value: T) -> None:
-        """Put a value under a pattern that has none yet."""
+        """Store a value under a pattern that is not in the index yet."""
         table = self._tables[match]
-        assert uri not in table, "a pattern has one value"
+        assert uri not in table, "the pattern is already in the index"
         table[uri] = value
-        if match == EXACT:
-            self._remembered.pop(uri, None)
-            return
-        self._remembered.clear()
+        self._invalidate(match, uri)
         if match == PREFIX:
             self._count_length(len(uri), 1)
-        else:
-            self._fork(uri).value = value
+        elif match == WILDCARD:
+            self._node_for(uri).value = value
 
     def replace(self, match: str, uri: str, value: T) -> None:
-        """Put another value in the place of a pattern's; a KeyError if it has none."""
+        """Replace a pattern's value. Raises KeyError if the pattern is not in the index."""
         table = self._tables[match]
         if uri not in table:
             raise KeyError(uri)
         table[uri] = value
-        self._forget(match, uri)
+        self._invalidate(match, uri)
         if match == WILDCARD:
-            self._fork(uri).value = value
+            self._node_for(uri).value = value
 
     def remove(self, match: str, uri: str) -> None:
-        """Take the value of a pattern away; a KeyError if it has none."""
+        """Remove a pattern. Raises KeyError if it is not in the index."""
         del self._tables[match][uri]
-        self._forget(match, uri)
+        self._invalidate(match, uri)
         if match == PREFIX:
             self._count_length(len(uri), -1)
         elif match == WILDCARD:
             self._prune(uri)
 
     def remove_all(self, patterns: Iterable[tuple[str, str]]) -> None:
-        """Take the values of many (match, pattern) away, faster than one by one; a KeyError if one has none."""
+        """Remove many (match, pattern) pairs faster than `remove` would. Raises KeyError if one is missing."""
         exact = self._tables[EXACT]
         for match, uri in patterns:
             if match == EXACT:
                 del exact[uri]
             else:
                 self.remove(match, uri)
-        self._remembered.clear()
+        self._cache.clear()
 
     def match(self, uri: str) -> tuple[T, ...]:
-        """The values of all patterns that match a concrete URI, in the fixed order."""
-        matches = self._remembered.get(uri)
+        """Return the values of all patterns that match a concrete URI, most specific first. The result is cached."""
+        matches = self._cache.get(uri)
         if matches is None:
             matches = tuple(self._search(uri))
-            if len(self._remembered) >= _REMEMBERED_MAX:
-                self._remembered.clear()
-            self._remembered[uri] = matches
+            if len(self._cache) >= _MATCH_CACHE_MAX:
+                self._cache.clear()
+            self._cache[uri] = matches
         return matches
 
     def matching(self, uri: str) -> tuple[T, ...]:
-        """`match(uri)`; not remembered, for URIs that are asked for once."""
+        """Return the same as `match` without caching it. Use this for URIs that are looked up only once."""
         return tuple(self._search(uri))
 
     def first(self, uri: str) -> T | None:
-        """The first of `match(uri)`; not remembered, for those who remember what they make of it."""
+        """Return the value of the most specific pattern that matches the URI, or None. The result is not cached."""
         return next(self._search(uri), None)
 
     def narrowest(self, uri: str) -> list[T]:
-        """The values of the patterns that match, without each that covers all that another one of them does, and more.
+        """Return the values of the matching patterns, except patterns that strictly contain another matching pattern.
 
-        In the order of `match`, and not remembered, for those who remember what they make of it.
+        The order is that of `match`. The result is not cached.
         """
         exact = self._tables[EXACT].get(uri)
         wildcards = self._narrowest_wildcards(uri) if self._tables[WILDCARD] else ()
-        if exact is not None:  # only a wildcard pattern without a gap covers as little
-            return [exact, *(value for begun, value in wildcards if begun == len(uri))]
+        if exact is not None:  # only a wildcard pattern without an empty component is equally narrow
+            return [exact, *(value for fixed, value in wildcards if fixed == len(uri))]
         prefixes = self._tables[PREFIX]
         for length in self._lengths:
             if length <= len(uri) and (value := prefixes.get(uri[:length])) is not None:
                 if not wildcards:
                     return [value]
                 values = [value for _, value in wildcards]
-                return values if any(begun >= length for begun, _ in wildcards) else [value, *values]
+                return values if any(fixed >= length for fixed, _ in wildcards) else [value, *values]
         return [value for _, value in wildcards]
 
     def _narrowest_wildcards(self, uri: str) -> Sequence[tuple[int, T]]:
-        """Likewise among wildcard patterns alone, each behind the length of what all its matches begin with."""
+        """Return (length of the literal prefix, value) for each of the narrowest matching wildcard patterns."""
         components = uri.split(".")
-        forks = [(self._tree, 0)]  # that fit so far, with their literal components as bits, the last one lowest
+        nodes = [(self._tree, 0)]  # (matching node, bit mask of literal components with the last one lowest)
         for component in components:
-            deeper = []
-            for fork, literal in forks:
-                if (following := fork.next.get(component)) is not None:
-                    deeper.append((following, 2 * literal + 1))
-                if (following := fork.next.get("")) is not None:
-                    deeper.append((following, 2 * literal))
-            if not deeper:
+            children = []
+            for node, literal in nodes:
+                if (child := node.next.get(component)) is not None:
+                    children.append((child, 2 * literal + 1))
+                if (child := node.next.get("")) is not None:
+                    children.append((child, 2 * literal))
+            if not children:
                 return ()
-            forks = deeper
-        found = [(literal, fork.value) for fork, literal in forks if fork.value is not None]
+            nodes = children
+        found = [(literal, node.value) for node, literal in nodes if node.value is not None]
         if len(found) > 1:
             found = [each for each in found if not any(each[0] | other == other != each[0] for other, _ in found)]
-        return [(_begun(components, literal), value) for literal, value in found]
+        return [(_literal_prefix_length(components, literal), value) for literal, value in found]
 
     def _search(self, uri: str) -> Iterator[T]:
         exact = self._tables[EXACT].get(uri)
@@ -238,21 +238,21 @@ class PatternIndex(Generic[T]):
     def _search_tree(self, components: list[str]) -> Iterator[T]:
         stack = [(self._tree, 0)]
         while stack:
-            fork, depth = stack.pop()
+            node, depth = stack.pop()
             if depth == len(components):
-                if fork.value is not None:
-                    yield fork.value
+                if node.value is not None:
+                    yield node.value
                 continue
-            # The stack is served from its end: the literal component goes last, so that it comes first.
+            # Push the literal component last, so that it is visited first.
             for component in ("", components[depth]):
-                if (deeper := fork.next.get(component)) is not None:
-                    stack.append((deeper, depth + 1))
+                if (child := node.next.get(component)) is not None:
+                    stack.append((child, depth + 1))
 
-    def _forget(self, match: str, uri: str) -> None:
+    def _invalidate(self, match: str, uri: str) -> None:
         if match == EXACT:
-            self._remembered.pop(uri, None)
+            self._cache.pop(uri, None)
         else:
-            self._remembered.clear()
+            self._cache.clear()
 
     def _count_length(self, length: int, change: int) -> None:
         count = self._lengths.get(length, 0) + change
@@ -264,11 +264,11 @@ class PatternIndex(Generic[T]):
             self._lengths[length] = count
             self._lengths = dict(sorted(self._lengths.items(), reverse=True))
 
-    def _fork(self, uri: str) -> _Fork[T]:
-        fork = self._tree
+    def _node_for(self, uri: str) -> _Node[T]:
+        node = self._tree
         for component in uri.split("."):
-            fork = fork.next.setdefault(component, _Fork())
-        return fork
+            node = node.next.setdefault(component, _Node())
+        return node
 
     def _prune(self, uri: str) -> None:
         path = [self._tree]
@@ -276,8 +276,8 @@ class PatternIndex(Generic[T]):
         for component in components:
             path.append(path[-1].next[component])
         path[-1].value = None
-        for fork, component in zip(reversed(path[:-1]), reversed(components), strict=True):
-            deeper = fork.next[component]
-            if deeper.next or deeper.value is not None:
+        for node, component in zip(reversed(path[:-1]), reversed(components), strict=True):
+            child = node.next[component]
+            if child.next or child.value is not None:
                 return
-            del fork.next[component]
+            del node.next[component]

@@ -1,4 +1,4 @@
-"""SortedUris: many URIs, of which those that begin alike are found without a look at the others."""
+"""A sorted set of URIs with fast lookup by prefix."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from itertools import islice
 from operator import itemgetter
 from typing import Final
 
-_PART_MAX: Final = 2000  # URIs in one list: so many are moved for a new one at most
+_PART_MAX: Final = 2000  # URIs per list, which limits how many an insertion moves
 _first: Final = itemgetter(0)
 
 
 class SortedUris:
-    """A sorted set, in several lists of which none is empty."""
+    """A sorted set, stored as several non-empty sorted lists."""
 
     __slots__ = ("_parts",)
 
@@ -20,11 +20,11 @@ class SortedUris:
         self._parts: Final[list[list[str]]] = []
 
     def add(self, uri: str) -> None:
-        """Add one that is not there yet."""
+        """Add a URI, which must not be in the set yet."""
         if not self._parts:
             self._parts.append([uri])
             return
-        at = self._place(uri)
+        at = self._part_index(uri)
         part = self._parts[at]
         insort(part, uri)
         if len(part) > _PART_MAX:
@@ -32,23 +32,23 @@ class SortedUris:
             self._parts[at : at + 1] = [part[:half], part[half:]]
 
     def remove(self, uri: str) -> None:
-        """Take one away that is there."""
-        at = self._place(uri)
+        """Remove a URI, which must be in the set."""
+        at = self._part_index(uri)
         part = self._parts[at]
         del part[bisect_left(part, uri)]
         if not part:
             del self._parts[at]
 
-    def beginning_with(self, beginning: str) -> list[str]:
-        """Those that begin so, in order."""
+    def beginning_with(self, prefix: str) -> list[str]:
+        """Return the URIs that start with the given string, in sorted order."""
         found: list[str] = []
-        for part in islice(self._parts, self._place(beginning), None):
-            end = bisect_right(part, beginning, key=itemgetter(slice(len(beginning))))
-            found += part[bisect_left(part, beginning) : end]
+        for part in islice(self._parts, self._part_index(prefix), None):
+            end = bisect_right(part, prefix, key=itemgetter(slice(len(prefix))))
+            found += part[bisect_left(part, prefix) : end]
             if end < len(part):
                 break
         return found
 
-    def _place(self, uri: str) -> int:
-        """Of the list where it is, or would be."""
+    def _part_index(self, uri: str) -> int:
+        """Return the index of the list that contains the URI, or would contain it."""
         return max(0, bisect_right(self._parts, uri, key=_first) - 1)

@@ -1,6 +1,6 @@
-"""The names of a node's workers: processes that share its clients, each of them a member of the cluster.
+"""Name a node's workers: the processes that share its clients, each of which is a member of the cluster.
 
-The first has the name of the node. The others have one that certificates can carry, too.
+The first worker has the node's name. Worker N is called `worker-N.NODE`, which is also valid in a certificate.
 """
 
 from __future__ import annotations
@@ -9,42 +9,42 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-VOTERS: Final = 3  # of a node that is a cluster by itself; if fewer workers serve, one more only votes
-_AT_SOCKET: Final = re.compile(r"worker-[0-9]+:1")
-_FURTHER: Final = re.compile(r"worker-(?:[2-9]|[1-9][0-9])\.(.+)", re.DOTALL)
+VOTERS: Final = 3  # in a standalone node with workers; if it has only two, an extra process just votes
+_PLACEHOLDER_ADDRESS: Final = re.compile(r"worker-[0-9]+:1")
+_WORKER_NAME: Final = re.compile(r"worker-(?:[2-9]|[1-9][0-9])\.(.+)", re.DOTALL)
 
 
 def worker_name(node: str, number: int) -> str:
-    """Of the worker with that number; they count from 1."""
+    """Return the member name of a node's worker. Workers are numbered from 1."""
     return node if number == 1 else f"worker-{number}.{node}"
 
 
 def node_of(name: str) -> str:
-    """The node to which a member belongs: it is that itself, or one of its workers."""
-    found = _FURTHER.fullmatch(name)
+    """Return the name of the node that a member belongs to. The member may be a worker or the node itself."""
+    found = _WORKER_NAME.fullmatch(name)
     return found[1] if found else name
 
 
 def number_of(name: str) -> int:
-    """Of the worker that has this name."""
-    return int(name.partition(".")[0].removeprefix("worker-")) if _FURTHER.fullmatch(name) else 1
+    """Return the worker number in a member name. The node's own name is worker 1."""
+    return int(name.partition(".")[0].removeprefix("worker-")) if _WORKER_NAME.fullmatch(name) else 1
 
 
 def socket_address(number: int) -> str:
-    """What the cluster knows of a worker that only others of its node reach, at a socket; nobody listens there."""
+    """Return the placeholder address of a worker that only its own node can reach, through a Unix socket."""
     return f"worker-{number}:1"
 
 
 def shown_address(address: str) -> str:
-    """That of a node; empty if other nodes cannot reach it."""
-    return "" if _AT_SOCKET.fullmatch(address) else address
+    """Return a member's address for display, or an empty string if it is a worker's placeholder address."""
+    return "" if _PLACEHOLDER_ADDRESS.fullmatch(address) else address
 
 
 def has_workers(names: Iterable[str]) -> bool:
-    """Whether a node of which members have these names has several workers."""
+    """Return True if any of these member names belongs to a node's second or later worker."""
     return any(node_of(name) != name for name in names)
 
 
 def nodes_in(names: Iterable[str]) -> list[str]:
-    """The nodes to which members of these names belong, each once, in the same order."""
+    """Return the names of the nodes that these members belong to, in order and without duplicates."""
     return list(dict.fromkeys(map(node_of, names)))

@@ -31,7 +31,7 @@ def test_while_another_process_holds_it_there_is_no_certificate(tmp_path: Path) 
     first.add(1)
     with capturedLogs() as logs:
         second = IncarnationLock(tmp_path, "a")
-    assert [line["reason"] for line in logs] == ["another process has it"]
+    assert [line["reason"] for line in logs] == ["another process holds the lock"]
     assert second.predecessors == ()
     second.add(2)
     second.close()
@@ -69,5 +69,7 @@ def test_what_is_no_incarnation_is_left_out(tmp_path: Path) -> None:
 
 
 def test_a_folder_that_is_not_there_is_told(tmp_path: Path) -> None:
-    with pytest.raises(StartError, match=r"node.run_dir: .*No such file or directory; let the node's user write"):
+    with pytest.raises(
+        StartError, match=r"node.run_dir: .*No such file or directory; give the node's user write access"
+    ):
         IncarnationLock(tmp_path / "nowhere", "a")

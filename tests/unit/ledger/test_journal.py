@@ -217,7 +217,7 @@ def test_a_changed_octet_ends_the_file_there(tmp_path: Path) -> None:
     with capturedLogs() as logs:
         later = Process(tmp_path)
     assert [one.publication for one in content(later.machine)[0]] == [1]
-    assert any("not written whole" in line["log_format"] for line in logs)
+    assert any("incomplete write" in line["log_format"] for line in logs)
     later.end()
 
 
@@ -473,8 +473,8 @@ def test_a_folder_stays_taken_while_the_disk_hangs(tmp_path: Path, monkeypatch: 
     node.keep(retained(1))
     with capturedLogs() as logs:
         node.end()
-    assert [line["failure"] for line in logs] == ["the disk takes too long"]
-    with pytest.raises(StartError, match="another process has the folder"):
+    assert [line["failure"] for line in logs] == ["the disk is too slow"]
+    with pytest.raises(StartError, match="another process is using the directory"):
         Process(tmp_path)
     released.append(True)
     monkeypatch.undo()
@@ -487,7 +487,7 @@ def test_a_folder_stays_taken_while_the_disk_hangs(tmp_path: Path, monkeypatch: 
 
 def test_two_processes_cannot_have_one_folder(tmp_path: Path) -> None:
     node = Process(tmp_path)
-    with pytest.raises(StartError, match="another process has the folder"):
+    with pytest.raises(StartError, match="another process is using the directory"):
         Process(tmp_path)
     node.end()
     Process(tmp_path).end()
@@ -497,7 +497,7 @@ def test_two_processes_cannot_have_one_folder(tmp_path: Path) -> None:
     ("found", "sentence"),
     [
         (b"wampha journal 2\nsomething", "a newer release wrote it"),
-        (b"my diary\n", "it is no journal of wampha"),
+        (b"my diary\n", "it is not a Wampha journal"),
     ],
 )
 def test_a_file_that_cannot_be_read_is_left_as_it_is(tmp_path: Path, found: bytes, sentence: str) -> None:
@@ -512,13 +512,13 @@ def test_a_process_without_a_thread_for_it_does_not_start(tmp_path: Path, monkey
         raise RuntimeError("can't start new thread")
 
     monkeypatch.setattr(Thread, "start", refuse)
-    with pytest.raises(StartError, match="can't start new thread; allow this process more tasks"):
+    with pytest.raises(StartError, match="can't start new thread; raise this process's limit on threads"):
         Process(tmp_path)
 
 
 def test_a_folder_that_cannot_be_made_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
-    with pytest.raises(StartError, match=r"node\.data_dir: the folder .*/file cannot be used"):
+    with pytest.raises(StartError, match=r"node\.data_dir: cannot use the directory .*/file: "):
         Process(tmp_path / "file")
 
 

@@ -113,6 +113,12 @@ def test_it_ticks_until_it_is_stopped() -> None:
     assert not ledger.serving()
 
 
+def test_repr_shows_the_state() -> None:
+    ledger, _, _ = a_ledger()
+    ledger.start()
+    assert repr(ledger) == "<LocalLedger a serving=True applied=1>"
+
+
 def test_leaving_is_done_at_once() -> None:
     ledger, events, _ = a_ledger()
     ledger.start()

@@ -1,4 +1,4 @@
-"""Nothing in the ledger reads or writes a pickle (repair 8)."""
+"""Nothing in the ledger reads or writes a pickle (D11)."""
 
 from __future__ import annotations
 

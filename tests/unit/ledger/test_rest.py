@@ -55,6 +55,13 @@ def test_leases_are_prolonged_without_a_look_at_the_whole_ledger(turns: Counter[
     assert all(turns[host.name] for host in world.alive)
 
 
+def test_repr_shows_the_state() -> None:
+    leader = a_cluster().leader
+    name, term, index = leader.name, leader.engine.term, leader.engine.applied
+    assert repr(leader.ledger) == f"<RaftLedger {name} serving=True applied={index} safe={index}>"
+    assert repr(leader.engine) == f"<Engine term={term} leader={name} applied={index} committed={index}>"
+
+
 def test_who_falls_silent_is_missed(turns: Counter[str]) -> None:
     world = a_cluster()
     silent = world.followers[0]

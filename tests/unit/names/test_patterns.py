@@ -80,7 +80,7 @@ def test_memory_of_matches_is_bounded() -> None:
     index = index_of((PREFIX, ""))
     for number in range(25_000):
         index.match(f"topic{number}")
-    assert len(index._remembered) <= 10_000
+    assert len(index._cache) <= 10_000
 
 
 def test_a_deep_uri_among_many_wildcards_visits_each_pattern_at_most_once_per_component() -> None:

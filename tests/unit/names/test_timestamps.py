@@ -45,5 +45,5 @@ def test_all_forms_are_read(text: str, instant: float) -> None:
     ],
 )
 def test_anything_else_is_none(text: str) -> None:
-    with pytest.raises(ValueError, match="no"):
+    with pytest.raises(ValueError, match=r"format is not|no such"):
         read_instant(text)

@@ -33,11 +33,11 @@ def test_strict_rules_refuse_what_loose_ones_accept(uri: str) -> None:
 @pytest.mark.parametrize(
     ("rules", "uri", "fault"),
     [
-        (LOOSE, "my topic", "it may have no space and no #"),
-        (LOOSE, "com..topic", "nothing is before, behind or between its dots"),
-        (LOOSE, "", "nothing is before, behind or between its dots"),
-        (STRICT, "com.MyApp", "it may have only a-z, 0-9, _ and dots here"),
-        (STRICT, "com.", "nothing is before, behind or between its dots"),
+        (LOOSE, "my topic", "it must not contain whitespace or #"),
+        (LOOSE, "com..topic", "it has an empty component"),
+        (LOOSE, "", "it has an empty component"),
+        (STRICT, "com.MyApp", "this realm allows only a-z, 0-9, _ and dots"),
+        (STRICT, "com.", "it has an empty component"),
     ],
 )
 def test_a_refusal_says_what_is_wrong_with_the_uri(rules: UriRules, uri: str, fault: str) -> None:

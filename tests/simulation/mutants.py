@@ -470,7 +470,7 @@ def _answers_without_memory_count(original: Any, self: RaftMember, peer: str, bo
     original(self, peer, body, recovering and not isinstance(body, Answer))
 
 
-@_wrapped("41-pings", RaftMember, "answer")
+@_wrapped("41-pings", RaftMember, "on_ping")
 def _echoes_without_memory_count(original: Any, self: RaftMember, owner: Any, ping: Ping) -> Any:
     return original(self, owner, msgspec.structs.replace(ping, recovering=False))
 

@@ -20,6 +20,7 @@ _GREETING: Final = (
 OTHER_HTTP: Final = "WebSocket needs HTTP/1.1. An nginx in between needs `proxy_http_version 1.1;`."
 
 _TARGET: Final = re.compile(r"^(?:https?://[^/?]*)?([^?]*).*", re.IGNORECASE)
+_LENGTH: Final = re.compile(rb"\r\n(transfer-encoding|content-length)([ \t]*:[^\r\n]*)")
 _WEBSOCKET: Final = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, section 1.3
 
 
@@ -40,6 +41,12 @@ def greeting(here: bool, subprotocols: Iterable[str], status: int = HTTPStatus.U
 def path_of(request_line: str) -> str:
     """The path that a request asks for, by its first line of three words; it may name the server, too."""
     return _TARGET.sub(r"\1", request_line.split()[1]) or "/"
+
+
+def has_doubtful_length(head: bytes) -> bool:
+    """Return True if a request's `Transfer-Encoding` is not a single `chunked` without a length (RFC 9112, 6.3)."""
+    found = [(name, rest.removeprefix(b":").strip(b" \t")) for name, rest in _LENGTH.findall(head.lower())]
+    return any(name == b"transfer-encoding" for name, _ in found) and found != [(b"transfer-encoding", b"chunked")]
 
 
 def answer(status: int, sentence: str, headers: Iterable[tuple[str, str]] = ()) -> bytes:

@@ -42,7 +42,17 @@ from wampha.transport.frames import (
     whole_binary,
     whole_text,
 )
-from wampha.transport.http_responses import OTHER_HTTP, PASS_ON, PATHS, answer, denial, greeting, path_of, switching
+from wampha.transport.http_responses import (
+    OTHER_HTTP,
+    PASS_ON,
+    PATHS,
+    answer,
+    denial,
+    greeting,
+    has_doubtful_length,
+    path_of,
+    switching,
+)
 from wampha.transport.liveness import through_proxy
 from wampha.transport.told_client import ForwardingError
 
@@ -137,6 +147,9 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         head = _NO_ORIGIN.sub(b"", EXTENSIONS.sub(b"", head)) + end
         request = self.factory.known_requests.like(head)
         if request is None:
+            if has_doubtful_length(head):
+                self.failHandshake("Transfer-Encoding must be a single `chunked`, without Content-Length.")
+                return
             self.data = head + rest
             super().processHandshake()
             for name in REQUEST_ATTRIBUTES:

@@ -41,7 +41,6 @@ class Channel(HttpChannel):
     was_reset = False  # whether it has ended without an orderly end
     _dataBuffer: list[bytes]  # noqa: N815 - Twisted's name; input that waits for the current answer
     _successor: Any = None  # the WebSocket connection that has the transport now
-    _deaf = False  # whether nothing is read any more
     _last = False  # whether the connection closes behind the present request
 
     def __init__(self, site: Any, service: Service) -> None:
@@ -128,13 +127,11 @@ class Channel(HttpChannel):
         """A part of a body, or what follows a request."""
         if self._successor is not None:
             self._successor.dataReceived(data)
-        elif not self._deaf:
+        else:
             super().rawDataReceived(data)
 
     def lineReceived(self, line: bytes) -> None:  # noqa: N802 - Twisted's name
         """A line of a head; the first one of a request makes it."""
-        if self._deaf:
-            return
         there, line = len(self.requests), origin_form(line)
         super().lineReceived(line)
         if len(self.requests) > there:

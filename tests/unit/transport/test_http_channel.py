@@ -1,9 +1,15 @@
-"""Addresses in the first line of a request."""
+"""Addresses in the first line of a request, and the length of its body."""
 
 from __future__ import annotations
 
+import re
+from typing import Any
+
 import pytest
 
+from tests.support.transports import websocket_request
+from tests.support.website import Website
+from tests.unit.observe.test_http import Served
 from wampha.transport.http_channel import origin_form
 
 
@@ -25,3 +31,53 @@ def test_an_address_that_names_the_server_means_its_path(line: str, means: str) 
 )
 def test_other_lines_stay(line: str) -> None:
     assert origin_form(line.encode()) == line.encode()
+
+
+DOUBTFUL = [
+    "Transfer-Encoding: chunked\r\nTransfer-Encoding: identity",
+    "Transfer-Encoding: identity\r\nTransfer-Encoding: chunked",
+    "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked",
+    "Transfer-Encoding: chunked, identity",
+    "Transfer-Encoding: gzip, chunked",
+    "transfer-encoding: Identity",
+    "Transfer-Encoding:",
+    "Transfer-Encoding : chunked",
+    "Transfer-Encoding: identity\r\nContent-Length: 5",
+    "Content-Length: 5\r\nTransfer-Encoding: chunked",
+]
+
+
+@pytest.mark.parametrize("server", ["paths", "monitoring"])
+@pytest.mark.parametrize(
+    ("version", "headers", "status"),
+    [
+        *(("1.1", headers, b"400") for headers in DOUBTFUL),
+        ("1.0", "Transfer-Encoding: chunked", b"400"),
+        ("1.1", "Transfer-Encoding:\tChunked ", b"200"),
+    ],
+)
+def test_a_body_of_doubtful_length_is_refused(server: str, version: str, headers: str, status: bytes) -> None:
+    paths = server == "paths"
+    line: Any = Website({"path": "/hello", "type": "json", "value": 1}).connect() if paths else Served().connect()
+    line.loseConnection = lambda: None  # as with TLS, input still arrives after the close
+    send = line.send if paths else line.protocol.dataReceived
+    send(f"GET /hello HTTP/{version}\r\n{headers}\r\nHost: a\r\n\r\n0\r\n\r\n".encode())
+    assert re.findall(rb"HTTP/1.. (\d+)", line.taken() if paths else line.value()) == [status]
+
+
+@pytest.mark.parametrize(
+    ("headers", "status"), [*((each, 400) for each in DOUBTFUL), ("Transfer-Encoding: chunked", 101)]
+)
+def test_a_handshake_of_doubtful_length_is_refused(headers: str, status: int) -> None:
+    browser = Website({"path": "/ws", "type": "websocket"}).connect()
+    browser.send(websocket_request("wamp.2.json", "/ws", headers))
+    assert browser.answer().status == status
+
+
+@pytest.mark.parametrize("path", ["/ws?{}", "/{}", "/api/{}", "/api?{}"])
+def test_a_byte_beyond_ascii_in_a_handshake_is_no_server_error(path: str) -> None:
+    site = Website({"path": "/api", "type": "proxy", "url": "http://127.0.0.1:3000"})
+    for byte in (b"\x7f", b"\x80", b"\x85", b"\xa0", b"\xb0", b"\xff"):
+        browser = site.connect()
+        browser.send(websocket_request("wamp.2.json", path).replace(b"{}", byte))
+        assert browser.answer().status in (101, 400, 404), byte

@@ -25,6 +25,7 @@ process_one.heed_stop()
 from wampha import __version__
 from wampha.clock import ReactorClock, steady
 from wampha.config.load import ConfigFile, Loaded, development
+from wampha.config.private_files import PrivateFiles
 from wampha.errors import ConfigError, StartError
 from wampha.filewatch import FileWatch, Stamps, marks_of
 from wampha.logger import Logger
@@ -36,7 +37,7 @@ from wampha.node.run_dir import make_run_dir
 from wampha.node.signals import let_through, stop, stop_once
 from wampha.node.systemd import Reports, manager
 from wampha.node.terminal import Terminal, own_terminal
-from wampha.node.twistd_files import try_files
+from wampha.node.twistd_files import pass_to_workers, process_files, try_files
 from wampha.observe import log_file, system_log
 from wampha.observe.admin import Admin
 from wampha.observe.logs import Logs
@@ -88,9 +89,14 @@ def makeService(options: Options) -> Service:  # noqa: N802 - the name that twis
     except StartError as error:
         sys.stderr.write(f"wampha cannot start: {error}\n")
         raise SystemExit(1) from None
+    own_files = process_files(getattr(options, "parent", None) or {})
+    if file:
+        file.private |= PrivateFiles.named(own_files)
     worker = _worker()
     if worker and file:
-        return NodeService(worker.begin(file), worker.file(file), before, worker=worker)
+        loaded = worker.begin(file)
+        file.private |= PrivateFiles.of(worker.as_node(loaded.settings))  # the file may have changed since the start
+        return NodeService(loaded, worker.file(file), before, worker=worker)
     try:
         loaded = file.read() if file else Loaded(development())
     except ConfigError as error:
@@ -102,6 +108,7 @@ def makeService(options: Options) -> Service:  # noqa: N802 - the name that twis
         from wampha.node.workers.service import WorkersService, count_of  # noqa: PLC0415 - most nodes are one process
 
         if (count := count_of(loaded.settings)) > 1:
+            pass_to_workers(own_files)
             return WorkersService(loaded, count, _again(options), stop_after_s=options["shutdownafter"])
     return NodeService(loaded, file, before, stop_after_s=options["shutdownafter"])
 
@@ -238,7 +245,7 @@ class NodeService(Service):
                 compared=self._worker.as_node if self._worker else lambda settings: settings,
                 decoy_key=self._worker.decoy_key if self._worker else None,
                 read=self._file.read if self._file else None,
-                files=lambda: self._file.files if self._file else (),
+                files=lambda: self._file.private if self._file else PrivateFiles(),
                 show=self._logs.configure,
                 log_lines_lost=self._log_lines_lost,
             )

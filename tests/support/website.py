@@ -10,6 +10,7 @@ from twisted.internet.address import IPv4Address
 
 from tests.support.core import Node
 from tests.support.transports import Bench, RecordingTransport
+from wampha.config.private_files import PrivateFiles
 from wampha.config.schema import ListenerSettings
 from wampha.node.entries import Entries
 from wampha.transport.connection_limits import DescriptorReserve
@@ -84,7 +85,7 @@ class Website:
         entries = Entries(bytes(32)).add(settings, self.bench.limits)
         self.services = {path: self.bench.serve(entry) for path, entry in entries.items() if path is not None}
         self.descriptors = DescriptorReserve(descriptors=100, limits=self.bench.limits, counters=self.bench.counters)
-        self.private_files: set[Path] = set()
+        self.private_files = PrivateFiles()
         self.server = web_server(
             settings,
             service=self.bench.service,

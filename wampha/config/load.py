@@ -19,7 +19,8 @@ from wampha.config import access_warnings, consistency, error_messages, lookalik
 from wampha.config.archives import flaws
 from wampha.config.components import Program, obstacles
 from wampha.config.crossbar.file import NAMES, is_node, is_node_file
-from wampha.config.paths import ArchivePath, ResourcePath, WsgiPath
+from wampha.config.paths import ArchivePath, ResourcePath, StaticPath, WsgiPath
+from wampha.config.private_files import PrivateFiles
 from wampha.config.schema import Settings
 from wampha.config.tls import ClusterTls, Tls
 from wampha.config.yaml_document import Document, PathInFile, is_open, plain, read
@@ -29,8 +30,8 @@ from wampha.tls import CertificateError, out_of_date
 from wampha.transport.tls import context_of
 
 _PROGRAMS: Final = ("wsgi", "resource")  # the types of paths behind which programs run
-_FOLDER: Final = "directory"  # the key of a folder whose files are served
-_FILES: Final = (_FOLDER, "archive")  # keys of what is served
+_FILES: Final = ("directory", "archive")  # keys of what is served
+_NAMED: Final = 8  # files that one warning names
 _NOT_TEXT: Final = ("int_type", "float_type", "bool_type")  # what a text may stand for: of a reference, or in quotes
 
 
@@ -41,6 +42,7 @@ class Loaded(NamedTuple):
     warnings: tuple[str, ...] = ()  # what can be used, but is hardly meant; as the problems of a ConfigError
     files: frozenset[Path] = frozenset()  # the file and those that it names, certificates too
     remarks: tuple[str, ...] = ()  # what is good to know, and nothing to mend
+    private: PrivateFiles = PrivateFiles()  # never served; includes `files`
 
 
 def load(path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ) -> Settings:
@@ -82,6 +84,7 @@ def check(document: Document, folder: Path, *, converted: bool = False) -> Loade
     """
     document.data = _placed(document, folder)
     settings = _validate(document)
+    private = PrivateFiles.named(document.files)
     consistency.report(document)
     lookalikes.report(document, variables=not converted)
     if settings is not None:
@@ -95,11 +98,13 @@ def check(document: Document, folder: Path, *, converted: bool = False) -> Loade
         for section, program in _programs(settings):
             for key, sentence in obstacles(program):
                 document.warn((*section, key), sentence)
+        private |= PrivateFiles.of(settings)
+        _try_directories(document, settings, private)
         _try_archives(document, settings)
-        access_warnings.report(document, settings)
     document.raise_problems()
     assert settings is not None
-    return Loaded(settings, document.warning_lines(), files=frozenset(document.files))
+    access_warnings.report(document, settings)  # it needs consistent settings
+    return Loaded(settings, document.warning_lines(), files=frozenset(document.files), private=private)
 
 
 def _programs(settings: Settings) -> Iterator[tuple[PathInFile, Program]]:
@@ -130,7 +135,7 @@ def _placed(document: Document, folder: Path) -> Any:
     data = document.data
     for section, given in consistency.select(data, "listeners", consistency.EACH, "paths", consistency.EACH):
         if isinstance(given, dict):
-            data = _replaced(data, section, _path_placed(document, section, given, folder))
+            data = _replaced(data, section, _path_placed(given, folder))
     for path, name in list(consistency.select(data, "node", "data_dir")):
         if isinstance(name, str) and name:
             data = _replaced(data, path, str(folder.absolute() / name))
@@ -156,12 +161,10 @@ def _placed(document: Document, folder: Path) -> Any:
     return data
 
 
-def _path_placed(document: Document, section: PathInFile, given: dict[str, Any], folder: Path) -> dict[str, Any]:
+def _path_placed(given: dict[str, Any], folder: Path) -> dict[str, Any]:
     if given.get("type") in _PROGRAMS:
         return _component_placed(given, folder)
     files = {key: str(folder / given[key]) for key in _FILES if isinstance(given.get(key), str) and given[key]}
-    if _FOLDER in files:
-        _warn_of_folder(document, (*section, _FOLDER), Path(files[_FOLDER]))
     return given | files
 
 
@@ -200,16 +203,24 @@ def _certificates_of(router: Any) -> Iterator[Path]:
         yield from (Path(each) for each in given if isinstance(each, str))
 
 
-def _warn_of_folder(document: Document, path: PathInFile, directory: Path) -> None:
-    """A folder whose files are served is there, and was not meant for something else."""
-    if not os.path.isdir(directory):  # a Path raises an error if this user may not look
-        document.warn(path, f"there is no folder {directory}; until there is one, requests are answered by 404")
-    elif Path(document.file).resolve().is_relative_to(directory.resolve()):
-        document.warn(
-            path,
-            "has this configuration in it; that, private keys and names with a dot in front are not served, but all "
-            "else is: a folder of its own is safer",
-        )
+def _try_directories(document: Document, settings: Settings, private: PrivateFiles) -> None:
+    """Warn if a served directory is missing, or contains files of the node."""
+    for index, listener in enumerate(settings.listeners):
+        for at, path in enumerate(listener.paths):
+            if not isinstance(path, StaticPath):
+                continue
+            key = ("listeners", index, "paths", at, "directory")
+            if not os.path.isdir(path.directory):
+                document.warn(
+                    key, f"there is no folder {path.directory}; until there is one, requests are answered by 404"
+                )
+            elif names := private.inside(path.directory):
+                more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
+                document.warn(
+                    key,
+                    f"has files of the node in it: {', '.join(names[:_NAMED])}{more}. These are not served, but other "
+                    "files beside them are. Give the pages their own directory",
+                )
 
 
 def _try_archives(document: Document, settings: Settings) -> None:
@@ -290,6 +301,8 @@ class ConfigFile:
     def __init__(self, path: str | os.PathLike[str], read: Callable[[Path], Loaded] = examine) -> None:
         """`read` is `examine`, or what does the same for files of another form."""
         self.files: frozenset[Path] = frozenset((Path(path),))
+        # It only grows: a file stays secret when a reload drops it, and some settings apply until a restart.
+        self.private = PrivateFiles.named(self.files)
         self._path: Final = Path(path)
         self._read: Final = read
 
@@ -299,12 +312,14 @@ class ConfigFile:
             loaded = self._read(self._path)
         except ConfigError as error:
             self.files = self.files | error.files
+            self.private |= PrivateFiles.named(error.files)
             raise
         self.files = loaded.files
+        self.private |= loaded.private
         return loaded
 
     def seen_as(self, change: Callable[[Loaded], Loaded]) -> ConfigFile:
         """The same file, of which `change` makes something else whenever it was read."""
         seen = ConfigFile(self._path, lambda path: change(self._read(path)))
-        seen.files = self.files
+        seen.files, seen.private = self.files, self.private
         return seen

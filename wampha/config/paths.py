@@ -154,7 +154,7 @@ class StaticPath(FilesPath):
     """Files of a folder.
 
     Never shown are names that begin with a dot, but `.well-known`, private keys (`.key`, `.pem`, `.priv`, `.p12`,
-    `.pfx`), this file and those that it names, and what a link leads to outside of the folder.
+    `.pfx`), the node's own files, and what a link leads to outside of the folder.
     """
 
     type: Literal["static"] = Field(description="files of a folder")

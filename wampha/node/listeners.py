@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from twisted.internet import defer
 
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.config.authentication import Auth
+from wampha.config.private_files import PrivateFiles
 from wampha.config.schema import ListenerSettings
 from wampha.limits import Limits
 from wampha.logger import Logger
@@ -62,7 +62,7 @@ class ClientListeners:
         reactor: Any,
         newcomers: Newcomers,
         opened: Callable[[], None] = lambda: None,
-        private_files: Callable[[], Collection[Path]] = frozenset,
+        private_files: Callable[[], PrivateFiles] = PrivateFiles,
         run_dir: str | None = None,
     ) -> None:
         """`name` is the node's, `linked` is asked before clients are let in (`Listeners`), `draw` gives random bytes.

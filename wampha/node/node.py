@@ -11,9 +11,8 @@ from __future__ import annotations
 import datetime
 import random
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
-from pathlib import Path
 from typing import Any, Final
 
 from twisted.internet import defer
@@ -25,6 +24,7 @@ from wampha.cluster.authorities import Admission
 from wampha.cluster.dialer import TcpEndpoints
 from wampha.config.difference import fingerprint
 from wampha.config.load import Loaded
+from wampha.config.private_files import PrivateFiles
 from wampha.config.schema import Settings
 from wampha.errors import StartError
 from wampha.ledger.pysyncobj_adapter import Options
@@ -78,7 +78,7 @@ class Node:
         options: Options | None = None,
         wall_ms: Callable[[], int] = wall_ms,
         read: Callable[[], Loaded] | None = None,
-        files: Callable[[], Collection[Path]] = frozenset,
+        files: Callable[[], PrivateFiles] = PrivateFiles,
         show: Callable[[str], None] = lambda level: None,
         log_lines_lost: Callable[[], int] = lambda: 0,
         endpoints: TcpEndpoints | None = None,
@@ -88,7 +88,7 @@ class Node:
     ) -> None:
         """Wire everything and start nothing; `chance` draws every identifier (default: the system's own source).
 
-        `read` reads the configuration file again, for `reload`; `files` are that one and those that it names. `show`
+        `read` reads the configuration file again, for `reload`; `files` returns those that are never served. `show`
         sets the level of the log, and `log_lines_lost` tells how many lines could not be written since one was.
         `endpoints` make the links to other nodes, and `compared` gives the settings that should be the same on those.
         With `fresh_ids` no subscription or registration has the id of one in a former cluster, as at a node alone; all

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Mapping
 from contextlib import suppress
@@ -10,6 +11,7 @@ from typing import Any, Final
 from wampha.errors import StartError
 
 _LOG: Final = "twistd.log"  # of a daemon that was not told another name
+_VARIABLE: Final = "WAMPHA_PROCESS_FILES"  # passes the files of a parent to its workers
 
 
 def try_files(twistd: Mapping[str, Any]) -> None:
@@ -21,6 +23,21 @@ def try_files(twistd: Mapping[str, Any]) -> None:
         _try("logfile", log, b"")
     if pid_file := twistd.get("pidfile"):
         _try("pidfile", pid_file, b"%d" % os.getpid())
+
+
+def process_files(twistd: Mapping[str, Any]) -> list[str]:
+    """Return the paths of the node's logs and pid file, including redirected output and those of a worker's parent."""
+    names = [twistd.get("logfile") or _LOG, twistd.get("pidfile")]
+    # `twistd` opens its log before it enters --rundir, and writes its pid file afterwards.
+    starts = (".", twistd.get("rundir") or ".")
+    files = [os.path.abspath(os.path.join(start, name)) for name in names if name for start in starts]
+    files += filter(os.path.isfile, (os.path.realpath(f"/proc/self/fd/{number}") for number in (1, 2)))
+    return [*files, *json.loads(os.environ.get(_VARIABLE, "[]"))]
+
+
+def pass_to_workers(files: list[str]) -> None:
+    """Make `process_files` return these in child processes too."""
+    os.environ[_VARIABLE] = json.dumps(files)
 
 
 def _try(option: str, path: str, content: bytes) -> None:

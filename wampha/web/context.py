@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
+from wampha.config.private_files import PrivateFiles
 from wampha.config.schema import ListenerSettings
 from wampha.limits import Limits
 from wampha.metrics import Counters
@@ -49,7 +49,7 @@ class WebContext:
     router: Router  # publishes and calls
     lease_gate: LeaseGate  # whether this node may serve WAMP now
     descriptors: Descriptors
-    private_files: Callable[[], Collection[Path]]  # the configuration, and the files that it names
+    private_files: Callable[[], PrivateFiles]  # never served; a reload may add some
     counters: Counters
     audit: Audit
     reactor: Reactor

@@ -5,11 +5,11 @@ from __future__ import annotations
 import mimetypes
 import os
 import stat
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
+from wampha.config.private_files import PrivateFiles, PrivateFilter
 from wampha.zip_archive import Readable
 
 INDEX: Final = "index.html"
@@ -80,21 +80,21 @@ class Files(Protocol):
 
 
 class PublicFiles:
-    """What may be seen below a folder.
+    """The public files of a directory, for one request.
 
-    A name is followed to its real place, behind all links: that must be below the folder, an ordinary file or a folder,
-    and neither hidden, nor a private key, nor one of the node's own files.
+    A name is followed through all links. Its target must be a regular file or a directory below this directory. It must
+    not be hidden, a private key, or one of the node's own files.
     """
 
-    def __init__(self, directory: str, private_files: Callable[[], Collection[Path]]) -> None:
-        self._directory: Final = directory
-        self._private_files: Final = private_files
+    def __init__(self, directory: str, private_files: PrivateFiles) -> None:
+        self._root: Final = os.path.realpath(directory)
+        self._private: Final = PrivateFilter(private_files, self._root)
 
     def find(self, names: Sequence[str]) -> Found | None:
         """The file or folder; None if there is none for clients."""
         if not all(map(is_public, names)):
             return None
-        root = os.path.realpath(self._directory)
+        root = self._root
         named = os.path.join(root, *names)
         try:
             os.stat(named)  # one question, where the next line has one for each step
@@ -103,26 +103,11 @@ class PublicFiles:
         except OSError:
             return None
         is_folder = stat.S_ISDIR(status.st_mode)
-        if os.path.commonpath((root, place)) != root or not (is_folder or self._is_public(place, status)):
+        is_plain = stat.S_ISREG(status.st_mode) and not place.lower().endswith(PRIVATE_KEYS)
+        if os.path.commonpath((root, place)) != root or not (is_folder or is_plain):
             return None
         below = () if place == root else os.path.relpath(place, root).split(os.sep)
-        return None if any(map(is_hidden, below)) else Found(place, is_folder)
-
-    def _is_public(self, place: str, status: os.stat_result) -> bool:
-        """Whether it is an ordinary file that is neither a private key nor the node's."""
-        return (
-            stat.S_ISREG(status.st_mode) and not place.lower().endswith(PRIVATE_KEYS) and not self._is_private(status)
-        )
-
-    def _is_private(self, status: os.stat_result) -> bool:
-        """By what the system tells files apart: one may have several names."""
-        for each in self._private_files():
-            try:
-                if os.path.samestat(os.stat(each), status):
-                    return True
-            except OSError:  # it is gone
-                continue
-        return False
+        return None if any(map(is_hidden, below)) or self._private.hides(place, status) else Found(place, is_folder)
 
     def names(self, names: Sequence[str]) -> Iterator[str]:
         """What may be seen in a folder, folders with a slash behind them; not more than fits a page."""

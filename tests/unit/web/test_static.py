@@ -13,6 +13,7 @@ import pytest
 from twisted.logger import capturedLogs
 
 from tests.support.website import Website, write_files
+from wampha.config.private_files import PrivateFiles
 from wampha.web import files
 
 
@@ -110,7 +111,7 @@ def test_nothing_is_shown_that_lies_there_by_chance(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as listening:
         listening.bind(str(root / "node.sock"))
         website = site(root, listing=True)
-        website.private_files.add(root / "config.yaml")
+        website.private_files = PrivateFiles.named([root / "config.yaml"])
         browser = website.connect()
         hidden = (
             "/.env", "/config.yaml", "/copy.txt", "/node.key", "/CERT.PEM", "/.git/config", "/%2Egit/config",

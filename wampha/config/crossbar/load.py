@@ -12,11 +12,13 @@ from wampha.config.crossbar.file import NODE_DIRECTORY, read_node, unread
 from wampha.config.crossbar.node import Conversion, convert, frozen
 from wampha.config.crossbar.variables import Variables
 from wampha.config.load import Loaded, check
+from wampha.config.private_files import PrivateFiles
 from wampha.config.yaml_document import Document
 from wampha.errors import ConfigError
 
 # One node has nobody to send its clients to, so they need not go one after the other; `docker stop` kills after 10 s.
 _DRAIN: Final = {"spread_s": 0.0, "answer_s": 1.0, "deadline_s": 8.0}
+_OWN_FILES: Final = ("node.pid", "node.log")  # `wampha start` and Crossbar.io write them in the node directory
 _TOLD: Final = "names a module crossbar,"  # the conversion says that it is a part of Crossbar, and what to do
 
 
@@ -41,6 +43,7 @@ def examine(
     document.conversion = conversion
     loaded = check(document, folder, converted=True)
     return loaded._replace(
+        private=loaded.private | PrivateFiles.named(folder / name for name in _OWN_FILES),
         warnings=(*loaded.warnings, *(f"{path}: {line}" for line in conversion.missing)),
         remarks=tuple(f"{path}: {line}" for line in (*unread(path), *conversion.different, *forgets)),
     )

@@ -1,0 +1,172 @@
+"""The node's own files, which no web path may serve. This module alone decides which they are.
+
+A file is compared by its identity on disk when it is requested. That covers links, and files that appear later.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import site
+import stat
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, fields
+from functools import cached_property
+from itertools import pairwise
+from pathlib import Path
+from typing import Any, Final
+
+from wampha.config.paths import ProgramPath
+from wampha.config.schema import Settings
+
+_PYTHON: Final = re.compile(r".*\.(py[cow]?|so)|__pycache__", re.DOTALL | re.IGNORECASE)
+# The node's names in `data_dir` and `run_dir`. They matter only if such a directory is itself the served one.
+_STATE: Final = re.compile(r"journal(\.(damaged|new))?|lock|.*\.incarnations|wampha-\w{8}")
+_COPY: Final = re.compile(r"[._~-]")  # follows the original's name in node.log.1, users.db-wal and config.yaml~
+_NUMBERED: Final = re.compile(r"[._-]\d[\d_-]*(?=\.log)")  # as in node.1.log
+_BEFORE_A_NAME: Final = re.compile(r"=|:///")  # as in --users=FILE and sqlite:///FILE
+_NAME_LENGTH: Final = 1024  # longer strings are taken for data
+# Each request looks up this many missing files of one program. Further ones are recognised by their name only.
+_MISSING_WATCHED: Final = 32
+
+_Identity = tuple[int, int]  # device and inode
+
+
+@dataclass(frozen=True)
+class PrivateFiles:
+    """Paths that are never served. They need not exist."""
+
+    files: frozenset[str] = frozenset()  # with their rotated and backup copies
+    guesses: frozenset[str] = frozenset()  # strings given to programs, which may name a file later
+    directories: frozenset[str] = frozenset()  # with everything below
+    import_roots: frozenset[str] = frozenset()  # their Python files, if the served directory includes the root
+    packages: frozenset[str] = frozenset()  # their Python files
+
+    def __or__(self, other: PrivateFiles) -> PrivateFiles:
+        return PrivateFiles(*(getattr(self, each.name) | getattr(other, each.name) for each in fields(self)))
+
+    @classmethod
+    def named(cls, files: Iterable[str | Path]) -> PrivateFiles:
+        """Return just these files."""
+        return cls(frozenset(map(str, files)))
+
+    @classmethod
+    def of(cls, settings: Settings) -> PrivateFiles:
+        """Return the files that the settings name. The loader adds the configuration file and its references."""
+        node, cluster = settings.node, settings.cluster
+        files = [os.path.join(node.data_dir, "journal")] if node.data_dir else []
+        files += [each.tls.key for each in (*settings.listeners, cluster) if each and each.tls]
+        for entry in (*settings.listeners, settings.monitoring):
+            files += re.findall(r":privateKey=([^:]+)", entry.endpoint) if entry else ()
+        found = cls(frozenset(files), directories=frozenset(filter(None, (node.data_dir, node.run_dir))))
+        paths = (path for listener in settings.listeners for path in listener.paths if isinstance(path, ProgramPath))
+        for program in (*settings.components, *paths):
+            found |= _of_program(program)
+        return found
+
+    def inside(self, directory: str) -> list[str]:
+        """Return the private directories and the existing private files in a directory, relative to it."""
+        root = Path(os.path.realpath(directory))
+        places = (Path(os.path.realpath(each)) for each in (*self.directories, *filter(os.path.isfile, self.files)))
+        return sorted({str(place.relative_to(root)) for place in places if place.is_relative_to(root)})
+
+    @cached_property
+    def by_name(self) -> Mapping[str, list[str]]:
+        """The files and guesses, by the last step of their path."""
+        paths: dict[str, list[str]] = {}
+        for path in self.files | self.guesses:
+            paths.setdefault(os.path.basename(path), []).append(path)
+        return paths
+
+
+def _of_program(program: Any) -> PrivateFiles:
+    """Return the modules of a component or web program, and the files that its settings name."""
+    directory = program.directory or "."
+    command = getattr(program, "command", None) or ()
+    file = getattr(program, "file", None)
+    texts = (*command, *_strings(program.environment), *_strings(getattr(program, "extra", None)))
+    names = dict.fromkeys(name for text in texts for name in (text, _BEFORE_A_NAME.split(text)[-1]) if name)
+    guesses = {os.path.normpath(os.path.join(directory, name)): name for name in names}
+    files = {*filter(os.path.isfile, guesses), *([file] if file else [])}
+    files.update([path for path, name in guesses.items() if "." in name and path not in files][:_MISSING_WATCHED])
+
+    modules = [name.rpartition(".")[0] for _, name in program.python_names]
+    modules += [module for option, module in pairwise(command) if option == "-m"]
+    scripts = [file] if file else [os.path.join(directory, word) for word in command if word.endswith(".py")]
+    roots = [os.path.dirname(os.path.realpath(script)) for script in scripts]
+    if modules or scripts:
+        variable = program.environment.get("PYTHONPATH", os.environ.get("PYTHONPATH", "")).split(os.pathsep)
+        roots += [directory, *program.python_path, *(os.path.join(directory, each) for each in variable)]
+    sources = [os.path.join(root, *module.split(".")) for root in roots for module in modules]
+    return PrivateFiles(
+        files=frozenset((*files, *(f"{source}.py" for source in sources))),
+        guesses=frozenset(guesses),
+        import_roots=frozenset((*roots, *(site.getsitepackages() if roots else ()))),
+        packages=frozenset(os.path.join(root, module.partition(".")[0]) for root in roots for module in modules),
+    )
+
+
+def _strings(value: Any) -> Iterator[str]:
+    """Yield the strings in nested data that could be paths."""
+    if isinstance(value, str):
+        if len(value) <= _NAME_LENGTH and value.isprintable():
+            yield value
+    elif isinstance(value, Mapping | tuple | list):
+        for each in value.values() if isinstance(value, Mapping) else value:
+            yield from _strings(each)
+
+
+class PrivateFilter:
+    """Recognises private files below a served directory. It caches what is on disk, so make one for each request."""
+
+    def __init__(self, private: PrivateFiles, root: str) -> None:
+        """`root` is the served directory, with all links resolved."""
+        self._private: Final = private
+        self._root: Final = Path(root)
+        self._files: Final = _identities(private.files)
+        self._directories: Final = _identities(private.directories)
+
+    def hides(self, place: str, status: os.stat_result) -> bool:
+        """Return True if a file or directory is private. `place` is in the root, with all links resolved."""
+        path = Path(place)
+        if path == self._root:
+            return False
+        served = [path, *path.parents[: len(path.parts) - len(self._root.parts)]]  # up to the root, which is last
+        if self._directories and self._is_state(served):
+            return True
+        if _PYTHON.fullmatch(path.name) and (
+            _identities(served) & _identities(self._private.import_roots)
+            or _identities(path.parents) & _identities(self._private.packages)
+        ):
+            return True
+        if stat.S_ISDIR(status.st_mode):
+            return False
+        return (status.st_dev, status.st_ino) in self._files or self._has_private_name(path)
+
+    def _is_state(self, served: list[Path]) -> bool:
+        """`data_dir: .` must not hide the pages, so the served directory itself loses only the node's own names."""
+        return bool(self._directories & _identities(served if _STATE.fullmatch(served[-2].name) else served[:-1]))
+
+    def _has_private_name(self, path: Path) -> bool:
+        """Return True for a private file or a copy beside it. A rotated `.log` file counts in any directory."""
+        name = _NUMBERED.sub("", path.name)
+        for end in (len(name), *(found.start() for found in _COPY.finditer(name))):
+            original, rest = name[:end], name[end:]
+            for known in self._private.by_name.get(original, ()):
+                # Without an extension only numbers count: log.1 is a copy of log, and log.html is not.
+                is_copy = not rest or "." in original or (rest[1:2].isdigit() and known in self._private.files)
+                is_beside = _identities((os.path.dirname(known) or ".",)) & _identities((path.parent,))
+                if is_copy and (is_beside or (original.endswith(".log") and original != path.name)):
+                    return True
+        return False
+
+
+def _identities(paths: Iterable[str | Path]) -> set[_Identity]:
+    found = set()
+    for path in paths:
+        try:
+            status = os.stat(path)
+        except (OSError, ValueError):  # missing, or not a valid path
+            continue
+        found.add((status.st_dev, status.st_ino))
+    return found

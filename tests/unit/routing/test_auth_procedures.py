@@ -105,10 +105,13 @@ def test_a_component_that_has_registered_it_keeps_it_on_all_nodes_while_it_is_aw
     home, other = (config.apply(cluster[name], components=[PROGRAM]) for name in "ab")
     early, provider = other.join(features=REVOCABLE), component(home)
     early.register("com.", match="prefix")
+    early.register(URI)
+    cluster.attend()
     provider.register(URI)
     cluster.attend(0.5)
     cluster.attend(0.5)
-    assert [type(each) for each in early.take()] == [Registered, Revoked]
+    assert [type(each) for each in early.take()] == [Registered, Registered, Revoked, Revoked]
+    assert isinstance(provider.one(), Registered)
     provider.client_leaves()
     cluster.attend()
     assert_refused(config.apply(other, components=[PROGRAM]).join())

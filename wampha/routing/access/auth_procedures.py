@@ -7,8 +7,8 @@ Their callee decides who logs in and who may do what, so general permissions are
    A pattern is general access if it is `*`, or if it allows all four actions.
 3. Otherwise every role may that its permissions allow, as in Crossbar.io.
 
-In cases 2 and 3, only components may register it once a component has done so. Components are the operator's own
-programs: they need only their role's permission.
+In cases 2 and 3, only components may register it once a component has done so, and that component displaces
+earlier clients. Components are the operator's own programs: they need only their role's permission.
 
 An authenticator without `authenticator-realm` can admit a client to any realm. It is therefore reserved in all realms.
 """
@@ -143,15 +143,25 @@ class ReservedProcedures:
         """Reserve the procedures that components have registered. Return True if there is a new one."""
         known = len(self._of_components)
         for each in self.procedures:
-            if not each.is_named and each.uri not in self._of_components and self._is_of_component(each.uri):
+            if not each.is_named and each.uri not in self._of_components and COMPONENT in self._authmethods(each.uri):
                 self._of_components.add(each.uri)
         return len(self._of_components) > known
 
-    def _is_of_component(self, uri: str) -> bool:
+    def displaces(self, session: Any, match: str, uri: str) -> bool:
+        """Return True if a component registers a procedure that clients registered before it could be reserved."""
+        if match != EXACT or session.grant.authmethod != COMPONENT:
+            return False
+        methods = (
+            self._authmethods(uri) if any(each.uri == uri and not each.is_named for each in self.procedures) else ()
+        )
+        return bool(methods) and COMPONENT not in methods
+
+    def _authmethods(self, uri: str) -> set[str]:
+        """Return the authmethods of the procedure's callees on all nodes."""
         tables = self._ledger.tables
         row = tables.registration(self._realm, EXACT, uri)
         sessions = (tables.session_table.get(self._realm, each.session) for each in (row.callees if row else ()))
-        return any(session is not None and session.authmethod == COMPONENT for session in sessions)
+        return {session.authmethod for session in sessions if session is not None}
 
     def refusal(self, session: Any, match: str, pattern: str) -> NotAuthorized | None:
         """Return the error for a registration that could receive the calls of a reserved procedure."""

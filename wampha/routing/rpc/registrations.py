@@ -154,6 +154,8 @@ class Offers:
             self.reserve_for_components()
             if refusal := self._reserved.refusal(session, match, procedure):
                 raise refusal
+            if self._reserved.displaces(session, match, procedure):
+                terms = _terms_of({**options, "force_reregister": True})
         session.permissions.require_pattern("register", match, procedure, options)
         conflict = self._conflict_here(match, procedure, session, terms)
         self._check_bound(session)

@@ -84,7 +84,7 @@ class Scene:
 
 
 @pytest.mark.parametrize("portion", [1, 1000])
-@pytest.mark.parametrize("before", [b"", HINTS])
+@pytest.mark.parametrize("before", [b"", HINTS], ids=["at once", "after 1xx"])
 def test_a_101_opens_the_tunnel_and_assigns_the_connection(before: bytes, portion: int) -> None:
     scene = Scene()
     scene.handshake()
@@ -97,7 +97,8 @@ def test_a_101_opens_the_tunnel_and_assigns_the_connection(before: bytes, portio
     scene.bench.pass_time(10)
     scene.client.send(b"more")
     assert (scene.client.taken(), scene.backend.taken()) == (SWITCHING + b"frame", PIPELINED + b"more")
-    assert (scene.client.getPeer(), scene.bench.connection_limit.at(CLIENT.host)) == (CLIENT, 1)
+    assert scene.client.getPeer() == CLIENT
+    assert scene.bench.connection_limit.enter(CLIENT) is not None, "the tunnel takes its address's only place"
     assert scene.site.ask("/api").status == 503, "the tunnel counts as a request"
     scene.backend.lose()
     assert scene.client.disconnecting
@@ -105,7 +106,7 @@ def test_a_101_opens_the_tunnel_and_assigns_the_connection(before: bytes, portio
 
 
 @pytest.mark.parametrize("portion", [1, 1000])
-@pytest.mark.parametrize("before", [b"", HINTS])
+@pytest.mark.parametrize("before", [b"", HINTS], ids=["at once", "after 1xx"])
 def test_a_refusal_reaches_the_client_and_closes_both_connections(before: bytes, portion: int) -> None:
     scene = Scene()
     scene.handshake()

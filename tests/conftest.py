@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 import os
 import signal
 import sys
+import tempfile
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -29,6 +31,11 @@ if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
 # Else each test run would compile all tests, and every node and command that the tests start all of wampha.
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+
+# Nodes keep their decoy key there, and tests must not touch that of the user.
+_STATE: Final = tempfile.TemporaryDirectory(prefix="wampha-state-")
+atexit.register(_STATE.cleanup)
+os.environ["XDG_STATE_HOME"] = _STATE.name
 
 # Two shared cores: how long an example takes says nothing. `make test` gives a seed, so that each run has the same
 # examples. In CI, hypothesis would choose them by itself, and warn of a seed that it did not need.

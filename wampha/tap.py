@@ -243,7 +243,6 @@ class NodeService(Service):
                 endpoints=self._worker.endpoints(reactor) if self._worker else None,
                 fresh_ids=self._worker is not None and self._worker.worker.fresh_ids,
                 compared=self._worker.as_node if self._worker else lambda settings: settings,
-                decoy_key=self._worker.decoy_key if self._worker else None,
                 read=self._file.read if self._file else None,
                 files=lambda: self._file.private if self._file else PrivateFiles(),
                 show=self._logs.configure,

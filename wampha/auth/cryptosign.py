@@ -5,12 +5,13 @@ from __future__ import annotations
 import hashlib
 import hmac
 from collections.abc import Generator, Iterable, Mapping
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import msgspec
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
+from wampha.auth.decoys import Decoys
 from wampha.auth.principals import STATIC, PrincipalLookup, Principals, PrincipalSource
 from wampha.auth.standing import Holder, standing
 from wampha.auth.steps import (
@@ -39,6 +40,11 @@ class KeyHolder(Holder, frozen=True):
     role: str
     keys: tuple[bytes, ...]
     realm: str | None = None
+    shown_salt: ClassVar[str] = ""
+
+    def shape(self, form: str) -> KeyHolder:
+        """All challenges look alike."""
+        return KeyHolder("", ())
 
     def standings(self) -> tuple[bytes, ...]:
         """One for each key."""
@@ -90,10 +96,12 @@ class Cryptosign:
         principal = found.principal
         tried = principal.keys if shown is None else (shown,)  # an authenticator may know whose key it is by the authid
         key = None if signed is None else _signer(tried, signed[:_SIGNATURE], signed[_SIGNATURE:], expected)
+        if not found.known:
+            raise failed(found.cause)
         if key is None:
             raise failed("wrong signature")
-        if not found.known or key not in principal.keys:
-            raise failed("unknown authid or key")
+        if key not in principal.keys:
+            raise failed("unknown key")
         proved = Proved(METHOD, found.name, self.source.mark(principal.with_only(key)))
         provider, extra = self.source.provider, found.extra
         grant = Grant(found.name, principal.role, METHOD, provider, extra, standing(principal), proved)
@@ -104,8 +112,8 @@ class Cryptosign:
         return self.source.standings(name, realm)
 
 
-def stranger(authid: str, others: Principals[KeyHolder]) -> KeyHolder:
-    """Who has no key."""
+def stranger(authid: str, decoys: Decoys[KeyHolder]) -> KeyHolder:
+    """Return a decoy, which has no key."""
     return KeyHolder("", ())
 
 

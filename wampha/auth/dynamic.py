@@ -9,6 +9,9 @@ try again.
 
 An error: the client is not let in, and is told the URI and the first text if somebody has chosen them for it. What a
 library makes of a crash is for the log.
+
+Methods that ask before their challenge show a decoy for every rejection but such a chosen error. Decoys imitate the
+principals that the authenticator has returned so far.
 """
 
 from __future__ import annotations
@@ -19,7 +22,8 @@ from typing import Annotated, Any, Final, Generic
 import msgspec
 
 from wampha.auth.cryptosign import KeyHolder
-from wampha.auth.principals import P, PrincipalLookup
+from wampha.auth.decoys import Decoys
+from wampha.auth.principals import P, PrincipalLookup, Stranger
 from wampha.auth.scram import ARGON2ID, KDFS, PBKDF2, Verifier, in_base64
 from wampha.auth.standing import ASKED
 from wampha.auth.steps import (
@@ -33,12 +37,13 @@ from wampha.auth.steps import (
 )
 from wampha.auth.ticket import TicketHolder
 from wampha.auth.wampcra import ITERATIONS_MAX, KEY_BYTES_MAX, Salt, SecretHolder
-from wampha.errors import LoginDenied, SessionRefused
+from wampha.errors import LoginDenied, LoginFailed, SessionRefused
 from wampha.messages.loading import load
 from wampha.messages.values import MSGPACK, Untranscodable, dump
 
 DYNAMIC: Final = "dynamic"
 _TEXT_MAX: Final = 500  # characters of an authenticator's text that are told and logged: some sentences
+_REALMS_MAX: Final = 1000  # with their own decoys; the first one is forgotten
 _OF_WAMP: Final = "wamp."
 # WAMP's words for who is not let in. No call ends in one of these by itself.
 _CHOSEN: Final = frozenset(
@@ -85,17 +90,46 @@ class Dynamic(Generic[P]):
 
     provider: Final = DYNAMIC
 
-    def __init__(self, procedure: str, realm: str | None, read: Callable[[Said], P]) -> None:
+    def __init__(
+        self,
+        procedure: str,
+        realm: str | None,
+        read: Callable[[Said], P],
+        stranger: Stranger[P] | None = None,
+        key: bytes = b"",
+    ) -> None:
         """`realm`: where the procedure is registered, or None for the realm that the client asks for.
 
-        `read` may raise ValueError.
+        `read` may raise ValueError. `stranger` and `key` make decoys, as for `Principals`.
         """
         self._procedure: Final = procedure
         self._realm: Final = realm
         self._read: Final = read
+        self._stranger: Final = stranger
+        self._key: Final = key
+        self._decoys: Final[dict[str, Decoys[P]]] = {}  # by the realm of the authenticator
 
     def find(self, claim: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
         """Ask the authenticator; `more` stands in `details`. Raises SessionRefused."""
+        if self._stranger is None or more or not claim.authid:  # no challenge follows, or there is no name to hide
+            return (yield from self._ask(claim, method, more))
+        realm = self._realm or claim.realm
+        try:
+            found = yield from self._ask(claim, method, more)
+        except LoginFailed as refused:
+            if isinstance(refused, LoginDenied) and (refused.reason, str(refused)) != (
+                AUTHENTICATION_FAILED,
+                str(failed()),
+            ):
+                raise  # the authenticator wants the client to know
+            decoy = self._stranger(claim.authid, self._decoys.get(realm) or Decoys(self._key))
+            return PrincipalLookup(claim.authid, decoy, known=False, cause=refused.cause)
+        self._decoys.setdefault(realm, Decoys(self._key)).add(found.authid or "", found.principal)
+        if len(self._decoys) > _REALMS_MAX:
+            del self._decoys[next(iter(self._decoys))]
+        return found
+
+    def _ask(self, claim: LoginRequest, method: str, more: dict[str, Any]) -> Generator[Step, Any, PrincipalLookup[P]]:
         details = {
             "session": claim.session,
             "authmethod": method,

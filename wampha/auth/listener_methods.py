@@ -123,7 +123,7 @@ _SECTIONS: Final = dict.fromkeys(scram.METHODS, "scram")  # method -> its sectio
 
 
 def listener_auth(auth: Any, key: bytes) -> ListenerAuth:
-    """The methods of a `config.authentication.Auth`; `key`: 32 random bytes that stay secret."""
+    """The methods of a `config.authentication.Auth`; `key` is the decoy key."""
     methods: dict[str, Method] = {}
     if auth.anonymous:
         methods[anonymous.METHOD] = _anonymous(auth.anonymous)
@@ -199,7 +199,7 @@ def _tls(given: Any) -> Method:
 
 def _source(method: Any, static: Principals[P], read: Callable[[Said], P]) -> PrincipalSource[P]:
     if method.type == dynamic.DYNAMIC:
-        return Dynamic(method.authenticator, method.authenticator_realm, read)
+        return Dynamic(method.authenticator, method.authenticator_realm, read, static.stranger, static.key)
     return static
 
 

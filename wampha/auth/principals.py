@@ -1,16 +1,14 @@
 """The principals of one method: who may log in by it, from the configuration or from a dynamic authenticator.
 
-Whoever asks for an unknown authid gets the same challenge as for a known one, always the same one for the same
-authid, and then the same refusal: so nobody learns who exists.
+An unknown authid gets the challenge of a decoy (`decoys.py`), and then the same rejection as a wrong secret.
 """
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 from collections.abc import Callable, Generator, Iterable, Mapping
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
+from wampha.auth.decoys import Decoys, Shaped
 from wampha.auth.standing import standing
 from wampha.auth.steps import LoginRequest, Step, failed, unnamed
 
@@ -18,12 +16,8 @@ STATIC: Final = "static"
 ROUTER_AUTHID: Final = "wampha"  # of the router's own sessions
 
 
-class Principal(Protocol):
+class Principal(Shaped, Protocol):
     """What every principal has, whatever proves it."""
-
-    @property
-    def role(self) -> str:
-        """The role of its sessions."""
 
     @property
     def realm(self) -> str | None:
@@ -34,7 +28,7 @@ class Principal(Protocol):
 
 
 P = TypeVar("P", bound=Principal)
-Stranger = Callable[[str, "Principals[P]"], P]  # of an authid, and the others for their shape and noise
+Stranger = Callable[[str, Decoys[P]], P]  # makes the decoy for an authid
 
 
 class PrincipalLookup(NamedTuple, Generic[P]):
@@ -45,6 +39,7 @@ class PrincipalLookup(NamedTuple, Generic[P]):
     known: bool
     extra: Mapping[str, Any] = {}  # WELCOME.Details.authextra
     claimed: bool = False  # `authid` is the client's choice: an authenticator has answered without a name
+    cause: str = "unknown authid"  # for the log, if it is not `known`
 
     @property
     def name(self) -> str:
@@ -79,21 +74,20 @@ class Principals(Generic[P]):
     provider: Final = STATIC
 
     def __init__(self, by_authid: Mapping[str, P], key: bytes, stranger: Stranger[P]) -> None:
-        """`key`: random, as long as the process lives; what strangers are shown comes from it.
-
-        `stranger` makes what stands for an unknown authid.
-        """
-        self._stranger: Final = stranger
+        """`key`: see `Decoys`."""
+        self.key: Final = key
+        self.stranger: Final = stranger
         self._by_authid: Final = dict(by_authid)
-        self._shapes: Final = tuple(by_authid.values())
-        self._key: Final = key
+        self._decoys: Final[Decoys[P]] = Decoys(key)
+        for authid, principal in by_authid.items():
+            self._decoys.add(authid, principal)
 
     def find(self, claim: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
         """What is known, without asking anybody; raises SessionRefused without an authid."""
         if not claim.authid:
             raise unnamed()
         known = self._by_authid.get(claim.authid)
-        stranger = self._stranger(claim.authid, self)  # for those who are known too: it takes some microseconds
+        stranger = self.stranger(claim.authid, self._decoys)  # for those who are known too: it takes some microseconds
         return PrincipalLookup(claim.authid, known or stranger, known is not None)
         yield  # a generator, like all sources
 
@@ -112,13 +106,3 @@ class Principals(Generic[P]):
         if principal is None or principal.realm not in (None, realm):
             return None
         return principal
-
-    def like(self, authid: str) -> P | None:
-        """Some principal whose kind of challenge a stranger of that authid is shown; None if there are none."""
-        if not self._shapes:
-            return None
-        return self._shapes[int.from_bytes(self.noise(authid, 8), "big") % len(self._shapes)]
-
-    def noise(self, authid: str, length: int) -> bytes:
-        """At most 32 bytes in place of a stranger's salt or key: always the same, never to be foreseen."""
-        return hmac.digest(self._key, authid.encode(errors="replace"), hashlib.sha256)[:length]

@@ -16,7 +16,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from wampha.auth.principals import Principals, PrincipalSource
+from wampha.auth.decoys import Decoys
+from wampha.auth.principals import PrincipalSource
 from wampha.auth.standing import Holder, standing
 from wampha.auth.steps import (
     CHANNEL_BINDINGS,
@@ -56,6 +57,18 @@ class Verifier(Holder, frozen=True):
     server_key: bytes
     realm: str | None = None
     memory: int | None = None  # KiB; of ARGON2ID only
+
+    @property
+    def shown_salt(self) -> str:
+        return self.salt
+
+    def shape(self, form: str) -> Verifier:
+        """See `decoys.Shaped`; the challenge shows no role."""
+        return Verifier("", self.kdf, form, self.iterations, b"", b"", memory=self.memory)
+
+
+# The shape of `wampha hash`, for decoys until an authenticator has shown a real one.
+_USUAL: Final = Verifier("", ARGON2ID, "+/ 16", 2, b"", b"", memory=19 * 1024)
 
 
 class _Binding(NamedTuple):
@@ -109,7 +122,7 @@ class Scram:
         answer: Authenticate = yield SendChallenge(self._method, self._challenge(claim, found.principal, nonce))
         message = _authenticated(claim.authid, found.principal, (first, nonce), answer, binding)
         if not found.known or message is None:
-            raise failed("unknown authid" if not found.known else "wrong proof")
+            raise failed(found.cause if not found.known else "wrong proof")
         proof = base64.b64encode(hmac.digest(found.principal.server_key, message, hashlib.sha256)).decode()
         grant = Grant(
             found.name,
@@ -143,13 +156,11 @@ def in_base64(salt: str) -> str:
     return salt
 
 
-def stranger(authid: str, others: Principals[Verifier]) -> Verifier:
-    """Whose challenge looks like that of some known one, always with the same salt; nobody has its key."""
-    shape = others.like(authid)
-    salt = base64.b64encode(others.noise(f"salt of {authid}", 16)).decode()
-    if shape is None:
-        return Verifier("", PBKDF2, salt, 4096, others.noise(authid, 32), b"")
-    return msgspec.structs.replace(shape, salt=salt, stored_key=others.noise(authid, 32))
+def stranger(authid: str, decoys: Decoys[Verifier]) -> Verifier:
+    """Return a decoy; no client has its key."""
+    shape = decoys.like(authid) or _USUAL
+    salt = decoys.salt(_OF_WAMP, authid, shape.salt)
+    return msgspec.structs.replace(shape, salt=salt, stored_key=decoys.noise("secret", authid, 32))
 
 
 def _authenticated(

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Iterable
-from typing import Final
+from typing import ClassVar, Final
 
 from cryptography.exceptions import InvalidKey
 from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
-from wampha.auth.principals import STATIC, Principals, PrincipalSource
+from wampha.auth.decoys import Decoys
+from wampha.auth.principals import STATIC, PrincipalSource
 from wampha.auth.standing import Holder, standing
 from wampha.auth.steps import (
     Authenticate,
@@ -36,6 +37,13 @@ class TicketHolder(Holder, frozen=True):
     realm: str | None = None
     ticket: str | None = None
     hashed: str | None = None  # argon2id, in the PHC string format
+    shown_salt: ClassVar[str] = ""
+
+    def shape(self, form: str) -> TicketHolder:
+        """Keep only the cost of the hash, which shows in the time of a rejection."""
+        if self.hashed is None:
+            return TicketHolder("", ticket="")
+        return TicketHolder("", hashed=f"{self.hashed.rsplit('$', 2)[0]}${'A' * 22}${'A' * 43}")
 
 
 class Ticket:
@@ -70,10 +78,9 @@ class Ticket:
         return self.source.standings(name, realm)
 
 
-def stranger(authid: str, others: Principals[TicketHolder]) -> TicketHolder:
-    """Whose ticket is compared in the same way as that of some known one, and is never right."""
-    shape = others.like(authid)
-    return TicketHolder("", ticket="") if shape is None else shape
+def stranger(authid: str, decoys: Decoys[TicketHolder]) -> TicketHolder:
+    """Return a decoy whose ticket takes as long to check as a real one."""
+    return decoys.like(authid) or TicketHolder("", ticket="")
 
 
 def hashed(ticket: str, salt: bytes) -> str:

@@ -16,7 +16,8 @@ from typing import Final
 
 import msgspec
 
-from wampha.auth.principals import Principals, PrincipalSource
+from wampha.auth.decoys import Decoys
+from wampha.auth.principals import PrincipalSource
 from wampha.auth.standing import Holder, standing
 from wampha.auth.steps import (
     Authenticate,
@@ -52,6 +53,14 @@ class SecretHolder(Holder, frozen=True):
     realm: str | None = None
     salted: Salt | None = None
 
+    @property
+    def shown_salt(self) -> str:
+        return self.salted.salt if self.salted else ""
+
+    def shape(self, form: str) -> SecretHolder:
+        """See `decoys.Shaped`."""
+        return SecretHolder(self.role, "", salted=self.salted and msgspec.structs.replace(self.salted, salt=form))
+
 
 class WampCra:
     """Lets in who signs the challenge by the secret of its authid."""
@@ -84,7 +93,7 @@ class WampCra:
             key = yield Compute(partial(derived, holder.secret, holder.salted), telltale=True)
             right = hmac.compare_digest(signed, _signature(key, challenge))
         if not found.known or not right:
-            raise failed("unknown authid" if not found.known else "wrong signature")
+            raise failed(found.cause if not found.known else "wrong signature")
         proved = Proved(METHOD, claim.authid or authid, self.source.mark(holder))
         grant = Grant(authid, holder.role, METHOD, self.source.provider, found.extra, standing(holder), proved)
         return grant.within(holder.realm)
@@ -94,15 +103,11 @@ class WampCra:
         return self.source.standings(name, realm)
 
 
-def stranger(authid: str, others: Principals[SecretHolder]) -> SecretHolder:
-    """Whose challenge looks like that of some known one, and whose secret nobody has."""
-    shape, secret = others.like(authid), others.noise(authid, 32).hex()
-    if shape is None:
-        return SecretHolder("", secret)
-    salted = shape.salted
-    if salted is not None:
-        salted = msgspec.structs.replace(salted, salt=others.noise(f"salt of {authid}", 16).hex())
-    return SecretHolder(shape.role, secret, salted=salted)
+def stranger(authid: str, decoys: Decoys[SecretHolder]) -> SecretHolder:
+    """Return a decoy; no client has its secret."""
+    shape = decoys.like(authid) or SecretHolder("user", "")
+    salted = shape.salted and msgspec.structs.replace(shape.salted, salt=decoys.salt(METHOD, authid, shape.salted.salt))
+    return SecretHolder(shape.role, decoys.noise("secret", authid, 32).hex(), salted=salted)
 
 
 def derived(password: str, salt: Salt) -> str:

@@ -87,7 +87,7 @@ class Entries:
     _log = Logger(namespace="wampha.node")
 
     def __init__(self, key: bytes) -> None:
-        """`key`: 32 random bytes that stay secret, and the same as long as the process lives."""
+        """`key` is the decoy key; never copy it, because `DecoyKey` changes it in place."""
         self._key: Final = key
         self.listener_auths: Final[list[ListenerAuth]] = []  # of all entries, in the order of the listeners
         self._entries: Final[list[Mapping[str | None, Entry]]] = []  # of each listener

@@ -36,6 +36,7 @@ from wampha.names.workers import node_of
 from wampha.newcomers import Newcomers
 from wampha.node.cluster import ClusterConnection
 from wampha.node.components import ComponentHost
+from wampha.node.decoy_key import DecoyKey
 from wampha.node.entries import Entries
 from wampha.node.expiry_watch import ExpiryWatch
 from wampha.node.lifecycle import Lifecycle
@@ -48,6 +49,7 @@ from wampha.observe.monitor import Monitor
 from wampha.observe.reactor_lag import ReactorLag
 from wampha.observe.recent_events import RecentEvents
 from wampha.observe.status import StatusReport, of_process, of_tables
+from wampha.routing.access.decoy_exchange import DecoyExchange
 from wampha.routing.config_check import Differing
 from wampha.routing.ports import Ports
 from wampha.routing.realm_rules import rules_of
@@ -84,7 +86,6 @@ class Node:
         endpoints: TcpEndpoints | None = None,
         fresh_ids: bool = False,
         compared: Callable[[Settings], Settings] = lambda settings: settings,
-        decoy_key: bytes | None = None,
     ) -> None:
         """Wire everything and start nothing; `chance` draws every identifier (default: the system's own source).
 
@@ -93,7 +94,6 @@ class Node:
         `endpoints` make the links to other nodes, and `compared` gives the settings that should be the same on those.
         With `fresh_ids` no subscription or registration has the id of one in a former cluster, as at a node alone; all
         members have to agree on that.
-        `decoy_key` makes the challenges of who claims a name that nobody has: 32 random bytes, if none are given.
 
         `reactor` provides Twisted's IReactorTime, IReactorTCP and IReactorPluggableNameResolver, and has been made
         `steady`: the node reads no other clock. `machine`, `options` and `wall_ms` are for tests.
@@ -134,7 +134,8 @@ class Node:
         self.links: Final = self.cluster_connection.links
         self.ledger: Final = self.cluster_connection.ledger
         self.delivery: Final = self._make_delivery()
-        self._entries: Final = Entries(decoy_key or self._chance.randbytes(32))
+        self._decoy_key: Final = DecoyKey(self._chance.randbytes(32), wall_ms)
+        self._entries: Final = Entries(self._decoy_key.value)  # type: ignore[arg-type]  # it changes in place
         self._expiry_watch: Final = ExpiryWatch(expiries=self._expiries, wall_ms=wall_ms, clock=self._clock)
         self._compared: Final = compared
         self.router: Final = self._make_router(wall_ms)
@@ -165,6 +166,7 @@ class Node:
         Raises StartError, with a sentence, when an address is taken. Without `tries_ports` those for clients are left
         alone until then: others share them, and whoever came to this process meanwhile would be cut off.
         """
+        self._load_decoy_key()
         if self.settings.monitoring is not None:
             try:
                 self.monitor.listen(self.settings.monitoring.endpoint, self._reactor, page_hosts(self.settings))
@@ -220,12 +222,17 @@ class Node:
     def _hold(self, settings: Settings) -> Callable[[], None]:
         def use() -> None:
             self.settings = settings
+            self._load_decoy_key()
             # With thousands of users it takes a second, in which the file may be read again.
             make = partial(_fingerprints, self._compared(settings))
             if not self._threads.run(make, partial(self._compare, settings)):
                 self._compare(settings, make())
 
         return use
+
+    def _load_decoy_key(self) -> None:
+        exchange = partial(DecoyExchange, ledger=self.ledger, queries=self.router.cluster_queries, clock=self._clock)
+        self._decoy_key.load(self._compared(self.settings), exchange)  # a worker's own settings have another secret
 
     def _compare(self, settings: Settings, fingerprints: tuple[Mapping[str, str], Mapping[str, str]]) -> None:
         """Let other nodes know by what this one can be compared with them, unless there are other settings by now."""
@@ -254,6 +261,7 @@ class Node:
 
     def _stopped(self, _: object) -> defer.Deferred[Any]:
         self._expiry_watch.stop()
+        self._decoy_key.stop()
         self._audit_log.stop()
         self._threads.stop()
         if self.cluster_connection.certificate:

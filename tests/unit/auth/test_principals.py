@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.auth.steps import claim
+from wampha.auth.decoys import Decoys
 from wampha.auth.principals import Principals
 from wampha.auth.wampcra import METHOD, SecretHolder, stranger
 
@@ -14,7 +15,7 @@ def test_a_stranger_is_made_for_those_who_are_known_too(authid: str) -> None:
     """Else the time of a refusal tells who exists: it was 25 us shorter (`python -m bench.logins`)."""
     made: list[str] = []
 
-    def make(name: str, others: Principals[SecretHolder]) -> SecretHolder:
+    def make(name: str, others: Decoys[SecretHolder]) -> SecretHolder:
         made.append(name)
         return stranger(name, others)
 

@@ -112,11 +112,6 @@ def test_nonsense_wrong_passwords_and_strangers_get_the_same_answer(signature: s
     assert all_equal([*answers, *(client.talk.refused(signature) for client in clients)])
 
 
-def test_a_stranger_is_shown_the_same_salt_each_time() -> None:
-    salts = [Client("nobody").talk.challenge().extra["salt"] for _ in range(2)]
-    assert salts[0] == salts[1] != SALT
-
-
 @pytest.mark.parametrize("nonce", [None, "", 1, "x" * (NONCE_LENGTH_MAX + 1)])
 def test_a_client_without_a_usable_nonce_is_refused(nonce: Any) -> None:
     with pytest.raises(SessionRefused):

@@ -84,13 +84,12 @@ def test_nonsense_and_strangers_get_the_same_answer(signature: str) -> None:
     assert all_equal(talking.refused(signature) for talking in talks)
 
 
-def test_a_stranger_is_shown_the_same_salt_each_time_and_others_another_one() -> None:
+def test_a_stranger_is_shown_the_same_salt_each_time() -> None:
     strangers = [f"stranger{number}" for number in range(20)]
     first, again = ([talk(authid).challenge().extra.get("salt") for authid in strangers] for _ in range(2))
     salts = [salt for salt in first if salt]
     assert first == again
     assert 0 < len(salts) < 20
-    assert len(set(salts)) == len(salts)
 
 
 def test_a_stranger_s_secret_cannot_be_guessed_from_what_is_known() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import hmac
 import json
 import os
 import pickle
@@ -75,11 +74,6 @@ class WorkerProcess:
     def as_node(self, own: Settings) -> Settings:
         """The node's settings, which are compared with those of other nodes."""
         return self._node or own
-
-    @property
-    def decoy_key(self) -> bytes:
-        """By which all of them show the same challenge to who claims a name that nobody has."""
-        return hmac.digest(self.worker.secret.encode(), b"decoys", "sha256")
 
     def file(self, file: ConfigFile) -> ConfigFile:
         """The same file, read as this worker's."""

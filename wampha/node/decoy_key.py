@@ -1,0 +1,139 @@
+"""The key behind the decoys for unknown names (`auth/decoys.py`).
+
+It must be secret, the same on all nodes, and outlive restarts and changes of principals. The first source that exists
+is used:
+
+1. `cluster.secret`.
+2. A file with a random key, which the node creates.
+3. All configured `wampcra` and `scram` secrets together, if the node can write no file.
+
+Strangers see values derived from the key, so configured secrets go through scrypt first. With 2 and 3, the nodes of a
+cluster adopt the oldest key among them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+
+from wampha.config.authentication import Auth
+from wampha.config.schema import Settings
+from wampha.logger import Logger
+from wampha.node.entries import terms_of
+from wampha.routing.access.decoy_exchange import DecoyExchange
+
+FILE: Final = "decoy.key"
+_DATE_BYTES: Final = 8
+_KEY_BYTES: Final = 32
+
+Exchange = Callable[[bytes, Callable[[bytes], None]], DecoyExchange]
+
+
+class DecoyKey:
+    """One node's key."""
+
+    _log = Logger(namespace="wampha.node")
+
+    def __init__(self, drawn: bytes, wall_ms: Callable[[], int]) -> None:
+        """`drawn`: 32 random bytes."""
+        self.value: Final = bytearray(drawn)  # changes in place, so that all listeners follow
+        self._wall_ms: Final = wall_ms
+        self._loaded = False
+        self._path: Path | None = None
+        self._exchange: DecoyExchange | None = None
+
+    def load(self, settings: Settings, exchange: Exchange) -> None:
+        """Load the key, once, as soon as the settings have a method whose decoys differ from name to name."""
+        auths = [terms.auth for listener in settings.listeners for terms in terms_of(listener).values()]
+        if self._loaded or not any(map(_needs_key, auths)):
+            return
+        self._loaded = True
+        if settings.cluster is not None and settings.cluster.secret:
+            self.value[:] = _stretched(settings.cluster.name, settings.cluster.secret.encode())
+            return
+        date = self._wall_ms().to_bytes(_DATE_BYTES)
+        try:
+            self._path = _directory(settings) / FILE
+            dated = _read_or_create(self._path, date + self.value)
+        except (OSError, RuntimeError) as error:  # RuntimeError: the user has no home directory
+            self._path, secrets = None, sorted({each for auth in auths for each in _secrets(auth)})
+            dated = date + (_stretched("", msgspec.msgpack.encode(secrets)) if secrets else self.value)
+            if settings.cluster is None:
+                self._log.warn(
+                    "Cannot keep {file}: {error}. After a restart, challenges may reveal which login names exist. "
+                    "Set node.data_dir or XDG_STATE_HOME to a writable directory.",
+                    file=FILE,
+                    error=error,
+                )
+        self.value[:] = dated[_DATE_BYTES:]
+        self._exchange = exchange(dated, self._adopt)
+
+    def stop(self) -> None:
+        if self._exchange is not None:
+            self._exchange.stop()
+
+    def _adopt(self, dated: bytes) -> None:
+        self.value[:] = dated[_DATE_BYTES:]
+        if self._path is not None:
+            with contextlib.suppress(OSError):  # the next start adopts it again
+                _write(self._path, dated, os.replace)
+
+
+def _needs_key(auth: Auth) -> bool:
+    """Return False if all unknown names get the same kind of challenge, whatever the key is."""
+    tickets = auth.ticket.principals.values() if auth.ticket else ()
+    users = auth.wampcra.users.values() if auth.wampcra else ()
+    return (
+        auth.scram is not None
+        or (auth.wampcra is not None and (len({user.role for user in users}) != 1 or any(user.salt for user in users)))
+        or len({(each.ticket_hash or "").rsplit("$", 2)[0] for each in tickets}) > 1
+    )
+
+
+def _secrets(auth: Auth) -> list[str]:
+    return [
+        *(user.secret for user in (auth.wampcra.users.values() if auth.wampcra else ())),
+        *(principal.stored_key for principal in (auth.scram.principals.values() if auth.scram else ())),
+    ]
+
+
+def _stretched(name: str, secret: bytes) -> bytes:
+    """Derive a key at a cost of 32 MiB and about 0.1 s."""
+    return Scrypt(f"wampha decoys {name}".encode(), _KEY_BYTES, n=2**15, r=8, p=1).derive(secret)
+
+
+def _directory(settings: Settings) -> Path:
+    """Return the node's data directory, systemd's state directory, or the user's."""
+    own = settings.node.data_dir or os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
+    return Path(own) if own else Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "wampha")
+
+
+def _read_or_create(path: Path, dated: bytes) -> bytes:
+    """Return the content of the file. Of several processes that create it at once, the first one wins."""
+    if not path.exists():
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with contextlib.suppress(FileExistsError):
+            _write(path, dated, os.link)
+    found = path.read_bytes()
+    if len(found) != _DATE_BYTES + _KEY_BYTES:
+        raise OSError(f"{path} is damaged; delete it")
+    return found
+
+
+def _write(path: Path, data: bytes, put: Callable[[str, Path], None]) -> None:
+    descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=".")  # readable by this user only
+    try:
+        with open(descriptor, "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fsync(descriptor)
+        put(temporary, path)
+    finally:
+        Path(temporary).unlink(missing_ok=True)

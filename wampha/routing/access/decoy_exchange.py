@@ -1,0 +1,63 @@
+"""Nodes without a `cluster.secret` agree on one decoy key (`auth/decoys.py`): the oldest one wins.
+
+Each node asks all others once it is a member. The question carries its own key, so both sides know both keys after it.
+Of two nodes that join together, the later one in the log sees the earlier one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from wampha.errors import Unavailable
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.ports import Clock, Ledger
+
+_LOOK_S: Final = 0.05  # until this node is a member
+_AGAIN_S: Final = 1.0
+
+
+class OfferDecoyKey(Question, frozen=True, tag="OfferDecoyKey"):
+    """Adopt this key if it is older than yours, and answer with the one that you use then."""
+
+    dated: bytes  # the time of its creation, then the key: the smallest is the oldest
+
+
+class DecoyExchange:
+    """One node's side of the exchange."""
+
+    def __init__(
+        self, dated: bytes, adopt: Callable[[bytes], None], *, ledger: Ledger, queries: ClusterQueries, clock: Clock
+    ) -> None:
+        self._dated = dated
+        self._adopt: Final = adopt
+        self._ledger: Final = ledger
+        self._queries: Final = queries
+        self._clock: Final = clock
+        queries.answer(OfferDecoyKey, lambda offer: self._compare(offer.dated), answers=bytes)
+        self._timer = clock.call_later(0, self._ask)
+
+    def stop(self) -> None:
+        self._timer.cancel()
+
+    def _ask(self) -> None:
+        if self._ledger.owner not in self._ledger.tables.up:
+            self._timer = self._clock.call_later(_LOOK_S, self._ask)
+            return
+        self._timer = self._clock.call_later(_AGAIN_S, self._ask)  # unless all answer
+        try:
+            self._queries.ask(OfferDecoyKey(self._dated), self._answered)
+        except Unavailable:
+            return
+
+    def _answered(self, result: QueryResult) -> None:
+        for dated in result.answers.values():
+            self._compare(dated)
+        if len(result.missing) == len(result.unable):  # older releases have no key to offer
+            self.stop()
+
+    def _compare(self, dated: bytes) -> bytes:
+        if len(dated) == len(self._dated) and dated < self._dated:
+            self._dated = dated
+            self._adopt(dated)
+        return self._dated

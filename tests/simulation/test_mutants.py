@@ -153,15 +153,15 @@ NOTICED: dict[str, Scene] = {
     "44-life": witnesses.a_former_life_is_opened,
     "44-term": witnesses.opened_by_the_leader_of_another_term,
     "45-late-vote": witnesses.a_vote_arrives_late,
-    "45-postpone": election.test_rule_45_who_said_yes_waits_with_its_own_candidacy,
+    "45-postpone": election.test_rule_45_granting_a_pre_vote_postpones_the_own_election,
     "50-told": seed(0),
     "51-grace": witnesses.a_majority_restarts,
-    "51-leader": lambda: bootstrap.test_rule_51_a_majority_proposes_when_all_of_it_waited_long_enough(
+    "51-leader": lambda: bootstrap.test_rule_51_a_majority_proposes_after_the_grace_period(
         TIMING.grace_s + 1, TIMING.grace_s + 1, TIMING.grace_s - 1, False
     ),
-    "51-smallest": bootstrap.test_rule_51_others_than_the_smallest_wait,
+    "51-smallest": bootstrap.test_rule_51_only_the_smallest_name_proposes,
     "52-exclusive": bootstrap.test_rule_52_a_pledge_is_exclusive,
-    "52-life": bootstrap.test_rule_52_a_former_life_cannot_be_asked,
+    "52-life": bootstrap.test_rule_52_a_request_for_another_life_id_is_ignored,
     "52-drop": lambda: cluster.TestFirstStart().test_rule_52_a_pledge_without_go_ends_the_life(),
     "53-majority": witnesses.nobody_pledges,
     "53-late": bootstrap.test_rule_53_a_late_pledge_is_answered_with_go,

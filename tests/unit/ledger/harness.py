@@ -1,4 +1,4 @@
-"""One engine by itself, for the tests of this folder."""
+"""Helpers for testing a single engine without a cluster."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def make_context(clock: Any, name: str = "a", voters: tuple[str, ...] = VOTERS, 
 
 
 class Pieces:
-    """A table of two pieces, to be read; what is written shows in `restored`."""
+    """A fake snapshot of two pieces. As a sink, it appends the installed data to `restored`."""
 
     def __init__(self, restored: list[bytes]) -> None:
         self._left = [b"ta", b"ble"]
@@ -52,7 +52,7 @@ class Pieces:
 
 
 class Bench:
-    """One engine, with everything it sends and applies, and a clock that a test moves."""
+    """An engine with a manual clock. The bench records everything that the engine sends and applies."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class Bench:
         return True
 
     def taken(self, kind: type) -> list[Any]:
-        """Messages of a kind sent since the last call."""
+        """Return the sent messages of this type, and clear all sent messages."""
         taken = [body for _, body in self.sent if isinstance(body, kind)]
         self.sent.clear()
         return taken
@@ -100,7 +100,7 @@ class Bench:
         return [(index, term) for _, index, term in self.engine.entries()]
 
     def append(self, term: int, previous: tuple[int, int], *entries: tuple[int, int], commit: int = 1) -> None:
-        """The leader b sends entries, each given as (index, term) like `previous`."""
+        """Deliver entries from the leader b. Each entry, like `previous`, is (index, term)."""
         commands = tuple(
             (COMMAND + f"{index}.{entry_term}".encode(), index, entry_term) for index, entry_term in entries
         )
@@ -108,14 +108,14 @@ class Bench:
         self.engine.tick()
 
     def snapshot(self, term: int, up_to: int, *pieces: bytes, entry_term: int = 1) -> None:
-        """The leader b sends a snapshot that ends at `up_to`."""
+        """Deliver a snapshot from the leader b that ends at the index `up_to`."""
         ends = ((COMMAND, up_to - 1, entry_term), (COMMAND, up_to, entry_term))
         for number, piece in enumerate(pieces):
             self.engine.received("b", Piece(term, 40, up_to, number, piece, None), False)
         self.engine.received("b", Piece(term, 40, up_to, len(pieces), b"", ends), False)
 
     def elect(self) -> None:
-        """Make it the leader of term 1."""
+        """Make this engine the leader of term 1."""
         self.engine.campaign(0)
         self.engine.received("b", Vote(1), False)
         assert self.engine.is_leader

@@ -1,4 +1,4 @@
-"""Rules 50-54 and 56, on instants given by hand."""
+"""Founding a cluster (rules 50-54 and 56), with explicit times."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FREE = State(life=2, recovering=True, cluster=None, uptime=1.0, pledge=None)
 
 
 class Bench:
-    """One voter, born at 100.0 with life 1."""
+    """A voter that starts at time 100.0 with life id 1."""
 
     def __init__(self, name: str = "a", voters: tuple[str, ...] = VOTERS) -> None:
         self.sent: list[tuple[str, AnyFrame]] = []
@@ -46,13 +46,13 @@ def pledged(cluster: int | None, life: int = 2, uptime: float = 1.0) -> State:
     return State(life, True, None, uptime, cluster)
 
 
-def test_rule_50_a_voter_tells_the_others_what_it_is() -> None:
+def test_rule_50_a_voter_reports_its_state_to_the_others() -> None:
     bench = Bench("b")
     bench.tick(100.5)
     assert bench.sent == [(voter, State(1, True, None, 0.5, None)) for voter in ("a", "c")]
 
 
-def test_rule_51_the_smallest_name_proposes_when_all_are_without_memory() -> None:
+def test_rule_51_the_smallest_name_proposes_when_all_voters_are_recovering() -> None:
     bench = Bench()
     bench.bootstrap.on_state("b", FREE, 101.0)
     bench.tick(101.0)
@@ -66,7 +66,7 @@ def test_rule_51_the_smallest_name_proposes_when_all_are_without_memory() -> Non
 @pytest.mark.parametrize(
     "other", [State(2, False, 7, 9.0, None), State(2, True, None, 9.0, 7)], ids=["has memory", "is pledged"]
 )
-def test_rule_51_nobody_proposes_if_one_voter_is_not_free(other: State) -> None:
+def test_rule_51_no_proposal_if_a_voter_has_state_or_is_pledged(other: State) -> None:
     bench = Bench()
     bench.bootstrap.on_state("b", FREE, 101.0)
     bench.bootstrap.on_state("c", other, 101.0)
@@ -74,7 +74,7 @@ def test_rule_51_nobody_proposes_if_one_voter_is_not_free(other: State) -> None:
     assert bench.bootstrap.pledge is None
 
 
-def test_rule_51_what_was_heard_long_ago_or_over_a_lost_link_does_not_count() -> None:
+def test_rule_51_stale_states_and_states_from_lost_links_are_ignored() -> None:
     for lost in (True, False):
         bench = Bench()
         bench.bootstrap.on_state("b", FREE, 101.0)
@@ -85,7 +85,7 @@ def test_rule_51_what_was_heard_long_ago_or_over_a_lost_link_does_not_count() ->
         assert bench.bootstrap.pledge is None
 
 
-def test_rule_51_others_than_the_smallest_wait() -> None:
+def test_rule_51_only_the_smallest_name_proposes() -> None:
     bench = Bench("b")
     for voter in ("a", "c"):
         bench.bootstrap.on_state(voter, FREE, 101.0)
@@ -111,7 +111,7 @@ REMEMBERS = State(life=3, recovering=False, cluster=5, uptime=99.0, pledge=None)
     ],
     ids=["all waited", "it is young", "the other is young", "a leader was heard"],
 )
-def test_rule_51_a_majority_proposes_when_all_of_it_waited_long_enough(
+def test_rule_51_a_majority_proposes_after_the_grace_period(
     own: float, others: float, leaderless: float, proposes: bool
 ) -> None:
     bench, now = Bench(), 100.0 + own
@@ -140,7 +140,7 @@ def test_rule_51_a_minority_never_proposes() -> None:
     assert bench.bootstrap.pledge is None
 
 
-def test_rule_52_a_young_life_is_not_asked_by_a_majority() -> None:
+def test_rule_52_a_majority_does_not_ask_a_recently_started_voter() -> None:
     bench, now = Bench(voters=("a", "b", "c", "d", "e")), 200.0
     for voter, uptime in (("b", G + 1), ("c", G + 1), ("d", 1.0)):
         bench.bootstrap.on_state(voter, free(uptime), now)
@@ -149,7 +149,7 @@ def test_rule_52_a_young_life_is_not_asked_by_a_majority() -> None:
 
 
 def a_member() -> Bench:
-    """A voter that is in cluster 7."""
+    """Return a voter that has joined cluster 7."""
     bench = Bench("b")
     bench.bootstrap.on_found("a", Found(7, life=1), None, 101.0)
     bench.bootstrap.on_go(Go(7, 1, 0.0), 101.1)
@@ -170,7 +170,7 @@ FELLOW = State(life=4, recovering=False, cluster=7, uptime=9.0, pledge=None)
     ],
     ids=["it can have no quorum", "a leader was heard", "it can", "one may remember and is away"],
 )
-def test_rule_56_a_voter_whose_cluster_is_lost_drops_its_life(
+def test_rule_56_a_voter_resets_when_its_cluster_can_have_no_quorum(
     a: State, c: State | None, leaderless: float, drops: bool
 ) -> None:
     bench = a_member()
@@ -181,7 +181,7 @@ def test_rule_56_a_voter_whose_cluster_is_lost_drops_its_life(
     assert bool(bench.dropped) is drops
 
 
-def test_rule_42_a_life_wants_to_be_opened_after_the_embargo_unless_it_is_pledged() -> None:
+def test_rule_42_an_unpledged_voter_asks_to_vote_after_the_embargo() -> None:
     bench, later = Bench("b"), 100.1 + TIMING.embargo_s
     assert not bench.bootstrap.wants_open(99.9 + TIMING.embargo_s)
     assert bench.bootstrap.wants_open(later)
@@ -189,7 +189,7 @@ def test_rule_42_a_life_wants_to_be_opened_after_the_embargo_unless_it_is_pledge
     assert not bench.bootstrap.wants_open(later)
 
 
-def test_rule_44_who_was_opened_pledges_no_more() -> None:
+def test_rule_44_a_voter_whose_vote_was_restored_does_not_pledge() -> None:
     bench = Bench("b")
     bench.bootstrap.on_vote_restored()
     bench.bootstrap.on_found("a", Found(7, life=1), None, 110.0)
@@ -207,20 +207,20 @@ def test_rule_52_a_pledge_is_exclusive() -> None:
     assert not bench.founded
 
 
-def test_rule_52_who_has_joined_the_cluster_meanwhile_does_not_found_it() -> None:
+def test_rule_52_a_voter_does_not_pledge_to_a_cluster_that_it_has_joined() -> None:
     bench = Bench("b")
     bench.bootstrap.on_found("a", Found(7, 1), 7, 101.0)
     bench.bootstrap.on_go(Go(7, 1, 0.0), 101.1)
     assert (bench.bootstrap.pledge, bench.sent, bench.founded) == (None, [], [])
 
 
-def test_rule_52_a_former_life_cannot_be_asked() -> None:
+def test_rule_52_a_request_for_another_life_id_is_ignored() -> None:
     bench = Bench("b")
     bench.bootstrap.on_found("a", Found(7, life=99), None, 101.0)
     assert bench.bootstrap.pledge is None
 
 
-def test_rule_52_without_go_the_life_ends() -> None:
+def test_rule_52_a_pledge_without_go_times_out() -> None:
     bench = Bench("b")
     bench.bootstrap.on_found("a", Found(7, life=1), None, 101.0)
     bench.tick(101.0 + TIMING.pledge_s)
@@ -260,7 +260,7 @@ def test_rule_53_a_late_pledge_is_answered_with_go() -> None:
     assert len(bench.sent) == 1
 
 
-def test_rule_54_go_says_how_long_the_youngest_pledger_has_still_to_live() -> None:
+def test_rule_54_the_hold_depends_on_the_uptime_of_the_youngest_voter() -> None:
     bench = Bench()
     for voter in ("b", "c"):
         bench.bootstrap.on_state(voter, FREE, 101.0)
@@ -272,7 +272,7 @@ def test_rule_54_go_says_how_long_the_youngest_pledger_has_still_to_live() -> No
     assert bench.founded[0][1] == pytest.approx(101.0 + go.hold)
 
 
-def test_rule_54_a_follower_holds_as_long_and_no_longer_than_a_lease() -> None:
+def test_rule_54_a_follower_accepts_the_hold_up_to_one_lease_time() -> None:
     for hold, held in ((0.7, 0.7), (1e9, TIMING.stretched_lease_s)):
         bench = Bench("b")
         bench.bootstrap.on_found("a", Found(7, life=1), None, 101.0)
@@ -280,13 +280,13 @@ def test_rule_54_a_follower_holds_as_long_and_no_longer_than_a_lease() -> None:
         assert bench.founded == [(7, 102.0 + held)]
 
 
-def test_a_voter_alone_founds_at_once() -> None:
+def test_a_single_voter_founds_a_cluster_immediately() -> None:
     bench = Bench(voters=("a",))
     bench.tick(100.0)
     assert len(bench.founded) == 1
 
 
-def test_who_has_memory_pledges_no_more() -> None:
+def test_a_founding_member_does_not_pledge_again() -> None:
     bench = Bench("b")
     bench.bootstrap.on_found("a", Found(7, life=1), None, 101.0)
     bench.bootstrap.on_go(Go(7, 1, 0.0), 101.1)

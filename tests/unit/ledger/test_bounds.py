@@ -1,4 +1,4 @@
-"""What the ledger takes and keeps is bounded."""
+"""Limits on the ledger's queues and lists."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from wampha.ledger.pysyncobj_adapter import QUEUED_MAX
 from wampha.state.commands import Outcome, Up, decode
 
 
-def test_commands_that_wait_for_a_leader_are_bounded_and_the_outcome_of_more_is_unknown() -> None:
-    bench, told = Bench(), []
+def test_commands_beyond_the_queue_limit_get_an_unknown_outcome() -> None:
+    bench, reported = Bench(), []
     proposals = Proposals(deadline_s=10.0, counters=bench.counters)
     for _ in range(QUEUED_MAX + 3):
-        bench.engine.propose(b"x", proposals.add(told.append, bench.time))
+        bench.engine.propose(b"x", proposals.add(reported.append, bench.time))
     proposals.run_callbacks()
-    assert told == [Outcome.UNKNOWN] * 3
+    assert reported == [Outcome.UNKNOWN] * 3
     assert bench.counters["proposals_unknown"] == 3
 
 
-def test_a_command_of_a_peer_that_is_too_long_is_refused_and_counted() -> None:
+def test_an_oversized_forwarded_command_is_refused_and_counted() -> None:
     bench = Bench()
     bench.elect()
     for size in (COMMAND_BYTES_MAX, COMMAND_BYTES_MAX + 1):
@@ -32,7 +32,7 @@ def test_a_command_of_a_peer_that_is_too_long_is_refused_and_counted() -> None:
     assert max(len(command) for command, _, _ in bench.engine.entries()) == COMMAND_BYTES_MAX
 
 
-def test_an_incarnation_names_a_bounded_number_of_predecessors_and_the_last_ones() -> None:
+def test_up_lists_only_the_newest_predecessors() -> None:
     world = World(3, 1, 0)
     world.until_serving()
     host = world.alive[0]

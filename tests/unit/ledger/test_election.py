@@ -1,4 +1,4 @@
-"""Pre-vote between elections that see only one another's messages (rules 40, 45)."""
+"""Pre-vote rounds (rules 40, 45)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ TIMING = Timing.of()
 
 
 class Voter(Bench):
-    """One engine with its election."""
+    """An engine together with its `Election`."""
 
     def __init__(self, name: str = "a", **options: object) -> None:
         super().__init__(name=name, **options)
@@ -25,7 +25,7 @@ class Voter(Bench):
         self.election.tick()
 
 
-def test_a_voter_that_misses_a_leader_asks_all_others_first() -> None:
+def test_a_voter_without_a_leader_sends_pre_votes_first() -> None:
     voter = Voter()
     voter.election.tick()
     assert voter.sent == []
@@ -34,7 +34,7 @@ def test_a_voter_that_misses_a_leader_asks_all_others_first() -> None:
     assert voter.engine.term == 0
 
 
-def test_with_a_majority_it_becomes_a_candidate_above_every_term_it_heard_of() -> None:
+def test_a_majority_starts_an_election_above_the_highest_reported_term() -> None:
     voter = Voter()
     voter.miss_the_leader()
     voter.election.on_pre_voted("b", PreVoted(1, 7))
@@ -42,7 +42,7 @@ def test_with_a_majority_it_becomes_a_candidate_above_every_term_it_heard_of() -
     assert voter.taken(RequestVote) == [RequestVote(8, 1, 0)] * 2
 
 
-def test_answers_to_an_older_round_or_of_strangers_or_too_late_do_not_count() -> None:
+def test_answers_from_old_rounds_from_observers_or_after_the_timeout_are_ignored() -> None:
     voter = Voter()
     voter.miss_the_leader()
     voter.miss_the_leader()
@@ -53,7 +53,7 @@ def test_answers_to_an_older_round_or_of_strangers_or_too_late_do_not_count() ->
     assert voter.engine.term == 0
 
 
-def test_who_hears_a_leader_does_not_answer() -> None:
+def test_a_voter_with_a_live_leader_grants_no_pre_vote() -> None:
     voter = Voter()
     voter.append(1, (1, 0))
     voter.taken(PreVoted)
@@ -64,7 +64,7 @@ def test_who_hears_a_leader_does_not_answer() -> None:
     assert voter.taken(PreVoted) == [PreVoted(1, 1)]
 
 
-def test_who_lost_the_connection_to_the_leader_answers_at_once_and_asks_soon() -> None:
+def test_a_voter_that_lost_its_link_to_the_leader_grants_at_once_and_asks_soon() -> None:
     voter = Voter()
     voter.append(1, (1, 0))
     voter.sent.clear()
@@ -77,7 +77,7 @@ def test_who_lost_the_connection_to_the_leader_answers_at_once_and_asks_soon() -
 
 
 @pytest.mark.parametrize(("theirs", "yes"), [((2, 2), True), ((1, 3), True), ((1, 2), False), ((0, 9), False)])
-def test_a_log_that_is_behind_gets_no_yes(theirs: tuple[int, int], yes: bool) -> None:
+def test_a_candidate_with_an_outdated_log_gets_no_pre_vote(theirs: tuple[int, int], yes: bool) -> None:
     voter = Voter()
     voter.append(1, (1, 0), (2, 1), (3, 1))
     voter.engine.peer_down("b")
@@ -87,7 +87,7 @@ def test_a_log_that_is_behind_gets_no_yes(theirs: tuple[int, int], yes: bool) ->
     assert bool(voter.taken(PreVoted)) is yes
 
 
-def test_of_two_that_ask_at_the_same_moment_the_later_name_gives_way() -> None:
+def test_the_smaller_name_wins_when_two_voters_ask_at_once() -> None:
     first, second = Voter("a"), Voter("b")
     for voter in (first, second):
         voter.miss_the_leader()
@@ -98,7 +98,7 @@ def test_of_two_that_ask_at_the_same_moment_the_later_name_gives_way() -> None:
     assert second.sent == [("a", PreVoted(1, 0))]
 
 
-def test_rule_45_who_said_yes_waits_with_its_own_candidacy() -> None:
+def test_rule_45_granting_a_pre_vote_postpones_the_own_election() -> None:
     voter = Voter()
     voter.time += TIMING.election_max_s + 0.01
     voter.election.on_pre_vote("c", PreVote(1, 1, 0))
@@ -110,7 +110,7 @@ def test_rule_45_who_said_yes_waits_with_its_own_candidacy() -> None:
     assert voter.taken(PreVote)
 
 
-def test_rule_40_without_memory_nobody_asks_or_answers() -> None:
+def test_rule_40_a_recovering_voter_neither_asks_nor_answers() -> None:
     voter = Voter(recovering=True)
     voter.miss_the_leader()
     voter.election.on_pre_vote("c", PreVote(1, 9, 9))

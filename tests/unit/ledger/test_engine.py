@@ -1,4 +1,4 @@
-"""The engine alone: what it needs of pysyncobj, and each repair, with a run that goes wrong without it."""
+"""The engine: its assumptions about pysyncobj, and each repair with a scenario that fails without it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from wampha.ledger.timing import Timing
 
 @pytest.fixture(params=[True, False], ids=["with", "without"])
 def repaired(request: pytest.FixtureRequest) -> bool:
-    """Each of these tests says what happens with the repair, and shows that it does not happen without."""
+    """Run a test twice, with the repair enabled and disabled."""
     return bool(request.param)
 
 
@@ -58,9 +58,7 @@ class TestLibrary:
     def test_no_method_can_be_called_through_the_log(self) -> None:
         assert Bench().engine._lib._idToMethod == {}
 
-    def test_d17_the_library_makes_no_snapshots_in_which_its_attributes_would_travel(
-        self, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
+    def test_d17_the_library_never_makes_a_snapshot(self, monkeypatch: pytest.MonkeyPatch) -> None:
         made: list[object] = []
         monkeypatch.setattr(pysyncobj.serializer.Serializer, "serialize", lambda *arguments: made.append(arguments))
         bench = Bench(log_entries_max=4)
@@ -80,28 +78,28 @@ class TestLibrary:
 
 
 class TestKnownEntries:
-    """D1, D2: the library cuts its log at each append_entries, and adds again what came with it."""
+    """D1, D2: the library truncates its log on every AppendEntries, and appends the entries again."""
 
-    def test_a_repeated_shorter_message_cuts_nothing_off(self, repaired: bool) -> None:
+    def test_a_repeated_shorter_message_truncates_nothing(self, repaired: bool) -> None:
         bench = Bench(repairs=REPAIRS if repaired else REPAIRS - {"known"})
         bench.append(1, (1, 0), (2, 1), (3, 1), (4, 1), commit=1)
         bench.append(1, (1, 0), (2, 1))
         assert (bench.log()[-1] == (4, 1)) is repaired
 
-    def test_it_vouches_only_for_what_it_verified(self) -> None:
+    def test_a_follower_acknowledges_only_verified_entries(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), (2, 1), (3, 1), (4, 1))
         bench.taken(Answer)
         bench.append(1, (1, 0), (2, 1))
         assert bench.taken(Answer) == [Answer(1, 3, False, True)]
 
-    def test_it_commits_only_what_it_verified(self) -> None:
+    def test_a_follower_commits_only_verified_entries(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), (2, 1), (3, 1))
-        bench.append(2, (1, 0), (2, 1), commit=3)  # a newer leader; it may have another third entry
+        bench.append(2, (1, 0), (2, 1), commit=3)  # a newer leader, whose third entry may differ
         assert bench.engine.committed == 2
 
-    def test_a_real_conflict_is_cut_off(self) -> None:
+    def test_a_real_conflict_truncates_the_log(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), (2, 1), (3, 1), (4, 1))
         bench.append(2, (2, 1), (3, 2))
@@ -115,7 +113,7 @@ class TestKnownEntries:
         assert bench.log()[-2:] == [(2, 1), (3, 1)]
         assert bench.counters["log_conflicts"] == 1
 
-    def test_entries_from_before_the_own_snapshot_are_refused_without_alarm(self) -> None:
+    def test_entries_before_the_start_of_the_log_are_refused_without_a_conflict(self) -> None:
         bench = Bench(log_entries_max=2)
         bench.append(1, (1, 0), *[(index, 1) for index in range(2, 41)], commit=40)
         bench.taken(Answer)
@@ -124,7 +122,7 @@ class TestKnownEntries:
         assert bench.counters["log_conflicts"] == 0
         assert bench.log() == [(39, 1), (40, 1)]
 
-    def test_d19_a_previous_entry_of_another_term_is_refused_with_all_of_that_term(self, repaired: bool) -> None:
+    def test_d19_a_conflict_skips_back_over_the_whole_term(self, repaired: bool) -> None:
         bench = Bench(repairs=REPAIRS if repaired else REPAIRS - {"steps"})
         bench.append(1, (1, 0), (2, 1), (3, 2), (4, 2), (5, 2))
         bench.taken(Answer)
@@ -132,7 +130,7 @@ class TestKnownEntries:
         assert bench.taken(Answer) == [Answer(3, 3 if repaired else 5, True, False)]
         assert bench.log()[-1] == (5, 2)
 
-    def test_but_never_with_what_is_committed(self) -> None:
+    def test_a_conflict_never_skips_back_over_committed_entries(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), (2, 1), (3, 1), (4, 1), (5, 1), commit=3)
         bench.taken(Answer)
@@ -162,24 +160,24 @@ class TestAnswers:
     def match_index(self, bench: Bench, peer: str = "b") -> int:
         return int(bench.engine._lib._SyncObj__raftMatchIndex[engine_module.Peer(peer)])
 
-    def test_d1_a_positive_answer_makes_nothing_be_sent_twice(self, repaired: bool) -> None:
+    def test_d1_a_positive_answer_causes_no_resend(self, repaired: bool) -> None:
         bench = self.a_leader(REPAIRS if repaired else REPAIRS - {"next"})
         bench.engine.received("b", Answer(1, 4, False, True), False)
         assert self.next_index(bench) == (9 if repaired else 4)
         assert self.match_index(bench) == 3
 
-    def test_a_negative_answer_makes_it_be_sent_again(self) -> None:
+    def test_a_negative_answer_causes_a_resend(self) -> None:
         bench = self.a_leader()
         bench.engine.received("b", Answer(1, 4, True, False), False)
         assert self.next_index(bench) == 4
 
-    def test_and_that_in_the_same_tick(self, repaired: bool) -> None:
+    def test_the_resend_happens_in_the_same_tick(self, repaired: bool) -> None:
         bench = self.a_leader(REPAIRS if repaired else REPAIRS - {"steps"})
         bench.engine.received("b", Answer(1, 4, True, False), False)
         bench.engine.tick()
         assert bool([append for append in bench.taken(Append) if append.previous_index == 3]) is repaired
 
-    def test_but_not_what_was_acknowledged(self) -> None:
+    def test_acknowledged_entries_are_not_resent(self) -> None:
         bench = self.a_leader()
         bench.engine.received("b", Answer(1, 6, False, True), False)
         bench.engine.received("b", Answer(1, 3, True, False), False)
@@ -196,14 +194,14 @@ class TestAnswers:
         bench.engine.tick()
         assert (bench.engine.committed == 1) is repaired
 
-    def test_rule_41_answers_of_a_voter_without_memory_commit_nothing(self, repaired: bool) -> None:
+    def test_rule_41_answers_of_a_recovering_voter_commit_nothing(self, repaired: bool) -> None:
         bench = self.a_leader(REPAIRS if repaired else REPAIRS - {"recovering"})
         bench.engine.received("b", Answer(1, 9, False, True), True)
         bench.engine.tick()
         assert (bench.engine.committed == 1) is repaired
-        assert self.next_index(bench) == 9  # it gets the log all the same
+        assert self.next_index(bench) == 9  # it still receives the log
 
-    def test_rule_40_a_new_life_has_acknowledged_nothing(self) -> None:
+    def test_rule_40_a_restarted_peer_has_match_index_zero(self) -> None:
         bench = self.a_leader()
         bench.engine.received("b", Answer(1, 6, False, True), False)
         bench.engine.reset_match_index("b")
@@ -221,14 +219,14 @@ class TestAnswers:
 
 
 class TestReceivedSnapshots:
-    def test_d20_a_piece_commits_nothing_of_the_own_tail(self, repaired: bool) -> None:
+    def test_d20_a_piece_does_not_commit_unverified_entries(self, repaired: bool) -> None:
         bench = Bench(repairs=REPAIRS if repaired else REPAIRS - {"tail"})
-        bench.append(1, (1, 0), (2, 1), (3, 1))  # never committed by anybody
+        bench.append(1, (1, 0), (2, 1), (3, 1))  # never committed
         bench.engine.received("b", Piece(2, 40, 30, 0, b"begin", None), False)
         bench.engine.tick()
         assert (bench.applied == []) is repaired
 
-    def test_an_installed_one_replaces_table_and_log(self) -> None:
+    def test_a_snapshot_replaces_the_tables_and_the_log(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), (2, 1), (3, 1))
         bench.taken(Answer)
@@ -242,7 +240,7 @@ class TestReceivedSnapshots:
         assert bench.log() == [(29, 1), (30, 1)]
         assert (bench.engine.applied, bench.engine.committed, bench.engine.installed) == (30, 30, 1)
 
-    def test_until_its_last_piece_nothing_changes_and_entries_are_taken(self) -> None:
+    def test_an_incomplete_snapshot_changes_nothing_and_does_not_block_entries(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), (2, 1), (3, 1), commit=2)
         bench.engine.received("b", Piece(1, 40, 30, 0, b"begin", None), False)
@@ -252,20 +250,20 @@ class TestReceivedSnapshots:
         bench.snapshot(2, 30, b"table")
         assert bench.restored == [b"table"]
 
-    def test_what_was_acknowledged_behind_it_stays(self) -> None:
+    def test_acknowledged_entries_after_the_snapshot_are_kept(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), *[(index, 1) for index in range(2, 36)], commit=5)
         bench.snapshot(1, 30, b"table")
         assert bench.log() == [(index, 1) for index in range(29, 36)]
         assert (bench.engine.applied, bench.engine.committed) == (30, 30)
 
-    def test_a_log_that_contradicts_it_goes(self) -> None:
+    def test_a_log_that_conflicts_with_the_snapshot_is_dropped(self) -> None:
         bench = Bench()
         bench.append(2, (1, 0), *[(index, 2) for index in range(2, 36)])
         bench.snapshot(3, 30, b"table")
         assert bench.log() == [(29, 1), (30, 1)]
 
-    def test_an_older_one_than_what_is_applied_is_not_installed(self) -> None:
+    def test_an_outdated_snapshot_is_not_installed(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), *[(index, 1) for index in range(2, 41)], commit=40)
         bench.taken(Answer)
@@ -274,7 +272,7 @@ class TestReceivedSnapshots:
         assert set(bench.taken(Answer)) == {Answer(1, 41, True, True)}
 
     @pytest.mark.logs_errors
-    def test_d18_a_broken_one_is_answered_by_what_is_true(self) -> None:
+    def test_d18_a_broken_snapshot_is_answered_with_the_applied_index(self) -> None:
         for pieces in ((b"garbage",), ()):
             bench = Bench()
             bench.append(1, (1, 0), (2, 1), (3, 1), (4, 1), commit=2)
@@ -283,11 +281,11 @@ class TestReceivedSnapshots:
             if not pieces:
                 bench.engine.received(
                     "b", Piece(1, 40, 31, 0, b"", ((COMMAND, 3, 1), (COMMAND, 31, 1))), False
-                )  # no such ends
+                )  # the two entries are not consecutive
             assert bench.taken(Answer)[-1] == Answer(1, bench.engine.applied + 1, True, True)
             assert bench.counters["snapshots_refused"] == 1
 
-    def test_a_piece_is_taken_once_and_in_its_turn(self) -> None:
+    def test_pieces_are_accepted_once_and_in_order(self) -> None:
         bench = Bench()
         begin, end = (Piece(1, 40, 30, number, data, None) for number, data in enumerate((b"a ", b"table")))
         for piece in (end, begin, begin, end, begin):
@@ -296,7 +294,7 @@ class TestReceivedSnapshots:
         bench.engine.received("b", Piece(1, 40, 30, 2, b"", ((COMMAND, 29, 1), (COMMAND, 30, 1))), False)
         assert bench.restored == [b"a table"]
 
-    def test_another_snapshot_begins_anew(self) -> None:
+    def test_a_different_snapshot_restarts_the_transfer(self) -> None:
         bench = Bench()
         bench.engine.received("b", Piece(1, 40, 30, 0, b"of 30", None), False)
         bench.engine.received("b", Piece(1, 40, 35, 1, b"in its middle", None), False)
@@ -314,7 +312,7 @@ class TestReceivedSnapshots:
         assert bench.taken(Taken)[-1] == Taken(1, 30, 0)
         assert (bench.restored, bench.counters["snapshots_refused"]) == ([], 0)
 
-    def test_d7_proposals_that_it_jumped_over_are_settled_as_unknown(self) -> None:
+    def test_d7_proposals_covered_by_a_snapshot_get_an_unknown_outcome(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), (2, 1))
         settled: list[int] = []
@@ -328,7 +326,7 @@ class TestReceivedSnapshots:
 
 class TestSentSnapshots:
     def a_leader(self, repairs: frozenset[str] = REPAIRS, **options: Any) -> Bench:
-        """Its log was cut; c has everything, b asks for the beginning."""
+        """Return a leader with a trimmed log. Peer c is caught up, and b asks for the first entries."""
         bench = Bench(repairs=repairs, log_entries_max=10, **options)
         bench.elect()
         self.commit(bench, 20)
@@ -337,7 +335,7 @@ class TestSentSnapshots:
         return bench
 
     def commit(self, bench: Bench, count: int) -> None:
-        """c acknowledges so many more commands."""
+        """Propose `count` commands, and let c acknowledge them."""
         for number in range(count):
             bench.engine.propose(b"%d" % number, lambda result, code: None)
         bench.engine.tick()
@@ -350,7 +348,7 @@ class TestSentSnapshots:
         bench.sent.clear()
         return sent
 
-    def test_who_lacks_what_was_cut_gets_the_table_and_then_the_log(self) -> None:
+    def test_a_lagging_peer_gets_a_snapshot_and_then_the_log(self) -> None:
         bench = self.a_leader()
         bench.engine.tick()
         pieces = self.pieces(bench)
@@ -373,7 +371,7 @@ class TestSentSnapshots:
         empty = sum(not piece.snapshot for piece in bench.taken(Piece))
         assert (empty <= 2) if repaired else (empty > 100)
 
-    def test_several_get_the_same_pieces_each_at_its_pace(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_receivers_share_one_snapshot_at_their_own_pace(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(snapshots, "UNDER_WAY_MAX", 1)
         bench = self.a_leader()
         bench.engine.peer_up("w")
@@ -389,7 +387,7 @@ class TestSentSnapshots:
         sent = [(to, body.data) for to, body in bench.sent if isinstance(body, Piece) and body.snapshot]
         assert sent == [("b", b""), ("w", b"ble")]
 
-    def test_who_does_not_answer_gets_them_again_and_who_lost_them_from_there(self) -> None:
+    def test_unacknowledged_and_lost_pieces_are_resent(self) -> None:
         bench = self.a_leader()
         bench.engine.tick()
         index = self.pieces(bench)[0].snapshot
@@ -408,7 +406,7 @@ class TestSentSnapshots:
         assert self.pieces(bench) == []
 
     @pytest.mark.parametrize("lost", ["link", "leadership"])
-    def test_they_end_with_the_link_and_with_the_leadership(self, lost: str) -> None:
+    def test_transfers_end_with_the_link_or_the_leadership(self, lost: str) -> None:
         bench = self.a_leader()
         bench.engine.tick()
         if lost == "link":
@@ -430,7 +428,7 @@ class TestSentSnapshots:
             bench.engine.tick()
         assert len(self.pieces(bench)) == 3
 
-    def test_the_log_keeps_what_follows_a_snapshot_under_way_but_not_for_ever(self) -> None:
+    def test_the_log_keeps_entries_for_a_running_transfer_up_to_a_limit(self) -> None:
         bench = self.a_leader()
         bench.engine.tick()
         index = self.pieces(bench)[0].snapshot
@@ -451,13 +449,13 @@ class TestSentSnapshots:
         bench.engine.tick()
         assert self.pieces(bench)[0].snapshot > index
 
-    def test_a_log_of_its_own_length_is_kept_by_those_who_lead_nobody(self) -> None:
+    def test_a_follower_trims_its_log_to_the_limit(self) -> None:
         bench = Bench(log_entries_max=10)
         for index in range(2, 60):
             bench.append(1, (index - 1, 1 if index > 2 else 0), (index, 1), commit=index)
             assert len(bench.log()) <= 11
 
-    def test_a_log_of_large_entries_is_kept_short_by_its_bytes(self) -> None:
+    def test_the_log_is_trimmed_by_its_size_in_bytes(self) -> None:
         bench = Bench(log_bytes_max=10_000)
         bench.elect()
         for _ in range(60):
@@ -473,7 +471,7 @@ class TestSentSnapshots:
 
 class TestFailures:
     @pytest.mark.logs_errors
-    def test_d6_a_command_whose_application_fails_is_passed_over(self) -> None:
+    def test_d6_a_command_that_raises_is_skipped(self) -> None:
         seen: list[int] = []
 
         def apply(index: int, command: bytes) -> None:
@@ -510,7 +508,7 @@ class TestFailures:
         assert bench.engine.leader is None
 
     @pytest.mark.logs_errors
-    def test_a_second_leader_of_the_same_term_is_not_believed(self) -> None:
+    def test_a_second_leader_of_the_same_term_is_rejected(self) -> None:
         bench = Bench()
         bench.elect()
         bench.append(1, (1, 0))
@@ -519,7 +517,7 @@ class TestFailures:
 
 
 class TestVotes:
-    def test_rule_40_a_voter_without_memory_neither_votes_nor_is_elected(self, repaired: bool) -> None:
+    def test_rule_40_a_recovering_voter_neither_votes_nor_campaigns(self, repaired: bool) -> None:
         bench = Bench(recovering=True, repairs=REPAIRS if repaired else REPAIRS - {"recovering"})
         bench.engine.received("b", RequestVote(5, 9, 4), False)
         assert (bench.taken(Vote) == []) is repaired
@@ -541,7 +539,7 @@ class TestVotes:
         bench.engine.received("w", Vote(1), False)
         assert not bench.engine.is_leader
 
-    def test_candidacies_begin_only_by_campaign(self, repaired: bool) -> None:
+    def test_only_campaign_starts_an_election(self, repaired: bool) -> None:
         bench = Bench(repairs=REPAIRS if repaired else REPAIRS - {"elections"})
         bench.time += 10
         bench.engine.tick()
@@ -549,7 +547,7 @@ class TestVotes:
         assert bench.engine.election_due() is repaired
 
 
-def test_what_is_proposed_leaves_in_the_same_tick() -> None:
+def test_a_proposal_is_sent_in_the_same_tick() -> None:
     bench = Bench()
     bench.elect()
     bench.taken(Append)
@@ -558,7 +556,7 @@ def test_what_is_proposed_leaves_in_the_same_tick() -> None:
     assert [append.entries[0][0] for append in bench.taken(Append)] == [COMMAND + b"x"] * 2
 
 
-def test_a_commit_is_told_in_the_same_tick() -> None:
+def test_a_commit_is_reported_in_the_same_tick() -> None:
     bench = Bench()
     bench.elect()
     settled: list[tuple[Any, int]] = []
@@ -571,7 +569,7 @@ def test_a_commit_is_told_in_the_same_tick() -> None:
     assert {append.commit for append in bench.taken(Append)} == {3}
 
 
-def test_who_leads_no_more_passes_commands_on_unless_their_sender_wants_to_know() -> None:
+def test_a_follower_passes_on_a_forwarded_command_only_if_it_needs_no_answer() -> None:
     bench = Bench()
     bench.append(1, (1, 0))
     bench.engine.received("c", Forwarded(COMMAND + b"x", None), False)
@@ -583,7 +581,7 @@ def test_who_leads_no_more_passes_commands_on_unless_their_sender_wants_to_know(
     assert (peer, placed.request, placed.error is None) == ("c", 7, False)
 
 
-def test_a_leader_tells_a_peer_that_wants_to_know_where_its_command_is() -> None:
+def test_a_leader_reports_the_position_of_a_forwarded_command() -> None:
     bench = Bench()
     bench.elect()
     bench.engine.received("c", Forwarded(COMMAND + b"x", 7), False)
@@ -591,7 +589,7 @@ def test_a_leader_tells_a_peer_that_wants_to_know_where_its_command_is() -> None
     assert bench.taken(Placed) == [Placed(7, None, 3, 1)]
 
 
-def test_a_node_alone_commits_at_once() -> None:
+def test_a_single_voter_commits_immediately() -> None:
     settled: list[int] = []
     engine = Bench(voters=("a",), creep=0.0).engine
     engine.campaign(0)
@@ -600,7 +598,7 @@ def test_a_node_alone_commits_at_once() -> None:
     assert settled == [SUCCESS]
 
 
-def test_a_tick_applies_a_bounded_number_of_entries(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_tick_applies_a_limited_number_of_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(library_module, "APPLIED_PER_TICK_MAX", 10)
     bench = Bench()
     bench.append(1, (1, 0), *[(index, 1) for index in range(2, 31)], commit=30)
@@ -611,7 +609,7 @@ def test_a_tick_applies_a_bounded_number_of_entries(monkeypatch: pytest.MonkeyPa
     assert [index for index, _ in bench.applied] == list(range(2, 31))
 
 
-def test_a_long_log_is_sent_in_several_turns() -> None:
+def test_a_long_log_is_sent_over_several_ticks() -> None:
     bench = Bench(batch_bytes_max=40)
     bench.elect()
     for number in range(1000):

@@ -1,4 +1,4 @@
-"""Commands on their way to the leader, and its answers: in groups between nodes that read them, else one by one."""
+"""Forwarding commands to the leader: in batches if the leader accepts them, and otherwise one by one."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ A, B, C, D = (COMMAND + letter for letter in (b"a", b"b", b"c", b"d"))
 
 
 def a_follower(batching_term: int = 1) -> Bench:
-    """It follows b in term 1, which reads groups if this is the term."""
+    """Return a follower of b in term 1. The leader accepts batches if `batching_term` is 1."""
     bench = Bench()
     bench.append(1, (1, 0))
     bench.engine.batching_term = batching_term
@@ -27,7 +27,7 @@ def a_follower(batching_term: int = 1) -> Bench:
 
 
 def a_leader() -> Bench:
-    """Of term 1, whose next entry is number 3."""
+    """Return a leader of term 1 whose next entry gets index 3."""
     bench = Bench()
     bench.elect()
     bench.engine.tick()
@@ -36,7 +36,7 @@ def a_leader() -> Bench:
 
 
 def propose(bench: Bench, *commands: bytes) -> tuple[list[Forwarded], list[tuple[str, int]]]:
-    """What is sent to the leader, and, as they come, the outcomes: (command, result code)."""
+    """Propose commands. Return the forwarded messages, and a list that collects (command, result code)."""
     outcomes: list[tuple[str, int]] = []
 
     def outcome_of(command: bytes) -> Callable[[Any, int], None]:
@@ -49,17 +49,17 @@ def propose(bench: Bench, *commands: bytes) -> tuple[list[Forwarded], list[tuple
 
 
 def number(forwarded: Forwarded) -> int:
-    """Of its first command."""
+    """Return the request number of the message's first command."""
     assert forwarded.request is not None
     return forwarded.request
 
 
 class TestFollower:
-    def test_commands_go_together_and_in_their_order(self) -> None:
+    def test_commands_are_forwarded_in_one_batch_and_in_order(self) -> None:
         [forwarded], _ = propose(a_follower(), b"a", b"b", b"c")
         assert (forwarded.command, forwarded.more) == (A, (B, C))
 
-    def test_they_go_one_by_one_until_the_leader_of_this_term_has_said_that_it_reads_groups(self) -> None:
+    def test_commands_are_forwarded_singly_until_the_leader_accepts_batches(self) -> None:
         bench = a_follower(batching_term=-1)
         singles, _ = propose(bench, b"a", b"b")
         assert [(each.command, each.more) for each in singles] == [(A, ()), (B, ())]
@@ -69,13 +69,13 @@ class TestFollower:
         singles, _ = propose(bench, b"a", b"b")
         assert [(each.command, each.more) for each in singles] == [(A, ()), (B, ())]
 
-    def test_numbers_go_on_from_group_to_group(self) -> None:
+    def test_request_numbers_continue_across_batches(self) -> None:
         bench = a_follower()
         [first], _ = propose(bench, b"a", b"b", b"c")
         [second], _ = propose(bench, b"d")
         assert number(second) == number(first) + 3
 
-    def test_a_group_is_bounded_and_a_longer_command_goes_alone(self) -> None:
+    def test_a_batch_has_a_size_limit_and_a_larger_command_is_sent_alone(self) -> None:
         bench, half = a_follower(), bytes(GROUP_BYTES_MAX // 2 - 1)
         groups, _ = propose(bench, half, half, b"a", bytes(COMMAND_BYTES_MAX - 2), b"b", b"c")
         assert [[len(command) for command in (each.command, *each.more)] for each in groups] == [
@@ -86,7 +86,7 @@ class TestFollower:
         ]
         assert [number(each) - number(groups[0]) for each in groups] == [0, 2, 3, 4]
 
-    def test_one_answer_tells_where_all_of_them_are(self) -> None:
+    def test_one_answer_gives_the_positions_of_a_whole_batch(self) -> None:
         bench = a_follower()
         [forwarded], outcomes = propose(bench, b"a", b"b", b"c")
         bench.engine.received("b", Placed(number(forwarded), None, 2, 1, 3), False)
@@ -95,7 +95,7 @@ class TestFollower:
         bench.append(2, (3, 1), (4, 2), commit=4)  # a new leader has put something else there
         assert outcomes[2:] == [("c", FAIL_REASON.DISCARDED)]
 
-    def test_what_a_snapshot_has_jumped_over_is_unknown_and_the_rest_is_not(self) -> None:
+    def test_already_applied_commands_get_an_unknown_outcome_and_the_rest_succeed(self) -> None:
         bench = a_follower()
         [forwarded], outcomes = propose(bench, b"a", b"b", b"c")
         bench.append(1, (1, 0), (2, 1), (3, 1), (4, 1), commit=3)
@@ -104,10 +104,10 @@ class TestFollower:
         bench.append(1, (4, 1), commit=4)
         assert outcomes[2:] == [("c", SUCCESS)]
 
-    def test_an_answer_that_begins_with_what_was_given_up_decides_the_rest(self) -> None:
+    def test_an_answer_that_includes_abandoned_requests_settles_the_others(self) -> None:
         bench = a_follower()
         [first], given_up = propose(bench, b"a", b"b", b"c")
-        bench.engine.peer_down("b")  # which leads on, and holds these back for now
+        bench.engine.peer_down("b")  # b remains the leader and still has these commands queued
         assert [code for _, code in given_up] == [FAIL_REASON.LEADER_CHANGED] * 3
         bench.engine.peer_up("b")
         bench.append(1, (1, 0))
@@ -128,7 +128,7 @@ class TestFollower:
 
 
 class TestLeader:
-    def test_a_group_gets_one_answer_ahead_of_its_entries(self) -> None:
+    def test_a_batch_gets_one_answer_before_its_entries(self) -> None:
         bench = a_leader()
         bench.engine.received("c", Forwarded(A, 7, (B, C)), False)
         bench.engine.tick()
@@ -137,14 +137,14 @@ class TestLeader:
         assert isinstance(to_sender[1], Append)
         assert [command for command, _, _ in to_sender[1].entries] == [A, B, C]
 
-    def test_who_sends_single_commands_gets_single_answers(self) -> None:
+    def test_single_commands_get_single_answers(self) -> None:
         bench = a_leader()
         for request, command in enumerate((A, B), 7):
             bench.engine.received("c", Forwarded(command, request), False)
         bench.engine.tick()
         assert bench.taken(Placed) == [Placed(7, None, 3, 1), Placed(8, None, 4, 1)]
 
-    def test_groups_of_several_peers_do_not_mix(self) -> None:
+    def test_batches_of_different_peers_get_separate_answers(self) -> None:
         bench = a_leader()
         bench.engine.received("b", Forwarded(A, 7, (B,)), False)
         bench.engine.received("c", Forwarded(C, 9, (D,)), False)
@@ -158,14 +158,14 @@ class TestLeader:
             ("c", Placed(11, None, 8, 1, 2)),
         ]
 
-    def test_one_that_is_refused_keeps_no_other_from_its_place(self) -> None:
+    def test_a_refused_command_does_not_affect_the_rest_of_its_batch(self) -> None:
         bench = a_leader()
         bench.engine.received("c", Forwarded(A, 7, (b"\x02evil", C, D)), False)
         bench.engine.tick()
         assert bench.taken(Placed) == [Placed(7, None, 3, 1), Placed(9, None, 4, 1, 2)]
         assert bench.counters["control_frames_refused"] == 1
 
-    def test_what_does_not_fit_into_the_queue_is_answered_at_once(self) -> None:
+    def test_commands_beyond_the_queue_limit_are_refused_immediately(self) -> None:
         bench = a_leader()
         bench.engine.hold_commands(True)
         for _ in range(QUEUED_MAX - 2):
@@ -176,7 +176,7 @@ class TestLeader:
         bench.engine.tick()
         assert bench.taken(Placed) == [Placed(7, None, 1 + QUEUED_MAX, 1, 2)]
 
-    def test_who_leads_no_more_refuses_each_of_them(self) -> None:
+    def test_a_former_leader_refuses_each_command_of_a_batch(self) -> None:
         bench = a_leader()
         bench.engine.hold_commands(True)
         bench.engine.received("c", Forwarded(A, 7, (B,)), False)
@@ -185,7 +185,7 @@ class TestLeader:
         bench.engine.tick()
         assert bench.taken(Placed) == [Placed(request, FAIL_REASON.NOT_LEADER, 0, 0) for request in (7, 8)]
 
-    def test_a_group_longer_than_any_queue_is_refused_as_a_whole(self) -> None:
+    def test_a_batch_longer_than_the_queue_limit_is_dropped(self) -> None:
         bench = a_leader()
         bench.engine.received("c", Forwarded(A, 7, (B,) * QUEUED_MAX), False)
         bench.engine.tick()
@@ -194,7 +194,7 @@ class TestLeader:
 
 
 class OldForwarded(msgspec.Struct, array_like=True, tag=6):
-    """As releases read it that know no groups."""
+    """`Forwarded` as defined by releases without batches."""
 
     command: bytes
     request: int | None
@@ -239,6 +239,6 @@ class OldReply(msgspec.Struct, array_like=True, tag=3):
     ],
     ids=["Forwarded", "Placed", "Reply"],
 )
-def test_releases_without_groups_read_what_they_are_sent_and_are_read(frame: Any, old: Any) -> None:
+def test_releases_without_batches_stay_compatible(frame: Any, old: Any) -> None:
     assert msgspec.msgpack.decode(encode(frame), type=type(old)) == old
     assert decode(msgspec.msgpack.encode(old)) == frame

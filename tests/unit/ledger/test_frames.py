@@ -1,4 +1,4 @@
-"""Control frames: what is written can be read, and nothing else can."""
+"""Encoding and decoding control frames, and rejecting everything else."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_a_frame_survives_the_wire(frame: AnyFrame) -> None:
 
 
 @given(st.binary(max_size=200))
-def test_random_bytes_are_refused_by_one_exception(data: bytes) -> None:
+def test_random_bytes_raise_only_bad_frame_error(data: bytes) -> None:
     with contextlib.suppress(BadFrameError):
         decode(data)
 
@@ -61,7 +61,7 @@ def test_mutated_frames_are_read_or_refused(frame: AnyFrame, data: st.DataObject
     "value",
     [
         [1, 7, 8, True, [1, 3, 2, 1, 0, [[b"x", -2, 3]]]],  # a negative index
-        [7, 7, 8, math.nan],  # a time that is no number
+        [7, 7, 8, math.nan],  # a time that is not a number
         [7, 7, 8, -1.0],
         [3, 7, 3, 11, 1.0, math.inf, 1.0, 9, False, None],  # too short
         [9, 1, 2],  # no such frame
@@ -70,7 +70,7 @@ def test_mutated_frames_are_read_or_refused(frame: AnyFrame, data: st.DataObject
         {"type": "append_entries"},
     ],
 )
-def test_what_does_not_fit_the_schema_is_refused(value: object) -> None:
+def test_values_that_violate_the_schema_are_refused(value: object) -> None:
     with pytest.raises(BadFrameError):
         decode(msgspec.msgpack.encode(value))
 

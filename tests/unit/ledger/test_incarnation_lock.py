@@ -1,4 +1,4 @@
-"""Rule 27: who holds the lock knows that those before it are dead."""
+"""Rule 27: the process that holds the lock knows that earlier incarnations are dead."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from wampha.errors import StartError
 from wampha.ledger.incarnation_lock import INCARNATIONS_KEPT, IncarnationLock
 
 
-def test_a_successor_learns_all_incarnations_of_those_before_it(tmp_path: Path) -> None:
+def test_the_next_process_learns_all_earlier_incarnations(tmp_path: Path) -> None:
     first = IncarnationLock(tmp_path, "a")
     assert first.predecessors == ()
     first.add(1)
@@ -26,7 +26,7 @@ def test_a_successor_learns_all_incarnations_of_those_before_it(tmp_path: Path) 
     third.close()
 
 
-def test_while_another_process_holds_it_there_is_no_certificate(tmp_path: Path) -> None:
+def test_no_predecessors_are_known_while_another_process_holds_the_lock(tmp_path: Path) -> None:
     first = IncarnationLock(tmp_path, "a")
     first.add(1)
     with capturedLogs() as logs:
@@ -41,7 +41,7 @@ def test_while_another_process_holds_it_there_is_no_certificate(tmp_path: Path) 
     third.close()
 
 
-def test_every_node_has_its_own(tmp_path: Path) -> None:
+def test_each_node_has_its_own_file(tmp_path: Path) -> None:
     first, second = IncarnationLock(tmp_path, "a"), IncarnationLock(tmp_path, "b")
     first.add(1)
     first.close()
@@ -51,7 +51,7 @@ def test_every_node_has_its_own(tmp_path: Path) -> None:
     again.close()
 
 
-def test_only_the_youngest_are_kept(tmp_path: Path) -> None:
+def test_only_the_newest_incarnations_are_kept(tmp_path: Path) -> None:
     for number in range(2 * INCARNATIONS_KEPT):
         lock = IncarnationLock(tmp_path, "a")
         lock.add(number)
@@ -61,14 +61,14 @@ def test_only_the_youngest_are_kept(tmp_path: Path) -> None:
     last.close()
 
 
-def test_what_is_no_incarnation_is_left_out(tmp_path: Path) -> None:
+def test_malformed_lines_are_skipped(tmp_path: Path) -> None:
     (tmp_path / "a.incarnations").write_bytes(b"\xff\n+00000000000000f\n000000000000000f\n00000000000000\n")
     lock = IncarnationLock(tmp_path, "a")
     assert lock.predecessors == (15,)
     lock.close()
 
 
-def test_a_folder_that_is_not_there_is_told(tmp_path: Path) -> None:
+def test_a_missing_directory_is_reported(tmp_path: Path) -> None:
     with pytest.raises(
         StartError, match=r"node.run_dir: .*No such file or directory; give the node's user write access"
     ):

@@ -1,4 +1,4 @@
-"""What a node alone keeps over a restart: all that was kept, and after a failure of power all but the last of it."""
+"""The journal restores all data after a restart, and all but the last writes after a power failure."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ NOW_MS = 1_700_000_000_000
 
 
 def soon(holds: Callable[[], Any]) -> None:
-    """Another thread has done it."""
+    """Wait until the writer thread has made the condition true."""
     eventually(holds, 30.0, "the disk")
 
 
 class Process:
-    """One life of a node: a machine, and the journal that outlives it."""
+    """One run of a node: a state machine and its journal."""
 
     def __init__(self, directory: Path, wall_ms: Callable[[], int] = lambda: NOW_MS) -> None:
         self.machine = Machine(Counters())
@@ -67,9 +67,9 @@ class Process:
             self.journal.add(command)
         return outcome
 
-    def keep(self, *wishes: Entrusted | Clear) -> None:
+    def keep(self, *requests: Entrusted | Clear) -> None:
         number = self.machine.tables.kept.handled_of(self.owner).number + 1
-        assert self.execute(Keep(self.owner, number, 50, 100_000, wishes)) is Outcome.OK
+        assert self.execute(Keep(self.owner, number, 50, 100_000, requests)) is Outcome.OK
 
     def remember(self, cookie: bytes, periods: int = 100) -> None:
         self.execute(RememberCookie(self.owner, cookie, JOE, periods, 100))
@@ -82,7 +82,7 @@ class Process:
         self.journal.close(self.index)
 
     def rewrite(self, now: float = 0.0) -> None:
-        """Write the file anew, to the end."""
+        """Rewrite the journal file, and wait until that has finished."""
         self.journal._begin_rewrite(self.index)
         self.settle(now)
 
@@ -102,7 +102,7 @@ def retained(publication: int, topic: str = "com.h.a", **more: Any) -> Entrusted
 
 
 def content(machine: Machine) -> Any:
-    """All that is kept, in its order, without the places in the log."""
+    """Return all persistent data in order, without log indexes."""
     tables = machine.tables
     newest_last = sorted(
         (kept.order, kept.event)
@@ -122,7 +122,7 @@ def content(machine: Machine) -> Any:
     )
 
 
-def test_what_was_kept_is_there_again(tmp_path: Path) -> None:
+def test_data_survives_a_restart(tmp_path: Path) -> None:
     first = Process(tmp_path / "data")
     first.keep(retained(1), retained(2, "com.h.b"), retained(3, lists=b"some"))
     first.keep(Clear("realm1", "exact", "com.h.b"))
@@ -134,9 +134,9 @@ def test_what_was_kept_is_there_again(tmp_path: Path) -> None:
     assert content(second.machine) == content(first.machine)
     assert [one.publication for one in content(second.machine)[0]] == [1, 3]
     assert second.machine.tables.cookies.identity(b"1") == JOE
-    assert second.machine.tables.cookies.identity(b"2") is None, "who has logged out stays out"
+    assert second.machine.tables.cookies.identity(b"2") is None, "a logout survives the restart"
     assert second.index > first.index - 3
-    assert list(second.machine.tables.up) == [second.owner], "nobody else's sessions are left"
+    assert list(second.machine.tables.up) == [second.owner], "no earlier incarnation remains"
     second.end()
 
 
@@ -156,7 +156,7 @@ _STEPS = st.lists(
 
 @settings(max_examples=40)
 @given(_STEPS)
-def test_after_any_history_it_is_as_if_there_had_been_no_restart(steps: list[tuple[Any, ...]]) -> None:
+def test_a_restart_changes_nothing_after_any_sequence_of_commands(steps: list[tuple[Any, ...]]) -> None:
     with tempfile.TemporaryDirectory() as directory:
         node, publications = Process(Path(directory)), 0
         for kind, *of in steps:
@@ -180,8 +180,8 @@ def test_after_any_history_it_is_as_if_there_had_been_no_restart(steps: list[tup
         node.end()
 
 
-def test_a_file_that_ends_anywhere_has_all_that_is_whole(tmp_path: Path) -> None:
-    """As after a failure of power."""
+def test_a_truncated_file_keeps_all_complete_frames(tmp_path: Path) -> None:
+    """A power failure can truncate the file at any byte."""
     node, contents, ends = Process(tmp_path / "whole"), [], []
     for number in range(4):
         contents.append(content(node.machine))
@@ -200,11 +200,11 @@ def test_a_file_that_ends_anywhere_has_all_that_is_whole(tmp_path: Path) -> None
         later.keep(retained(9, "com.h.new"))
         later.end()
         again = Process(directory)
-        assert content(again.machine) == content(later.machine), "what comes behind the torn end can be read"
+        assert content(again.machine) == content(later.machine), "data written after the truncation is readable"
         again.end()
 
 
-def test_a_changed_octet_ends_the_file_there(tmp_path: Path) -> None:
+def test_reading_stops_at_a_corrupted_byte(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(retained(1))
     soon(lambda: node.journal._writer.queued_bytes == 0)
@@ -245,7 +245,7 @@ def test_a_damaged_snapshot_is_copied_and_what_follows_is_kept(tmp_path: Path) -
     node.rewrite()
     node.end()
     data = bytearray((tmp_path / "journal").read_bytes())
-    data[-20] ^= 1  # its end
+    data[-20] ^= 1  # damage the END frame
     (tmp_path / "journal").write_bytes(data)
     with capturedLogs() as logs:
         later = Process(tmp_path)
@@ -260,9 +260,7 @@ def test_a_damaged_snapshot_is_copied_and_what_follows_is_kept(tmp_path: Path) -
 
 
 @given(st.lists(st.tuples(st.integers(0, 4), st.binary(max_size=40)), max_size=4), st.binary(max_size=30))
-def test_whatever_stands_in_the_file_the_node_starts_or_says_why_not(
-    written: list[tuple[int, bytes]], rest: bytes
-) -> None:
+def test_any_file_content_either_loads_or_raises_start_error(written: list[tuple[int, bytes]], rest: bytes) -> None:
     with tempfile.TemporaryDirectory() as directory:
         pieces = [pack(Frame(kind, NOW_MS, data)) for kind, data in written]
         (Path(directory) / "journal").write_bytes(HEAD + b"".join(pieces) + rest)
@@ -274,7 +272,7 @@ def test_whatever_stands_in_the_file_the_node_starts_or_says_why_not(
         node.end()
 
 
-def test_cookies_grow_older_while_no_node_runs(tmp_path: Path) -> None:
+def test_cookies_expire_while_no_node_runs(tmp_path: Path) -> None:
     first = Process(tmp_path)
     first.remember(b"short", periods=3)
     first.remember(b"long", periods=9)
@@ -282,12 +280,12 @@ def test_cookies_grow_older_while_no_node_runs(tmp_path: Path) -> None:
     second = Process(tmp_path, lambda: NOW_MS + int(4 * PERIOD_S * 1000))
     assert [second.machine.tables.cookies.identity(cookie) for cookie in (b"short", b"long")] == [None, JOE]
     second.end()
-    back = Process(tmp_path, lambda: 0)  # a machine without a clock of its own begins in 1970
+    back = Process(tmp_path, lambda: 0)  # a machine without a hardware clock starts in 1970
     assert back.machine.tables.cookies.identity(b"long") == JOE
     back.end()
 
 
-def test_each_time_without_a_node_counts_once(tmp_path: Path) -> None:
+def test_each_downtime_counts_once_towards_cookie_expiry(tmp_path: Path) -> None:
     hour_ms = 3600 * 1000
     first = Process(tmp_path)
     first.remember(b"day", periods=int(24 * 3600 / PERIOD_S))
@@ -308,7 +306,7 @@ def test_each_time_without_a_node_counts_once(tmp_path: Path) -> None:
 # ---- the file
 
 
-def test_it_is_written_anew_when_it_has_grown_long(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_file_is_rewritten_when_it_has_grown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "REWRITE_BYTES", 10_000)
     node = Process(tmp_path)
     for number in range(300):
@@ -322,7 +320,7 @@ def test_it_is_written_anew_when_it_has_grown_long(tmp_path: Path, monkeypatch: 
     later.end()
 
 
-def test_restarts_do_not_put_off_that_it_is_written_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restarts_do_not_postpone_the_rewrite(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "REWRITE_BYTES", 10_000)
     for life in range(20):
         node = Process(tmp_path)
@@ -335,7 +333,7 @@ def test_restarts_do_not_put_off_that_it_is_written_anew(tmp_path: Path, monkeyp
     assert (tmp_path / "journal").stat().st_size < 20_000
 
 
-def test_writing_it_anew_ends_under_any_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_rewrite_finishes_under_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "WAITING_BYTES_MAX", 400_000)
     monkeypatch.setattr(module, "_SPEED_UP_BYTES", 20_000)
     node = Process(tmp_path)
@@ -356,7 +354,7 @@ def test_writing_it_anew_ends_under_any_load(tmp_path: Path, monkeypatch: pytest
 
 
 @pytest.mark.parametrize("harm", ["removed", "moved", "emptied"])
-def test_a_file_that_somebody_takes_away_is_written_anew(tmp_path: Path, harm: str) -> None:
+def test_a_removed_or_changed_file_is_rewritten(tmp_path: Path, harm: str) -> None:
     path = tmp_path / "journal"
     node = Process(tmp_path)
     node.keep(retained(1))
@@ -381,14 +379,14 @@ def test_a_file_that_somebody_takes_away_is_written_anew(tmp_path: Path, harm: s
     later.end()
 
 
-def test_a_process_that_was_killed_leaves_no_half_of_a_file(tmp_path: Path) -> None:
+def test_the_temporary_file_of_a_killed_process_is_removed(tmp_path: Path) -> None:
     (tmp_path / "journal.new").write_bytes(HEAD + b"half")
     node = Process(tmp_path)
     assert not (tmp_path / "journal.new").exists()
     node.end()
 
 
-def test_a_full_disk_is_told_once_and_made_good(tmp_path: Path) -> None:
+def test_a_full_disk_is_logged_once_and_the_data_is_written_later(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(retained(1))
     soon(lambda: node.journal._writer.queued_bytes == 0)
@@ -413,7 +411,7 @@ def test_a_full_disk_is_told_once_and_made_good(tmp_path: Path) -> None:
     later.end()
 
 
-def test_what_a_full_disk_lacks_is_made_good_by_a_stop_at_the_latest(tmp_path: Path) -> None:
+def test_closing_writes_the_data_that_a_full_disk_missed(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(retained(1))
     soon(lambda: node.journal._writer.queued_bytes == 0)
@@ -427,11 +425,11 @@ def test_what_a_full_disk_lacks_is_made_good_by_a_stop_at_the_latest(tmp_path: P
     later.end()
 
 
-def test_a_file_that_was_given_up_leaves_nothing_in_the_next_one(tmp_path: Path) -> None:
+def test_an_abandoned_rewrite_leaves_nothing_in_the_next_file(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(Entrusted("realm1", event(1, "com.a", data=b"x" * 3000), True, ()))
     node.journal._begin_rewrite(node.index)
-    for _ in range(2):  # the beginning, and the event
+    for _ in range(2):  # the snapshot's first piece, then the event
         node.journal.ticked(0.0, node.index)
     node.keep(Clear("realm1", "exact", "com.a"))
     node.rewrite()
@@ -442,7 +440,7 @@ def test_a_file_that_was_given_up_leaves_nothing_in_the_next_one(tmp_path: Path)
     later.end()
 
 
-def test_a_disk_that_hangs_holds_nobody_up_and_gets_all_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_disk_does_not_block_and_gets_all_data_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "WAITING_BYTES_MAX", 5000)
     node, released = Process(tmp_path), []
     writer = node.journal._writer
@@ -465,8 +463,8 @@ def test_a_disk_that_hangs_holds_nobody_up_and_gets_all_later(tmp_path: Path, mo
     later.end()
 
 
-def test_a_folder_stays_taken_while_the_disk_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is written late must not come into the file of the next process."""
+def test_the_directory_stays_locked_while_the_disk_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a late write could end up in the next process's file."""
     monkeypatch.setattr(module, "_CLOSE_S", 0.01)
     node, released = Process(tmp_path), []
     node.journal._writer._queue(lambda _: soon(lambda: bool(released)), b"")
@@ -482,10 +480,10 @@ def test_a_folder_stays_taken_while_the_disk_hangs(tmp_path: Path, monkeypatch: 
     Process(tmp_path).end()
 
 
-# ---- what is refused
+# ---- startup errors
 
 
-def test_two_processes_cannot_have_one_folder(tmp_path: Path) -> None:
+def test_two_processes_cannot_share_a_directory(tmp_path: Path) -> None:
     node = Process(tmp_path)
     with pytest.raises(StartError, match="another process is using the directory"):
         Process(tmp_path)
@@ -494,20 +492,20 @@ def test_two_processes_cannot_have_one_folder(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("found", "sentence"),
+    ("found", "message"),
     [
         (b"wampha journal 2\nsomething", "a newer release wrote it"),
         (b"my diary\n", "it is not a Wampha journal"),
     ],
 )
-def test_a_file_that_cannot_be_read_is_left_as_it_is(tmp_path: Path, found: bytes, sentence: str) -> None:
+def test_a_file_that_cannot_be_read_is_left_as_it_is(tmp_path: Path, found: bytes, message: str) -> None:
     (tmp_path / "journal").write_bytes(found)
-    with pytest.raises(StartError, match=sentence):
+    with pytest.raises(StartError, match=message):
         Process(tmp_path)
     assert (tmp_path / "journal").read_bytes() == found
 
 
-def test_a_process_without_a_thread_for_it_does_not_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_startup_fails_if_the_writer_thread_cannot_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(_: Thread) -> None:
         raise RuntimeError("can't start new thread")
 
@@ -516,14 +514,14 @@ def test_a_process_without_a_thread_for_it_does_not_start(tmp_path: Path, monkey
         Process(tmp_path)
 
 
-def test_a_folder_that_cannot_be_made_is_named(tmp_path: Path) -> None:
+def test_an_unusable_directory_is_named_in_the_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(StartError, match=r"node\.data_dir: cannot use the directory .*/file: "):
         Process(tmp_path / "file")
 
 
 def test_files_of_the_first_format_are_read(tmp_path: Path) -> None:
-    """This one was written by the release that brought it: whatever comes later has to read it."""
+    """The release that introduced the journal wrote this file. Every later release must read it."""
     shutil.copyfile(Path(__file__).with_name("journal-1"), tmp_path / "journal")
     node = Process(tmp_path)
     assert [(one.publication, one.topic, one.data) for one in content(node.machine)[0]] == [
@@ -536,7 +534,7 @@ def test_files_of_the_first_format_are_read(tmp_path: Path) -> None:
 
 
 def write_example(path: Path) -> None:
-    """How that file was made: `python -m tests.unit.ledger.test_journal FILE`."""
+    """Create a file like `journal-1`: `python -m tests.unit.ledger.test_journal FILE`."""
     directory = path.with_name("example")
     node = Process(directory)
     node.keep(retained(1, data=b"\x01one"))

@@ -1,4 +1,4 @@
-"""Who wants to be told when a leader leads no longer is told once, and one attempt serves all of them."""
+"""Several requests share one leadership transfer, and each callback is returned once."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from wampha.ledger.lease import LeaseBook
 
 
 class Attempt:
-    """Goes on until it is over."""
+    """A fake transfer that runs until `finished` is set."""
 
     begun = 0
     finished = False
@@ -23,7 +23,7 @@ class Attempt:
         return not self.finished
 
 
-def told(leadership_transfers: LeadershipTransfers) -> list[Callable[[], None]]:
+def callbacks(leadership_transfers: LeadershipTransfers) -> list[Callable[[], None]]:
     return leadership_transfers.advance(cast(Any, object()), 0.0)
 
 
@@ -33,29 +33,29 @@ def first() -> None: ...
 def second() -> None: ...
 
 
-def test_all_are_told_once_when_the_one_attempt_is_over() -> None:
+def test_all_callbacks_are_returned_once_when_the_transfer_ends() -> None:
     leadership_transfers, attempt = LeadershipTransfers(), Attempt()
     leadership_transfers.request(first, attempt.begin)
     leadership_transfers.request(second, attempt.begin)
     assert attempt.begun == 1
-    assert told(leadership_transfers) == []
+    assert callbacks(leadership_transfers) == []
     attempt.finished = True
-    assert told(leadership_transfers) == [first, second]
-    assert told(leadership_transfers) == []
+    assert callbacks(leadership_transfers) == [first, second]
+    assert callbacks(leadership_transfers) == []
     leadership_transfers.request(first, attempt.begin)
     assert attempt.begun == 2
 
 
-def test_who_asks_a_node_that_does_not_lead_is_told_in_the_next_turn() -> None:
+def test_a_request_on_a_follower_finishes_on_the_next_advance() -> None:
     leadership_transfers = LeadershipTransfers()
     leadership_transfers.request(first, None)
-    assert told(leadership_transfers) == [first]
+    assert callbacks(leadership_transfers) == [first]
 
 
-def test_an_attempt_in_a_cluster_that_was_left_is_over() -> None:
+def test_leaving_the_cluster_ends_the_transfer() -> None:
     leadership_transfers, attempt = LeadershipTransfers(), Attempt()
     leadership_transfers.request(first, attempt.begin)
     leadership_transfers.abandon()
-    assert told(leadership_transfers) == [first]
+    assert callbacks(leadership_transfers) == [first]
     leadership_transfers.request(second, attempt.begin)
     assert attempt.begun == 2

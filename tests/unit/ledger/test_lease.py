@@ -1,4 +1,4 @@
-"""Rules 11-17, 20, 21, 26, on instants given by hand."""
+"""The leader's lease book (rules 11-17, 20, 21, 26), with explicit times."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ def a_book(
 
 
 def an_old_book(now: float) -> LeaseBook:
-    """Of a leader that need not wait for leases of its predecessors any more."""
+    """Return the book of a leader whose predecessors' leases have all expired."""
     return a_book(now - K * F - 0.001)
 
 
 class TestQuorum:
-    def test_it_is_the_latest_instant_that_a_majority_has_echoed(self) -> None:
+    def test_the_quorum_time_is_the_latest_time_echoed_by_a_majority(self) -> None:
         book = a_book(voters=("a", "b", "c", "d", "e"))
         book.record_echo("b", 3.0, 5.0)
         assert book.quorum_time(5.0) == -math.inf
@@ -60,7 +60,7 @@ class TestQuorum:
         book.record_echo("b", 6.0, 5.0)
         assert book.quorum_time(5.0) == -math.inf
 
-    def test_a_node_alone_is_its_own_majority(self) -> None:
+    def test_a_single_voter_is_its_own_majority(self) -> None:
         assert a_book(voters=("a",)).quorum_time(5.0) == 5.0
 
     def test_rule_17_a_leader_steps_down_when_no_majority_echoed_for_a_lease(self) -> None:
@@ -77,20 +77,20 @@ class TestGrants:
         book.record_ping(owner, applied, now)
         return book.grant(owner, applied, table, now, now)
 
-    def test_rule_13_a_lease_is_short_and_reaches_at_most_a_longest_one_beyond_the_quorum_time(self) -> None:
+    def test_rule_13_a_lease_ends_at_most_one_lease_time_after_the_quorum_time(self) -> None:
         book = a_book()
         book.record_echo("b", 4.8, 5.0)
         assert self.grant(book, B, START, tables(ME, B), 5.0) == G
         assert self.grant(book, B, START, tables(ME, B), 4.8 + F - 0.2) == pytest.approx(0.2)
 
-    def test_rule_13_it_counts_from_when_it_was_asked_for(self) -> None:
+    def test_rule_13_a_lease_counts_from_the_request(self) -> None:
         book = a_book()
         book.record_echo("b", 4.8, 5.0)
         book.record_ping(B, START, 5.0)
         assert book.grant(B, START, tables(ME, B), 5.1, 5.0) == G
         assert book.records[B].end == pytest.approx(5.0 + K * G)
 
-    def test_who_has_more_than_half_of_a_lease_left_can_wait(self) -> None:
+    def test_a_lease_is_ample_while_more_than_half_is_left(self) -> None:
         book = a_book()
         assert not book.has_ample_lease(B, 5.0)
         book.record_echo("b", 5.0, 5.0)
@@ -100,24 +100,24 @@ class TestGrants:
         assert book.next_end(5.1) == book.records[B].end
         assert book.next_end(5.0 + F) == math.inf
 
-    def test_rule_14_it_is_booked_with_the_error_of_clocks_on_top(self) -> None:
+    def test_rule_14_the_recorded_lease_includes_the_clock_margin(self) -> None:
         book = a_book()
         book.record_echo("b", 4.8, 5.0)
         left = self.grant(book, B, START, tables(ME, B), 5.0)
         assert book.records[B].end == pytest.approx(5.0 + K * left)
 
-    def test_there_is_none_without_a_quorum(self) -> None:
+    def test_no_lease_without_a_quorum(self) -> None:
         book = a_book()
         assert self.grant(book, B, START, tables(ME, B), 5.0) == 0
         book.record_echo("b", 3.0, 5.0)
         assert self.grant(book, B, START, tables(ME, B), 3.0 + F) == 0
 
-    def test_there_is_none_for_who_is_not_up(self) -> None:
+    def test_no_lease_for_a_node_that_has_not_joined(self) -> None:
         book = a_book()
         book.record_echo("b", 5.0, 5.0)
         assert self.grant(book, B, START, tables(ME), 5.0) == 0
 
-    def test_h4_there_is_none_for_who_lags_behind_the_claim_or_the_start(self) -> None:
+    def test_h4_no_lease_for_a_node_behind_the_claim_or_the_start_of_the_term(self) -> None:
         book = a_book()
         book.record_echo("b", 5.0, 5.0)
         assert self.grant(book, B, START - 1, tables(ME, B), 5.0) == 0
@@ -125,9 +125,8 @@ class TestGrants:
         assert self.grant(book, B, START + 4, tables(ME, B), 5.0) == 0
         assert self.grant(book, B, START + 5, tables(ME, B), 5.0) > 0
 
-    def test_rule_24_there_is_none_for_who_lacks_what_the_leader_had_a_lease_ago(self) -> None:
-        """It reports what it has, the claim cannot pass it while it holds a lease, and so it would meet the claim for
-        ever."""
+    def test_rule_24_no_lease_for_a_node_that_lags_by_a_lease_time(self) -> None:
+        """A stuck lease holder keeps the claim at its own index, so the claim alone would never exclude it."""
         book, up = an_old_book(0.0), tables(ME, B)
         lefts = {}
         for step in range(1, 60):
@@ -140,13 +139,13 @@ class TestGrants:
         assert book.claim == START + 1
         assert self.grant(book, B, START + 1, up, 6.0) > 0
 
-    def test_rule_12_there_is_none_before_the_leaders_first_command_is_applied(self) -> None:
+    def test_rule_12_no_lease_before_the_leaders_first_command_is_applied(self) -> None:
         book = a_book(start=None)
         book.record_echo("b", 5.0, 5.0)
         assert self.grant(book, B, 99, tables(ME, B), 5.0) == 0
         assert book.own_lease_end(5.0) == -math.inf
 
-    def test_rule_54_there_is_none_while_leases_of_an_older_cluster_may_run(self) -> None:
+    def test_rule_54_no_lease_while_leases_of_an_older_cluster_may_run(self) -> None:
         book = a_book(held=6.0)
         book.record_echo("b", 6.0, 6.0)
         assert self.grant(book, B, START, tables(ME, B), 5.9) == 0
@@ -154,7 +153,7 @@ class TestGrants:
         assert not book.advance(ME, START, tables(ME), 5.9)
         assert self.grant(book, B, START, tables(ME, B), 6.0) > 0
 
-    def test_h16_there_is_none_for_who_is_being_declared_dead(self) -> None:
+    def test_h16_no_lease_for_a_node_that_is_being_declared_dead(self) -> None:
         book = a_book()
         book.record_echo("b", 5.0, 5.0)
         book.dying.add(B)
@@ -179,7 +178,7 @@ class TestClaims:
         assert book.advance(ME, 40, table, 5.0 + K * G + 0.001)
         assert book.claim == 40
 
-    def test_h3_a_young_leader_waits_for_all_that_are_up(self) -> None:
+    def test_h3_a_new_leader_waits_for_all_members(self) -> None:
         book = a_book(now=0.0)
         table = tables(ME, B, W)
         book.record_ping(B, 20, 0.1)
@@ -195,14 +194,14 @@ class TestClaims:
         assert not book.advance(ME, 20, table, K * LS - 0.01)
         assert book.advance(ME, 20, table, K * LS + 0.01)
 
-    def test_a_previous_leader_that_has_reported_is_one_like_all(self) -> None:
+    def test_a_previous_leader_that_has_pinged_is_treated_like_any_node(self) -> None:
         table = tables(ME, B, previous="b")
         book = a_book(now=0.0)
         book.record_ping(B, 12, 0.1)
         assert book.advance(ME, 20, table, K * LS + 0.01)
         assert book.claim == 12
 
-    def test_who_left_or_is_dying_is_not_waited_for(self) -> None:
+    def test_nodes_that_left_or_are_dying_do_not_hold_back_the_claim(self) -> None:
         book = an_old_book(5.0)
         book.record_echo("b", 5.0, 5.0)
         both = tables(ME, B, W)
@@ -213,7 +212,7 @@ class TestClaims:
         assert book.advance(ME, 30, tables(ME, W), 5.0)
         assert book.claim == 30
 
-    def test_a_claim_never_falls_and_never_passes_what_is_applied_here(self) -> None:
+    def test_a_claim_never_falls_or_exceeds_the_applied_index(self) -> None:
         book = an_old_book(5.0)
         assert book.advance(ME, 30, tables(ME), 5.0)
         assert not book.advance(ME, 29, tables(ME), 5.0)
@@ -221,7 +220,7 @@ class TestClaims:
 
 
 class TestDeath:
-    def test_h5_nobody_is_declared_dead_while_its_lease_may_run(self) -> None:
+    def test_h5_no_node_is_declared_dead_while_its_lease_may_run(self) -> None:
         book = an_old_book(5.0)
         book.record_echo("b", 5.0, 5.0)
         table = tables(ME, B, Owner("b", 9))
@@ -230,7 +229,7 @@ class TestDeath:
         assert B not in book.mark_dying(ME, table, 5.0 + G, {})
         assert book.mark_dying(ME, table, 5.0 + K * G + 0.001, {}) == [B]
 
-    def test_silence_kills(self) -> None:
+    def test_a_silent_node_is_declared_dead(self) -> None:
         book = an_old_book(5.0)
         book.record_ping(B, 20, 5.0)
         assert book.mark_dying(ME, tables(ME, B), 5.0 + D - 0.01, {}) == []
@@ -238,7 +237,7 @@ class TestDeath:
         assert B in book.dying
 
     @pytest.mark.parametrize("pinged", [True, False])
-    def test_nobody_was_silent_while_this_process_stood_still(self, pinged: bool) -> None:
+    def test_a_pause_of_the_leader_does_not_count_as_silence(self, pinged: bool) -> None:
         book = an_old_book(5.0)
         if pinged:
             book.record_ping(B, 20, book.since)
@@ -247,15 +246,15 @@ class TestDeath:
         assert book.mark_dying(ME, tables(ME, B), woke + D - 0.01, {}) == []
         assert book.mark_dying(ME, tables(ME, B), woke + D, {}) == [B]
 
-    def test_who_was_heard_before_the_first_tick_behind_a_standstill_may_be_silent_from_then_on(self) -> None:
-        """Its last ping had lain in the socket, and sockets may be read before timers run."""
+    def test_silence_counts_from_a_ping_read_right_after_a_pause(self) -> None:
+        """After a pause, the leader may read an old ping from the socket before its timers run."""
         book = an_old_book(5.0)
         woke = book.since + 60.0
         book.record_ping(B, 20, woke)
         book.discount_pause(60.0, woke)
         assert book.mark_dying(ME, tables(ME, B), woke + D, {}) == [B]
 
-    def test_who_hung_up_and_does_not_come_back_has_a_lease_s_time(self) -> None:
+    def test_a_node_that_closed_its_link_is_dead_after_one_lease_time(self) -> None:
         book = an_old_book(5.0)
         book.record_ping(B, 20, 5.0)
         book.record_ping(C, 20, 5.0)
@@ -263,13 +262,15 @@ class TestDeath:
         assert book.mark_dying(ME, tables(ME, B, C), 5.0 + F, {"b": 5.0}) == [B]
 
     @pytest.mark.parametrize(("heard", "hung_up"), [(3.9, 5.0), (5.0, 5.6)])
-    def test_unless_either_had_not_heard_the_other_before(self, heard: float, hung_up: float) -> None:
+    def test_a_partitioned_node_that_closed_its_link_gets_the_full_silence_timeout(
+        self, heard: float, hung_up: float
+    ) -> None:
         book = an_old_book(5.0)
         book.record_ping(B, 20, 5.0, heard)
         assert book.mark_dying(ME, tables(ME, B), 5.0 + D - 0.01, {"b": hung_up}) == []
         assert book.mark_dying(ME, tables(ME, B), 5.0 + D, {"b": hung_up}) == [B]
 
-    def test_but_never_while_its_lease_may_run(self) -> None:
+    def test_a_closed_link_does_not_shorten_a_running_lease(self) -> None:
         book = an_old_book(5.0)
         book.record_echo("b", 5.0, 5.0)
         book.record_ping(B, 20, 5.0)
@@ -277,20 +278,20 @@ class TestDeath:
         assert book.mark_dying(ME, tables(ME, B), 5.0 + K * G - 0.001, {"b": 0.0}) == []
         assert book.mark_dying(ME, tables(ME, B), 5.0 + K * G + 0.001, {"b": 0.0}) == [B]
 
-    def test_a_younger_incarnation_of_the_same_name_kills_at_once(self) -> None:
+    def test_a_newer_incarnation_makes_the_older_one_dead_immediately(self) -> None:
         book = an_old_book(5.0)
         younger = Owner("b", 9)
         book.record_ping(younger, 20, 5.0)
         assert book.mark_dying(ME, tables(ME, B, younger), 5.0, {}) == [B]
 
-    def test_a_young_leader_declares_nobody_dead(self) -> None:
+    def test_a_new_leader_declares_no_node_dead(self) -> None:
         book = a_book(now=0.0)
         assert book.mark_dying(ME, tables(ME, B, Owner("b", 9)), K * F, {}) == []
         assert book.mark_dying(ME, tables(ME, B, Owner("b", 9)), K * F + 0.01, {}) == [B]
 
-    def test_nor_does_a_leader_whose_first_command_is_not_applied(self) -> None:
+    def test_no_node_is_declared_dead_before_the_leaders_first_command_is_applied(self) -> None:
         book = a_book(now=0.0, start=None)
         assert book.mark_dying(ME, tables(ME, B), 100.0, {}) == []
 
-    def test_never_itself(self) -> None:
+    def test_a_leader_never_declares_itself_dead(self) -> None:
         assert an_old_book(5.0).mark_dying(ME, tables(ME), 100.0, {}) == []

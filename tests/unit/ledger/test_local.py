@@ -1,4 +1,4 @@
-"""The ledger of a node alone."""
+"""The ledger of a standalone node."""
 
 from __future__ import annotations
 
@@ -17,28 +17,28 @@ ME, OTHER = Owner("a", 1), Owner("b", 2)
 
 
 class Events:
-    """Writes down what it is told."""
+    """Records the ledger's notifications."""
 
     def __init__(self) -> None:
-        self.told: list[Any] = []
+        self.reported: list[Any] = []
 
     def applied(self, changes: Iterable[Any]) -> None:
-        self.told.extend(type(change).__name__ for change in changes)
+        self.reported.extend(type(change).__name__ for change in changes)
 
     def installed(self) -> None:
-        self.told.append("installed")
+        self.reported.append("installed")
 
     def safe_moved(self) -> None:
-        self.told.append("safe")
+        self.reported.append("safe")
 
     def serving_changed(self, serving: bool) -> None:
-        self.told.append(serving)
+        self.reported.append(serving)
 
-    def fenced(self, sentence: str) -> None:
-        self.told.append(sentence)
+    def fenced(self, message: str) -> None:
+        self.reported.append(message)
 
     def ticked(self) -> None:
-        self.told.append("tick")
+        self.reported.append("tick")
 
 
 def a_ledger(**more: Any) -> tuple[LocalLedger, Events, VirtualClock]:
@@ -46,13 +46,13 @@ def a_ledger(**more: Any) -> tuple[LocalLedger, Events, VirtualClock]:
     return LocalLedger(machine=Machine(Counters()), owner=ME, clock=clock, events=events, **more), events, clock
 
 
-def test_it_serves_from_its_start_on() -> None:
+def test_it_serves_as_soon_as_it_starts() -> None:
     ledger, events, _ = a_ledger(version="1.2.3")
     assert not ledger.serving()
     ledger.start()
     assert ledger.serving()
     assert ledger.tables.nodes[ME].version == "1.2.3"
-    assert events.told == ["NodeUp", True, "tick"]
+    assert events.reported == ["NodeUp", True, "tick"]
 
 
 def test_a_command_is_applied_and_safe_before_propose_returns() -> None:
@@ -67,47 +67,47 @@ def test_a_command_is_applied_and_safe_before_propose_returns() -> None:
     assert found.owners[ME] <= ledger.safe
 
 
-def test_changes_of_rows_are_told_together_and_in_the_order_of_the_log() -> None:
+def test_row_changes_are_reported_in_batches_and_in_log_order() -> None:
     ledger, events, clock = a_ledger()
     ledger.start()
-    del events.told[:]
+    del events.reported[:]
     outcomes: list[Outcome] = []
     for number in (1, 2):
         ledger.propose(AddRoute(ME, number, "realm1", "exact", f"topic{number}"), outcomes.append)
-    assert events.told == []
+    assert events.reported == []
     clock.run(0)
-    assert events.told == ["RouteAdded", "RouteAdded"]
+    assert events.reported == ["RouteAdded", "RouteAdded"]
     ledger.propose(AddRoute(ME, 3, "realm1", "exact", "topic3"), outcomes.append)
     ledger.propose(AddRegistration(ME, 4, "realm1", "exact", "procedure", "single", 1), outcomes.append)
     ledger.propose(Up(OTHER, (), "", ""), outcomes.append)
-    assert events.told[2:] == ["RouteAdded", "RegistrationAdded", "NodeUp"]
+    assert events.reported[2:] == ["RouteAdded", "RegistrationAdded", "NodeUp"]
     clock.run(0)
-    assert len(events.told) == 5
+    assert len(events.reported) == 5
     assert outcomes == [Outcome.OK] * 5
 
 
-def test_changes_within_a_chunk_are_told_behind_it_without_a_timer() -> None:
-    in_hand = True
-    ledger, events, clock = a_ledger(flush_follows=lambda: in_hand)
+def test_changes_within_a_chunk_are_reported_by_flush_without_a_timer() -> None:
+    in_chunk = True
+    ledger, events, clock = a_ledger(flush_follows=lambda: in_chunk)
     ledger.start()
-    del events.told[:]
+    del events.reported[:]
     ledger.propose(AddRoute(ME, 1, "realm1", "exact", "one"), lambda outcome: None)
     clock.run(0)
-    assert events.told == []
+    assert events.reported == []
     ledger.flush()
     ledger.flush()
-    assert events.told == ["RouteAdded"]
-    in_hand = False
+    assert events.reported == ["RouteAdded"]
+    in_chunk = False
     ledger.propose(AddRoute(ME, 2, "realm1", "exact", "two"), lambda outcome: None)
     clock.run(0)
-    assert events.told == ["RouteAdded", "RouteAdded"]
+    assert events.reported == ["RouteAdded", "RouteAdded"]
 
 
 def test_it_ticks_until_it_is_stopped() -> None:
     ledger, events, clock = a_ledger()
     ledger.start()
     clock.run(0.5)
-    assert 8 <= events.told.count("tick") <= 12
+    assert 8 <= events.reported.count("tick") <= 12
     ledger.stop()
     assert clock.pending() == 0
     assert not ledger.serving()
@@ -126,13 +126,13 @@ def test_leaving_is_done_at_once() -> None:
     ledger.leave(lambda: done.append(ledger.serving()))
     assert done == [False]
     assert ME not in ledger.tables.up
-    assert events.told[-1] == "NodeGone"
+    assert events.reported[-1] == "NodeGone"
     ledger.leave(lambda: done.append(ledger.serving()))
     assert done == [False, False]
 
 
 @pytest.mark.logs_errors
-def test_a_failure_to_take_changes_is_not_that_of_who_flushes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_flush_does_not_raise_when_a_listener_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     ledger, events, _ = a_ledger(flush_follows=lambda: True)
     ledger.start()
     ledger.propose(AddRoute(ME, 1, "realm1", "exact", "a.topic"), lambda outcome: None)
@@ -141,4 +141,4 @@ def test_a_failure_to_take_changes_is_not_that_of_who_flushes(monkeypatch: pytes
     monkeypatch.undo()
     ledger.propose(AddRoute(ME, 2, "realm1", "exact", "another.topic"), lambda outcome: None)
     ledger.flush()
-    assert events.told[-1] == "RouteAdded"
+    assert events.reported[-1] == "RouteAdded"

@@ -21,39 +21,39 @@ class TestProposals:
     def setup_method(self) -> None:
         self.counters = Counters()
         self.proposals = Proposals(deadline_s=1.0, counters=self.counters)
-        self.told: list[Outcome] = []
+        self.reported: list[Outcome] = []
 
-    def test_the_result_of_apply_is_told_once_and_later(self) -> None:
-        settled = self.proposals.add(self.told.append, 10.0)
+    def test_the_result_is_reported_once_by_run_callbacks(self) -> None:
+        settled = self.proposals.add(self.reported.append, 10.0)
         settled(Outcome.TAKEN, 0)
         settled(Outcome.OK, 0)
-        assert self.told == []
+        assert self.reported == []
         self.proposals.run_callbacks()
         self.proposals.expire(99.0)
         self.proposals.run_callbacks()
-        assert self.told == [Outcome.TAKEN]
+        assert self.reported == [Outcome.TAKEN]
 
     @pytest.mark.parametrize("code", range(1, 8))
     def test_every_error_code_of_the_engine_means_unknown(self, code: int) -> None:
-        self.proposals.add(self.told.append, 10.0)(None, code)
+        self.proposals.add(self.reported.append, 10.0)(None, code)
         self.proposals.run_callbacks()
-        assert self.told == [Outcome.UNKNOWN]
+        assert self.reported == [Outcome.UNKNOWN]
         assert self.counters["proposals_unknown"] == 1
 
     def test_an_apply_that_failed_means_unknown(self) -> None:
-        self.proposals.add(self.told.append, 10.0)(None, 0)
+        self.proposals.add(self.reported.append, 10.0)(None, 0)
         self.proposals.run_callbacks()
-        assert self.told == [Outcome.UNKNOWN]
+        assert self.reported == [Outcome.UNKNOWN]
 
-    def test_silence_means_unknown_at_the_deadline(self) -> None:
-        settled = self.proposals.add(self.told.append, 10.0)
+    def test_a_missing_result_means_unknown_at_the_deadline(self) -> None:
+        settled = self.proposals.add(self.reported.append, 10.0)
         self.proposals.expire(10.99)
         self.proposals.run_callbacks()
-        assert self.told == []
+        assert self.reported == []
         self.proposals.expire(11.0)
         settled(Outcome.OK, 0)
         self.proposals.run_callbacks()
-        assert self.told == [Outcome.UNKNOWN]
+        assert self.reported == [Outcome.UNKNOWN]
 
     def test_outcomes_come_in_the_order_in_which_they_were_decided(self) -> None:
         order: list[int] = []
@@ -65,18 +65,20 @@ class TestProposals:
         assert order == [2, 0, 1, 3]
 
     def test_a_callback_may_propose_again(self) -> None:
-        self.proposals.add(lambda outcome: self.proposals.add(self.told.append, 10.0)(outcome, 0), 10.0)(Outcome.OK, 0)
+        self.proposals.add(lambda outcome: self.proposals.add(self.reported.append, 10.0)(outcome, 0), 10.0)(
+            Outcome.OK, 0
+        )
         self.proposals.run_callbacks()
-        assert self.told == []
+        assert self.reported == []
         self.proposals.run_callbacks()
-        assert self.told == [Outcome.OK]
+        assert self.reported == [Outcome.OK]
 
     @pytest.mark.logs_errors
-    def test_a_failing_callback_keeps_no_other_from_its_outcome(self) -> None:
+    def test_a_failing_callback_does_not_affect_the_others(self) -> None:
         self.proposals.add(lambda outcome: 1 / 0 and None, 10.0)(Outcome.OK, 0)
-        self.proposals.add(self.told.append, 10.0)(Outcome.OK, 0)
+        self.proposals.add(self.reported.append, 10.0)(Outcome.OK, 0)
         self.proposals.run_callbacks()
-        assert self.told == [Outcome.OK]
+        assert self.reported == [Outcome.OK]
         assert self.counters["ledger_failures"] == 1
 
 
@@ -95,7 +97,7 @@ class TestMembership:
             reads=1,
         )
 
-    def test_up_is_proposed_until_the_row_is_there_one_at_a_time(self) -> None:
+    def test_up_is_proposed_one_at_a_time_until_it_is_applied(self) -> None:
         for _ in range(3):
             self.membership.propose_up(ME, (5, 6), self.tables)
         [(command, outcome)] = self.proposed
@@ -109,7 +111,7 @@ class TestMembership:
         assert len(self.proposed) == 2
         assert not self.refused
 
-    def test_the_refusal_of_a_dead_incarnation_is_told(self) -> None:
+    def test_the_refusal_of_a_dead_incarnation_is_reported(self) -> None:
         self.membership.propose_up(ME, (), self.tables)
         self.proposed[0][1](Outcome.DEAD)
         assert self.refused == [ME]
@@ -120,7 +122,7 @@ class TestMembership:
             self.membership.propose_down([other], 4)
         [(command, outcome)] = self.proposed
         assert command == Down(other, 4)
-        outcome(Outcome.DEAD)  # somebody else's was applied before
+        outcome(Outcome.DEAD)  # another `Down` was applied first
         assert not self.refused
 
     def test_leave_is_proposed_until_it_is_applied(self) -> None:
@@ -144,7 +146,7 @@ class TestMembership:
         assert done == [pytest.approx(began + 2.0)]
         assert len(self.proposed) == 1
 
-    def test_who_is_not_up_has_nothing_to_leave(self) -> None:
+    def test_a_node_that_never_joined_leaves_without_a_proposal(self) -> None:
         done: list[bool] = []
         self.membership.leave(ME, self.tables, lambda: done.append(True))
         assert not done

@@ -71,18 +71,18 @@ def test_no_message_of_a_peer_executes_a_pickle(data: bytes) -> None:
         engine.tick()
     engine.received("b", Piece(1, 9, 30, 0, data, None), False)
     engine.tick()
-    assert applied == [data]  # bytes like any others
+    assert applied == [data]  # treated as plain bytes
     assert counters["snapshots_refused"] == 1
     assert engine.applied == 6
 
 
-def test_what_the_library_would_write_into_a_file_is_no_pickle_either() -> None:
+def test_the_librarys_file_output_is_messagepack() -> None:
     file = io.BytesIO()
     pysyncobj.pickle.dump(([{}, b"table"], {Node("b"), Node("a"), None}), file)
     assert pysyncobj_adapter.loads(file.getvalue()) == (({}, b"table"), ("None", "a", "b"))
 
 
-def test_what_does_not_belong_into_a_log_is_refused() -> None:
+def test_unsupported_types_are_refused() -> None:
     with pytest.raises(TypeError, match="Hostile"):
         pysyncobj_adapter.dumps(Hostile())
 

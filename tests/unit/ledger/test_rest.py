@@ -1,4 +1,4 @@
-"""A cluster in which nothing changes: little is done for each heartbeat, and all that somebody relies on."""
+"""An idle cluster does little work per heartbeat, but still keeps its leases and detects failures."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TIMING = Timing.of()
 
 @pytest.fixture
 def turns(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
-    """How often each node has gone through its whole ledger."""
+    """Count the full processing runs of each node's ledger."""
     counted: Counter[str] = Counter()
     turn = RaftLedger._process
 
@@ -30,7 +30,7 @@ def turns(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     return counted
 
 
-def test_leases_are_prolonged_without_a_look_at_the_whole_ledger(turns: Counter[str]) -> None:
+def test_leases_are_renewed_without_full_processing(turns: Counter[str]) -> None:
     world = a_cluster(observers=1)
     leader, sent = world.leader, Counter[Any]()
     send = world.network.send
@@ -62,7 +62,7 @@ def test_repr_shows_the_state() -> None:
     assert repr(leader.engine) == f"<Engine term={term} leader={name} applied={index} committed={index}>"
 
 
-def test_who_falls_silent_is_missed(turns: Counter[str]) -> None:
+def test_a_silent_follower_is_detected(turns: Counter[str]) -> None:
     world = a_cluster()
     silent = world.followers[0]
     turns.clear()
@@ -73,14 +73,14 @@ def test_who_falls_silent_is_missed(turns: Counter[str]) -> None:
     assert silent.ledger.owner not in world.leader.ledger.tables.up
 
 
-def test_who_gets_another_link_right_behind_an_entry_comes_to_rest_again(turns: Counter[str]) -> None:
+def test_nodes_become_idle_again_after_a_link_is_replaced(turns: Counter[str]) -> None:
     world = a_cluster()
     leader, other = world.leader, world.followers[0]
     for step in range(20):
         world.run(1.0 + step * 0.005)  # each time at another moment between two pings
         leader.add_route(f"topic.{step}")
         world.run(0.004)
-        for host, peer in ((leader, other), (other, leader)):  # as when a younger link takes the place of the former
+        for host, peer in ((leader, other), (other, leader)):  # as when a new link replaces the old one
             host.ledger.peer_down(peer.name, False)
             host.ledger.peer_up(peer.name, peer.ledger.life, peer.ledger.owner.incarnation)
         world.run(1.0)
@@ -89,7 +89,7 @@ def test_who_gets_another_link_right_behind_an_entry_comes_to_rest_again(turns: 
         assert not turns
 
 
-def test_a_known_heartbeat_is_answered_and_postpones_the_next_candidacy() -> None:
+def test_a_plain_heartbeat_is_answered_and_postpones_the_election() -> None:
     bench = Bench(recovering=False)
     bench.append(1, (1, 0), (2, 1), (3, 1), commit=3)
     (answer,) = bench.taken(Answer)
@@ -105,13 +105,13 @@ def test_a_known_heartbeat_is_answered_and_postpones_the_next_candidacy() -> Non
     assert bench.engine.election_due()
 
 
-def test_a_leader_leaves_it_to_the_library_to_send_what_somebody_lacks() -> None:
+def test_the_idle_heartbeat_is_sent_only_when_all_peers_are_caught_up() -> None:
     bench = Bench()
     bench.elect()
     bench.engine.tick()
     end = bench.engine.log_end[1]
     bench.time += TIMING.append_s
-    assert not bench.engine.send_idle_heartbeat()  # nobody has confirmed anything yet
+    assert not bench.engine.send_idle_heartbeat()  # no peer has acknowledged the log yet
     for voter in "bc":
         bench.engine.received(voter, Answer(1, end + 1, False, True), False)
     bench.engine.tick()

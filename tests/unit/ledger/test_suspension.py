@@ -1,4 +1,4 @@
-"""How long an incarnation may be without a lease: protocol rule 4."""
+"""How long a node may be without a lease (rule 4)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def suspended() -> bool:
 
 
 def seconds_until_too_long(suspension: Suspension) -> float:
-    """Look at each tick."""
+    """Tick until the suspension times out, and return the time that has passed."""
     passed_s = TIMING.tick_s
     while not suspension.timed_out(TIMING.tick_s, suspended):
         assert passed_s < 60.0, "never"
@@ -24,7 +24,7 @@ def seconds_until_too_long(suspension: Suspension) -> float:
 
 
 @pytest.mark.parametrize(("leading", "lease_s"), [(False, TIMING.granted_s), (True, TIMING.leader_lease_s)])
-def test_rule_4_it_is_given_what_its_lease_was_shorter_than_the_longest(leading: bool, lease_s: float) -> None:
+def test_rule_4_the_timeout_is_extended_by_the_unused_lease_time(leading: bool, lease_s: float) -> None:
     suspension = Suspension(TIMING)
     suspension.on_serving(leading=leading)
     most_s = TIMING.suspended_s + TIMING.lease_s - lease_s
@@ -32,7 +32,7 @@ def test_rule_4_it_is_given_what_its_lease_was_shorter_than_the_longest(leading:
 
 
 @pytest.mark.parametrize("was_reset", [False, True])
-def test_an_incarnation_that_never_served_may_take_its_time(was_reset: bool) -> None:
+def test_an_incarnation_that_never_served_does_not_time_out(was_reset: bool) -> None:
     suspension = Suspension(TIMING)
     if was_reset:
         suspension.on_serving(leading=False)

@@ -1,4 +1,4 @@
-"""Protocol section 2: the times follow from one setting, and fit together."""
+"""The protocol's durations derive from one setting and satisfy the inequalities of section 2."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from wampha.config.schema import ClusterSettings
 from wampha.ledger.timing import Timing
 
 
-def test_the_standard_times_are_those_of_the_protocol() -> None:
+def test_the_defaults_match_the_protocol() -> None:
     timing = Timing.of()
     assert (timing.election_min_s, timing.election_max_s, timing.lease_s) == (0.5, 1.0, 1.5)
     assert (timing.leader_lease_s, timing.ping_s, timing.tick_s) == (0.5, 0.1, 0.05)
@@ -37,7 +37,7 @@ def test_slower_elections_lengthen_the_lease() -> None:
         ("grace_s", 1.0, "G >= k F"),
     ],
 )
-def test_times_that_do_not_fit_together_are_refused_by_name(field: str, value: float, named: str) -> None:
+def test_inconsistent_durations_are_refused_with_the_violated_inequality(field: str, value: float, named: str) -> None:
     with pytest.raises(ValueError, match=named.replace("+", r"\+")):
         dataclasses.replace(Timing.of(), **{field: value})
 
@@ -48,7 +48,7 @@ def test_elections_faster_than_the_heartbeat_allows_are_refused() -> None:
 
 
 @pytest.mark.parametrize("bound", ["ge", "le"])
-def test_every_election_timeout_that_may_be_configured_makes_times_that_fit(bound: str) -> None:
+def test_the_limits_of_the_election_timeout_setting_give_valid_durations(bound: str) -> None:
     [limit] = [
         getattr(each, bound)
         for each in ClusterSettings.model_fields["election_timeout_s"].metadata
@@ -57,5 +57,5 @@ def test_every_election_timeout_that_may_be_configured_makes_times_that_fit(boun
     assert Timing.of(limit).election_min_s == limit
 
 
-def test_the_configured_one_is_the_standard_one() -> None:
+def test_the_default_setting_gives_the_default_durations() -> None:
     assert Timing.of(ClusterSettings.model_fields["election_timeout_s"].default) == Timing.of()

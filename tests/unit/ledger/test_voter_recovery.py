@@ -1,4 +1,4 @@
-"""Rules 42-44, on instants given by hand."""
+"""Restoring the vote of a restarted voter (rules 42-44), with explicit times."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ def test_rule_43_a_life_is_opened_once_a_majority_confirmed_the_leader_after_it_
     assert asked(voter_recoveries, applied=30, quorum_time=10.05, now=10.2) == 5
 
 
-def test_rule_43_and_holds_all_that_the_leader_held_at_that_time() -> None:
+def test_rule_43_the_voter_must_have_applied_the_log_as_of_the_request() -> None:
     voter_recoveries = VoterRecoveries()
     assert asked(voter_recoveries, applied=20, quorum_time=9.9, now=10.0) is None
     assert asked(voter_recoveries, applied=29, quorum_time=11.0, now=12.0) is None
     assert asked(voter_recoveries, applied=30, quorum_time=13.0, now=14.0) == 5
 
 
-def test_another_life_begins_anew() -> None:
+def test_a_new_life_id_restarts_the_request() -> None:
     voter_recoveries = VoterRecoveries()
     asked(voter_recoveries, life=5, quorum_time=9.9, now=10.0)
     assert asked(voter_recoveries, life=6, applied=99, quorum_time=11.0, now=12.0) is None
     assert asked(voter_recoveries, life=6, applied=99, quorum_time=12.1, now=12.2) == 6
 
 
-def test_rule_44_the_vote_of_the_term_is_the_leaders() -> None:
+def test_rule_44_the_vote_of_the_current_term_goes_to_the_leader() -> None:
     bench = Bench(recovering=True)
     bench.append(3, (1, 0), (2, 3))
     bench.engine.restore_vote("b")
@@ -46,7 +46,7 @@ def test_rule_44_the_vote_of_the_term_is_the_leaders() -> None:
     assert bench.taken(Vote) == [Vote(4)]
 
 
-def test_answers_count_from_then_on() -> None:
+def test_answers_count_once_the_recovery_has_ended() -> None:
     bench = Bench()
     bench.elect()
     end = bench.engine.log_end[1]

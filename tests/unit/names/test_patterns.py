@@ -50,7 +50,7 @@ def test_matches_come_from_the_most_to_the_least_specific() -> None:
 
 
 @pytest.mark.parametrize("match", [EXACT, PREFIX, WILDCARD])
-def test_what_is_remembered_follows_every_change(match: str) -> None:
+def test_the_cache_follows_every_change(match: str) -> None:
     index = index_of()
     assert index.match("a.b") == ()
     index.add(match, "a.b", "new")
@@ -76,7 +76,7 @@ def test_a_pattern_that_was_not_added_cannot_be_removed() -> None:
         index_of().remove(EXACT, "a")
 
 
-def test_memory_of_matches_is_bounded() -> None:
+def test_the_match_cache_is_limited() -> None:
     index = index_of((PREFIX, ""))
     for number in range(25_000):
         index.match(f"topic{number}")
@@ -88,7 +88,7 @@ def test_a_deep_uri_among_many_wildcards_visits_each_pattern_at_most_once_per_co
     assert len(index.match(".".join(["x"] * 20))) == 20
 
 
-def test_many_are_taken_away_at_once_as_one_by_one() -> None:
+def test_remove_all_removes_several_patterns() -> None:
     patterns = [
         ("exact", "a.b"),
         ("exact", "a.c"),
@@ -123,9 +123,7 @@ def test_many_are_taken_away_at_once_as_one_by_one() -> None:
         (WILDCARD, "", "", ["a"], ["a.b"]),
     ],
 )
-def test_what_matches_one_pattern_and_what_all_of_that_begins_with(
-    match: str, pattern: str, begun: str, hits: list[str], misses: list[str]
-) -> None:
+def test_matcher_and_literal_prefix(match: str, pattern: str, begun: str, hits: list[str], misses: list[str]) -> None:
     assert beginning(match, pattern) == begun
     assert [uri for uri in hits + misses if matcher(match, pattern)(uri)] == hits
     assert all(uri.startswith(begun) for uri in hits)

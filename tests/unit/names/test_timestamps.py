@@ -44,6 +44,6 @@ def test_all_forms_are_read(text: str, instant: float) -> None:
         *("1970-01-01T00:00:00.Z", "1970-01-01T00:00:00Z ", "\uff11970-01-01T00:00:00Z"),
     ],
 )
-def test_anything_else_is_none(text: str) -> None:
+def test_invalid_timestamps_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"format is not|no such"):
         read_instant(text)

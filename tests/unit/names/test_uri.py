@@ -45,7 +45,7 @@ def test_a_refusal_says_what_is_wrong_with_the_uri(rules: UriRules, uri: str, fa
         rules.check(uri)
 
 
-def test_a_surrogate_is_no_character_of_a_uri() -> None:
+def test_a_uri_with_a_surrogate_is_refused() -> None:
     with pytest.raises(InvalidUri):
         LOOSE.check("a\ud800")
 
@@ -59,7 +59,7 @@ def test_a_wildcard_pattern_may_leave_out_any_component(rules: UriRules) -> None
 
 
 @pytest.mark.parametrize("rules", [LOOSE, STRICT])
-def test_a_prefix_may_end_in_a_dot_or_be_empty_but_leaves_out_nothing_inside(rules: UriRules) -> None:
+def test_a_prefix_may_be_empty_or_end_in_a_dot_but_has_no_empty_component(rules: UriRules) -> None:
     for pattern in ["", "a", "a.", "a.b."]:
         rules.check_pattern(PREFIX, pattern)
     for pattern in ["a..b", ".", "a..", ".a"]:
@@ -78,11 +78,11 @@ def test_names_below_wamp_and_wampha_are_reserved(uri: str) -> None:
         check_not_reserved(uri)
 
 
-def test_names_that_only_begin_like_wamp_are_free() -> None:
+def test_names_that_merely_start_with_wamp_are_not_reserved() -> None:
     check_not_reserved("wampham.test")
 
 
-def test_memory_of_valid_uris_is_bounded() -> None:
+def test_the_cache_of_valid_uris_is_limited() -> None:
     rules = UriRules(strict=False, bytes_max=100, components_max=5)
     for number in range(25_000):
         rules.check(f"topic{number}")

@@ -3,7 +3,7 @@ from __future__ import annotations
 from wampha.names.workers import has_workers, node_of, nodes_in, number_of, worker_name
 
 
-def test_the_first_worker_has_the_name_of_the_node_and_all_others_lead_back_to_it() -> None:
+def test_worker_names_map_back_to_their_node_and_number() -> None:
     names = [worker_name("node-0", number) for number in range(1, 33)]
     assert names[:2] == ["node-0", "worker-2.node-0"]
     assert len(set(names)) == 32
@@ -11,7 +11,7 @@ def test_the_first_worker_has_the_name_of_the_node_and_all_others_lead_back_to_i
     assert nodes_in([*names, "other"]) == ["node-0", "other"]
 
 
-def test_names_that_only_look_alike_are_nodes() -> None:
+def test_names_that_only_resemble_worker_names_are_nodes() -> None:
     for name in ("worker-1.a", "worker-a", "worker-02.a", "worker-2.", "my-worker-2.a", "worker-2"):
         assert (node_of(name), number_of(name)) == (name, 1)
     assert not has_workers(["a", "worker-1.a"]) and has_workers(["a", "worker-2.a"])

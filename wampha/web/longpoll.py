@@ -20,6 +20,7 @@ import msgspec
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET
 
+from wampha.messages.unusual import opening_bytes_max
 from wampha.sockets import has_been_closed
 from wampha.transport.backpressure import Reactor
 from wampha.transport.connection_details import connection_details
@@ -210,6 +211,10 @@ class LongPoll(Resource):
 
     def _choose(self, body: bytes) -> str:
         """The first subprotocol of the client's list that is spoken here."""
+        bytes_max = opening_bytes_max(self._service.limits)
+        if len(body) > bytes_max:
+            sentence = f"The body has more than {bytes_max} bytes. Send only the list of `protocols`."
+            raise Refused(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, sentence)
         try:
             named = _read(body).protocols
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

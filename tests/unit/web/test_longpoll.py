@@ -421,6 +421,7 @@ def test_recalled_events_leave_the_mailbox_and_the_backlog_and_later_ones_move_u
 
 def test_a_long_message_before_login_is_refused_without_parsing() -> None:
     client = Client(longpoll(options_bytes_max=20_000))
+    assert client.post("open", b"x" * 20_001).status == 413
     client.conversation.established = False
     client.send(b"[1," + b"x" * 20_000)
     assert client.conversation.violations == ["HELLO has more than 20000 bytes"]

@@ -203,24 +203,36 @@ class ClientConnection:
     def route(self, body: bytes) -> None:
         """Hand one message to the core; a long one in a later turn, so that everybody else has one in between."""
         assert self._client_handler is not None and self._serializer is not None
-        long = len(body) > OPENING_BYTES
-        if long and self._refuses(body):
+        if len(body) > OPENING_BYTES and (self._refuses(body) or self._defers(body)):
             return
         try:
             message = self._serializer.parse(body)
         except ProtocolViolation as violation:
-            self.unreadable(body)
-            self._client_handler.violated(violation)
+            self._malformed(body, violation)
         else:
-            if long and len(body) > LONG_MESSAGE:
-                self._put_aside(message)
-                self.stop_flow()
-                self.service.write_batcher.let_go(self)
-                return
             try:
                 self._client_handler.receive(message)
             except Later as later:
                 self._keep_message(message, later)
+
+    def _malformed(self, body: bytes, violation: ProtocolViolation) -> None:
+        assert self._client_handler is not None
+        self.unreadable(body)
+        self._client_handler.violated(violation)
+
+    def _defers(self, body: bytes) -> bool:
+        """Parse a long message now and route it in a later iteration. Return False for a shorter one."""
+        assert self._serializer is not None
+        if len(body) <= LONG_MESSAGE:
+            return False
+        try:
+            self._put_aside(self._serializer.parse(body))
+        except ProtocolViolation as violation:
+            self._malformed(body, violation)
+        else:
+            self.stop_flow()
+            self.service.write_batcher.let_go(self)
+        return True
 
     def _refuses(self, body: bytes) -> bool:
         """Refuse a session message, or any message outside a session, that is too long to parse. Return True if so."""

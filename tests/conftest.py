@@ -21,6 +21,8 @@ txaio.use_twisted()
 from hypothesis import HealthCheck, settings  # noqa: E402 - txaio comes first
 from twisted.logger import LogEvent, LogLevel, globalLogPublisher  # noqa: E402
 
+from tests.support.cpu_time import CpuTime  # noqa: E402
+
 # A shell that starts the tests in the background ignores SIGINT for them, and `nohup` SIGHUP. What they start would
 # inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -62,7 +64,9 @@ LONGEST: Final = (
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Let workers that were started with `nice` yield to all else on the machine."""
+    """Report CPU time with `--durations`, and let workers that run under `nice` yield to all other processes."""
+    if config.option.durations is not None:
+        config.pluginmanager.register(CpuTime())
     if hasattr(config, "workerinput") and os.nice(0) > 0:
         # Linux shares the cores among sessions first, and heeds `nice` only within each; nodes have one of their own.
         os.setsid()

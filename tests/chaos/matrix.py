@@ -134,7 +134,7 @@ ROWS: Final = (
         23,
         "rolling upgrade and rollback",
         (
-            "tests/simulation/test_versions.py::test_nothing_newer_is_proposed_than_every_node_that_is_up_can_read",
+            "tests/simulation/test_versions.py::test_a_command_is_refused_while_any_member_cannot_read_it",
             "tests/simulation/test_versions.py::test_a_node_that_is_too_old_for_the_log_serves_nobody_and_disturbs_nobody",
             "tests/integration/test_rolling_restart.py"
             "::test_nodes_of_two_versions_serve_together_while_they_are_upgraded_in_turn",
@@ -165,7 +165,7 @@ ROWS: Final = (
         38,
         "log commands that a node cannot read or apply",
         (
-            "tests/simulation/test_versions.py::test_what_was_proposed_before_an_older_node_came_up_is_refused_on_every_node",
+            "tests/simulation/test_versions.py::test_a_command_proposed_before_an_older_node_joined_is_refused_everywhere",
         ),
     ),
     Row(
@@ -192,8 +192,8 @@ ROWS: Final = (
         (
             "tests/model/test_shared_calls.py"
             "::test_every_call_ends_once_and_is_delivered_again_only_where_that_is_allowed",
-            "tests/simulation/test_nodes_shared.py::test_with_faults_only_who_offers_it_is_called_and_once",
-            "tests/simulation/test_nodes_shared.py::test_without_faults_calls_go_exactly_to_whom_the_policy_says",
+            "tests/simulation/test_nodes_shared.py::test_with_faults_only_registered_callees_are_called_and_only_once",
+            "tests/simulation/test_nodes_shared.py::test_without_faults_calls_follow_the_invocation_policy",
             "tests/unit/routing/test_invocation_policy.py"
             "::test_round_robin_is_a_cycle_in_the_order_of_the_log_whatever_comes_and_goes",
         ),

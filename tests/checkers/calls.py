@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from tests.checkers.excuses import Excuses
 from tests.checkers.history import ERROR, OK, History, Invocation, Operation, Violation
 
-BOUND_S = 10.0  # detection of a dead node, its removal, and the wait of a suspended caller's node
+BOUND_S = 10.0  # time to detect and remove a dead node, plus a suspension of the caller's node
 NOTHING_SENT = ("wamp.error.no_such_procedure", "wamp.error.unavailable")
 
 
 def check_calls(history: History, excuses: Excuses) -> Iterator[Violation]:
-    """Each rule of P6."""
+    """Check every call against promise P6."""
     invoked: dict[tuple[int, int], list[Invocation]] = defaultdict(list)
     for invocation in history.invocations:
         invoked[invocation.caller, invocation.number].append(invocation)
@@ -21,12 +21,12 @@ def check_calls(history: History, excuses: Excuses) -> Iterator[Violation]:
     for call in history.of("call"):
         invocations = invoked[call.session, call.number]
         for sentence in _wrong(call, invocations):
-            yield Violation(call.invoke, "P6", f"{_told(call)} {sentence}")
+            yield Violation(call.invoke, "P6", f"{_describe(call)} {sentence}")
         yield from _late(call, invocations, unread[call.uri], excuses)
 
 
 def _unread_callees(history: History, excuses: Excuses) -> dict[str, list[Operation]]:
-    """The registrations that clients had when they stopped to read, by procedure: nobody sees calls to them arrive."""
+    """Return, by procedure, the registrations of clients that stopped reading. Calls to them are never recorded."""
     standing: dict[tuple[int, str], Operation] = {}
     for operation in history.of("register", "unregister"):
         key = operation.session, operation.uri
@@ -56,22 +56,22 @@ def _wrong(call: Operation, invocations: list[Invocation]) -> Iterator[str]:
 def _late(
     call: Operation, invocations: list[Invocation], unread: list[Operation], excuses: Excuses
 ) -> Iterator[Violation]:
-    """Waiting counts from when nothing held the answer up any longer: neither the callee nor a fault."""
+    """Report a call that ended too late. The time counts from when neither the callee nor a fault delayed it."""
     since = call.invoke
     until = excuses.end(call.session) if call.returned is None else call.returned
     for invocation in invocations:
         done = excuses.end(invocation.session) if invocation.answered is None else invocation.answered
         since = max(since, done)
-    if not invocations:  # it may have gone to a callee that does not read, who ends it when its node gives it up
+    if not invocations:  # it may have gone to a callee that stopped reading, and ends when that one is disconnected
         held = [excuses.held(each.session) for each in unread if each.invoke < until]
         since = max([since, *(end for end in held if end <= until)])
-    # A node that does not serve reads nothing: its clients' silence proves nothing meanwhile, and they are cut later.
+    # A suspended node reads nothing, so it detects unresponsive clients later.
     patience_s = BOUND_S + excuses.disturbed_s(since, since + BOUND_S)
     limit = excuses.settled(since, excuses.faults, patience_s)
     if until > limit and since != float("inf"):
         ended = "never" if call.returned is None else f"at {call.returned:.4f}"
-        yield Violation(call.invoke, "P6", f"{_told(call)} ended {ended}; it was due by {limit:.4f}")
+        yield Violation(call.invoke, "P6", f"{_describe(call)} ended {ended}; it was due by {limit:.4f}")
 
 
-def _told(call: Operation) -> str:
+def _describe(call: Operation) -> str:
     return f"call {call.number} of {call.client} ({call.session}) at {call.node} to {call.uri}"

@@ -1,4 +1,4 @@
-"""Publications: who must have got them (P2, P5), in which order (P3), how often (P4), and who must not."""
+"""Check the delivery of events: completeness (P2, P5), order (P3), no duplicates (P4), and no unrequested events."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from tests.checkers.rights import Rights
 
 @dataclass(frozen=True, slots=True)
 class Interest:
-    """One subscription of one session, from SUBSCRIBED to UNSUBSCRIBE (or UNSUBSCRIBED: `closed`).
+    """A session's subscription. It lasts from SUBSCRIBED to UNSUBSCRIBE (`end`) or UNSUBSCRIBED (`closed`).
 
-    What the router takes away ends when the node's file forbids it, and is closed when the client is told.
+    A revoked subscription ends when the node's configuration forbids it, and is closed when the client is notified.
     """
 
     client: str
@@ -28,11 +28,11 @@ class Interest:
     begin: float
     end: float
     closed: float
-    retained: bool = False  # it asked for what is retained
+    retained: bool = False  # the subscriber asked for retained events
 
 
 def matches(match: str, pattern: str, topic: str) -> bool:
-    """Whether a topic is one of the pattern's (advanced profile, "Pattern-based Subscription")."""
+    """Return True if the topic matches the pattern (advanced profile, "Pattern-based Subscription")."""
     if match == "exact":
         return topic == pattern
     if match == "prefix":
@@ -42,7 +42,7 @@ def matches(match: str, pattern: str, topic: str) -> bool:
 
 
 def interests(history: History) -> list[Interest]:
-    """What each session was subscribed to, and when."""
+    """Return all subscriptions in the history, with their start and end times."""
     leaving: dict[tuple[int, str, str], list[Operation]] = defaultdict(list)
     for operation in history.of("unsubscribe"):
         leaving[operation.session, operation.match, operation.uri].append(operation)
@@ -80,9 +80,9 @@ def interests(history: History) -> list[Interest]:
 
 
 def check_order(history: History) -> Iterator[Violation]:
-    """P3 and P4: per publisher and subscriber ascending numbers, each once per subscription.
+    """Check that events arrive in each publisher's order, and once per subscription (P3, P4).
 
-    What is retained comes when somebody subscribes, and is none of these; see `event_table.py`.
+    Retained events are exempt, because they arrive when a client subscribes. `kept.py` checks them.
     """
     last: dict[tuple[int, int], int] = {}
     seen: set[tuple[int, int, int, int]] = set()
@@ -90,15 +90,15 @@ def check_order(history: History) -> Iterator[Violation]:
         pair = event.publisher, event.session
         key = (*pair, event.number, event.subscription)
         if key in seen:
-            yield Violation(event.time, "P4", f"{_told(event)} came twice for subscription {event.subscription}")
+            yield Violation(event.time, "P4", f"{_describe(event)} came twice for subscription {event.subscription}")
         elif event.number < last.get(pair, 0):
-            yield Violation(event.time, "P3", f"{_told(event)} came after number {last[pair]}")
+            yield Violation(event.time, "P3", f"{_describe(event)} came after number {last[pair]}")
         seen.add(key)
         last[pair] = max(last.get(pair, 0), event.number)
 
 
 def check_invocation_order(history: History) -> Iterator[Violation]:
-    """P3: per caller and callee ascending numbers."""
+    """Check that a callee gets each caller's calls in order (P3)."""
     last: dict[tuple[int, int], int] = {}
     for invocation in history.invocations:
         pair = invocation.caller, invocation.session
@@ -109,18 +109,18 @@ def check_invocation_order(history: History) -> Iterator[Violation]:
 
 
 def check_uninvited(history: History) -> Iterator[Violation]:
-    """No event without a subscription: none before SUBSCRIBED, none after UNSUBSCRIBED, none of another topic."""
+    """Check that every event matches a subscription that was active when the event arrived."""
     by_id: dict[tuple[int, int], list[Interest]] = defaultdict(list)
     for interest in interests(history):
         by_id[interest.session, interest.id].append(interest)
     for event in history.events:
         open_ = [each for each in by_id[event.session, event.subscription] if each.begin <= event.time <= each.closed]
         if not any(matches(each.match, each.topic, event.topic) for each in open_):
-            yield Violation(event.time, "P2", f"{_told(event)} came without a subscription to it")
+            yield Violation(event.time, "P2", f"{_describe(event)} came without a subscription to it")
 
 
 def check_received(history: History, excuses: Excuses) -> Iterator[Violation]:
-    """P2 and P5: whoever was SUBSCRIBED before a PUBLISH was sent gets it, unless a fault or a gap excuses that."""
+    """Check that subscribers get every later publication, unless a fault or announced gap explains it (P2, P5)."""
     got = {(event.publisher, event.number, event.session, event.subscription) for event in history.events}
     for publish, handled, interest in due(history, excuses):
         key = (publish.session, publish.number, interest.session, interest.id)
@@ -129,13 +129,13 @@ def check_received(history: History, excuses: Excuses) -> Iterator[Violation]:
 
 
 def power(history: History, excuses: Excuses) -> float:
-    """The share of all deliveries that were due whose loss would have been noticed: what a pass is worth."""
+    """Return the fraction of due deliveries whose loss the checker would detect. This measures its strength."""
     verdicts = [_excused(*each, excuses) for each in due(history, excuses)]
     return verdicts.count(False) / max(1, len(verdicts))
 
 
 def due(history: History, excuses: Excuses) -> Iterator[tuple[Operation, float, Interest]]:
-    """Each publication with each interest that had begun before it and had not ended when it was handled."""
+    """Yield (publication, time handled, subscription) for each subscription that should get a publication."""
     by_topic: dict[str, list[Interest]] = {}
     everything = interests(history)
     for publish, handled in _handled(history):
@@ -151,9 +151,12 @@ def due(history: History, excuses: Excuses) -> Iterator[tuple[Operation, float, 
 
 
 def _handled(history: History) -> Iterator[tuple[Operation, float]]:
-    """The publications that a router has handled for certain, and by when: a later answer proves earlier requests."""
+    """Yield each publication that a router certainly handled, with the time by which it had done so.
+
+    A reply to a later request of the same session proves that the publication was handled.
+    """
     answered: dict[int, list[tuple[int, float]]] = defaultdict(list)  # session -> (place, returned)
-    places: dict[int, int] = {}  # of the publications among all operations: many are made in one moment
+    places: dict[int, int] = {}  # publication -> position among all operations, because many share a time
     for place, operation in enumerate(history.operations):
         if operation.op == "publish":
             places[id(operation)] = place
@@ -163,7 +166,7 @@ def _handled(history: History) -> Iterator[tuple[Operation, float]]:
     for operation in history.of("publish"):
         if operation.acknowledge and operation.outcome != OK:
             continue
-        if operation.session in keepers:  # other requests overtake what waits to be kept
+        if operation.session in keepers:  # other requests can overtake a publication that waits to be retained
             if operation.acknowledge and operation.returned is not None:
                 yield operation, operation.returned
             continue
@@ -184,7 +187,7 @@ def _excused(publish: Operation, handled: float, interest: Interest, excuses: Ex
     return gap or excuses.node_died(publish.node, publish.invoke, limit)
 
 
-def _told(event: Event) -> str:
+def _describe(event: Event) -> str:
     return f"{event.client} at {event.node}: event {event.number} of {event.publisher} on {event.topic}"
 
 

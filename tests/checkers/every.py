@@ -1,19 +1,17 @@
-"""All checkers at once: `check(history)`.
+"""Run all checkers on a history with `check(history)`.
 
-P1    registrations.py   linearizable `single` registrations, and who is called
-      shared.py          who is called of several callees
-P2 P5 delivery.py        whoever was SUBSCRIBED gets it; loss only by a fault that touches it, or an announced gap
-P3    delivery.py        order of events and invocations
-P4    delivery.py        no duplicates
-P6    calls.py           every CALL ends once, with at most one INVOCATION
-P7    lifecycle.py         a minority serves no longer than its lease; no session is interrupted without a fault, or
-                         since another node stops; who is at a node that stops is told so
-P9    lifecycle.py         equal ids
-P8    presence.py        who left is told once, with testaments; the simulation watches the nodes for the rest
-P10   lifecycle.py         bounds
-P10   pace.py            nobody sends faster than its role may
-rights                   what a reload forbids is not done any more, by sessions that are there and new ones, and nobody
-      rights.py          loses anything else by it
+P1      registrations.py  `single` registrations are linearizable, and calls reach the owner
+P1      shared.py         calls of shared procedures reach the right callee
+P2, P5  delivery.py       subscribers get every event, unless a fault or an announced gap affects them
+P3, P4  delivery.py       events and invocations arrive in order, and events arrive once
+P6      calls.py          every CALL ends once, with at most one INVOCATION
+P7      serving.py        a minority serves no longer than its lease; only a fault or a shutdown of their own
+                          node ends sessions, and a shutdown notifies them
+P8      presence.py       on_leave and testaments arrive once; the simulation checks the rest inside the nodes
+P9      serving.py        ids are equal on all nodes
+P10     serving.py        limits hold
+P10     pace.py           rate limits hold
+rights  rights.py         a reload revokes exactly the permissions that it removes, also from open sessions
 """
 
 from __future__ import annotations
@@ -24,7 +22,7 @@ from tests.checkers.history import History, Violation
 
 
 def check(history: History, *, gaps_excuse: bool = True) -> list[Violation]:
-    """The violations of all promises that a history shows, by time. `gaps_excuse`: see `Excuses`."""
+    """Return all violations in a history, sorted by time. `Excuses` explains `gaps_excuse`."""
     excuses = Excuses(history, gaps_excuse=gaps_excuse)
     found: list[Violation] = []
     found += delivery.check_order(history)

@@ -1,4 +1,4 @@
-"""What may keep a promise from being kept: faults that touch exactly those concerned, and announced gaps."""
+"""Decide whether a fault or an announced gap explains a lost message or an ended session."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from collections.abc import Iterable, Iterator
 from tests.checkers.history import ENDED, KILLED, LEFT, NO_SUCH_ROLE, SENT_AWAY, VANISHED, Ending, Fault, History
 from tests.checkers.rights import Rights
 
-RECOVERY_S = 6.0  # from the end of a fault until all is well: D, or an election and a founding's first steps
-NOTICE_S = 4.0  # until a lost link is noticed at the latest, if one of the two nodes runs: silence of 2.5 s, and a bit
-DEATH_S = 4.5  # silence for which a node may be declared dead: D, by a clock that is fast
-BLAME_S = 15.0  # how long after its end a fault may still cost a session: founding takes its time
+RECOVERY_S = 6.0  # recovery time after a fault: D, or an election and the start of a new cluster
+NOTICE_S = 4.0  # longest time for a running node to detect a lost link: 2.5 s of silence, plus a margin
+DEATH_S = 4.5  # silence after which a node may be declared dead: D on a fast clock
+BLAME_S = 15.0  # a fault may end sessions this long after its end, because founding a cluster is slow
 
 
 class Excuses:
-    """Faults and gaps of a history, by whom they touch."""
+    """Looks up a history's faults and gaps by the nodes and clients that they affect."""
 
     def __init__(self, history: History, *, gaps_excuse: bool = True) -> None:
-        """`gaps_excuse`: whether an announced gap excuses loss; False where none may occur."""
+        """Set `gaps_excuse` to False if even an announced gap must not excuse a lost message."""
         self._gaps_excuse = gaps_excuse
         self.faults = sorted(history.faults, key=lambda fault: fault.begin)
         self.endings = {ending.session: ending for ending in history.endings}
@@ -37,14 +37,14 @@ class Excuses:
     # ---- faults
 
     def touching(self, *whom: str) -> list[Fault]:
-        """The faults of these nodes and clients, and of the links between any two of them, by their beginning."""
+        """Return the faults of these nodes and clients, and of the links between them, sorted by start time."""
         found = self._touching.get(whom)
         if found is None:
             found = self._touching[whom] = [fault for fault in self.faults if touches(fault, whom)]
         return found
 
     def settled(self, time: float, faults: Iterable[Fault], patience_s: float = 1.0) -> float:
-        """When what began at `time` must be over: after `patience_s`, or when the faults since have been recovered."""
+        """Return the deadline for something that started at `time`: `patience_s` later, extended by any faults."""
         limit = time + patience_s
         for fault in faults:
             if fault.end + RECOVERY_S < time:
@@ -55,7 +55,7 @@ class Excuses:
         return limit
 
     def disturbed_s(self, begin: float, end: float) -> float:
-        """Seconds between these times in which something was wrong somewhere."""
+        """Return the seconds between `begin` and `end` in which any fault was active."""
         total, covered = 0.0, begin
         for fault in self.faults:
             until = min(fault.end, end)
@@ -64,13 +64,13 @@ class Excuses:
         return total
 
     def any_fault(self, begin: float, end: float) -> bool:
-        """Whether anything was wrong in that time."""
+        """Return True if any fault was active between `begin` and `end`."""
         return any(fault.begin <= end and fault.end >= begin for fault in self.faults)
 
     def node_died(self, node: str, begin: float, end: float) -> bool:
-        """Whether the cluster may have given the node up in that time, and with it what it had not sent yet.
+        """Return True if the node may have been declared dead in that period, which loses its unsent messages.
 
-        The node's sessions show it, those that were open; so does a fault of the node that lasts long enough.
+        The evidence is a session on the node that ended involuntarily, or a fault that lasted long enough.
         """
         shown = any(
             ending.node == node
@@ -84,7 +84,7 @@ class Excuses:
         return shown or any(fault.end - fault.begin >= DEATH_S for fault in faults)
 
     def sent_away(self, ending: Ending) -> bool:
-        """Whether the client was told to go elsewhere by a node that stops in peace, and so gives all it has before."""
+        """Return True if a clean shutdown drained this session. Such a node sends all its queued data first."""
         if ending.reason != SENT_AWAY:
             return False
         near = [
@@ -99,7 +99,7 @@ class Excuses:
     # ---- gaps
 
     def gap(self, source: str, target: str, begin: float, end: float) -> bool:
-        """Whether either node has announced that what the one sent the other around that time was lost."""
+        """Return True if either node announced lost messages from `source` to `target` around that time."""
         if not self._gaps_excuse:
             return False
         return any(
@@ -108,7 +108,7 @@ class Excuses:
         )
 
     def _both_still_s(self, one: str, two: str, begin: float, end: float) -> float:
-        """For how long the first to notice a lost link stood still: meanwhile it takes nobody for silent."""
+        """Return the shorter of the two nodes' pause times, which delays the detection of a lost link."""
         if end - NOTICE_S <= begin:
             return 0.0
         return min(self._still_s(node, begin, end) for node in (one, two))
@@ -120,23 +120,23 @@ class Excuses:
     # ---- sessions
 
     def end(self, session: int) -> float:
-        """When the session ended for its client."""
+        """Return the time at which the client saw its session end."""
         ending = self.endings.get(session)
         return math.inf if ending is None else ending.time
 
     def over(self, session: int) -> float:
-        """When it was over: with its node's process at the latest, which a silent client hears of much later."""
+        """Return the time at which the session really ended, which may be long before its client noticed."""
         return self._over.get(session, self.end(session))
 
     def _kills(self, history: History) -> Iterator[tuple[int, float]]:
-        """Sessions that another client ended, from when it asked for that."""
+        """Yield (session, time of the request) for each session that another client killed."""
         for kill in reversed(list(history.of("kill"))):
             ending = self.endings.get(kill.id)
             if ending is not None and ending.reason == KILLED and kill.invoke <= ending.time:
                 yield kill.id, kill.invoke
 
     def _expulsions(self, history: History) -> Iterator[tuple[int, float]]:
-        """Sessions whose role was there no longer, from when their node's file said so."""
+        """Yield (session, time of the change) for each session that ended because a reload removed its role."""
         for join in history.of("join"):
             ending = self.endings.get(join.session)
             if ending is None or ending.reason != NO_SUCH_ROLE:
@@ -156,14 +156,17 @@ class Excuses:
                 yield join.session, first
 
     def held(self, session: int) -> float:
-        """Until when the session's node may have kept it: longer than its client, if that only stopped to read."""
+        """Return the latest time at which the node may have had the session.
+
+        A client that stops reading leaves it open.
+        """
         ending = self.endings.get(session)
         return self.end(session) if ending is None or ending.held_until is None else ending.held_until
 
     def doubtful_from(self, session: int, node: str, client: str, since: float) -> float:
-        """From when on the cluster may hold the session, open since then, for ended.
+        """Return the earliest time after `since` at which the cluster may have considered the session ended.
 
-        Whoever leaves a node that is stopped or cut off cannot know that the cluster has given it up long before.
+        A client of a paused or partitioned node cannot know that the cluster declared that node dead long ago.
         """
         ending = self.endings.get(session)
         if ending is None:
@@ -174,13 +177,13 @@ class Excuses:
         return max(since, min([self.over(session), *(begin for begin in blamed if begin <= ending.time)]))
 
     def involuntary(self, session: int) -> Ending | None:
-        """The ending, if it was neither the client's wish nor the test's."""
+        """Return the session's ending, or None if the client or the test caused it."""
         ending = self.endings.get(session)
         return None if ending is None or ending.cause in (LEFT, VANISHED, ENDED) else ending
 
 
 def touches(fault: Fault, whom: tuple[str, ...]) -> bool:
-    """Whether a fault concerns one of these, or a link between two of them."""
+    """Return True if the fault affects one of these nodes or clients, or a link between two of them."""
     if any(each in whom for each in fault.nodes) or any(each in whom for each in fault.clients):
         return True
     return any(one in whom and two in whom for one, two in fault.links)

@@ -1,30 +1,27 @@
-"""What clients did and saw, and what was done to the cluster: the only thing that the checkers read.
+"""The record of a test run: what clients did and saw, and which faults occurred. Checkers read nothing else.
 
-A simulation fills a `History` from one clock; so does a test with real processes, from the one clock of its machine.
-All times are seconds of that clock; only differences mean something.
+All times are seconds on one clock, which is virtual in a simulation. Only differences between them have meaning.
 
-    Operation   what a client asked for: invoked, returned, and how it ended
-    Event       an EVENT that arrived
-    Invocation  an INVOCATION that arrived, and when it was answered
-    Notice      a meta event, or a testament, that arrived
+    Operation   a client's request, with its start, end and outcome
+    Event       a received EVENT
+    Invocation  a received INVOCATION, and the time of its answer
+    Notice      a received meta event or testament
     Ending      the end of a session
-    Fault       what was done to nodes, links or clients, from `begin` to `end`
-    Gap         messages from one node to another may be lost: announced by a node, never silent (P5)
-    Sample      a quantity that is bounded
-    Reload      a node was told to read its configuration again, and what clients may not do from then on
-    Revocation  a subscription or registration that the router took away
+    Fault       a fault injected into nodes, links or clients, from `begin` to `end`
+    Gap         a node's announcement that messages between two nodes may be lost (P5)
+    Sample      a measurement of a limited quantity
+    Reload      a configuration reload, and the permissions that it removes
+    Revocation  a subscription or registration that the router revoked
 
-Rules for those who record:
+A recorder must follow these rules:
 
-* An operation whose answer never came is `unknown`: a client that gave up, or whose connection ended. An answer that
-  was an ERROR message is `error`. Nothing else is.
-* `number` ascends within a session: of PUBLISH in one series, of CALL in another. The payload begins with
-  `[session, number, topic or procedure]`, so that whoever gets the message can tell whose it is. A callee answers with
-  `[caller's session, number, callee's session]`.
-* A fault that lasts ends when it was healed: SIGCONT, the cut's removal, the process's start. Whatever it broke may
-  take some seconds more: that is for the checkers to know.
+    * An operation's outcome is `unknown` if its answer never arrived, and `error` only if the answer was an ERROR.
+    * `number` ascends within a session, separately for PUBLISH and CALL. The payload starts with
+      `[session, number, topic or procedure]`, which identifies the sender. A callee answers with
+      `[caller's session, number, callee's session]`.
+    * A fault ends when it is undone, for example by SIGCONT or a restart. The checkers add the recovery time.
 
-In a file each record is one line of JSON with its class's name under `record`, in any order.
+In a file, each record is a line of JSON with its class name under `record`. The lines may be in any order.
 """
 
 from __future__ import annotations
@@ -39,14 +36,17 @@ from typing import Any
 OK, ERROR, UNKNOWN = "ok", "error", "unknown"
 SINGLE = "single"
 LEFT, GOODBYE, LOST, VANISHED, ENDED = "left", "goodbye", "lost", "vanished", "ended"
-KILLED = "test.killed"  # the reason of the GOODBYE that a client gets whose session another one has killed
-NO_SUCH_ROLE = "wamp.error.no_such_role"  # likewise, of one whose role is there no longer
-SENT_AWAY = "wamp.close.system_shutdown"  # stands for the end without GOODBYE after which a client comes back
+KILLED = "test.killed"  # the GOODBYE reason for a session that another client killed
+NO_SUCH_ROLE = "wamp.error.no_such_role"  # the GOODBYE reason for a session whose role was removed
+SENT_AWAY = "wamp.close.system_shutdown"  # stands for a close without GOODBYE, after which the client reconnects
 
 
 @dataclass(slots=True)
 class Operation:
-    """`op`: join, subscribe, unsubscribe, register, unregister, publish, call, leave, bequeath, kill."""
+    """A client's request. `op` is join, subscribe, unsubscribe, register, unregister, publish, call or leave.
+
+    It can also be bequeath (add a testament) or kill (end another session).
+    """
 
     client: str
     session: int  # 0 for a join that failed
@@ -61,7 +61,7 @@ class Operation:
     id: int = 0  # of the subscription, registration or publication, once known; of the session that is killed
     number: int = 0  # of publish and call; of the session's testaments
     acknowledge: bool = False  # of publish: without it, `ok` means that it was sent
-    callee: int = 0  # of a call that was answered: the callee's session, as it told
+    callee: int = 0  # of an answered call: the callee's session, from the result
     answers: int = 0  # of a call: RESULT and ERROR messages that came
     excludes_me: bool = True  # of publish
     retained: bool = False  # of publish: `retain`; of subscribe: `get_retained`
@@ -82,7 +82,7 @@ class Event:
     publisher: int  # session
     number: int
     topic: str
-    retained: bool = False  # it is what was retained, and not live
+    retained: bool = False  # a retained event, not a live one
 
 
 @dataclass(slots=True)
@@ -103,7 +103,7 @@ class Invocation:
 
 @dataclass(slots=True)
 class Notice:
-    """The router told of a session: `what` is the topic; of a testament `number` is that of its `bequeath`."""
+    """A meta event or testament about a session. `what` is the topic, and `number` identifies a testament."""
 
     client: str
     session: int
@@ -119,9 +119,9 @@ class Notice:
 class Ending:
     """The end of a session, as its client saw or caused it.
 
-    `left`: by GOODBYE of its own; `goodbye`: by the router's; `lost`: the connection ended without; `vanished`: the
-    client stopped to exist or to read; `ended`: by the end of the test. `held_until`: when the node of a client that
-    stopped to read closed its connection, if the recorder knows it; the session was the node's until then.
+    `cause` is `left` (the client's GOODBYE), `goodbye` (the router's GOODBYE), `lost` (the connection closed),
+    `vanished` (the client died or stopped reading), or `ended` (the test ended). For a client that stopped reading,
+    `held_until` is the time at which the node closed the connection, if known.
     """
 
     client: str
@@ -135,10 +135,10 @@ class Ending:
 
 @dataclass(slots=True)
 class Fault:
-    """What the test did. `links`: pairs (from, to) of nodes or clients; `end`: infinite if it was never healed.
+    """An injected fault. `links` are (from, to) pairs of nodes or clients. `end` is infinite if it never ended.
 
-    Kinds: kill, power (without FIN), leave, stop (SIGSTOP), cut, isolate (a minority: `nodes` are all its members, and
-    nothing passes between them and the rest), slow, reset, unread (a client that does not read).
+    The kinds are kill, power (no FIN), leave, stop (SIGSTOP), cut, isolate (`nodes` is a partitioned minority), slow,
+    reset, and unread (a client stops reading).
     """
 
     kind: str
@@ -161,7 +161,7 @@ class Gap:
 
 @dataclass(slots=True)
 class Sample:
-    """Something bounded, as measured."""
+    """A measurement of a quantity that has a limit."""
 
     node: str
     time: float
@@ -172,11 +172,10 @@ class Sample:
 
 @dataclass(slots=True)
 class Reload:
-    """A node's file says something else from `begin` on, and the node has said at `end` that it holds.
+    """A change of a node's configuration file at `begin`. The node confirmed the reload, or restarted, at `end`.
 
-    `denied`: pairs (action, prefix) that no role may do any more; all else of the test's realm is allowed.
-    `roles`: those that are there no longer. `paced`: roles that may not send fast have their limit. A process that
-    starts instead has read the file, too.
+    `denied` lists the (action, prefix) pairs that are forbidden to all roles; everything else is allowed. `roles` lists
+    the removed roles. `paced` is True if the rate limits are in force.
     """
 
     node: str
@@ -189,7 +188,7 @@ class Reload:
 
 @dataclass(slots=True)
 class Revocation:
-    """A client was told that it has a subscription or registration no longer. `op`: subscribe or register."""
+    """The router's notice that it revoked a subscription or registration. `op` is subscribe or register."""
 
     client: str
     session: int
@@ -216,7 +215,7 @@ class History:
     revocations: list[Revocation] = field(default_factory=list)
 
     def of(self, *ops: str) -> Iterator[Operation]:
-        """The operations of these kinds."""
+        """Yield the operations of these kinds."""
         return (operation for operation in self.operations if operation.op in ops)
 
     def add(self, record: Any) -> None:
@@ -224,7 +223,7 @@ class History:
         getattr(self, _LISTS[type(record).__name__]).append(record)
 
     def lines(self) -> Iterator[str]:
-        """One line of JSON per record."""
+        """Yield one line of JSON for each record."""
         for name in _LISTS.values():
             for record in getattr(self, name):
                 yield json.dumps({"record": type(record).__name__, **dataclasses.asdict(record)})
@@ -235,7 +234,7 @@ class History:
 
     @classmethod
     def read(cls, paths: Iterable[Path]) -> History:
-        """What several recorders have written, as one history ordered by time."""
+        """Merge the files of several recorders into one history, sorted by time."""
         history = cls()
         for path in paths:
             for line in path.read_text().splitlines():
@@ -283,7 +282,7 @@ def _time(record: Any) -> float:
 
 @dataclass(frozen=True, slots=True, order=True)
 class Violation:
-    """A promise that was not kept: the rule (P1 ...), when, and what happened."""
+    """A broken promise: its time, its rule (such as P1), and a description."""
 
     time: float
     rule: str

@@ -1,4 +1,4 @@
-"""Retained events: what a new subscriber gets, and that what comes live goes on from there."""
+"""Check retained events: what a new subscriber gets, and that live events continue from there."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.checkers.history import Event, History, Violation
 
 
 class StoredEvent(NamedTuple):
-    """A publication that is retained."""
+    """A retained publication."""
 
     topic: str
     publisher: int  # session
@@ -19,10 +19,10 @@ class StoredEvent(NamedTuple):
 
 
 def check_kept(history: History, logs: list[list[StoredEvent]]) -> Iterator[Violation]:
-    """`logs`: what was retained, in the order of the log of each cluster that there was.
+    """Check retained events against `logs`, which lists them in log order for each cluster of the run.
 
-    Of each topic at most one retained event comes, before all others of it; then only what the log has behind it (P4),
-    and in a run without faults and gaps all of that (P5).
+    A subscriber gets at most one retained event per topic, before all other events on that topic. It then gets only
+    events that are later in the log (P4). Without faults and gaps, it gets all of them (P5).
     """
     calm = not history.faults and not history.gaps
     orders = [{kept: place for place, kept in enumerate(log)} for log in logs]
@@ -44,30 +44,30 @@ def _check_topic(
     first, *others = events
     for event in others:
         if event.retained:
-            yield Violation(event.time, "kept", f"{_told(interest, event)} is retained, and not the first")
+            yield Violation(event.time, "kept", f"{_describe(interest, event)} is retained, and not the first")
     if not first.retained:
         return
     order = next((each for each in orders if _kept(first) in each), None)
     if order is None:
-        yield Violation(first.time, "kept", f"{_told(interest, first)} is retained, and not in the log")
+        yield Violation(first.time, "kept", f"{_describe(interest, first)} is retained, and not in the log")
         return
     begin = order[_kept(first)]
     for event in others:
         if order.get(_kept(event), math.inf) <= begin:
-            yield Violation(event.time, "kept", f"{_told(interest, event)} is no newer than what was retained")
+            yield Violation(event.time, "kept", f"{_describe(interest, event)} is no newer than what was retained")
     if calm and interest.end == math.inf:
         seen = {_kept(event) for event in events}
         behind = [kept for kept, place in order.items() if place > begin and kept.topic == first.topic]
         for kept in behind:
             if kept not in seen and kept.publisher != interest.session:
-                yield Violation(first.time, "kept", f"{_told(interest, first)} is not followed by {kept}")
+                yield Violation(first.time, "kept", f"{_describe(interest, first)} is not followed by {kept}")
 
 
 def _kept(event: Event) -> StoredEvent:
     return StoredEvent(event.topic, event.publisher, event.number)
 
 
-def _told(interest: Interest, event: Event) -> str:
+def _describe(interest: Interest, event: Event) -> str:
     return (
         f"{event.client} at {event.node}, {interest.match} {interest.topic}: event {event.number} of {event.publisher} "
         f"on {event.topic}"

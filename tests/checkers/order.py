@@ -1,16 +1,18 @@
-"""The search for an order of the operations on one procedure, after Wing and Gong with Lowe's memory of states.
+"""Search for a linearization of the operations on one procedure (Wing and Gong, with Lowe's cache of states).
 
-Is there an order of them, each between its invocation and its return, in which each has the outcome it had? A state is
-the set of operations that are done, and the owner. What may happen at any time from some moment on (a session in doubt
-ends, a REGISTER of unknown outcome takes effect) would stay concurrent for ever as an operation; here the owner may
-change by itself, and the search is linear where nothing is concurrent.
+A linearization places each operation between its start and its end so that every outcome is explained. A search state
+is the set of completed operations, plus the procedure's owner.
 
-What keeps the number of states small while many operations hang, as they do on a suspended node:
+Some changes can happen at any time after a certain moment: a doubtful session ends, or a REGISTER with an unknown
+outcome takes effect. As operations they would stay concurrent forever, so the search lets the owner change
+spontaneously instead. It therefore takes linear time when no operations are concurrent.
 
-* An operation that only looks (a call, a refusal) is done as soon as it can be. Whatever goes on with it later goes on
-  as well with it now: the owner stays, and nothing that is not done has returned before it began.
-* Of two states with the same owner and the same changes done, the one in which less has been looked at is dropped:
-  whatever goes on from there goes on from the other.
+Two rules keep the number of states small while many operations hang, as they do on a suspended node:
+
+    * A read-only operation (a call or a refusal) is completed as early as possible. This loses no solution, because
+      the owner stays the same, and no incomplete operation ended before it started.
+    * Of two states with the same owner and the same changes, the one with fewer completed reads is dropped. Every
+      continuation of that state also works from the other.
 """
 
 from __future__ import annotations
@@ -19,24 +21,24 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass, field
 
-STATES_MAX = 50_000  # then the procedure's history counts as undecided, which is a finding
+STATES_MAX = 50_000  # beyond this, the result is "undecided", which counts as a violation
 NOBODY = 0
-CHANGES = ("register", "unregister")  # the other operations only look
+CHANGES = ("register", "unregister")  # all other operations are read-only
 
 
 class UndecidedError(Exception):
-    """Too many states: whether there is an order is not known."""
+    """The search gave up after too many states."""
 
 
 @dataclass(slots=True)
 class Step:
-    """One operation in the search."""
+    """An operation in the search."""
 
     kind: str
     session: int
     invoke: float
     returned: float
-    contested: bool = False  # of a refused register: another one was under way
+    contested: bool = False  # of a refused register: another register was running at the same time
 
     def __str__(self) -> str:
         return f"{self.kind} {self.session} [{self.invoke:.4f}, {self.returned:.4f}]"
@@ -44,18 +46,18 @@ class Step:
 
 @dataclass(slots=True)
 class Registrations:
-    """All that concerns one procedure."""
+    """The operations and possible owners of one procedure."""
 
     steps: list[Step] = field(default_factory=list)
-    may_lose: dict[int, float] = field(default_factory=dict)  # session -> from when on it may not be the owner any more
-    may_gain: dict[int, float] = field(default_factory=dict)  # session -> from when on it may have become the owner
+    may_lose: dict[int, float] = field(default_factory=dict)  # session -> earliest time it may have lost ownership
+    may_gain: dict[int, float] = field(default_factory=dict)  # session -> earliest time it may have become the owner
     acknowledged: dict[int, list[tuple[float, float]]] = field(default_factory=lambda: defaultdict(list))  # REGISTERED
 
 
 def first_stuck(registrations: Registrations, states_max: int = STATES_MAX) -> Step | None:
-    """The operation at which the longest order ends; None if there is an order of all.
+    """Return None if the operations are linearizable, or else the operation at which the longest attempt fails.
 
-    Raises `UndecidedError` after so many states.
+    Raises `UndecidedError` after `states_max` states.
     """
     search = _Search(registrations)
     search.reach(0, NOBODY)
@@ -73,11 +75,11 @@ def first_stuck(registrations: Registrations, states_max: int = STATES_MAX) -> S
 
 
 class _Search:
-    """The states reached so far. A set of operations is a number, with one bit for each of `steps`."""
+    """The states reached so far. A set of operations is a bit mask over `steps`."""
 
     def __init__(self, registrations: Registrations) -> None:
         self.steps = sorted(registrations.steps, key=lambda step: (step.invoke, step.returned))
-        self.stack: list[tuple[int, int]] = []  # (done, owner), to go on from
+        self.stack: list[tuple[int, int]] = []  # (done, owner) states to explore
         self.states = 0
         self.stuck: Step | None = None
         self._furthest = -math.inf
@@ -86,7 +88,7 @@ class _Search:
         self._best: dict[tuple[int, int], list[int]] = defaultdict(list)  # (changes done, owner) -> largest sets done
 
     def open(self, done: int) -> list[int]:
-        """The operations that can be next: not done, and begun before the first of those returns."""
+        """Return the operations that may come next: the incomplete ones that started before any of them ended."""
         first = (~done & (done + 1)).bit_length() - 1
         horizon, found = math.inf, []
         for place in range(first, len(self.steps)):
@@ -99,7 +101,7 @@ class _Search:
         return [place for place in found if self.steps[place].invoke <= horizon]
 
     def go_on(self, done: int, owner: int, open_: list[int]) -> None:
-        """Reach what can be next: another owner, or one change more."""
+        """Add the successors of a state, which have another owner or one more completed change."""
         first = min((self.steps[place] for place in open_), key=lambda step: step.returned)
         if first.returned > self._furthest:
             self._furthest, self.stuck = first.returned, first
@@ -113,7 +115,7 @@ class _Search:
                 self.reach(done | 1 << place, after)
 
     def reach(self, done: int, owner: int) -> None:
-        """Note a state, with all done that only looks, unless it is no better than one that is known."""
+        """Complete all possible read-only operations, and add the state unless an equal or better one is known."""
         looked = self._look(done, owner)
         if self.is_known(looked, owner):
             return
@@ -124,11 +126,11 @@ class _Search:
         self.stack.append((looked, owner))
 
     def is_known(self, done: int, owner: int) -> bool:
-        """Whether this state, or a better one, was reached."""
+        """Return True if this state, or a better one, has been reached."""
         return any(other | done == other for other in self._best[done & self._changes, owner])
 
     def is_beaten(self, done: int, owner: int) -> bool:
-        """Whether a better state was reached since."""
+        """Return True if a better state has replaced this one."""
         return done not in self._best[done & self._changes, owner]
 
     def _look(self, done: int, owner: int) -> int:
@@ -143,7 +145,7 @@ class _Search:
 
 
 def _reachable(owner: int, horizon: float, registrations: Registrations) -> list[int]:
-    """The owners that there may be now: this one, nobody if it may have lost, and those who may have gained."""
+    """Return the possible owners: the current one, none if it may have lost the procedure, and then any successor."""
     owners = [owner]
     if owner != NOBODY and registrations.may_lose.get(owner, math.inf) <= horizon:
         owners.append(NOBODY)
@@ -153,7 +155,7 @@ def _reachable(owner: int, horizon: float, registrations: Registrations) -> list
 
 
 def _after(step: Step, owner: int, registrations: Registrations) -> int | None:
-    """The owner after this operation; None if it cannot have this outcome now."""
+    """Return the owner after this operation, or None if its outcome is impossible in this state."""
     kind, session = step.kind, step.session
     if kind == "register":
         return session if owner == NOBODY else None

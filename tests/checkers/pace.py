@@ -1,4 +1,4 @@
-"""P10: who may send so many messages per second only is not heard faster, whatever is under way."""
+"""Check that rate-limited sessions never publish faster than their limit (P10)."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ from dataclasses import dataclass
 
 from tests.checkers.history import OK, History, Operation, Violation
 
-DRIFT = 1.01  # how much faster than ours a node's clock may run
+DRIFT = 1.01  # a node's clock may run this much faster than ours
 
 
 @dataclass(frozen=True, slots=True)
 class Pace:
-    """Messages per second, and at once."""
+    """A rate limit: messages per second, and the allowed burst."""
 
     per_s: float
     burst: int
 
 
-PACES = {"hasty": Pace(40.0, 8)}  # role -> what it may
+PACES = {"hasty": Pace(40.0, 8)}  # role -> its rate limit
 
 
 def check_pace(history: History) -> Iterator[Violation]:
-    """Between a PUBLISH that was sent and the effect of a later one lies the time that those between take."""
+    """Check that no PUBLISH takes effect earlier than the rate limit allows, counted from any earlier PUBLISH."""
     free = {
         reload.node: reload.begin for reload in reversed(history.reloads) if not reload.paced
-    }  # since then it has none
+    }  # node -> time at which its rate limit was first removed
     roles = {each.session: each.role for each in history.of("join") if each.role in PACES}
     sent: dict[int, list[Operation]] = defaultdict(list)
     for publish in history.of("publish"):

@@ -1,4 +1,4 @@
-"""P8: who joined and left, and what sessions leave behind, is told once to everybody who wants to know."""
+"""Check that every subscriber gets each session's on_join, testaments and on_leave exactly once (P8)."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from tests.checkers.excuses import Excuses
 from tests.checkers.history import ENDED, OK, History, Notice, Violation
 
 ON_JOIN, ON_LEAVE, LAST_WORDS = "wamp.session.on_join", "wamp.session.on_leave", "last.words"
-PATIENCE_S = 12.0  # until the last fault is over, its node is declared dead, and everybody has heard of that
+PATIENCE_S = 12.0  # time for the last fault to end, its node to be declared dead, and all nodes to learn that
 
 
 def check_presence(history: History, excuses: Excuses) -> Iterator[Violation]:
-    """Each watcher hears of each session: on_join, testaments in their order, on_leave, and nothing twice."""
+    """Check that each watcher gets a session's on_join, then its testaments in order, then on_leave, each once."""
     told: dict[int, dict[int, list[Notice]]] = defaultdict(lambda: defaultdict(list))  # watcher -> session -> notices
     for notice in history.notices:
         told[notice.session][notice.about].append(notice)
@@ -38,7 +38,7 @@ def check_presence(history: History, excuses: Excuses) -> Iterator[Violation]:
 
 
 def _check_order(watcher: int, session: int, notices: list[Notice]) -> Iterator[Violation]:
-    """By their rank; equal ones only if they are different testaments, in the order in which they were added."""
+    """Check the order of a session's notices: on_join, the testaments in the order they were added, on_leave."""
     ranks = {ON_JOIN: 0, LAST_WORDS: 1, ON_LEAVE: 2}
     places = [(ranks[notice.what], notice.number) for notice in notices]
     for before, after, notice in zip(places, places[1:], notices[1:], strict=False):
@@ -48,23 +48,23 @@ def _check_order(watcher: int, session: int, notices: list[Notice]) -> Iterator[
 
 
 def _must_have_left(watcher: int, session: int, notices: list[Notice], excuses: Excuses) -> bool:
-    """Whether the watcher stayed until the end of the test, long after the session had ended."""
+    """Return True if the watcher stayed until the end of the test, long after the session had ended."""
     ending = excuses.endings.get(watcher)
     if ending is None or ending.cause != ENDED or session not in excuses.endings:
         return False
-    if excuses.over(watcher) < ending.time:  # its node has died, and nobody told the client
+    if excuses.over(watcher) < ending.time:  # the watcher's node died without the client noticing
         return False
     return max(excuses.over(session), excuses.held(session)) + PATIENCE_S < ending.time
 
 
 def _was_behind(notices: list[Notice], excuses: Excuses) -> bool:
-    """A node that was behind may have taken a snapshot in place of what told of the testament."""
+    """Return True if a fault may have made the node install a snapshot and so skip the testament."""
     first, last = notices[0], notices[-1]
     return any(fault.begin <= last.time and fault.end + PATIENCE_S >= first.time for fault in excuses.faults)
 
 
 def _check_publications(history: History) -> Iterator[Violation]:
-    """All nodes publish the same event under the same id, and no other under it."""
+    """Check that all nodes give the same meta event the same publication id."""
     ids: dict[tuple[str, int, int], int] = {}
     for notice in history.notices:
         event = (notice.what, notice.about, notice.number)

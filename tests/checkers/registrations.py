@@ -1,9 +1,12 @@
-"""P1: registrations with policy `single` are linearizable, procedure by procedure (the search: `order.py`).
+"""Check that the `single` registrations of each procedure are linearizable (P1). `order.py` does the search.
 
-register    ok: there is no owner, and the session becomes it.  procedure_already_exists: somebody else is, or tries
-unregister  ok: the session was the owner, or had been declared dead; afterwards it is not
-invoked     a CALL was delivered to this session: it is the owner at some moment between CALL and INVOCATION
-missed      no_such_procedure: there is no owner, or one that is not REGISTERED yet, or one that is about to go
+Each kind of step requires something of the procedure's owner:
+
+    register    There is no owner, and the session becomes the owner.
+    refused     procedure_already_exists: another session is the owner, or is trying to register.
+    unregister  The session was the owner, or had been declared dead. Afterwards it is not the owner.
+    invoked     The session was the owner at some time between the CALL and the INVOCATION.
+    missed      no_such_procedure: there is no owner, or it has not got REGISTERED yet, or it is about to leave.
 """
 
 from __future__ import annotations
@@ -21,8 +24,7 @@ _MISSING = "wamp.error.no_such_procedure"
 
 
 def check_registrations(history: History, excuses: Excuses) -> Iterator[Violation]:
-    """One violation per procedure whose history has no order; one of rule `pending_request` where the search was too
-    long."""
+    """Yield a violation for each procedure that is not linearizable, or whose search took too long."""
     for procedure, registrations in sorted(_by_procedure(history, excuses).items()):
         try:
             stuck = first_stuck(registrations)

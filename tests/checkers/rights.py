@@ -1,6 +1,6 @@
-"""What clients may do while the configuration changes, node after node: nothing that is forbidden, all else as ever.
+"""Check permissions during a rolling configuration change: forbidden actions fail, and all others still work.
 
-Between the moment when a node's file changes and the one when the node says that it holds, either may be the case.
+From the change of a node's file until the node confirms the reload, either configuration may apply.
 """
 
 from __future__ import annotations
@@ -24,38 +24,38 @@ class Rights:
         self._roles = {each.session: each.role for each in history.of("join")}
 
     def forbidden(self, node: str, action: str, uri: str, begin: float, end: float) -> bool:
-        """Whether it was forbidden at this node during all of that time."""
+        """Return True if the action was certainly forbidden on this node for the whole period."""
         reload = self._held(node, begin, end)
         return reload is not None and denies(reload, action, "exact", uri)
 
     def doubtful(self, operation: Operation, end: float) -> bool:
-        """Whether what it asks for may have been forbidden at some moment until then."""
+        """Return True if the operation may have been forbidden at some time between its start and `end`."""
         node, action, match, uri, begin = operation.node, operation.op, operation.match, operation.uri, operation.invoke
         return any(denies(each, action, match, uri) for each in self._may_hold(node, begin, end))
 
     def lost_at(self, node: str, action: str, match: str, uri: str, since: float) -> float:
-        """When somebody who has it since then may have lost it: as soon as the file of this node forbids it."""
+        """Return the earliest time after `since` at which the node may have revoked this permission."""
         may_hold = self._may_hold(node, since, math.inf)
         return min((each.begin for each in may_hold if denies(each, action, match, uri)), default=math.inf)
 
     def expelled(self, session: int, node: str, begin: float, end: float) -> Reload | None:
-        """The first reload between that may have ended a session, since its role was there no longer."""
+        """Return the first reload in the period that may have removed the session's role, or None."""
         role = self._roles.get(session, "")
         return next((each for each in self._may_hold(node, begin, end) if role in each.roles), None)
 
     def without_role(self, node: str, role: str, begin: float, end: float) -> bool:
-        """Whether nobody could have this role at this node during all of that time."""
+        """Return True if the role certainly did not exist on this node for the whole period."""
         reload = self._held(node, begin, end)
         return reload is not None and role in reload.roles
 
     def _held(self, node: str, begin: float, end: float) -> Reload | None:
-        """The one that held from before that time until after it."""
+        """Return the reload that was certainly in force for the whole period, or None."""
         reloads = self._by_node[node]
         ends = [each.begin for each in reloads[1:]] + [math.inf] * bool(reloads)
         return next((each for each, over in zip(reloads, ends, strict=True) if each.end < begin and end < over), None)
 
     def _may_hold(self, node: str, begin: float, end: float) -> list[Reload]:
-        """Those that may have held at some moment of that time: until a later one holds for certain."""
+        """Return the reloads that may have been in force in the period. Each lasts until a later one is confirmed."""
         found, over = [], math.inf
         for each in reversed(self._by_node[node]):
             if each.begin <= end and over >= begin:
@@ -65,7 +65,7 @@ class Rights:
 
 
 def denies(reload: Reload, action: str, match: str, uri: str) -> bool:
-    """Whether all of a pattern's URIs are not allowed; a pattern that is allowed in part only counts as forbidden."""
+    """Return True if the reload forbids the action for at least some URIs of the pattern."""
     return any(denied == action and _overlap(match, uri, prefix) for denied, prefix in reload.denied)
 
 
@@ -82,7 +82,7 @@ def _overlap(match: str, pattern: str, prefix: str) -> bool:
 
 
 def check_rights(history: History) -> Iterator[Violation]:
-    """A reload that is answered holds, for sessions that are there and for new ones; nobody loses anything else."""
+    """Check that a confirmed reload applies to open and new sessions, and revokes nothing else."""
     if not history.reloads:
         return
     rights = Rights(history)
@@ -108,7 +108,7 @@ def check_rights(history: History) -> Iterator[Violation]:
 
 
 def _wrong(operation: Operation, rights: Rights) -> Iterator[Violation]:
-    """Answers: neither an OK to what was forbidden, nor a refusal of what was allowed."""
+    """Report a forbidden operation that succeeded, or an allowed one that was refused."""
     if operation.returned is None:
         return
     who, node, op = f"{operation.client} at {operation.node}", operation.node, operation.op

@@ -1,4 +1,4 @@
-"""Who may serve (P7), whose sessions may end, and ids that are the same everywhere (P9); quantities in bounds (P10)."""
+"""Check which nodes may serve and which sessions may end (P7), that ids agree (P9), and that limits hold (P10)."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from tests.checkers.excuses import BLAME_S, RECOVERY_S, Excuses
 from tests.checkers.history import GOODBYE, KILLED, LOST, NO_SUCH_ROLE, OK, SENT_AWAY, Ending, Fault, History, Violation
 
 MINORITY_S = 1.7  # F / (1 - rho), one ping and a tick
-STEADY_S = 8.0  # a session that lives on for so long was not a dead incarnation's
+STEADY_S = 8.0  # a session that survives this long did not belong to a dead incarnation
 
 
 def check_minority(history: History) -> Iterator[Violation]:
-    """P7: a node without a majority answers nothing that was asked when its lease must have been over."""
+    """Check that a node in a minority answers no request that was sent after its lease must have expired (P7)."""
     for fault in history.faults:
         if fault.kind != "isolate":
             continue
@@ -32,9 +32,9 @@ def check_minority(history: History) -> Iterator[Violation]:
 
 
 def check_sessions(history: History, excuses: Excuses) -> Iterator[Violation]:
-    """No session is interrupted while all is well, nor since some other node stops in peace."""
+    """Check that no session is interrupted without a fault. Another node's clean shutdown is not a fault."""
     for ending in history.endings:
-        if ending.reason in (KILLED, NO_SUCH_ROLE):  # by another client, or by the operator: `rights.py`
+        if ending.reason in (KILLED, NO_SUCH_ROLE):  # ended by another client, or by a reload (see `rights.py`)
             continue
         over = excuses.over(ending.session)
         if excuses.involuntary(ending.session) and not _explained(ending, over, excuses):
@@ -50,12 +50,12 @@ def _explained(ending: Ending, over: float, excuses: Excuses) -> bool:
 
 
 def _together(one: Fault, two: Fault) -> bool:
-    """Whether a second node was away before the first one had voted again."""
+    """Return True if a second node was down before the first one could vote again."""
     return one.begin <= two.end + RECOVERY_S and two.begin <= one.end + RECOVERY_S
 
 
 def check_farewells(history: History, excuses: Excuses) -> Iterator[Violation]:
-    """Whoever is at a node that stops in peace is told to go elsewhere; no connection just ends."""
+    """Check that a node in a clean shutdown asks its clients to reconnect elsewhere, instead of dropping them."""
     for leave in (fault for fault in excuses.faults if fault.kind == "leave"):
         for ending in history.endings:
             if ending.node not in leave.nodes or not leave.begin <= ending.time <= leave.end:
@@ -68,7 +68,7 @@ def check_farewells(history: History, excuses: Excuses) -> Iterator[Violation]:
 
 
 def _disturbed(ending: Ending, excuses: Excuses) -> bool:
-    """Whether something else than the stop was wrong with the client, or with any node."""
+    """Return True if a fault other than a clean shutdown affected the client or any node."""
     begin = ending.time - BLAME_S
     near = [fault for fault in excuses.faults if fault.begin <= ending.time and fault.end >= begin]
     return any(
@@ -77,7 +77,7 @@ def _disturbed(ending: Ending, excuses: Excuses) -> bool:
 
 
 def check_ids(history: History, excuses: Excuses) -> Iterator[Violation]:
-    """P9: two sessions subscribed to the same at the same time have the same subscription id."""
+    """Check that sessions with the same subscription at the same time have the same subscription id (P9)."""
     held = defaultdict(list)
     for interest in interests(history):
         end = min(interest.end, excuses.end(interest.session) - STEADY_S)
@@ -97,7 +97,7 @@ def check_ids(history: History, excuses: Excuses) -> Iterator[Violation]:
 
 
 def check_bounds(history: History) -> Iterator[Violation]:
-    """P10: nothing bounded is above its bound."""
+    """Check that no measured quantity exceeds its limit (P10)."""
     for sample in history.samples:
         if sample.value > sample.bound:
             sentence = f"{sample.node}: {sample.what} was {sample.value:g}, the bound is {sample.bound:g}"

@@ -1,8 +1,8 @@
-"""P1 for procedures with several callees: only who offers it is called, nobody is overlooked, and their order counts.
+"""Check that calls of shared procedures reach the right callee (P1).
 
-invoked      to a session that was REGISTERED by then, and not UNREGISTERED before the CALL
-missed       no_such_procedure, although somebody offered it all the while
-first, last  to another than the first, or last, of those who offered it all the while and could take it
+invoked      The callee had got REGISTERED, and had not got UNREGISTERED before the CALL.
+missed       no_such_procedure is wrong if some callee was registered the whole time.
+first, last  The call goes to the first or last of the callees that were registered and reachable the whole time.
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ from tests.checkers.excuses import RECOVERY_S, Excuses
 from tests.checkers.history import OK, SINGLE, History, Invocation, Operation, Violation
 
 _MISSING = "wamp.error.no_such_procedure"
-_ON_ITS_WAY_S = 0.1  # from a node that has decided to the callee
+_ON_ITS_WAY_S = 0.1  # delivery time from the caller's node to the callee
 
 
 @dataclass(slots=True)
 class Stay:
-    """One session among the callees of a procedure."""
+    """The period in which a session is a callee of a procedure."""
 
     session: int
     node: str
     policy: str
     begun: float  # REGISTER was sent
     since: float  # REGISTERED came
-    until: float  # from here on it may be gone
+    until: float  # the registration may be gone from this time on
     gone: float  # UNREGISTERED came
 
 
 def check_shared(history: History, excuses: Excuses) -> Iterator[Violation]:
-    """Each rule, for each procedure that somebody shared."""
+    """Check the calls of every shared procedure."""
     stays = _stays(history, excuses)
     calls = {(call.session, call.number): call for call in history.of("call") if call.uri in stays}
     for call in calls.values():
@@ -47,7 +47,7 @@ def check_shared(history: History, excuses: Excuses) -> Iterator[Violation]:
     for invocation in history.invocations:
         made = calls.get((invocation.caller, invocation.number))
         if made is not None:
-            # P3: who has got a later call of the same caller is not asked to take this one.
+            # P3: a callee that already has a later call of this caller is not given this one.
             overtaken = {
                 stay.session
                 for stay in stays[made.uri]
@@ -79,9 +79,10 @@ def _wrong(call: Operation, invocation: Invocation, stays: list[Stay], excuses: 
 
 
 def _hindered(stay: Stay, call: Operation, invocation: Invocation, excuses: Excuses) -> bool:
-    """Whether a fault of its node, or of the caller's, may have kept the call from being delivered there.
+    """Return True if a fault may have kept the call from reaching this callee.
 
-    So may faults of two others: without most votes nodes cease to serve, and not all at once.
+    Faults of the callee's or the caller's node count. So do faults of any two nodes, because nodes that lose their
+    quorum stop serving at different times.
     """
     near = [
         fault for fault in excuses.faults if fault.begin <= invocation.time and fault.end + RECOVERY_S >= call.invoke

@@ -1,7 +1,7 @@
-"""Run seeds of the simulation of ledgers: `python -m tests.simulation --first 100000 --seeds 500`.
+"""Run seeds of the ledger simulation: `python -m tests.simulation --first 100000 --seeds 500`.
 
-Prints one line for each seed that fails, and at the end how many ran; the exit status is 1 if any failed. To go on,
-begin with a higher `--first`. `--trace` tells what happened in each run.
+Prints a line for each failing seed, and a summary. The exit status is 1 if any seed failed. Use a higher `--first` to
+continue, and `--trace` to print the events of each run.
 """
 
 from __future__ import annotations

@@ -7,23 +7,23 @@ from collections.abc import Callable
 from tests.simulation.world import Host, World, registration, route
 from wampha.routing.reconciler import RowKey
 
-MEMORY_S = 5.0  # calm after which everybody serves, if a majority of the voters has memory
-FOUNDING_S = 12.0  # else: the grace, a founding, and the end of leases of before
-REST_S = 2.5  # then every wish is fulfilled: outcomes that were unknown are known again
+MEMORY_S = 5.0  # recovery time if a majority of the voters has kept its state
+FOUNDING_S = 12.0  # otherwise: the grace period, founding a cluster, and the expiry of old leases
+REST_S = 2.5  # further time until all requests are answered, including retried ones
 KEYS = (*(route(f"t.{number}") for number in range(6)), *(registration(f"p.{number}") for number in range(3)))
 
 
 class Chaos:
-    """`faults` per second among `kinds`; `load` operations per second on random nodes."""
+    """Injects `faults` faults per second from `kinds`, and runs `load` operations per second on random nodes."""
 
     def __init__(self, world: World, *, kinds: tuple[str, ...], faults: float = 0.7, load: float = 40.0) -> None:
         self.world, self.kinds, self._faults, self._load = world, kinds, faults, load
         self._chance = world.chance
         self._active = False
-        self.settled: list[tuple[bool, float]] = []  # (whether a majority had memory, seconds of calm until all served)
+        self.settled: list[tuple[bool, float]] = []  # (a majority kept its state, recovery time in seconds)
 
     def run(self, seconds: float, rounds: int = 2) -> None:
-        """Let it rage, then heal and check that all is well; `rounds` times."""
+        """Run `rounds` rounds of faults. After each round, heal the cluster and check it."""
         for _ in range(rounds):
             self._rage(seconds / rounds)
             self._settle()
@@ -46,7 +46,10 @@ class Chaos:
         self.world.clock.call_later(self._chance.expovariate(rate), again)
 
     def _settle(self) -> None:
-        """Calm: within 5 s everybody serves and acknowledges, or soon after the founding of another cluster."""
+        """End all faults.
+
+        Check that all nodes serve and acknowledge within 5 s, or soon after founding a new cluster.
+        """
         world = self.world
         world.network.heal()
         world.network.slow.clear()
@@ -87,7 +90,7 @@ class Chaos:
             self._operate(self._chance.choice(self.world.alive))
 
     def _operate(self, host: Host) -> None:
-        """What a client does; while the node is suspended nothing is read from it (rule 2)."""
+        """Perform a random client operation, unless the node is suspended and so reads no requests (rule 2)."""
         if not self._active or host.stopped or not host.ledger.serving():
             return
         key = KEYS[min(self._chance.randrange(len(KEYS)), self._chance.randrange(len(KEYS)))]
@@ -118,7 +121,7 @@ class Chaos:
         return sorted(host.name for host in self.world.alive)
 
     def _mend(self, cuts: set[tuple[str, str]], least: float, most: float) -> None:
-        """Cut these, and mend them later; what they held arrives then."""
+        """Cut these paths for a random time. Held messages arrive afterwards."""
         self.world.network.cuts |= cuts
 
         def mend() -> None:
@@ -137,7 +140,7 @@ class Chaos:
         self._mend(_between(names[:place], names[place:]), 0.3, 8.0)
 
     def _bridge(self) -> None:
-        """Two groups that only one node of each reaches."""
+        """Partition the nodes into two groups, with one node in the middle that reaches both."""
         names = self._names()
         self._chance.shuffle(names)
         place = len(names) // 2
@@ -148,7 +151,7 @@ class Chaos:
         self._mend({(one, two)}, 0.3, 4.0)
 
     def _deaf(self) -> None:
-        """A node that sends and hears nothing, or the other way round."""
+        """Block all traffic to one node, or all traffic from it."""
         one = self._chance.choice(self._names())
         ways = {(other, one) for other in self._names() if other != one}
         self._mend(ways if self._chance.random() < 0.5 else {(two, other) for other, two in ways}, 0.3, 4.0)
@@ -165,7 +168,7 @@ class Chaos:
         self._later(0.5, 5.0, lambda: self.world.network.slow.pop((one, two), None) and None)
 
     def _slow_node(self) -> None:
-        """Everything to it takes long."""
+        """Delay all traffic to one node."""
         one = self._chance.choice(self._names())
         delay = self._chance.choice([0.1, 0.3, 0.8])
         ways = [(other, one) for other in self._names() if other != one]
@@ -196,7 +199,7 @@ class Chaos:
                 host.ledger.transfer_leadership(lambda: None)
 
     def _leave(self) -> None:
-        """A clean stop, and the next process of that name."""
+        """Shut a node down cleanly, and restart it later."""
         host = self._chance.choice(self.world.alive)
         if not host.stopped and not host.ledger._cluster_identity.leaving:
             host.ledger.transfer_leadership(lambda: self._go(host))
@@ -234,7 +237,7 @@ class Chaos:
             self._kill(self._chance.choice(observers))
 
     def _kill(self, name: str) -> None:
-        """The process ends, by a signal or with its machine, and begins again without memory."""
+        """Kill a node or power off its machine, then restart it with empty state."""
         if self._active and self.world.hosts[name].alive:
             self.world.kill(name, fin=self._chance.random() < 0.5)
             self._later(0.05, 3.3, lambda: self._return(name))

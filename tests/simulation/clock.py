@@ -6,7 +6,7 @@ import heapq
 from collections.abc import Callable
 from typing import Any
 
-CREEP_S = 1e-7  # the clock creeps a little at each reading: no loop can wait for a time that never comes
+CREEP_S = 1e-7  # each reading advances the clock a little, so that a busy loop cannot wait forever
 
 
 class Timer:
@@ -18,7 +18,7 @@ class Timer:
 
 
 class VirtualClock:
-    """`routing.ports.Clock` in which time passes only by `run`."""
+    """A `routing.ports.Clock` whose time advances only in `run`."""
 
     def __init__(self) -> None:
         self.time = 1000.0
@@ -39,7 +39,7 @@ class VirtualClock:
         return sum(not timer.cancelled for _, _, timer in self._queue)
 
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
-        """Let time pass; True as soon as `until()` holds (asked after each step)."""
+        """Advance the time. Stop and return True as soon as `until()` is true after a step."""
         end = self.time + seconds
         while self._queue and self._queue[0][0] <= end:
             at, _, timer = heapq.heappop(self._queue)
@@ -63,7 +63,7 @@ class SkewedClock:
         return self._world.now() * self._rate + self._offset
 
     def run_at(self, rate: float) -> None:
-        """Run so fast from now on; what it shows makes no jump."""
+        """Change the clock's rate without making its time jump."""
         self._offset += self._world.time * (self._rate - rate)
         self._rate = rate
 

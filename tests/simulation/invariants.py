@@ -1,4 +1,4 @@
-"""What must never happen: invariants 1-8 of docs/protocol.md, section 4. Violations are noted, not raised."""
+"""Check invariants 1-8 of the cluster protocol (section 4). Violations are recorded, not raised."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ ROWS: Final = (AddRoute, RemoveRoute, AddRegistration, RemoveRegistration)
 
 
 class Knowledge:
-    """Which voters a node can know to have been with its cluster, and when: by messages, over any number of hops.
+    """The latest time at which each voter was in this node's cluster, as far as any chain of messages can show.
 
-    Whoever serves has heard of a majority within the longest lease (invariant 8). Recovering voters tell of others, but
-    count for nothing themselves (rule 41).
+    A serving node must have heard of a majority within the longest lease (invariant 8). Recovering voters pass on what
+    they know, but don't count themselves (rule 41).
     """
 
     def __init__(self) -> None:
@@ -53,7 +53,7 @@ class Knowledge:
                 self._at[voter] = max(time, self._at.get(voter, 0.0))
 
     def quorum_at(self, host: Host) -> float:
-        """The latest time such that a majority is known to have been there then or later."""
+        """Return the latest time at which a majority is known to have been in the cluster."""
         self._refresh(host)
         voters = host.world.voters
         return sorted((self._at.get(voter, 0.0) for voter in voters), reverse=True)[len(voters) // 2]
@@ -75,7 +75,7 @@ class Acknowledged:
 
 
 class Invariants:
-    """Asked at every entry applied, claim, acknowledgement, publication and tick."""
+    """Checks the invariants at every applied entry, claim, acknowledgement, publication and tick."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -87,9 +87,9 @@ class Invariants:
         self._numbers: dict[tuple[int, Owner], int] = {}  # (cluster, owner) -> highest number that took effect
         self._applied: dict[tuple[str, int, int], int] = {}  # (name, life, cluster) -> applied index
         self._clusters: list[int] = []  # oldest first
-        self._ended: set[int] = set()  # clusters in whose successor somebody served
+        self._ended: set[int] = set()  # clusters that a later, serving cluster has replaced
         self._rows: dict[tuple[Owner, RowKey], Acknowledged] = {}
-        self.buried: set[Owner] = set()  # incarnations whose end was applied anywhere
+        self.buried: set[Owner] = set()  # incarnations whose death some node has applied
 
     def violated(self, sentence: str) -> None:
         if len(self.violations) < VIOLATIONS_MAX:
@@ -110,7 +110,7 @@ class Invariants:
             self.violated(f"{host.name}: another command at {index}")
 
     def check_outcome(self, host: Host, index: int, data: bytes, outcome: Outcome) -> None:
-        """Invariant 6. Somebody applies each index first, and in order: that one is looked at."""
+        """Check invariant 6 on the first node that applies this index."""
         try:
             command = decode(data)
         except UnreadableError:
@@ -131,7 +131,7 @@ class Invariants:
         self._numbers[key] = max(number, command.number)
 
     def remove_node(self, owners: Iterable[Owner]) -> None:
-        """Invariant 3 holds from here on."""
+        """Record dead incarnations, which must never serve again (invariant 3)."""
         gone = set(owners) - self.buried
         if gone:
             self.buried |= gone
@@ -146,7 +146,7 @@ class Invariants:
         self.look()
 
     def look(self) -> None:
-        """Over all that live; and one cluster at a time is served (rule 54)."""
+        """Check all live nodes, and that only one cluster serves at a time (rule 54)."""
         served = set()
         for host in self._world.alive:
             if host.counters["invariants_violated"]:
@@ -178,14 +178,14 @@ class Invariants:
         self._applied[key] = engine.applied
 
     def _check_founded(self, cluster: int) -> None:
-        """Invariant 7: those who remember a former cluster, or are bound to found it, are no majority."""
+        """Check that no earlier cluster still has a majority of members or pledged voters (invariant 7)."""
         for former in self._clusters:
             held = [host.name for host in self._world.alive if host.is_bound_to(former)]
             if 2 * len(held) > len(self._world.voters):
                 self.violated(f"a cluster was founded while {held} could decide in its predecessor")
 
     def check_serving(self, host: Host) -> None:
-        """Invariants 2, 3, 8 for one that serves at this instant."""
+        """Check invariants 2, 3 and 8 for a node that serves at this instant."""
         ledger, now = host.ledger, self._world.clock.time
         claim = self._claims.get(host.cluster or 0, 0)
         if host.engine.applied < claim:
@@ -200,7 +200,7 @@ class Invariants:
             self.violated(f"{host.name} serves as a {role} {silent:.3f} s after a majority was last heard of")
 
     def check_host(self, host: Host) -> None:
-        """A PUBLISH or CALL is routed here now: by a node that may, with a table that has all that it must."""
+        """Check that the node may route a PUBLISH or CALL now, and that its tables have every acknowledged row."""
         if not host.ledger.serving():
             return
         self.look()
@@ -227,11 +227,11 @@ class Invariants:
         self.check_rows(key)
 
     def forget(self, want: Want) -> None:
-        """It is wanted no longer, or its incarnation was fenced."""
+        """Stop checking a row, because it was withdrawn or its node was fenced."""
         self._rows.pop((want.owner, want.key), None)
 
     def check_rows(self, key: RowKey | None = None) -> None:
-        """Invariants 4, 5: what was acknowledged is in the table of whoever serves."""
+        """Check that every serving node has all acknowledged rows in its tables (invariants 4, 5)."""
         rows = [row for (_, its), row in self._rows.items() if key in (None, its)]
         for host in self._world.alive:
             if not host.stopped and host.ledger.serving():
@@ -249,7 +249,7 @@ class Invariants:
 
 
 def _index_of(host: Host, want: Want) -> Any:
-    """The index under which the host's table has the row."""
+    """Return the log index of the row in this node's tables, or None."""
     key, tables = want.key, host.ledger.tables
     if key.table == ROUTES:
         route = tables.route(key.realm, key.match, key.uri)

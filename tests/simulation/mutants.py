@@ -1,9 +1,9 @@
-"""The product with one rule or repair switched off: for each of these some run has to notice (MUTANTS.md).
+"""Mutants: the product with one rule or repair disabled. Some run must detect each of them (MUTANTS.md).
 
     python -m tests.simulation.mutants --list
     python -m tests.simulation.mutants --search NAME --seeds 500 --first 0
 
-searches for a seed of `runs.run` that notices; what it prints can be continued with a higher `--first`.
+The second command searches for a seed of `runs.run` that detects a mutant. Continue with a higher `--first`.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ from wampha.state.commands import Outcome, Up
 from wampha.transport.backpressure import LeaseGate
 
 Off = Callable[[], AbstractContextManager[Any]]
-MUTANTS: Final[dict[str, Off]] = {}  # name -> what switches the rule off in the production classes
+MUTANTS: Final[dict[str, Off]] = {}  # name -> context manager that disables the rule
 
 
 def _mutant(name: str) -> Callable[[Callable[[], Iterator[None]]], Callable[[], Iterator[None]]]:
@@ -66,7 +66,7 @@ def _replaced(name: str, owner: Any, attribute: str, value: Any) -> None:
 
 
 def _wrapped(name: str, owner: Any, attribute: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """The decorated function stands in for a method, and gets the original one as its first argument."""
+    """Define a mutant that replaces a method. The decorated function gets the original as its first argument."""
 
     def add(instead: Callable[..., Any]) -> Callable[..., Any]:
         original = getattr(owner, attribute)
@@ -82,7 +82,7 @@ def _wrapped(name: str, owner: Any, attribute: str) -> Callable[[Callable[..., A
 
 
 def _nothing(*args: Any, **kwargs: Any) -> None:
-    """Does not do it."""
+    """Do nothing."""
 
 
 # ---- the engine's repairs
@@ -134,7 +134,7 @@ def _called_before_registered(original: Any, self: Callees, ports: Any, *, offer
 
 
 class _Offered:
-    """What sessions offer, whether they have been told REGISTERED or not."""
+    """All requested registrations, including those that have not been acknowledged with REGISTERED."""
 
     def __init__(self, offers: Offers) -> None:
         self._offers: Final = offers
@@ -300,7 +300,7 @@ def _down_while_a_lease_runs(original: Any, self: LeaseBook, owner: Any, younges
     record = self.records.get(owner)
     if record is None:
         return original(self, owner, youngest, now, *more)
-    # Its silence alone counts, and half a second of it.
+    # Ignore the lease, and treat half a second of silence as death.
     return owner != youngest or now - record.seen >= 0.5
 
 
@@ -444,7 +444,7 @@ def _anything_may_be_repeated(original: Any, self: Dealer, pending: Any, why: An
     original(self, pending, why)
 
 
-# ---- a voter without memory: rules 40-45
+# ---- recovering voters: rules 40-45
 
 
 @_mutant("40-votes")
@@ -664,7 +664,7 @@ def _incarnations_outlive_their_cluster(original: Any, self: ClusterIdentity, *a
         original(self, *args)
 
 
-# ---- the error of clocks
+# ---- clock errors
 
 
 @_mutant("k-drift")
@@ -692,7 +692,7 @@ def _clocks_stand_still_while_a_host_is_stopped() -> Iterator[None]:
 
 
 def main() -> None:
-    """Search for a seed that notices a mutant."""
+    """Search for a seed that detects a mutant."""
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.mutants", description=__doc__)
     parser.add_argument("--list", action="store_true", help="tell the names")
     parser.add_argument("--search", metavar="NAME", nargs="+", default=[], help="which mutants")
@@ -714,7 +714,7 @@ def main() -> None:
 
 
 def search(name: str, seeds: Iterable[int], voters: int = 3, observers: int = 1) -> tuple[int | None, str]:
-    """The first of these seeds that notices, and what."""
+    """Return the first seed that detects the mutant, and its error message."""
     for seed in seeds:
         with MUTANTS[name]():
             sentence = noticed(lambda seed=seed: run(seed, voters, observers))
@@ -724,10 +724,10 @@ def search(name: str, seeds: Iterable[int], voters: int = 3, observers: int = 1)
 
 
 def noticed(scene: Callable[[], object]) -> str:
-    """What the scene found wrong: the first line; empty if nothing."""
+    """Run a scene. Return the first line of its error, or an empty string if it passes."""
     try:
         scene()
-    except Exception as error:  # a mutant may also break down, but not for its own mistake
+    except Exception as error:  # any failure counts, except a bug in the mutant itself
         if traceback.extract_tb(error.__traceback__)[-1].filename == __file__:
             raise
         return (str(error).splitlines() or [type(error).__name__])[0][:300]

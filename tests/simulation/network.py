@@ -1,4 +1,4 @@
-"""Connections between the nodes of a simulation: in order; what is under way is lost with the connection."""
+"""Simulated connections between ledgers. Messages arrive in order, and are lost only with their connection."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ from tests.simulation.clock import VirtualClock
 if TYPE_CHECKING:
     from tests.simulation.world import Host
 
-KEEP_S = 0.1  # how often connections are looked after
+KEEP_S = 0.1  # interval for opening and timing out connections
 
 Message = tuple[bytes, Any]  # (frame, what the sender knew when it sent it)
 
 
 @dataclass
 class Connection:
-    """Between two hosts. `up`: the sides that know of it; one may learn of its begin or end long before the other."""
+    """A connection. `up` names the ends that know of it; one may see it open or close long before the other."""
 
     ends: tuple[Host, Host]
     up: set[str] = field(default_factory=set)
     open: bool = True
     ready: dict[str, float] = field(default_factory=dict)  # receiver -> when the last message arrives
-    held: dict[str, deque[Message]] = field(default_factory=dict)  # receiver -> what waits for a cut to heal
+    held: dict[str, deque[Message]] = field(default_factory=dict)  # receiver -> messages held by a cut
     silent: dict[str, float] = field(default_factory=dict)  # receiver -> since when nothing can reach it
-    ended_by: Host | None = None  # None: by somebody in between
+    ended_by: Host | None = None  # None if the network closed it
 
     def other(self, name: str) -> Host:
         first, second = self.ends
@@ -35,14 +35,14 @@ class Connection:
 
 
 class Network:
-    """All connections; `delay` draws the time that one message takes."""
+    """All connections. Each message gets a random delay within `delays`."""
 
     def __init__(
         self, clock: VirtualClock, chance: random.Random, delays: tuple[float, float] = (0.0002, 0.002)
     ) -> None:
         self.clock, self.chance, self.delays = clock, chance, delays
         self.timeout_s = 2.0  # silence after which a side gives a connection up
-        self.half_open = 0.0  # how often one side of a new connection hears of it late
+        self.half_open = 0.0  # probability that one end learns of a new connection late
         self._running = True
         self._in_flight = 0
         self.hosts: dict[str, Host] = {}
@@ -50,7 +50,7 @@ class Network:
         self.slow: dict[tuple[str, str], tuple[float, float]] = {}
         self.filter: Any = None  # (sender, receiver, data) -> False to lose the message
         self.connections: dict[frozenset[str], Connection] = {}  # those that neither side has ended
-        self._known: dict[tuple[str, str], Connection] = {}  # (host, peer) -> the one that the host was told of last
+        self._known: dict[tuple[str, str], Connection] = {}  # (host, peer) -> the host's latest connection
         self.clock.call_later(KEEP_S, self._keep)
 
     # ---- faults
@@ -59,14 +59,14 @@ class Network:
         self.cuts.add((sender, receiver))
 
     def partition(self, *groups: list[str]) -> None:
-        """Nothing gets from one group to another."""
+        """Block all traffic between the groups."""
         for group in groups:
             for other in groups:
                 if group is not other:
                     self.cuts.update((one, two) for one in group for two in other)
 
     def heal(self) -> None:
-        """All cuts end; what was held arrives, unless the connection timed out."""
+        """End all cuts. Held messages arrive, unless their connection has timed out."""
         self.cuts.clear()
         for connection in self.connections.values():
             connection.silent.clear()
@@ -80,11 +80,11 @@ class Network:
     # ---- connections
 
     def stop(self) -> None:
-        """Look after nothing any more."""
+        """Stop opening and timing out connections."""
         self._running = False
 
     def in_flight(self) -> int:
-        """Messages under way, and the network's own timer: all that a clock may still hold when every node stopped."""
+        """Return the number of timers that the network itself owns: one per message in flight, plus one."""
         return self._in_flight + 1
 
     def add(self, host: Host) -> None:
@@ -92,7 +92,7 @@ class Network:
         self._keep_now()
 
     def remove(self, host: Host, fin: bool) -> None:
-        """The process is gone; without `fin` (power loss) the others notice by silence."""
+        """Remove a dead process. Without `fin`, as after a power loss, its peers notice only by a timeout."""
         for connection in self._of(host):
             connection.up.discard(host.name)
             if fin:
@@ -101,7 +101,7 @@ class Network:
                 connection.silent.setdefault(connection.other(host.name).name, self.clock.time)
 
     def close(self, connection: Connection, by: Host | None = None) -> None:
-        """End it; a side that the end cannot reach goes on until it misses the other, or has a newer one."""
+        """Close a connection. An unreachable end keeps it until it times out or a new connection replaces it."""
         if not connection.open:
             return
         connection.open = False
@@ -136,7 +136,7 @@ class Network:
         return [connection for pair, connection in pairs if host.name in pair]
 
     def _release(self) -> None:
-        """Pass on what cuts held that are over."""
+        """Send the messages that were held by cuts that have ended."""
         for connection in self.connections.values():
             for receiver, held in sorted(connection.held.items()):
                 while held and (connection.other(receiver).name, receiver) not in self.cuts:
@@ -166,7 +166,7 @@ class Network:
         peer = connection.other(host.name)
         former = self._known.get((host.name, peer.name))
         if former and host in former.ends:
-            self._down(former, host)  # as links do: the older connection ends before the newer one is told
+            self._down(former, host)  # like real links, close the old connection before reporting the new one
         connection.up.add(host.name)
         self._known[host.name, peer.name] = connection
         host.ledger.peer_up(peer.name, life, incarnation)
@@ -208,7 +208,7 @@ class Network:
                 self.close(connection, host)
 
     def _is_missed(self, connection: Connection, host: Host) -> bool:
-        """Whether this side has heard nothing for too long."""
+        """Return True if this end of the connection has timed out."""
         peer = connection.other(host.name)
         if connection.open and peer.alive and not peer.stopped and (peer.name, host.name) not in self.cuts:
             connection.silent.pop(host.name, None)

@@ -1,4 +1,4 @@
-"""One seeded run with random faults and load; everything about it is drawn from its seed."""
+"""Run the ledger simulation with random faults and load. The seed determines everything."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ def run(
     seconds: float = 16.0,
     made: Callable[[World], object] = id,
 ) -> World:
-    """Faults for so many seconds, with a calm after each half of them. Raises AssertionError if anything is wrong.
+    """Inject faults for `seconds` in two rounds, each followed by recovery. Raises AssertionError on a violation.
 
-    An odd seed has small snapshots and messages; a seed of which the third part is odd has death certificates. The
-    world is given to `made` before it begins.
+    Odd seeds use small snapshots and messages. If `seed // 3` is odd, nodes use incarnation locks. `made` gets the
+    world before the run starts.
     """
     with patch.object(snapshot, "_ROWS_MAX", 4):  # rows in a piece
         return _run(seed, voters, observers, seconds, made)
@@ -38,7 +38,7 @@ def _run(seed: int, voters: int, observers: int, seconds: float, made: Callable[
     made(world)
     world.network.half_open = 0.3
     world.until_serving()
-    # Few kinds in each run: else those that end everything leave the others no time.
+    # Use few kinds per run. Otherwise the most destructive faults would leave no time for the others.
     kinds = tuple(world.chance.sample(LINKS + NODES, world.chance.randint(2, 6)))
     chaos = Chaos(world, kinds=kinds, faults=world.chance.choice([0.5, 1.0, 2.0]), load=world.chance.choice([40, 120]))
     chaos.run(seconds)
@@ -51,7 +51,7 @@ def _run(seed: int, voters: int, observers: int, seconds: float, made: Callable[
 
 
 def repeat(seed: int, voters: int = 3, observers: int = 1) -> World:
-    """`run`; whatever goes wrong says how to see it again."""
+    """Call `run`, and add the command that repeats the run to any error."""
     try:
         return run(seed, voters, observers)
     except Exception as error:
@@ -60,7 +60,7 @@ def repeat(seed: int, voters: int = 3, observers: int = 1) -> World:
 
 
 def trace_of(seed: int) -> str:
-    """A digest of everything that happened."""
+    """Run a seed, and return a hash of everything that happened."""
     world = run(seed)
     commands = b"".join(world.commands())
     return hashlib.sha256("\n".join(world.trace).encode() + commands).hexdigest()

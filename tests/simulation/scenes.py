@@ -1,4 +1,4 @@
-"""What directed runs begin with and do."""
+"""Helpers for directed simulation tests."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from wampha.state.commands import decode
 
 
 def a_cluster(seed: int = 1, voters: int = 3, observers: int = 0, settled: float = 4.0, **options: object) -> World:
-    """A cluster that serves, and whose leader is old enough to have no one of before to wait for."""
+    """Return a serving cluster whose leader no longer waits for the leases of any predecessor."""
     world = World(seed, voters, observers, **options)
     world.until_serving(seconds=4.0)  # it takes 1.7
     world.run(settled)
@@ -15,7 +15,7 @@ def a_cluster(seed: int = 1, voters: int = 3, observers: int = 0, settled: float
 
 
 def acknowledge(world: World, host: Host, topic: str, seconds: float = 5.0) -> float:
-    """Seconds until a new route of the host is acknowledged; a client that asks for another topic every 50 ms."""
+    """Return the seconds until the host acknowledges a new route. A new topic is tried every 50 ms."""
     began, before = world.clock.time, world.acknowledgements
 
     def again(number: int) -> None:

@@ -1,7 +1,7 @@
-"""Any number of seeds of both worlds, beyond the fixed ones of the tests: `make soak SEEDS=200`.
+"""Run more seeds of both simulations than the tests do: `make soak SEEDS=200`.
 
-Goes on where the log ends: each line of it names commit, world, configuration, seeds and what they found. A seed that
-found something is told in full on standard output, with the command that repeats it.
+The run continues after the last seed in the log file. Each log line names the commit, configuration, seeds and result.
+A failing seed is printed in full, with the command that repeats it.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from tests.simulation.runs import repeat  # noqa: E402 - likewise
 
 ROOT = Path(__file__).parents[2]
 BATCH = 20  # seeds per line of the log
-FIRST = 10_000  # the tests have those below
+FIRST = 10_000  # the tests use lower seeds
 _LINE = re.compile(r"^\S+ \S+ (?P<name>.+): seeds (?P<first>\d+)-(?P<last>\d+), ")
 
 
 @dataclass(frozen=True)
 class Configuration:
-    """A world and its size."""
+    """A simulation and its cluster size."""
 
     name: str
     run: Callable[[int], object]
@@ -52,7 +52,7 @@ CONFIGURATIONS = (
 
 
 def one(task: tuple[int, int]) -> str:
-    """Run one seed of one configuration; returns what it found."""
+    """Run one seed of one configuration. Return its error message, or an empty string."""
     place, seed = task
     try:
         CONFIGURATIONS[place].run(seed)
@@ -62,19 +62,19 @@ def one(task: tuple[int, int]) -> str:
 
 
 def next_seed(log: Path, name: str) -> int:
-    """The first seed of this configuration that the log does not have."""
+    """Return the first seed of this configuration that is not in the log yet."""
     found = (_LINE.match(line) for line in log.read_text().splitlines()) if log.exists() else iter(())
     return max((int(line["last"]) + 1 for line in found if line and line["name"] == name), default=FIRST)
 
 
 def batches(first: int, count: int) -> Iterator[range]:
-    """So many seeds from there on, in parts."""
+    """Split `count` seeds, starting at `first`, into batches."""
     for begin in range(first, first + count, BATCH):
         yield range(begin, min(begin + BATCH, first + count))
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run them all; 1 if any seed found anything."""
+    """Run all configurations. Return 1 if any seed found a violation."""
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.soak", description=__doc__)
     parser.add_argument("--seeds", type=int, default=100, help="of each configuration")
     parser.add_argument("--only", default="", help="only configurations whose name begins so")

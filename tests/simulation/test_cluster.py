@@ -1,4 +1,4 @@
-"""Ledgers of whole clusters: the rules of docs/protocol.md, each in a directed run."""
+"""Directed simulations of whole ledger clusters, one for each rule of the cluster protocol."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class TestFirstStart:
         world.start("v2")
         world.until_serving()
 
-    def test_rule_52_a_pledge_without_go_ends_the_life(self) -> None:
+    def test_rule_52_a_pledge_without_go_resets_the_voter(self) -> None:
         world = World(3)
         first = world.hosts["v1"].ledger.life
         world.run(0.5, lambda: world.hosts["v1"].ledger._bootstrap.pledge is not None)
@@ -66,7 +66,7 @@ class TestProposals:
         assert [outcome for outcome, _ in outcomes] == [Outcome.UNKNOWN]
         assert outcomes[0][1] - began < TIMING.proposal_s + 2 * TIMING.tick_s
 
-    def test_d7_what_was_forwarded_to_a_leader_that_is_gone_is_settled_at_once(self) -> None:
+    def test_d7_commands_forwarded_to_a_lost_leader_get_an_outcome_at_once(self) -> None:
         world = a_cluster()
         host, leader = world.followers[0], world.leader
         world.network.cut(host.name, leader.name)
@@ -115,7 +115,7 @@ class TestFailover:
         assert GRANTED - 2 * P < acknowledge(world, world.leader, "a.topic") < K * GRANTED + 0.02
 
     @pytest.mark.parametrize("leads", [True, False], ids=["leader", "follower"])
-    def test_rule_26_who_hangs_up_and_does_not_come_back_is_dead_when_its_lease_is_over(self, leads: bool) -> None:
+    def test_rule_26_a_node_that_closes_its_link_is_dead_when_its_lease_expires(self, leads: bool) -> None:
         for seed in range(4):
             world = a_cluster(seed)
             dead = world.kill((world.leader if leads else world.followers[0]).name)
@@ -124,7 +124,7 @@ class TestFailover:
             world.run(1.0 if leads else 0.3)  # a new leader waits for the leases of the old one
             assert all(dead.ledger.owner not in host.ledger.tables.up for host in world.alive)
 
-    def test_rule_26_who_comes_back_in_time_is_not(self) -> None:
+    def test_rule_26_a_node_that_reconnects_in_time_is_not_declared_dead(self) -> None:
         world = a_cluster()
         for host in world.followers:
             for _ in range(5):
@@ -133,16 +133,18 @@ class TestFailover:
         assert not logged(world, Down)
 
     @pytest.mark.parametrize("observer", [False, True])
-    def test_rule_26_nor_who_hangs_up_because_it_hears_nothing(self, observer: bool) -> None:
-        """It sends its clients away first: until then they are sent what others publish."""
+    def test_rule_26_a_node_that_disconnects_because_it_hears_nothing_gets_the_full_timeout(
+        self, observer: bool
+    ) -> None:
+        """The node needs time to disconnect its clients. Until then, events are still forwarded to it."""
         world = a_cluster(observers=1)
         deaf = next(host for host in world.followers if (host.name in world.voters) is not observer)
         world.network.cut(world.leader.name, deaf.name)
         world.run(F + S - P)
         assert not logged(world, Down)
 
-    def test_rule_26_nor_who_was_silent_before(self) -> None:
-        """Somebody in between resets a link that was cut already."""
+    def test_rule_26_a_node_that_was_silent_before_its_link_closed_gets_the_full_timeout(self) -> None:
+        """The network resets a link that was already cut."""
         world = a_cluster()
         lost = world.followers[0].name
         world.network.partition([lost], [world.leader.name])
@@ -151,7 +153,7 @@ class TestFailover:
         world.run(F + S - P - 0.8)
         assert not logged(world, Down)
 
-    def test_the_table_is_rid_of_the_silent_once_and_only_after_its_lease(self) -> None:
+    def test_a_silent_node_is_removed_once_and_only_after_its_lease(self) -> None:
         world = a_cluster()
         dead = world.kill(world.followers[0].name, fin=False)
         survivor = world.leader
@@ -197,7 +199,7 @@ class TestMinority:
         assert world.run(3.0, lambda: not host.ledger.serving())
         assert GRANTED - 2.1 * P < world.clock.time - began <= GRANTED / (1 - RHO)
 
-    def test_a_process_that_stands_still_for_300_ms_keeps_its_lease_and_its_leader(self) -> None:
+    def test_a_pause_of_300_ms_loses_no_lease_and_causes_no_election(self) -> None:
         world = a_cluster()
         before = [host.counters["leases_lost"] for host in world.alive]
         for step in range(60):
@@ -261,7 +263,7 @@ class TestMinority:
         assert (host.ledger.owner, host.fences) == (owner, [])
 
     @pytest.mark.parametrize("leads", [True, False], ids=["leader", "follower"])
-    def test_rule_4_standing_still_for_less_than_d_costs_no_session(self, leads: bool) -> None:
+    def test_rule_4_a_pause_shorter_than_the_silence_timeout_ends_no_session(self, leads: bool) -> None:
         world = a_cluster()
         host = world.leader if leads else world.followers[0]
         owner = host.ledger.owner
@@ -272,8 +274,8 @@ class TestMinority:
         assert (host.ledger.owner, host.fences) == (owner, [])
 
     @pytest.mark.parametrize(("voters", "observers"), [(3, 1), (1, 2)])
-    def test_rule_26_when_all_stood_still_nobody_is_declared_dead(self, voters: int, observers: int) -> None:
-        """A machine that slept with the whole cluster on it: the leader heard nobody, and could not have."""
+    def test_rule_26_a_pause_of_all_nodes_declares_none_dead(self, voters: int, observers: int) -> None:
+        """The machine that runs the whole cluster sleeps, so the leader could not have heard any node."""
         for seed in range(5):
             world = a_cluster(seed, voters=voters, observers=observers)
             owners = {host.ledger.owner for host in world.alive}
@@ -287,8 +289,8 @@ class TestMinority:
             assert {host.ledger.owner for host in world.alive} == owners
             assert not logged(world, Down)
 
-    def test_rule_26_a_busy_leader_did_not_stand_still(self) -> None:
-        """Its turns last long, and in each it hears everybody who lives."""
+    def test_rule_26_a_busy_leader_still_detects_a_dead_node(self) -> None:
+        """The leader blocks for long periods, but hears all live nodes in between."""
         world = a_cluster(observers=1)
         leader = world.leader
         world.kill("w0")
@@ -310,7 +312,7 @@ class TestMinority:
         world.run(0.6)
         assert host.fences
 
-    def test_rule_4_a_long_one_ends_the_incarnation_and_the_next_one_joins(self) -> None:
+    def test_rule_4_a_long_suspension_ends_the_incarnation_and_the_next_one_joins(self) -> None:
         world = a_cluster()
         host = world.followers[0]
         owner, life = host.ledger.owner, host.ledger.life
@@ -349,11 +351,11 @@ class TestPreVote:
     def test_d14_a_node_that_sends_but_does_not_hear_deposes_nobody(self) -> None:
         assert self._terms(World(1)) == 0
 
-    def test_it_does_without_pre_vote(self) -> None:
+    def test_without_pre_vote_such_a_node_deposes_the_leader(self) -> None:
         assert self._terms(World(1, repairs=REPAIRS - {"elections"})) > 2
 
     def _terms(self, world: World) -> int:
-        """Terms that pass in ten seconds in which a follower hears nothing."""
+        """Return the number of terms that pass in ten seconds while one follower receives nothing."""
         world.until_serving()
         world.run(4.0)
         deaf = world.followers[0]
@@ -383,7 +385,7 @@ class TestLeaving:
             assert all(host.ledger.owner not in other.ledger.tables.up for other in world.alive)
             assert not logged(world, Down)
 
-    def test_without_a_quorum_it_ends_after_two_seconds(self) -> None:
+    def test_without_a_quorum_leaving_ends_after_two_seconds(self) -> None:
         world = a_cluster()
         host = world.followers[0]
         world.network.partition([host.name], [other.name for other in world.alive if other is not host])
@@ -394,7 +396,7 @@ class TestLeaving:
         assert len(done) == 1
         assert done[0] - began == pytest.approx(TIMING.leave_s, abs=0.01)
 
-    def test_it_never_joins_again(self) -> None:
+    def test_a_node_that_has_left_never_rejoins(self) -> None:
         world = a_cluster()
         host = world.followers[0]
         host.ledger.leave(lambda: None)
@@ -427,13 +429,13 @@ class TestObservers:
         world.run(1.0)
         world.check_equal_tables()
 
-    def test_its_death_never_costs_the_majority(self) -> None:
+    def test_dead_observers_do_not_affect_the_quorum(self) -> None:
         world = a_cluster(voters=3, observers=3)
         for name in ("w0", "w1", "w2"):
             world.kill(name)
         assert acknowledge(world, world.leader, "a.topic") < K * F + 0.1
 
-    def test_a_late_one_gets_the_table_by_snapshot(self) -> None:
+    def test_a_late_observer_gets_a_snapshot(self) -> None:
         world = a_cluster(log_entries_max=20, batch_bytes_max=500)
         host = world.leader
         for number in range(100):
@@ -529,7 +531,7 @@ def test_three_restarts_in_a_row_of_an_observer_leave_one_row() -> None:
     assert [owner.name for owner in world.leader.ledger.tables.up].count("w0") == 1
 
 
-def test_a_node_tells_how_late_it_gets_the_leader_s_answers() -> None:
+def test_status_shows_the_delay_of_the_leaders_replies() -> None:
     world = World(1, 3)
     world.until_serving()
     leader, (late, other) = world.leader, world.followers
@@ -544,7 +546,7 @@ def test_a_node_tells_how_late_it_gets_the_leader_s_answers() -> None:
     assert late.ledger.status()["late_s"] < 0.05
 
 
-def test_a_leader_tells_that_it_is_late() -> None:
+def test_status_shows_the_leaders_own_delay() -> None:
     world = World(1, 3)
     world.until_serving()
     leader = world.leader

@@ -1,4 +1,4 @@
-"""A leader that is to stop makes another voter lead first; what that costs the survivors."""
+"""Leadership transfer before a shutdown, and the delay that it causes for the other nodes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ TIMING = Timing.of()
 
 
 def hand_over(world: World, host: Host, seconds: float = 3.0) -> float:
-    """Seconds until the leader says that it is done."""
+    """Transfer leadership, and return the seconds until the callback runs."""
     done: list[float] = []
     began = world.clock.time
     host.ledger.transfer_leadership(lambda: done.append(world.clock.time))
@@ -26,7 +26,7 @@ def hand_over(world: World, host: Host, seconds: float = 3.0) -> float:
 
 
 def told_to_campaign(world: World, lost: int = 0) -> list[str]:
-    """From now on, who is; the first `lost` messages that say so get lost."""
+    """Return a list that collects the receivers of `TimeoutNow`. The first `lost` such messages are dropped."""
     told: list[str] = []
 
     def look(sender: str, receiver: str, data: bytes) -> bool:
@@ -42,7 +42,7 @@ def told_to_campaign(world: World, lost: int = 0) -> list[str]:
 
 @pytest.mark.parametrize("voters", [3, 5])
 @pytest.mark.parametrize("delay_s", [0.001, 0.02])
-def test_the_leader_leaves_and_nobody_waits_for_it(voters: int, delay_s: float) -> None:
+def test_the_leader_leaves_without_delaying_the_others(voters: int, delay_s: float) -> None:
     for seed in range(5):
         world = a_cluster(seed, voters, observers=1)
         world.network.delays = (delay_s / 2, delay_s)
@@ -79,7 +79,7 @@ def test_commands_that_come_meanwhile_wait_and_are_applied() -> None:
     assert done[0] - began < 0.1
     world.run(1.0)
     assert not former.leads
-    # What is under way to a deposed leader may be lost; its proposer is told so.
+    # Commands in flight to the old leader may be lost. Their proposers are notified.
     assert all(not host.waiting for host in world.alive)
     assert world.acknowledgements > 0.75 * 400 * len(world.alive)
     world.check_equal_tables()
@@ -92,7 +92,7 @@ def test_a_voter_that_does_not_campaign_is_followed_by_another() -> None:
     assert len(told) == len(set(told)) == 2
 
 
-def test_a_voter_that_dies_when_it_is_told_is_replaced_by_another() -> None:
+def test_a_chosen_voter_that_dies_is_replaced_by_another() -> None:
     for voters in (3, 5):
         world = a_cluster(voters=voters)
         former, told = world.leader, told_to_campaign(world)
@@ -127,7 +127,7 @@ def test_a_voter_that_lags_behind_is_not_asked() -> None:
     assert told == [world.leader.name] != [slow.name]
 
 
-def test_without_anybody_who_could_lead_it_goes_on_leading() -> None:
+def test_the_leader_continues_if_no_voter_can_take_over() -> None:
     world = a_cluster(observers=1)
     former = world.leader
     for host in world.followers:
@@ -144,7 +144,7 @@ def test_without_anybody_who_could_lead_it_goes_on_leading() -> None:
     assert not former.waiting
 
 
-def test_a_voter_without_memory_is_never_told() -> None:
+def test_a_recovering_voter_is_never_chosen() -> None:
     world = a_cluster()
     former = world.leader
     one, two = world.followers
@@ -157,7 +157,7 @@ def test_a_voter_without_memory_is_never_told() -> None:
     assert not told
 
 
-def test_who_does_not_lead_is_done_in_a_later_turn() -> None:
+def test_a_transfer_on_a_follower_or_single_voter_finishes_asynchronously() -> None:
     world = a_cluster(observers=1)
     for host in world.followers:
         assert hand_over(world, host) < 0.01
@@ -178,9 +178,9 @@ def test_only_the_leader_of_this_term_can_tell_a_voter_to_campaign() -> None:
     assert host.leads
 
 
-def test_a_node_that_is_started_again_hears_of_its_own_commands_only() -> None:
+def test_a_restarted_node_gets_only_the_outcomes_of_its_own_commands() -> None:
     world = a_cluster(observers=1)
-    told_to_campaign(world, lost=100)  # so the leader keeps the commands that come until it leads on
+    told_to_campaign(world, lost=100)  # so the leader holds new commands until the transfer times out
     world.leader.ledger.transfer_leadership(lambda: None)
     outcomes: list[Outcome] = []
     former = world.hosts["w0"]

@@ -71,7 +71,7 @@ NOTICED: dict[str, Scene] = {
     "repair-next": witnesses.entries_are_sent_once,
     "repair-answer-term": witnesses.an_answer_to_a_former_term,
     "repair-tail": witnesses.a_deposed_leader_gets_a_snapshot,
-    "repair-recovering": lambda: restarts.TestOpening().test_before_it_counts_for_none(),
+    "repair-recovering": lambda: restarts.TestOpening().test_a_recovering_voter_does_not_count_for_the_quorum(),
     "repair-steps": witnesses.a_deposed_leader_with_a_long_log_of_its_own,
     "repair-compaction": witnesses.somebody_needs_a_snapshot,
     "repair-elections": lambda: cluster.TestPreVote().test_d14_a_node_that_sends_but_does_not_hear_deposes_nobody(),
@@ -83,7 +83,9 @@ NOTICED: dict[str, Scene] = {
     ),
     "3-registered": on_cluster(routing.test_rule_3_nothing_is_invoked_before_registered),
     "3-table": on_cluster(routing.test_rule_3_nothing_is_invoked_if_the_table_shows_another_owner),
-    "4-suspended": lambda: cluster.TestMinority().test_rule_4_a_long_one_ends_the_incarnation_and_the_next_one_joins(),
+    "4-suspended": lambda: (
+        cluster.TestMinority().test_rule_4_a_long_suspension_ends_the_incarnation_and_the_next_one_joins()
+    ),
     "4-dead": witnesses.declared_dead_and_never_suspended_for_long,
     "5-order": lambda: cluster.TestLeaving().test_rule_5_a_clean_stop_hands_the_lease_back(),
     "10-probe": seed(0),
@@ -111,8 +113,8 @@ NOTICED: dict[str, Scene] = {
     "25-forgotten": witnesses.an_up_of_a_dead_incarnation_surfaces,
     "25-recovering": lambda: restarts.TestOpening().test_a_restarted_voter_serves_soon_and_votes_after_the_embargo(),
     "26-lease": seed(6),
-    "26-silence": lambda: cluster.TestFailover().test_the_table_is_rid_of_the_silent_once_and_only_after_its_lease(),
-    "26-still": lambda: cluster.TestMinority().test_rule_26_when_all_stood_still_nobody_is_declared_dead(1, 2),
+    "26-silence": lambda: cluster.TestFailover().test_a_silent_node_is_removed_once_and_only_after_its_lease(),
+    "26-still": lambda: cluster.TestMinority().test_rule_26_a_pause_of_all_nodes_declares_none_dead(1, 2),
     "26-young": witnesses.a_new_leader_finds_two_of_one_name,
     "26-term": witnesses.declared_dead_by_a_former_leader,
     "26-dying": witnesses.it_wakes_while_its_death_is_being_decided,
@@ -141,14 +143,16 @@ NOTICED: dict[str, Scene] = {
     "38-lost": lambda: shared.test_else_it_ends_and_nobody_knows_how_far_it_came(shared.Place("bca")),
     "40-votes": seed(8),
     "40-match": seed(0),
-    "41-answers": lambda: restarts.TestOpening().test_h1_an_old_leader_fed_by_it_commits_nothing(True),
-    "41-pings": lambda: restarts.TestOpening().test_before_it_counts_for_none(),
+    "41-answers": lambda: restarts.TestOpening().test_h1_answers_of_a_recovering_voter_let_an_old_leader_commit_nothing(
+        True
+    ),
+    "41-pings": lambda: restarts.TestOpening().test_a_recovering_voter_does_not_count_for_the_quorum(),
     "42-embargo": lambda: restarts.TestOpening().test_a_restarted_voter_serves_soon_and_votes_after_the_embargo(),
     "43-quorum": lambda: (
-        restarts.TestOpening().test_rule_43_it_is_not_opened_while_the_leader_has_no_majority_without_it()
+        restarts.TestOpening().test_rule_43_a_vote_is_not_restored_while_the_leader_has_no_other_majority()
     ),
     "43-log": witnesses.opened_with_an_empty_log,
-    "44-pledge": lambda: restarts.TestFounding().test_rule_44_a_pledge_keeps_from_being_opened(),
+    "44-pledge": lambda: restarts.TestFounding().test_rule_44_a_pledged_voter_does_not_get_its_vote_restored(),
     "44-vote": witnesses.asked_for_another_vote_in_the_term_of_its_leader,
     "44-life": witnesses.a_former_life_is_opened,
     "44-term": witnesses.opened_by_the_leader_of_another_term,
@@ -162,7 +166,7 @@ NOTICED: dict[str, Scene] = {
     "51-smallest": bootstrap.test_rule_51_only_the_smallest_name_proposes,
     "52-exclusive": bootstrap.test_rule_52_a_pledge_is_exclusive,
     "52-life": bootstrap.test_rule_52_a_request_for_another_life_id_is_ignored,
-    "52-drop": lambda: cluster.TestFirstStart().test_rule_52_a_pledge_without_go_ends_the_life(),
+    "52-drop": lambda: cluster.TestFirstStart().test_rule_52_a_pledge_without_go_resets_the_voter(),
     "53-majority": witnesses.nobody_pledges,
     "53-late": bootstrap.test_rule_53_a_late_pledge_is_answered_with_go,
     "54-hold": lambda: (

@@ -47,6 +47,6 @@ def test_clients_of_every_kind_reach_one_another_on_four_nodes_and_nothing_is_le
 
 
 @pytest.mark.parametrize("seed", [2, 3])
-def test_a_seed_is_a_run(seed: int) -> None:
+def test_the_same_seed_gives_the_same_run(seed: int) -> None:
     speeches = list(SPEECHES[:4])
     assert serve_and_stop(seed, speeches).digest() == serve_and_stop(seed, speeches).digest()

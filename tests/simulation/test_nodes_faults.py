@@ -25,11 +25,11 @@ from tests.simulation.nodes.world import World
 
 CONVERGED_S = 5.0
 NOTICED_S = 3.0
-RESUME_S = 3.0  # a link that comes back within this goes on, and so do the calls over it
+RESUME_S = 3.0  # a link that reconnects within this time resumes, and so do its calls
 
 
 class Scene:
-    """A cluster under load, and the faults done to it."""
+    """A cluster under load, with methods to inject faults."""
 
     def __init__(self, world: World, rate: float = 30.0) -> None:
         self.world = world
@@ -44,14 +44,14 @@ class Scene:
 
     @contextlib.contextmanager
     def fault(self, kind: str, **whom: tuple) -> Iterator[Fault]:
-        """Written down from here to the end of the block."""
+        """Record a fault that lasts for the `with` block."""
         fault = Fault(kind, self.world.timeline.time, math.inf, **whom)
         self.world.history.add(fault)
         yield fault
         fault.end = self.world.timeline.time
 
     def cut(self, seconds: float, *links: tuple[str, str], kind: str = "cut", nodes: tuple[str, ...] = ()) -> None:
-        """Nothing gets through these, in these directions, for so long."""
+        """Block these (source, target) paths for `seconds`."""
         with self.fault(kind, links=links, nodes=nodes):
             self.world.network.cut("scene", links)
             self.world.run(seconds)
@@ -64,7 +64,7 @@ class Scene:
             self.world.wake(name)
 
     def check(self) -> None:
-        """All is well within the bound, and no promise was broken."""
+        """Check that the cluster recovers in time, and that no promise was broken."""
         self.world.until_serving(seconds=CONVERGED_S)
         self.load.stop()
         self.world.run(1.0)
@@ -77,7 +77,7 @@ class Scene:
         assert not found, "\n".join(map(str, found[:10]))
 
     def interrupted(self) -> set[str]:
-        """The nodes of which some session was ended by the router or the network, and not by another client."""
+        """Return the nodes on which the router or the network ended a session."""
         endings = self.world.history.endings
         return {each.node for each in endings if each.cause in (GOODBYE, LOST) and each.reason != KILLED}
 
@@ -147,7 +147,7 @@ def test_a_frozen_machine_is_like_a_stopped_process(world: World) -> None:
 def test_a_minority_serves_no_longer_than_its_lease_and_the_tables_are_equal_within_5_s(world: World, who: str) -> None:
     scene = Scene(world)
     isolated = set()
-    for seconds in (12.0, 4.0, 1.0):  # after the first it begins anew, which would hide what the others leave
+    for seconds in (12.0, 4.0, 1.0):  # the longest comes first, because it fences the node, which would hide leftovers
         name = "w0" if who == "observer" else role(world, who)
         isolated.add(name)
         scene.cut(seconds, *scene.both_ways((name,)), kind="isolate", nodes=(name,))
@@ -172,7 +172,7 @@ def test_a_bridge_loses_nothing_in_silence(world: World) -> None:
     one, two = world.followers[0], "w0"
     scene.cut(10.0, (one, two), (two, one))
     during = [gap for gap in world.history.gaps if gap.begin > scene.began and math.isfinite(gap.end)]
-    assert not during  # nobody says that the gap is over before it is
+    assert not during  # no node reports the end of the gap early
     world.run(3.0)
     scene.check()
     pairs = {frozenset((gap.source, gap.target)) for gap in world.history.gaps if gap.begin > scene.began}

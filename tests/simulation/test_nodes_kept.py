@@ -9,7 +9,7 @@ from tests.simulation.nodes.world import World
 
 
 def retained(world: World) -> int:
-    """How often a new subscriber got a retained event."""
+    """Return the number of retained events that subscribers received."""
     return sum(event.retained for event in world.history.events)
 
 

@@ -29,7 +29,7 @@ def watchers_on(world: World) -> dict[str, Watcher]:
 
 
 def rage(world: World, load: Load) -> dict[str, Any]:
-    """Nodes die and come back, one at a time, but for two that live on; returns those that died."""
+    """Kill and restart two of the nodes, one at a time. Return the names of the nodes that died."""
     mortal = world.chance.sample(world.names, 2)
     died: dict[str, Any] = {}
     for _ in range(DEATHS):
@@ -55,7 +55,7 @@ def told_of_sessions(told: list[Told]) -> tuple[Counter[int], Counter[int]]:
 
 
 class Watched(Load):
-    """Two watch the meta API while everything breaks."""
+    """A load with two extra clients that watch the meta API."""
 
     def __init__(self, world: World, **options: Any) -> None:
         super().__init__(world, **options)
@@ -66,8 +66,8 @@ class Watched(Load):
 
 
 @pytest.mark.parametrize("seed", [1003, 1028, 1046, 1055])
-def test_whatever_breaks_lives_are_told_in_order_and_a_gap_is_said(seed: int) -> None:
-    """In 1003 a watcher's node is given the tables."""
+def test_meta_events_stay_in_order_under_faults_and_gaps_are_announced(seed: int) -> None:
+    """With seed 1003, a watcher's node installs a snapshot."""
     world = run(seed, load=Watched)
     heard = [client.heard for client in world.clients.values() if isinstance(client, Watcher)]
     assert any(heard)

@@ -1,4 +1,4 @@
-"""The simulated sockets behave like TCP under Twisted: what `Node` relies on, and what goes wrong."""
+"""The simulated sockets behave like TCP under Twisted, in normal operation and under faults."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.simulation.nodes.timeline import Process, Timeline
 
 
 class Ear(Protocol):
-    """Remembers what it hears."""
+    """Records the data that it receives."""
 
     def __init__(self) -> None:
         self.heard: list[bytes] = []
@@ -115,7 +115,7 @@ def test_bytes_come_in_order_whole_and_in_pieces_of_any_size(seed: int) -> None:
     assert len({len(piece) for piece in far.heard}) > 10
 
 
-def test_nobody_listens() -> None:
+def test_a_connection_to_a_closed_port_is_refused() -> None:
     pair = Pair()
     pair.dial()
     pair.run(1.0)
@@ -190,7 +190,7 @@ def test_an_abort_is_a_reset() -> None:
     assert (near.lost, far.lost) == (error.ConnectionAborted, error.ConnectionLost)
 
 
-def test_half_a_close_still_reads() -> None:
+def test_a_half_closed_connection_still_reads() -> None:
     pair = Pair()
     near, far = pair.connect()
     far.transport.loseWriteConnection()
@@ -201,7 +201,7 @@ def test_half_a_close_still_reads() -> None:
     assert far.lost is error.ConnectionDone
 
 
-def test_what_is_sent_in_a_cut_comes_after_it() -> None:
+def test_data_sent_during_a_cut_arrives_afterwards() -> None:
     pair = Pair()
     near, far = pair.connect()
     pair.cut(("near", "far"))
@@ -215,7 +215,7 @@ def test_what_is_sent_in_a_cut_comes_after_it() -> None:
     assert b"".join(far.heard) == b"held back"
 
 
-def test_who_gives_up_in_a_cut_leaves_the_other_half_open_until_it_sends() -> None:
+def test_an_abort_during_a_cut_leaves_the_peer_half_open_until_it_sends() -> None:
     pair = Pair()
     near, far = pair.connect()
     pair.cut()
@@ -248,7 +248,7 @@ def test_a_killed_process_closes_its_sockets_and_a_machine_without_power_does_no
 
 
 @pytest.mark.parametrize("stopped", [False, True])
-def test_who_waits_for_room_in_the_window_of_a_killed_process_hears_of_its_end_after_a_cut(stopped: bool) -> None:
+def test_a_sender_with_a_full_window_detects_a_killed_peer_after_a_cut(stopped: bool) -> None:
     pair = Pair()
     near, far = pair.connect()
     if stopped:
@@ -266,7 +266,7 @@ def test_who_waits_for_room_in_the_window_of_a_killed_process_hears_of_its_end_a
     assert near.lost is error.ConnectionLost
 
 
-def test_what_a_closed_end_answers_is_said_again_until_it_is_heard() -> None:
+def test_a_closed_end_repeats_its_reset_until_it_arrives() -> None:
     pair = Pair()
     near, far = pair.connect()
     far.transport.pauseProducing()
@@ -293,7 +293,7 @@ def test_a_stopped_process_that_is_killed_resets_its_connections_at_once() -> No
     assert near.lost is error.ConnectionLost
 
 
-def test_a_stopped_process_s_kernel_goes_on() -> None:
+def test_the_kernel_of_a_stopped_process_keeps_accepting() -> None:
     pair = Pair()
     near, far = pair.connect()
     pair.processes["far"].stop()

@@ -1,7 +1,7 @@
-"""The product is broken in one place, and the run of some seed notices, by the rule that was broken.
+"""Break the product in one place, and check that some seed reports a violation of the right rule.
 
-A simulation in which nothing ever failed proves nothing. Each fault here is one that a change of the product could
-bring; faults inside the ledger are the business of its own simulation.
+A simulation that never fails proves nothing. Each bug here could result from a real change. The ledger's own simulation
+covers bugs inside the ledger.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def claims_what_others_have_not_applied(patch: Patch) -> None:
 
 
 def delivers_calls_by_the_caller_s_table(patch: Patch) -> None:
-    """Rule 3: whoever leaves may still be called."""
+    """Rule 3: a callee that is leaving may still be called."""
 
     def invoke(self: Callees, source: Any, invoke: Any) -> None:
         for offer in list(self._standing.values()):
@@ -56,7 +56,7 @@ def delivers_calls_by_the_caller_s_table(patch: Patch) -> None:
 
 
 def _forwarding(patch: Patch, forward: Callable[[Callable[..., bool], Any, Any, int], bool]) -> None:
-    """Let publications to other nodes go through `forward(send, owner, relayed, how many so far)`."""
+    """Route publications for other nodes through `forward(send, owner, relayed, count)`."""
     original = Streams.forward
     count = [0]
 
@@ -179,7 +179,7 @@ def forgets_who_left(patch: Patch) -> None:
 
 
 def tells_twice_who_left(patch: Patch) -> None:
-    """As if a killed session left again when its home node says that it is over."""
+    """Report a killed session a second time, as if its own node's confirmation counted too."""
     original = SessionApi.left
 
     def left(self: SessionApi, change: Any) -> None:

@@ -1,5 +1,6 @@
-"""Seeded runs of whole nodes while operators are at work: rights change, tenants come and go, nodes are drained, some
-send too fast (`nodes/operators.py`); and the product is broken in one place, and a run notices.
+"""Seeded runs with permission changes, tenants, drained nodes and rate limits (`nodes/operators.py`).
+
+Further tests break the product in one place, and check that a run detects the bug.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ DRAINS = Setting(operated=True, kinds=("restart_clean",), faults=0.4, seconds=15
 
 
 def reached(world: World) -> dict[str, int]:
-    """How often what these runs are for has happened."""
+    """Count how often each situation under test occurred."""
     history = world.history
     hasty = {each.session for each in history.of("join") if each.role}
     return {
@@ -73,7 +74,7 @@ def takes_nothing_away(patch: Patch) -> None:
 
 
 def judges_by_what_was(patch: Patch) -> None:
-    """Who is there already may do what it could when it came."""
+    """Let open sessions keep the permissions that they had when they joined."""
     patch.setattr(PolicyReload, "_judge", lambda self, realm, session: None)
     patch.setattr(PolicyReload, "_look", lambda self, entitlement: None)
 

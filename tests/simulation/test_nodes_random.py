@@ -1,8 +1,8 @@
-"""Seeded runs of whole nodes and clients with random faults and load: every promise is checked from what clients saw.
+"""Seeded runs of whole nodes with random faults and load. All promises are checked against the clients' history.
 
-`make soak` runs more of them. What a seed finds becomes a test that says what it was: the same seed is another run as
-soon as the product takes another moment for anything. A seed means the same faults whatever else is set, so each of the
-first ten is run in one setting only: the others are in `test_nodes_kept`, `_shared` and `_operated`.
+`make soak` runs more seeds. Turn any bug that a seed finds into a directed test, because any change of the product's
+timing changes the run. A seed gives the same faults in every setting, so each of the first ten is used only once, here
+or in `test_nodes_kept`, `_shared` or `_operated`.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def test_the_same_seed_gives_the_same_run_whatever_the_hash_seed_is() -> None:
     assert len(told) == 1
 
 
-def test_a_violation_is_told_with_the_command_that_repeats_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_violation_is_reported_with_the_command_that_repeats_it(monkeypatch: pytest.MonkeyPatch) -> None:
     def end_badly(world: World) -> None:
         world.violated("P0", "something that must not happen")
 
@@ -62,7 +62,7 @@ def test_a_violation_is_told_with_the_command_that_repeats_it(monkeypatch: pytes
     assert " log authenticated " in told
 
 
-def test_a_soak_goes_on_where_its_log_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_soak_continues_where_its_log_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = tmp_path / "soak.log"
     name = CONFIGURATIONS[0].name
     assert next_seed(log, name) == FIRST

@@ -19,7 +19,7 @@ QUIET = Setting(shares=True, faults=1e-9, seconds=10.0, rate=60.0)
 
 
 def callees(world: World) -> dict[str, int]:
-    """How many sessions were called for each shared procedure."""
+    """Return the number of distinct callees that were called, by shared procedure."""
     called = defaultdict(set)
     for invocation in world.history.invocations:
         called[invocation.procedure].add(invocation.session)
@@ -27,13 +27,13 @@ def callees(world: World) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_without_faults_calls_go_exactly_to_whom_the_policy_says(seed: int) -> None:
+def test_without_faults_calls_follow_the_invocation_policy(seed: int) -> None:
     called = callees(run(seed, QUIET))
     assert max(called.values()) > 2
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_with_faults_only_who_offers_it_is_called_and_once(seed: int) -> None:
+def test_with_faults_only_registered_callees_are_called_and_only_once(seed: int) -> None:
     called = callees(run(seed, Setting(shares=True)))
     assert max(called.values()) > 2
 
@@ -51,7 +51,7 @@ def calls_the_last_for_the_first(patch: Patch) -> None:
 
 
 def repeats_what_may_have_been_done(patch: Patch) -> None:
-    """P6: a call whose callee was lost is given to the next one, who did not say that it may be."""
+    """P6: retry a call whose callee was lost, although the procedure is not repeatable."""
     original = Dealer.declined
 
     def declined(self: Any, pending: Any, why: Any) -> None:

@@ -1,4 +1,4 @@
-"""Nodes beyond the voters follow, serve and propose; they come and go without anybody's configuration."""
+"""Observers follow the log, serve and propose. They join and leave without any change to other nodes' configuration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes of the present release beside those of earlier ones, which know fewer fields of the ledger's frames."""
+"""Current nodes run together with older releases, which know fewer fields of the ledger's frames."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MANY: Final = 30
 
 
 class Releases:
-    """Which nodes are old: of each frame from and to them only the fields of then get through."""
+    """Makes the nodes in `old` act as the first release, by removing newer fields from their frames."""
 
     def __init__(self) -> None:
         self.old: set[str] = set()
@@ -28,7 +28,7 @@ class Releases:
         self.misread = 0  # and those of them that an old node got
 
     def cut(self, data: bytes) -> bytes:
-        """The frame as an old node writes it, and as it reads it."""
+        """Return the frame without the fields that the first release does not know."""
         frame = msgspec.msgpack.decode(data)
         if frame[0] == RAFT:
             del frame[4][FIELDS_OF_RAFT.get(frame[4][0], len(frame[4])) :]
@@ -36,7 +36,7 @@ class Releases:
         return msgspec.msgpack.encode(frame)
 
     def count(self, receiver: str, data: bytes) -> None:
-        """Look for groups."""
+        """Count messages with batched commands, and those sent to an old node."""
         frame = msgspec.msgpack.decode(data)
         body = frame[4] if frame[0] == RAFT else [None]
         if (body[0] == FORWARDED and body[3:] not in ([], [[]])) or (body[0] == PLACED and body[5:] not in ([], [1])):
@@ -64,7 +64,7 @@ def releases(monkeypatch: pytest.MonkeyPatch) -> Releases:
 
 
 def work(world: World, name: str) -> None:
-    """Every node gets many routes at once, each by the first proposal."""
+    """Add many routes on every node at once, and check that each succeeds with its first proposal."""
     unknown = sum(host.counters["proposals_unknown"] for host in world.alive)
     for host in world.alive:
         for number in range(MANY):
@@ -74,7 +74,7 @@ def work(world: World, name: str) -> None:
 
 
 @pytest.mark.parametrize("old", [("v0",), ("v1", "v2"), ("w0",), ("v0", "v1", "v2")], ids="+".join)
-def test_an_upgrade_in_turn_and_back_sends_no_group_to_who_reads_none(releases: Releases, old: tuple[str, ...]) -> None:
+def test_a_rolling_upgrade_and_rollback_sends_no_batch_to_an_old_node(releases: Releases, old: tuple[str, ...]) -> None:
     releases.old.update(old)
     world = World(1, 3, 1)
     world.until_serving()

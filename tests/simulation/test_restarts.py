@@ -1,4 +1,4 @@
-"""Voters that lose their memory: rules 40-44 and 50-57, in directed runs."""
+"""Directed simulations of voters that restart with empty state (rules 40-44 and 50-57)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ F, P, G = TIMING.lease_s, TIMING.ping_s, TIMING.grace_s
 
 
 def is_open(host: Host) -> bool:
-    """Whether the voter votes."""
+    """Return True if the voter may vote."""
     return not host.ledger.status()["recovering"]
 
 
@@ -60,7 +60,7 @@ class TestOpening:
         world.kill(world.leader.name)
         assert acknowledge(world, world.alive[0], "a.topic") < 2.0
 
-    def test_what_was_acknowledged_before_outlives_them_all(self) -> None:
+    def test_acknowledged_rows_survive_a_restart_of_every_voter(self) -> None:
         world = a_cluster(observers=1)
         acknowledge(world, world.hosts["w0"], "a.topic")
         for name in world.voters:
@@ -70,7 +70,7 @@ class TestOpening:
         assert all(host.ledger.tables.route("realm1", "exact", "a.topic") for host in world.alive)
         assert not world.hosts["w0"].fences
 
-    def test_once_open_it_counts_for_a_majority(self) -> None:
+    def test_a_restored_voter_counts_for_the_quorum(self) -> None:
         world = a_cluster()
         one, two = (host.name for host in world.followers)
         world.kill(one)
@@ -81,7 +81,7 @@ class TestOpening:
         assert world.leader.ledger.serving()
         assert acknowledge(world, world.hosts[one], "a.topic") < 0.1
 
-    def test_before_it_counts_for_none(self) -> None:
+    def test_a_recovering_voter_does_not_count_for_the_quorum(self) -> None:
         world = a_cluster()
         leader = world.leader
         one, two = (host.name for host in world.followers)
@@ -98,7 +98,7 @@ class TestOpening:
         assert not any(host.leads for host in world.alive)
         assert not is_open(new)
 
-    def test_rule_43_it_is_not_opened_while_the_leader_has_no_majority_without_it(self) -> None:
+    def test_rule_43_a_vote_is_not_restored_while_the_leader_has_no_other_majority(self) -> None:
         world = a_cluster()
         one, two = (host.name for host in world.followers)
         world.kill(one)
@@ -110,7 +110,7 @@ class TestOpening:
         world.start(two)
 
     @pytest.mark.parametrize("rule_41", [True, pytest.param(False, marks=pytest.mark.logs_errors)])
-    def test_h1_an_old_leader_fed_by_it_commits_nothing(self, rule_41: bool) -> None:
+    def test_h1_answers_of_a_recovering_voter_let_an_old_leader_commit_nothing(self, rule_41: bool) -> None:
         """The old leader is isolated, the others elect a new one; the third of them restarts empty and hears only the
         old leader. If its answers counted, two leaders would commit different commands at the same index."""
         world = a_cluster(repairs=REPAIRS if rule_41 else REPAIRS - {"recovering"})
@@ -143,7 +143,7 @@ def restart(world: World, *names: str, fin: bool = True, after: float = 0.3) -> 
 
 
 def until_founded_again(world: World, old: int | None, seconds: float = 20.0) -> float:
-    """Run until all live in one other cluster, vote and serve; returns how long it took."""
+    """Run until all live nodes are in one new cluster, and its voters vote and serve. Return the time that took."""
     began = world.clock.time
 
     def done() -> bool:
@@ -168,7 +168,7 @@ class TestCertificate:
         assert (seconds < 0.2) is certified
         assert (old.ledger.owner.incarnation in world.leader.ledger.tables.dead) is certified
 
-    def test_it_names_every_incarnation_of_the_process(self) -> None:
+    def test_the_lock_lists_every_incarnation_of_the_process(self) -> None:
         world = a_cluster(certified=True)
         host = world.followers[0]
         host.stopped = True
@@ -187,7 +187,7 @@ class TestFounding:
     @pytest.mark.parametrize("survivor", ["the leader", "a follower"])
     @pytest.mark.parametrize("fin", [True, False], ids=["fin", "silent"])
     def test_two_of_three_restarted_at_once(self, survivor: str, fin: bool) -> None:
-        """Silent: nobody is told that the leader is gone, and the engine goes on to name it (H9)."""
+        """In the silent case no link closes, so the engine keeps naming the dead leader (H9)."""
         world = a_cluster(observers=1)
         kept = world.leader if survivor == "the leader" else world.hosts["v0"]
         if survivor != "the leader" and kept.leads:
@@ -242,7 +242,10 @@ class TestFounding:
         assert all(host.ledger._bootstrap.pledge is None for host in world.alive if not is_open(host))
 
     def test_h8_the_founder_dies_before_its_go_is_heard(self) -> None:
-        """It alone is a member of the new cluster; another remembers the old one, and the third has only pledged."""
+        """Only the founder is in the new cluster.
+
+        One voter remembers the old cluster, and the third has only pledged.
+        """
         world = a_cluster()
         old = world.leader.cluster
         kept = "v2"
@@ -257,7 +260,7 @@ class TestFounding:
         until_founded_again(world, old, 4 * G)
 
     def test_h8_the_founder_dies_after_one_go_was_heard(self) -> None:
-        """A voter is a member of a cluster that nobody else knows: it has to give it up (rule 56)."""
+        """One voter is in a cluster that no other node knows, and must abandon it (rule 56)."""
         world = a_cluster()
         old = world.leader.cluster
         restart(world, "v0", "v1")
@@ -285,7 +288,7 @@ class TestFounding:
                 assert not host.ledger.serving()
         until_founded_again(world, old)
 
-    def test_rule_55_who_missed_the_founding_is_fenced_and_joins(self) -> None:
+    def test_rule_55_a_voter_that_missed_the_founding_is_fenced_and_joins(self) -> None:
         world = a_cluster()
         away = world.followers[0]
         old, owner, life = away.cluster, away.ledger.owner, away.ledger.life
@@ -299,9 +302,8 @@ class TestFounding:
         assert away.ledger.owner != owner
         assert away.ledger.life != life
 
-    def test_rule_44_a_pledge_keeps_from_being_opened(self) -> None:
-        """It is made while the answer that opens the voter is under way: what it promised elsewhere it cannot vote for
-        here."""
+    def test_rule_44_a_pledged_voter_does_not_get_its_vote_restored(self) -> None:
+        """The voter pledges itself to a new cluster while the reply that would restore its vote is in flight."""
         world = a_cluster()
         leader, one = world.leader.name, world.followers[0].name
         world.kill(one)

@@ -1,6 +1,6 @@
-"""A name that one node has at a time, in whole simulated clusters: never do two that serve take it for theirs.
+"""In simulated clusters, at most one serving node holds a singleton name at any time.
 
-So never do two components act that run once: who acts through a node that does not serve reaches nobody.
+So two instances of a run-once component never act at once: one on a node that does not serve cannot reach any client.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from tests.simulation.nodes.run import CALM_S
 from tests.simulation.nodes.world import Host, World
 
 FAULTS_S = 25.0
-MOVED_S = 8.0  # from the death of a node until another one has its names
+MOVED_S = 8.0  # time from a node's death until another node holds its names
 
 
 class Owned(World):
-    """Each process of a node wants the name, and who has it is looked at whenever somebody wins it, and in between."""
+    """A world in which every node requests the name. The holders are checked periodically and on every change."""
 
     def __init__(self, seed: int, **options: Any) -> None:
-        self.holders: dict[Host, None] = {}  # that have been told, and not that it is over
+        self.holders: dict[Host, None] = {}  # nodes that have won the name and not lost it
         super().__init__(seed, **options)
 
     def start(self, name: str, **options: Any) -> Host:
@@ -52,7 +52,7 @@ class Owned(World):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_whatever_happens_one_node_has_it_at_a_time_and_in_the_end_one_has(seed: int) -> None:
+def test_at_most_one_node_holds_the_name_under_faults_and_one_does_afterwards(seed: int) -> None:
     with Owned(seed) as world:
         world.start_all(certified=bool(seed % 2))
         world.until_serving()

@@ -1,4 +1,4 @@
-"""Late joiners get the table in pieces while the log goes on; the log is bounded."""
+"""Nodes that join late get a snapshot in pieces while the log continues, and the log stays within its limit."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def load(world: World, host: Host, rows: int, seconds: float = 0.0) -> None:
 
 
 def pieces_to(world: World, name: str) -> list[Piece]:
-    """The pieces that are sent to the host from now on."""
+    """Return a list that collects the snapshot pieces sent to this node."""
     pieces: list[Piece] = []
 
     def look(sender: str, receiver: str, data: bytes) -> bool:
@@ -59,7 +59,7 @@ def healthy(world: World) -> None:
     assert all(len(host.engine.entries()) <= LOG_TIMES_MAX * LOG for host in world.alive)
 
 
-def test_one_who_joins_late_follows_within_a_second_and_holds_nobody_up() -> None:
+def test_a_late_node_catches_up_within_a_second_without_delaying_others() -> None:
     world = a_full_cluster()
     pieces = pieces_to(world, "w0")
     late = world.start("w0")
@@ -74,7 +74,7 @@ def test_one_who_joins_late_follows_within_a_second_and_holds_nobody_up() -> Non
     healthy(world)
 
 
-def test_several_join_at_once_and_one_in_their_middle() -> None:
+def test_nodes_that_join_during_a_transfer_share_its_snapshot() -> None:
     world = a_full_cluster(observers=1)
     leader = world.leader
     for name in ("w1", "w2"):
@@ -91,7 +91,7 @@ def test_several_join_at_once_and_one_in_their_middle() -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_new_leader_in_the_middle_sends_its_own(seed: int) -> None:
+def test_a_new_leader_restarts_the_transfer_with_its_own_snapshot(seed: int) -> None:
     world = a_full_cluster(seed)
     pieces = pieces_to(world, "w0")
     late = world.start("w0")
@@ -139,7 +139,7 @@ def test_a_slow_receiver_keeps_the_log_within_its_bound_and_arrives() -> None:
     healthy(world)
 
 
-def test_a_follower_that_was_away_for_long_gets_one_and_no_lease_before_it_is_complete() -> None:
+def test_a_lagging_follower_gets_no_lease_until_its_snapshot_is_complete() -> None:
     world = a_full_cluster()
     away = world.followers[0]
     others = [host.name for host in world.alive if host is not away]

@@ -1,4 +1,4 @@
-"""Nodes of two releases in one cluster, and invariants that do not hold."""
+"""Nodes of two releases in one cluster, and nodes that detect a violated invariant."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ EITHER = ("w0", "v2")
 
 @pytest.fixture
 def old(monkeypatch: pytest.MonkeyPatch) -> set[str]:
-    """Registrations came with version 2 of commands; the hosts in the set do not know it."""
+    """Pretend that registrations need command version 2. Return the set of hosts that read only version 1."""
     names: set[str] = set()
     machine: Any = world_module.WatchedMachine
 
@@ -33,7 +33,7 @@ def old(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
 
 def register(world: World, host: Host) -> Outcome:
-    """Propose a registration, which nobody wants for long."""
+    """Propose a throwaway registration, and return its outcome."""
     outcomes: list[Outcome] = []
     host.rows._number += 1
     command = AddRegistration(host.ledger.owner, host.rows._number, REALM, "exact", "a.procedure", "single", 7)
@@ -49,7 +49,7 @@ def well(world: World, hosts: list[Host]) -> None:
 
 
 @pytest.mark.parametrize("name", EITHER)
-def test_nothing_newer_is_proposed_than_every_node_that_is_up_can_read(old: set[str], name: str) -> None:
+def test_a_command_is_refused_while_any_member_cannot_read_it(old: set[str], name: str) -> None:
     old.add(name)
     world = a_cluster(observers=1)
     assert register(world, world.leader) is Outcome.REFUSED
@@ -64,7 +64,7 @@ def test_nothing_newer_is_proposed_than_every_node_that_is_up_can_read(old: set[
     world.check_equal_tables()
 
 
-def test_what_was_proposed_before_an_older_node_came_up_is_refused_on_every_node(old: set[str]) -> None:
+def test_a_command_proposed_before_an_older_node_joined_is_refused_everywhere(old: set[str]) -> None:
     world = a_cluster()
     old.add("w0")
     late = world.start("w0")
@@ -116,10 +116,10 @@ def test_a_node_that_is_too_old_for_the_log_serves_nobody_and_disturbs_nobody(
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("what", ["applied", "contradiction", "claim"])
 @pytest.mark.parametrize("name", EITHER)
-def test_a_node_that_sees_an_invariant_broken_begins_anew(what: str, name: str) -> None:
+def test_a_node_that_detects_a_violated_invariant_resets_and_rejoins(what: str, name: str) -> None:
     world = a_cluster(observers=1)
     host = world.hosts[name]
-    # The world takes what is done here for a violation, as it is.
+    # The world rightly counts this as a violation, so filter it out.
     violated = world.invariants.violated
     world.invariants.violated = lambda sentence: None if "found itself" in sentence else violated(sentence)  # type: ignore[method-assign]
     owner, life, member = host.ledger.owner, host.ledger.life, host.member

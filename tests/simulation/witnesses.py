@@ -1,6 +1,6 @@
-"""Runs in which exactly one rule keeps the promise: what random seeds hit too seldom (MUTANTS.md).
+"""Directed runs in which exactly one rule keeps a promise, for cases that random seeds rarely hit (MUTANTS.md).
 
-Each raises AssertionError if the rule is missing, and nothing otherwise.
+Each run raises AssertionError if, and only if, its rule is disabled.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def _well(world: World) -> None:
 
 
 def _apart(world: World, *names: str) -> None:
-    """Nothing gets from these to the others or back."""
+    """Partition these nodes from all others."""
     world.network.partition(list(names), [host.name for host in world.alive if host.name not in names])
 
 
@@ -58,7 +58,7 @@ def a_client_comes_first_on_waking() -> None:
 
 
 def every_echo_takes_long() -> None:
-    """Rule 11, H14: what arrives now was true long ago."""
+    """Rule 11, H14: an echo that arrives now proves only an earlier quorum."""
     world = a_cluster()
     for host in world.followers:
         world.network.slow[host.name, world.leader.name] = (1.2, 1.25)
@@ -66,7 +66,7 @@ def every_echo_takes_long() -> None:
 
 
 def a_new_leader_is_cut_off_at_once() -> None:
-    """Rule 12: the lease it had as a follower is longer than a leader's may be."""
+    """Rule 12: the lease that it had as a follower is too long for a leader."""
     world = a_cluster(3)  # it elects another leader quickly
     fresh_s = TIMING.granted_s - 1.1 * TIMING.ping_s  # the followers' leases were prolonged just now
     assert world.run(1.0, lambda: all(host.ledger.status()["lease_left_s"] > fresh_s for host in world.followers))
@@ -78,7 +78,7 @@ def a_new_leader_is_cut_off_at_once() -> None:
 
 
 def _asleep_meanwhile() -> tuple[World, Host]:
-    """An observer stands still until its lease is over and something is acknowledged; it gets no entries any more."""
+    """Pause an observer until its lease has expired and a route is acknowledged. It gets no more log entries."""
     world = a_cluster(observers=1)
     late = world.hosts["w0"]
     _lose(world, lambda sender, receiver, frame: receiver == "w0" and _has_entries(frame))
@@ -89,7 +89,7 @@ def _asleep_meanwhile() -> tuple[World, Host]:
 
 
 def a_new_leader_cannot_commit_yet() -> None:
-    """Rule 12: before its first command is applied it does not know what was claimed before."""
+    """Rule 12: a leader does not know the earlier claims until its first command is applied."""
     world, late = _asleep_meanwhile()
     world.kill(world.leader.name)
     _lose(world, lambda sender, receiver, frame: _has_entries(frame))
@@ -105,7 +105,7 @@ def who_returns_hears_no_entries() -> None:
 
 
 def the_answer_to_a_ping_takes_long() -> None:
-    """Rule 15: a lease is reckoned from the ping, not from its answer."""
+    """Rule 15: a lease counts from the ping, not from the reply."""
     world = a_cluster(observers=1)
     world.network.slow[world.leader.name, "w0"] = (1.2, 1.25)
     world.run(2.0)
@@ -114,7 +114,7 @@ def the_answer_to_a_ping_takes_long() -> None:
 
 
 def an_old_answer_reaches_a_new_incarnation() -> None:
-    """Rule 15: the lease was booked for another one."""
+    """Rule 15: the lease was granted to another incarnation."""
     world = a_cluster()
     host, leader = world.followers[0], world.leader
     kept: list[bytes] = []
@@ -136,7 +136,7 @@ def an_old_answer_reaches_a_new_incarnation() -> None:
 
 
 def the_old_leader_is_cut_off_and_replaced_at_once() -> None:
-    """Rules 16, 20 (c): its own lease is short, and waited for."""
+    """Rules 16, 20 (c): the old leader's own lease is short, and the new leader waits for it."""
     world = a_cluster()
     former = world.leader
     for host in world.followers:
@@ -156,7 +156,7 @@ def a_holder_and_the_leader_vanish_together() -> None:
 
 
 def the_former_leader_returns_without_what_was_claimed() -> None:
-    """Rule 21: it was not waited for (20 c); that it is there again lowers no claim."""
+    """Rule 21: the new leader did not wait for the old one (rule 20 c), whose return must not lower the claim."""
     world = a_cluster()
     former = world.leader
     muted, deaf = {former.name}, set[str]()
@@ -187,7 +187,7 @@ def an_up_of_a_dead_incarnation_surfaces() -> None:
 
 
 def declared_dead_by_a_former_leader() -> None:
-    """Rule 26, H15: its command reaches the log through its successor."""
+    """Rule 26, H15: a former leader's `Down` command reaches the log through its successor."""
     world = a_cluster()
     host, term = world.followers[0], world.leader.engine.term
     world.leader.engine.step_down()
@@ -201,9 +201,9 @@ def declared_dead_by_a_former_leader() -> None:
 
 
 def it_wakes_while_its_death_is_being_decided() -> None:
-    """Rule 26, H16: `down` is proposed and cannot be committed yet; the pings of the condemned arrive.
+    """Rule 26, H16: a node pings while its `Down` command is proposed but cannot be committed yet.
 
-    With the standard times it would have fenced itself before (D >= F + S); safety does not rest on that.
+    With the default timeouts the node would have fenced itself earlier (D >= F + S), but safety must not rely on that.
     """
     with patch.object(RaftLedger, "_fence_if_suspended_for_long", lambda ledger, awake_s: None):
         _wakes_while_condemned(a_cluster(observers=1))
@@ -230,7 +230,7 @@ def _wakes_while_condemned(world: World) -> None:
 
 
 def _ghost(world: World, name: str) -> Host:
-    """The process is cut off and runs on; another one of its name is about to begin."""
+    """Partition a process and keep it running, so that another process can start under its name."""
     ghost = world.hosts.pop(name)
     world.network.drop_all_of(ghost)
     world.ghosts.append(ghost)
@@ -238,7 +238,7 @@ def _ghost(world: World, name: str) -> Host:
 
 
 def a_former_process_runs_on() -> None:
-    """Rule 27, H21: it holds a lease, and its lock."""
+    """Rule 27, H21: the old process still holds a lease and its lock."""
     with tempfile.TemporaryDirectory() as folder:
         world = a_cluster(observers=1)
         ghost = world.hosts["w0"]
@@ -255,7 +255,7 @@ def a_former_process_runs_on() -> None:
 
 
 def a_new_leader_finds_two_of_one_name() -> None:
-    """Rule 26: the younger one is no proof while the lease of the elder may run."""
+    """Rule 26: a newer incarnation does not prove the older one dead while that one's lease may run."""
     world = a_cluster(observers=1)
     _ghost(world, "w0")
     younger = world.start("w0")
@@ -265,7 +265,7 @@ def a_new_leader_finds_two_of_one_name() -> None:
 
 
 def an_old_removal_surfaces() -> None:
-    """Rule 30, H17: it lay in some queue while the row was wanted again and acknowledged."""
+    """Rule 30, H17: a delayed removal arrives after the row was requested again and acknowledged."""
     world = a_cluster()
     host = world.followers[0]
     world.network.cut(host.name, world.leader.name)
@@ -289,7 +289,7 @@ def an_old_removal_surfaces() -> None:
 
 
 def a_command_of_the_dead_surfaces() -> None:
-    """Rule 30: a row of nobody."""
+    """Rule 30: a dead incarnation must not add a row."""
     world = a_cluster(observers=1)
     dead = world.hosts["w0"]
     dead.want(route("t"))
@@ -302,7 +302,7 @@ def a_command_of_the_dead_surfaces() -> None:
 
 
 def opened_with_an_empty_log() -> None:
-    """Rule 43: it has to hold what the leader's log held."""
+    """Rule 43: a voter must have the leader's log before it may vote again."""
     world = a_cluster(observers=1)
     for number in range(30):
         world.leader.add_route(f"t.{number}")
@@ -316,7 +316,7 @@ def opened_with_an_empty_log() -> None:
 
 
 def asked_for_another_vote_in_the_term_of_its_leader() -> None:
-    """Rule 44: to be opened is to have voted for that leader."""
+    """Rule 44: a restored voter counts as having voted for the leader that restored it."""
     world = a_cluster()
     name = world.followers[0].name
     world.kill(name)
@@ -340,7 +340,7 @@ def asked_for_another_vote_in_the_term_of_its_leader() -> None:
 
 
 def _opening(world: World, **changes: Any) -> Host:
-    """A voter without memory gets an answer that opens somebody, with these changes."""
+    """Send a recovering voter a reply that restores its vote, with these fields changed."""
     name = world.followers[0].name
     world.kill(name)
     new = world.start(name)
@@ -367,13 +367,13 @@ def a_former_life_is_opened() -> None:
 
 
 def opened_by_the_leader_of_another_term() -> None:
-    """Rule 44, H20: in the present term a former life may have voted for somebody else."""
+    """Rule 44, H20: before its restart, the voter may have voted for another node in the current term."""
     world = a_cluster()
     assert _opening(world, term=world.leader.engine.term + 1).engine.recovering
 
 
 def a_vote_arrives_late() -> None:
-    """Rule 45: by then the voter's next life may vote again."""
+    """Rule 45: by the time the vote arrives, the voter may have restarted and voted again."""
     world = a_cluster()
     names = [host.name for host in world.followers]
     world.kill(world.leader.name)
@@ -399,7 +399,7 @@ def a_vote_arrives_late() -> None:
 
 
 def clocks_that_differ_by_all_that_they_may() -> None:
-    """k: a lease on a slow clock is longer than the leader's fast one says."""
+    """The factor k: a lease lasts longer on a slow clock than on the leader's fast one."""
     world = a_cluster(observers=1)
     world.clocks[world.leader.name].run_at(1 + RHO)
     world.clocks["w0"].run_at(1 - RHO)
@@ -412,14 +412,14 @@ def clocks_that_differ_by_all_that_they_may() -> None:
 
 
 def a_node_that_applies_nothing() -> None:
-    """Rule 24: it answers, and would hold up every acknowledgement for ever."""
+    """Rule 24: a node that pings but applies nothing would block all acknowledgements forever."""
     world = a_cluster(observers=1)
     _lose(world, lambda sender, receiver, frame: receiver == "w0" and _has_entries(frame))
     assert acknowledge(world, world.leader, "a.topic") < 2 * K * F + 0.2
 
 
 def somebody_needs_a_snapshot() -> None:
-    """Repair "compaction", D16: the leader does not spin, sending pieces of nothing."""
+    """Repair "compaction", D16: the leader does not send empty pieces in a busy loop."""
     with patch("tests.simulation.clock.CREEP_S", 1e-4):
         world = a_cluster(log_entries_max=20)
         for number in range(60):
@@ -480,7 +480,7 @@ def entries_are_sent_once() -> None:
 
 
 def an_answer_to_a_former_term() -> None:
-    """Repair "answer-term", D3: it says nothing of what the follower has now."""
+    """Repair "answer-term", D3: an answer from an earlier term says nothing about the follower's current log."""
     world = a_cluster()
     term = world.leader.engine.term
     world.leader.engine.step_down()
@@ -517,7 +517,7 @@ def a_deposed_leader_with_a_long_log_of_its_own() -> None:
 
 
 def declared_dead_and_never_suspended_for_long() -> None:
-    """Rule 4: who is dead ends, even if it has not noticed anything."""
+    """Rule 4: a node that was declared dead is fenced, even if it noticed no problem."""
     world = a_cluster(observers=1)
     host = world.hosts["w0"]
     owner = host.ledger.owner
@@ -529,7 +529,7 @@ def declared_dead_and_never_suspended_for_long() -> None:
 
 
 def rows_of_the_dead() -> None:
-    """Rule 28: they go in the same entry."""
+    """Rule 28: the entry that declares a node dead also removes its rows."""
     world = a_cluster(observers=1)
     acknowledge(world, world.hosts["w0"], "a.topic")
     world.kill("w0")
@@ -538,7 +538,7 @@ def rows_of_the_dead() -> None:
 
 
 def a_majority_restarts() -> None:
-    """Rule 51: it waits for a leader that it may not have heard of yet, and for leases of before."""
+    """Rule 51: a restarted majority waits for a possible leader, and for old leases to expire."""
     world = a_cluster()
     names, old = [host.name for host in world.followers], world.leader.cluster
     for name in names:
@@ -550,7 +550,7 @@ def a_majority_restarts() -> None:
 
 
 def nobody_pledges() -> None:
-    """Rule 53: a cluster of one voter is none."""
+    """Rule 53: a founder needs the pledges of a majority."""
     world = World(3)
     _lose(world, lambda sender, receiver, frame: isinstance(frame, Found))
     world.run(2.0)
@@ -558,7 +558,7 @@ def nobody_pledges() -> None:
 
 
 def the_log_is_sent_again() -> None:
-    """Repair "known", D1, D2: messages that repeat the beginning of a follower's log cut nothing off."""
+    """Repair "known", D1, D2: a repeated message does not truncate the follower's log."""
     world = a_cluster(batch_bytes_max=400)
     leader, follower = world.leader, world.followers[0]
     shortest = [0]
@@ -573,7 +573,7 @@ def the_log_is_sent_again() -> None:
 
 
 def _repeat(leader: Host, follower: Host) -> None:
-    """The leader's message of before arrives once more, as after a connection broke with answers under way."""
+    """Deliver an earlier AppendEntries again, as after a connection that broke with answers in flight."""
     log = follower.engine.entries()
     first, second = log[2], log[3]
     append = Append(leader.engine.term, leader.engine.committed, first[1], first[2], (second,))

@@ -1,6 +1,6 @@
-"""Ledgers and rows of several nodes in one process, on a virtual clock, over seeded links; and what must never happen.
+"""Simulate the ledgers of several nodes in one process, with a virtual clock and seeded links.
 
-One seed gives one run, whatever PYTHONHASHSEED is.
+A seed always gives the same run, regardless of PYTHONHASHSEED.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def registration(procedure: str) -> RowKey:
 
 
 class HostClock:
-    """A process's clock: while it is stopped its timers wait."""
+    """A process's clock. Its timers wait while the process is paused."""
 
     def __init__(self, host: Host, machine: SkewedClock) -> None:
         self._host, self._machine = host, machine
@@ -47,7 +47,7 @@ class HostClock:
 
 
 class WatchedMachine(Machine):
-    """The machine; every entry it applies is compared with what others applied there."""
+    """A state machine that compares each applied entry with what other nodes applied at that index."""
 
     def __init__(self, host: Host) -> None:
         super().__init__(host.counters)
@@ -68,7 +68,7 @@ class WatchedMachine(Machine):
 
 
 class Want:
-    """A client's wish: one row; `stands` and `refused` are the answers."""
+    """A client's request for one route or registration. It receives the reconciler's answer."""
 
     def __init__(self, host: Host, key: RowKey, session: int) -> None:
         self.host, self.key, self.session = host, key, session
@@ -103,7 +103,7 @@ class SimulatedIncarnationLog:
 
 
 class Host:
-    """One process: a ledger, its rows, what it told, and whether it runs."""
+    """A simulated process with a ledger and a reconciler. It records the ledger's notifications."""
 
     def __init__(self, world: World, name: str, options: dict[str, Any]) -> None:
         self.world, self.name = world, name
@@ -118,7 +118,9 @@ class Host:
         self.refusals = 0
         self.wants: dict[RowKey, Want] = {}
         self.knowledge = Knowledge()
-        self.on_wake: Callable[[Host], None] | None = None  # clients, between whatever else waited
+        self.on_wake: Callable[[Host], None] | None = (
+            None  # runs client operations among the events that waited during a pause
+        )
         self.ledger = RaftLedger(
             name=name,
             voters=world.voters,
@@ -154,7 +156,7 @@ class Host:
             call(*args)
 
     def wake(self) -> None:
-        """SIGCONT. Timers, clients and what peers sent meanwhile come in any order; that of one peer in its own."""
+        """Resume the process. Timers, clients and peers run in random order, but each peer's messages stay in order."""
         self.stopped = False
         held, self._held = self._held, []
         chance = self.world.chance
@@ -174,27 +176,27 @@ class Host:
     # ---- clients
 
     def want(self, key: RowKey) -> None:
-        """SUBSCRIBE or REGISTER, unless this node has it already."""
+        """Subscribe or register, unless this node already has."""
         if key not in self.wants:
             self.world.sessions += 1
             want = self.wants[key] = Want(self, key, self.world.sessions)
             self.rows.want(want.row, SUBSCRIBERS if key.table == ROUTES else RegistrationTerms(), want)
 
     def withdraw(self, key: RowKey) -> None:
-        """UNSUBSCRIBE or UNREGISTER."""
+        """Unsubscribe or unregister."""
         want = self.wants.pop(key, None)
         if want:
             self.world.invariants.forget(want)
             self.rows.withdraw(want.row)
 
     def join(self, key: RowKey) -> None:
-        """A later subscriber is answered at once if the row stands (rule 23)."""
+        """Simulate a further subscriber, which is acknowledged at once if the row is in the tables (rule 23)."""
         want = self.wants.get(key)
         if want and want.acknowledged and self.rows.standing(key):
             self.world.invariants.check_rows(key)
 
     def publish(self) -> None:
-        """Something is routed by this node's tables at this instant."""
+        """Simulate routing a message with this node's tables at this instant."""
         self.world.invariants.check_host(self)
 
     def add_route(self, topic: str) -> None:
@@ -240,7 +242,7 @@ class Host:
 
     @property
     def waiting(self) -> set[str]:
-        """What was asked for and is neither acknowledged nor refused."""
+        """The URIs of requests that are neither acknowledged nor refused."""
         return {key.uri for key, want in self.wants.items() if not want.acknowledged}
 
     @property
@@ -261,11 +263,11 @@ class Host:
 
     @property
     def remembers(self) -> bool:
-        """Whether it counts for a majority of its cluster."""
+        """True if this node counts towards a quorum of its cluster."""
         return self.alive and self.member is not None and self.name in self.world.voters and not self.engine.recovering
 
     def is_bound_to(self, cluster: int) -> bool:
-        """Whether it counts for a majority of this cluster, or will when it hears that it was founded."""
+        """Return True if this node counts towards a quorum of the cluster, or is pledged to it."""
         bootstrap = self.ledger._bootstrap
         pledged = bootstrap is not None and bootstrap.recovering and bootstrap.pledge == cluster
         return pledged or (self.remembers and self.cluster == cluster)
@@ -274,7 +276,7 @@ class Host:
         return [change.owner for change in self.changes if isinstance(change, NodeGone)]
 
     def knows(self) -> Any:
-        """What it tells with a message, unasked: who lived when (invariant 8)."""
+        """Return what this node knows about live voters. The network attaches it to each message (invariant 8)."""
         return self.knowledge.told(self)
 
     def learn(self, knowledge: Any) -> None:
@@ -282,7 +284,7 @@ class Host:
 
 
 class World:
-    """The nodes, their network and the checkers. Violations are noted: ledgers swallow exceptions of callbacks."""
+    """The nodes, their network and the checks. Violations are recorded, because ledgers catch exceptions."""
 
     def __init__(
         self,
@@ -294,7 +296,7 @@ class World:
         drift: float = 0.0,
         **options: Any,
     ) -> None:
-        """`drift`: how far clocks may differ from time in their rate; then they also differ in what they show."""
+        """`drift` is the largest rate error of a node's clock. If it is set, the clocks also get random offsets."""
         self.chance = random.Random(seed)
         self.clock = VirtualClock()
         self.network = Network(self.clock, self.chance)
@@ -303,7 +305,7 @@ class World:
         self.drift = drift
         self.clocks: dict[str, SkewedClock] = {}  # by machine: it outlives processes
         self.hosts: dict[str, Host] = {}
-        self.ghosts: list[Host] = []  # processes that run on, cut off, while another one has their name
+        self.ghosts: list[Host] = []  # partitioned processes that still run while a new one has their name
         self.certified = certified
         self.incarnations: dict[str, list[int]] = {}  # by name, as a process finds them in its run directory
         self.invariants = Invariants(self)
@@ -367,29 +369,29 @@ class World:
         return [host for host in self.alive if host is not self.leader]
 
     def has_memory(self) -> bool:
-        """Whether a majority of the voters remembers one cluster: then nothing has to be founded."""
+        """Return True if a majority of the voters has the state of one cluster, so that no new cluster is needed."""
         clusters = [host.cluster for host in self.alive if host.remembers]
         return any(2 * clusters.count(cluster) > len(self.voters) for cluster in clusters)
 
     def commands(self) -> list[bytes]:
-        """All commands that anybody applied, by index."""
+        """Return all commands that any node has applied, in log order."""
         return self.invariants.commands()
 
     def acknowledged(self, want: Want) -> None:
-        """SUBSCRIBED or REGISTERED is sent."""
+        """Record that a node sends SUBSCRIBED or REGISTERED."""
         self.acknowledgements += 1
         self.trace.append(f"{self.clock.time:.4f} {want.host.name} {want.key.uri} stands")
         self.invariants.acknowledged(want)
 
     def check_equal_tables(self) -> None:
-        """After healing: everybody in the same state."""
+        """Check that all nodes have the same tables."""
         states = {host.member.machine.digest() for host in self.alive}
         assert len(states) == 1, [host.ledger.status() for host in self.alive]
         self.invariants.check_rows()
         assert not self.violations, "\n".join(self.violations)
 
     def check_rest(self) -> None:
-        """A while after healing: each node's rows in the tables are those that it wants, and it was told so."""
+        """Check that each node's rows in the tables are exactly the requested ones, and are all acknowledged."""
         for host in self.alive:
             owner, tables = host.ledger.owner, host.ledger.tables
             assert _owners(tables) <= set(tables.up), f"{host.name} has rows of the dead"
@@ -400,6 +402,6 @@ class World:
 
 
 def _owners(tables: Any) -> set[Owner]:
-    """Whose rows there are."""
+    """Return the owners of all routes and registrations."""
     routes = {owner for index in tables.routes.values() for row in index for owner in row.owners}
     return routes | {each.owner for index in tables.registrations.values() for row in index for each in row.callees}

@@ -1,4 +1,4 @@
-"""Run seeds and tell what they found: `python -m tests.simulation.nodes --seed 7 --voters 5`."""
+"""Run seeds of the node simulation and print the results: `python -m tests.simulation.nodes --seed 7 --voters 5`."""
 
 from __future__ import annotations
 

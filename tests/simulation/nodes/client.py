@@ -1,4 +1,4 @@
-"""A WAMP client of the simulation: it does one thing when told, and writes down all that it does and sees."""
+"""A simulated WAMP client that performs operations on request, and records everything in the history."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ _REVOCABLE_ROLES = {
 _TAKEN = {
     35: ("subscribe", "subscription"),
     67: ("register", "registration"),
-}  # UNSUBSCRIBED, UNREGISTERED without asking
+}  # unsolicited UNSUBSCRIBED and UNREGISTERED
 
 
 class Client:
-    """On a machine of its own; knows the addresses of all nodes, and reconnects to the next one, unless told not to.
+    """A client on its own machine. It knows all nodes, and fails over to the next one if `reconnects` is set.
 
-    In another realm than the test's all topics and procedures are recorded with the realm before them.
+    Outside the default realm, it records topics and procedures with the realm name as a prefix.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class Client:
         self.process = Process(network.timeline, chance, name)
         self.nodes = nodes
         self.realm, self.port, self.role = REALM, 8080, ""
-        self.revocable = False  # wants to be told what is taken from it
+        self.revocable = False  # announces support for revocation
         self.reconnects = True
         self.answers: Callable[[Client, h.Invocation], None] = Client.answer
         self.joined: Callable[[Client], None] = lambda client: None
@@ -108,7 +108,7 @@ class Client:
             self._close_session(h.LOST, h.SENT_AWAY if protocol.sent_away else "")
 
     def _close_session(self, cause: str, reason: str = "") -> None:
-        """What did not come until now never comes."""
+        """Drop all session state after the connection has closed, and schedule a reconnect."""
         self._protocol = None
         self._join = None
         self._pending.clear()
@@ -123,7 +123,7 @@ class Client:
             self._reactor.callLater(self._chance.uniform(0.02, 0.5), self.connect)
 
     def leave(self) -> None:
-        """GOODBYE; the end of the session is now, whatever comes."""
+        """Send GOODBYE, and record the session as ended without waiting for the reply."""
         if self.session and self._protocol is not None:
             self._protocol.send([6, {}, "wamp.close.normal"])
             self._invoke("leave")
@@ -141,14 +141,14 @@ class Client:
         return ending
 
     def drop(self) -> None:
-        """Close without a word."""
+        """Abort the connection without GOODBYE."""
         if self._protocol is not None:
             if self.session:
                 self._end_session(h.VANISHED)
             self._protocol.transport.abortConnection()
 
     def vanish(self, power: bool) -> None:
-        """The client's process or machine is gone for good."""
+        """Kill the client's process, or power off its machine."""
         if self.session:
             self._end_session(h.VANISHED)
         if power:
@@ -157,7 +157,7 @@ class Client:
             self._network.kill(self.process)
 
     def stop_reading(self) -> None:
-        """From now on nothing is read, and the socket stays open."""
+        """Stop reading, but keep the socket open."""
         if self._protocol is not None:
             if self.session:
                 ending = self._end_session(h.VANISHED)
@@ -168,7 +168,7 @@ class Client:
         ending.held_until = self._timeline.time
 
     def finish(self) -> None:
-        """The test is over: the session ends, and there is no other."""
+        """End the session at the end of the test, and don't reconnect."""
         self.reconnects = False
         self.process.enter(self._finish)
 
@@ -225,7 +225,7 @@ class Client:
         return operation
 
     def bequeath(self) -> h.Operation:
-        """Leave a testament."""
+        """Add a testament."""
         number = self._next_number("bequeath")
         operation = self._request_of(48, "bequeath", number=number)
         scope = "detached" if number == 1 else "destroyed"  # so that their order is that of their numbers
@@ -240,7 +240,7 @@ class Client:
         return operation
 
     def answer(self, invocation: h.Invocation, error: bool = False) -> None:
-        """YIELD, or ERROR."""
+        """Answer an invocation with YIELD or ERROR."""
         if invocation.session != self.session or invocation.answered is not None:
             return
         invocation.answered = self._timeline.time
@@ -271,7 +271,7 @@ class Client:
         assert self._protocol is not None, "no session"
         self._protocol.send(message)
 
-    # ---- what comes
+    # ---- incoming messages
 
     def _received(self, protocol: ClientProtocol, message: list[Any]) -> None:
         if protocol is not self._protocol:
@@ -334,7 +334,7 @@ class Client:
             self.registrations[uri] = operation.id
 
     def _taken(self, op: str, kind: str, details: dict[str, Any]) -> None:
-        """The router has taken it away."""
+        """Record that the router revoked a subscription or registration."""
         match, uri = self._had[op, details[kind]]
         if op == "subscribe":
             self.subscriptions.pop((match, uri), None)
@@ -375,16 +375,16 @@ class Client:
         self.answers(self, invocation)
 
     def asked(self, op: str, uri: str, match: str = "exact") -> bool:
-        """Whether such an operation waits for its answer."""
+        """Return True if such an operation is waiting for its answer."""
         waiting = (each for each in self._pending.values() if each.returned is None)
         return any((each.op, each.uri, each.match) == (op, self._full(uri), match) for each in waiting)
 
     def later(self, delay_s: float, call: Callable[[], None]) -> None:
-        """In a later turn of this client."""
+        """Run `call` in this client's process after a delay."""
         self._reactor.callLater(delay_s, call)
 
     def busy(self) -> int:
-        """Operations that wait for their answer."""
+        """Return the number of operations that are waiting for an answer."""
         return sum(1 for operation in self._pending.values() if operation.returned is None)
 
 

@@ -1,7 +1,7 @@
-"""The configuration file of a simulated node, in editions: what clients may do, and which roles there are.
+"""Versions ("editions") of a simulated node's configuration file, which differ in permissions and roles.
 
-Plain runs have one realm, one role and one port. Where operators are at work there are also realms by a template, and a
-role that may not send fast, at a port of its own.
+Plain runs have one realm, one role and one port. Runs with operators add a realm template, and a rate-limited role on
+its own port.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from tests.simulation.nodes.client import REALM
 
 HASTY = "hasty"
 HASTY_PORT = 8081
-LINGER_S = 1.0  # of a realm by the template that is empty
+LINGER_S = 1.0  # how long an empty templated realm stays open
 _ALL: dict[str, Any] = {"call": True, "register": True, "publish": True, "subscribe": True}
 _EVERYTHING = {"uri": "", "match": "prefix", "allow": _ALL}
 _ROUTER = {"uri": "wamp.", "match": "prefix", "allow": {"call": True, "subscribe": True}}  # also to kill
@@ -22,14 +22,14 @@ _ROUTER = {"uri": "wamp.", "match": "prefix", "allow": {"call": True, "subscribe
 
 @dataclass(frozen=True)
 class Edition:
-    """What a file says that another one does not, as in `history.Reload`."""
+    """The settings that vary between configuration files. `history.Reload` explains the fields."""
 
     denied: tuple[tuple[str, str], ...] = ()
     roles: tuple[str, ...] = ()
     paced: bool = True
 
     def sections(self, operated: bool) -> dict[str, Any]:
-        """The part of the settings that is about clients."""
+        """Return the realm and listener sections of the configuration."""
         roles = [self._role("anonymous")]
         if not operated:
             return {"realms": [{"name": REALM, "roles": roles}], "listeners": [_listener(8080, "anonymous")]}

@@ -1,4 +1,4 @@
-"""What is done to nodes, links and clients, at random moments, from the world's seed; each is written down."""
+"""Inject random faults into nodes, links and clients, and record each in the history."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ PAUSE_S = (0.2, 30.0)
 
 
 class Faults:
-    """`rate` faults per second among `kinds`, until `stop`."""
+    """Injects `rate` faults per second, chosen from `kinds`, until `heal` is called."""
 
     def __init__(self, world: World, load: Load, *, kinds: tuple[str, ...] = EVERYTHING, rate: float = 0.7) -> None:
         self.world, self.load, self.kinds, self.rate = world, load, kinds, rate
         self._chance = world.chance
         self._active = True
-        self._open: dict[str, tuple[h.Fault, Callable[[], None]]] = {}  # name -> what lasts, and how it ends
+        self._open: dict[str, tuple[h.Fault, Callable[[], None]]] = {}  # name -> (active fault, function that ends it)
         self.count = 0
         self._next()
 
@@ -39,7 +39,7 @@ class Faults:
             self._next()
 
     def heal(self) -> None:
-        """No new fault, and the end of all that last."""
+        """Stop injecting faults, and end all active ones."""
         self._active = False
         for name in list(self._open):
             self._end(name)
@@ -56,7 +56,7 @@ class Faults:
         links: Iterable[tuple[str, str]] = (),
         clients: Iterable[str] = (),
     ) -> str:
-        """Note a fault that ends by itself after so long, or by `heal`."""
+        """Record a fault that ends after `seconds`, or when `heal` is called."""
         self.count += 1
         name = f"{kind} {self.count}"
         now = self.world.timeline.time
@@ -76,7 +76,7 @@ class Faults:
         end()
 
     def _between(self, least: float, most: float) -> float:
-        """Small ones as often as large ones."""
+        """Return a log-uniform random number, so that small values are as likely as large ones."""
         return least * (most / least) ** self._chance.random()
 
     # ---- links
@@ -150,7 +150,7 @@ class Faults:
             self._begin("stop", self._between(*PAUSE_S), lambda: self.world.wake(name), nodes=[name])
 
     def _freeze(self) -> None:
-        """The whole machine stands still: nothing arrives at its kernel either."""
+        """Freeze a whole machine, so that not even its kernel receives anything."""
         if not self._runs():
             return
         name = self._chance.choice(self._runs())
@@ -177,7 +177,7 @@ class Faults:
         self._begin("slow", self._between(0.5, 5.0), restore, nodes=[host.name])
 
     def _restart(self, name: str, *, moved: bool = False) -> None:
-        """The process ends, by a signal or with its machine, and begins again without memory."""
+        """Kill a node or power off its machine, then restart it with empty state."""
         if not self.world.hosts[name].process.alive or not self._active:
             return
         power = self._chance.random() < 0.4
@@ -215,7 +215,7 @@ class Faults:
             at += self._chance.uniform(0.5, 4.0)
 
     def _restart_clean(self) -> None:
-        """SIGTERM, and a new process once the old one has ended."""
+        """Shut a node down cleanly, and restart it once the old process has ended."""
         names = [name for name in self._runs() if name not in self._stopping()]
         if not names:
             return
@@ -226,7 +226,7 @@ class Faults:
         def start() -> None:
             if host.gone:
                 self.world.start(name, certified=certified)
-            elif host.process.alive:  # it takes its time; if it was killed meanwhile, whoever did that starts it
+            elif host.process.alive:  # still shutting down; if another fault killed it, that fault restarts it
                 self._begin("leave", 0.5, start, nodes=[name])
 
         host.stop()
@@ -249,7 +249,7 @@ class Faults:
         self._begin("stop", self._between(0.2, 10.0), client.process.wake, clients=[client.name])
 
     def _client_unread(self) -> None:
-        """It never reads again; another one comes."""
+        """Make a client stop reading permanently, and add a new client."""
         client = self._chance.choice(self.load.clients)
         client.reconnects = False
         client.stop_reading()

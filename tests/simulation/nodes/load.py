@@ -1,4 +1,4 @@
-"""Clients that do a bit of everything, at random moments, from the world's seed."""
+"""Generate random client operations from the world's seed."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ TOPICS = ("t.a", "t.b", "t.a.x", "t.b.x")
 PATTERNS = (*(("exact", topic) for topic in TOPICS), ("prefix", "t."), ("prefix", "t.a"), ("wildcard", "t..x"))
 PROCEDURES = ("p.a", "p.b", "p.c")
 SHARED = {f"s.{policy}": policy for policy in ("first", "last", "roundrobin", "random")}  # procedure -> policy
-BUSY_MAX = 30  # operations of one client that wait for an answer
+BUSY_MAX = 30  # pending operations per client
 FILLER_BYTES = 4000
 _MIX: tuple[tuple[str, float], ...] = (
     ("publish", 0.46),
@@ -29,9 +29,9 @@ _MIX: tuple[tuple[str, float], ...] = (
 
 
 class Load:
-    """`clients` of them, `rate` operations per second in all.
+    """Runs `clients` clients with a total of `rate` operations per second.
 
-    If it `keeps`, half of all events are to be retained; if it `shares`, most procedures have several callees.
+    With `keeps`, half of the events are retained. With `shares`, most procedures have several callees.
     """
 
     def __init__(self, world: World, *, clients: int, rate: float, keeps: bool = False, shares: bool = False) -> None:
@@ -46,11 +46,11 @@ class Load:
 
     @property
     def clients(self) -> list[Client]:
-        """Those of this load who live, oldest first."""
+        """This load's active clients, oldest first."""
         return [client for client in self._all if client.process.alive and client.reconnects]
 
     def newcomer(self, node: str = "") -> Client:
-        """One client more, that connects at once."""
+        """Add a client, which connects immediately."""
         client = self.world.client(f"c{len(self._all) + 1}", node=node or self._chance.choice(self.world.names))
         self._all.append(client)
         client.answers = self._answer
@@ -62,7 +62,7 @@ class Load:
         self._active = False
 
     def _joined(self, client: Client) -> None:
-        """Who is back wants its subscriptions back, as real clients do."""
+        """Subscribe and register after each join, as real clients do."""
         for match, topic in self._chance.sample(PATTERNS, 2):
             client.subscribe(topic, match, retained=self._keep())
         if self._chance.random() < 0.5:
@@ -83,7 +83,7 @@ class Load:
         client.process.enter(self._if_open, client, act)
 
     def _if_open(self, client: Client, act: Callable[[Client], None]) -> None:
-        """A client that was stopped may have lost its session meanwhile."""
+        """Run the operation unless the client lost its session while it was paused."""
         if client.session:
             act(client)
 
@@ -93,7 +93,7 @@ class Load:
         client.publish(self._chance.choice(TOPICS), acknowledge=self._chance.random() < 0.5, retain=self._keep())
 
     def _burst(self, client: Client) -> None:
-        """More than a slow reader can take at once."""
+        """Publish more than a slow subscriber can take at once."""
         topic = self._chance.choice(TOPICS)
         for _ in range(self._chance.randint(5, 30)):
             client.publish(topic, filler="x" * FILLER_BYTES, retain=self._keep())
@@ -144,12 +144,12 @@ class Load:
         answer = functools.partial(client.answer, invocation, error=draw < 0.1)
         if draw < 0.5:
             answer()
-        elif draw < 0.98:  # and the rest never
+        elif draw < 0.98:  # the remaining 2 % are never answered
             client.later(self._chance.uniform(0.01, 3.0), answer)
 
 
 class Watchers:
-    """One client at each node that wants to know who comes and goes."""
+    """One client per node that subscribes to joins, leaves and testaments."""
 
     def __init__(self, world: World) -> None:
         self.clients = [world.client(f"watcher-{name}", node=name) for name in world.names]

@@ -1,4 +1,4 @@
-"""Clients that watch and ask the meta API, and what must be true of what they were told."""
+"""Clients that use the meta API, and checks of the events and answers that they get."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ Told = tuple[str, list[Any]]  # topic without `wamp.`, and arguments
 
 
 class Watcher(Client):
-    """Hears every meta event, and asks."""
+    """A client that subscribes to all meta events and calls meta procedures."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         self.reconnects = False
         self.joined = Watcher.watch
         self.heard: list[Told] = []
-        self._due: set[int] = set()  # requests of questions
-        self._answers: dict[int, Any] = {}  # request -> what came
+        self._due: set[int] = set()  # request ids of meta calls
+        self._answers: dict[int, Any] = {}  # request id -> answer
 
     def watch(self) -> None:
         self.heard.clear()
@@ -39,7 +39,7 @@ class Watcher(Client):
         return len(self.subscriptions) == 1 + len(TOPICS)
 
     def ask(self, world: World, procedure: str, *args: Any) -> Any:
-        """The one positional result of a call, which must be complete; or the URI of the error."""
+        """Call a procedure, and return its single positional result, or the error URI."""
         request: list[int] = []
         self.process.enter(self._ask, request, procedure, args)
         assert world.run(ANSWER_S, lambda: bool(request) and request[0] in self._answers), f"{procedure} at {self.node}"
@@ -56,7 +56,7 @@ class Watcher(Client):
         if protocol is self._protocol and self.session:
             if code == EVENT:
                 topic = next(topic for (_, topic), each in self.subscriptions.items() if each == message[1])
-                if topic == GAP:  # what it knew is worth nothing any more
+                if topic == GAP:  # the earlier events are incomplete now
                     self.heard.clear()
                 else:
                     self.heard.append((topic.removeprefix("wamp."), message[4]))
@@ -71,7 +71,7 @@ class Watcher(Client):
 
 
 def answers(world: World, watcher: Watcher) -> dict[str, Any]:
-    """All that a node answers, at rest."""
+    """Query a node's sessions, subscriptions and registrations while the cluster is idle."""
     seen: dict[str, Any] = {"sessions": sorted(watcher.ask(world, "wamp.session.list"))}
     for kind, members in (("subscription", "subscribers"), ("registration", "callees")):
         lists = watcher.ask(world, f"wamp.{kind}.list")
@@ -88,7 +88,7 @@ def answers(world: World, watcher: Watcher) -> dict[str, Any]:
 
 
 def expected(world: World) -> dict[str, Any]:
-    """The same, as the clients know it: ids and members."""
+    """Return the sessions, subscriptions and registrations that the clients themselves know of."""
     clients = [client for client in world.clients.values() if client.session]
     seen: dict[str, Any] = {"sessions": sorted(client.session for client in clients)}
     subscriptions: dict[int, list[int]] = defaultdict(list)
@@ -104,7 +104,7 @@ def expected(world: World) -> dict[str, Any]:
 
 
 def check_lives(told: list[Told]) -> None:
-    """Each event once, and in an order that makes sense: created, members come and go, deleted."""
+    """Check that each object's meta events come once and in order: creation, member changes, deletion."""
     lives: dict[tuple[str, int], list[Told]] = defaultdict(list)
     for topic, args in told:
         kind, _, name = topic.partition(".")
@@ -124,7 +124,7 @@ def check_lives(told: list[Told]) -> None:
 
 
 def _check_members(kind: str, each: int, life: list[Told]) -> None:
-    """Gained and lost by turns; who had it before anybody listened may lose it first."""
+    """Check that a session's add and remove events alternate. A member from before the watch may start with removal."""
     created, gained, lost, _ = LIVES[kind]
     latest: dict[int, str] = {}
     for name, args in life:

@@ -1,7 +1,7 @@
-"""The network between machines: for each direction of each pair its own delay, cuts and retransmissions.
+"""The simulated network. Each direction between two machines has its own delay, cuts and retransmissions.
 
-Nothing that TCP carries is lost by a cut: the kernel sends it again when the cut has ended, unless the connection has
-been given up meanwhile. What is lost for good is lost with a machine or with a connection.
+A cut loses no TCP data: the kernel resends it afterwards, unless the connection has been closed meanwhile. Data is lost
+only together with a machine or a connection.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Path:
 
     delay_s: tuple[float, float] = LAN_S
     cuts: dict[str, float] = field(default_factory=dict)  # why it is cut -> since when
-    held: list[tuple[Any, ...]] = field(default_factory=list)  # segments that wait for its end, in order
+    held: list[tuple[Any, ...]] = field(default_factory=list)  # segments held back by a cut, in order
 
 
 class Network:
@@ -36,20 +36,22 @@ class Network:
     def __init__(self, timeline: Timeline, chance: random.Random) -> None:
         self.timeline, self.chance = timeline, chance
         self.window_bytes = 128 * 1024  # of each direction of a connection: kernel buffers at both ends
-        self.split = 0.1  # how often a read gets only a part of what is there
+        self.split = 0.1  # probability that a read returns only part of the data
         self.off_machines: dict[str, None] = {}
         self.addresses: dict[str, str] = {}  # machine -> address
-        self.ports: dict[tuple[str, int], Port] = {}  # (machine, port) -> who listens
+        self.ports: dict[tuple[str, int], Port] = {}  # (machine, port) -> listening port
         self.sockets: dict[Socket, None] = {}  # open ends, oldest first
         self._paths: dict[tuple[str, str], Path] = {}
-        self._unanswered: dict[str, dict[Socket, None]] = {}  # machine that is off -> ends whose bytes it did not take
+        self._unanswered: dict[
+            str, dict[Socket, None]
+        ] = {}  # powered-off machine -> sockets with unacknowledged data for it
         self._last_port = 40000
         self._last_address = 0
 
     # ---- machines
 
     def boot(self, name: str, new_address: bool = False) -> None:
-        """The machine is on; connections of its former life are refused when somebody sends on them."""
+        """Power on a machine. It resets connections from before its reboot when a peer sends on them."""
         self.off_machines.pop(name, None)
         if new_address or name not in self.addresses:
             self._last_address += 1
@@ -58,7 +60,7 @@ class Network:
             self.timeline.after(self.chance.uniform(*RETRANSMISSION_S), socket.refused)
 
     def power_off(self, process: Process) -> None:
-        """Power loss: no FIN, no RST, and what was under way is gone."""
+        """Power off a machine. It sends no FIN or RST, and its data in flight is lost."""
         process.end()
         self.off_machines[process.name] = None
         self._close_ports(process.name)
@@ -84,7 +86,7 @@ class Network:
         return self._last_port
 
     def machine_at(self, address: str) -> str:
-        """Who has this address or name; empty if nobody."""
+        """Return the machine with this address or name, or an empty string."""
         for name, given in self.addresses.items():
             if address in (given, name):
                 return name
@@ -99,16 +101,16 @@ class Network:
         return found
 
     def reaches(self, source: str, target: str) -> bool:
-        """Whether a segment would arrive."""
+        """Return True if a segment from `source` would reach `target`."""
         return target not in self.off_machines and not self.path(source, target).cuts
 
     def cut(self, why: str, links: Iterable[tuple[str, str]]) -> None:
-        """Nothing gets through from the one to the other; `why` names the cut, to heal it."""
+        """Block these (source, target) paths. `why` names the cut for `heal`."""
         for source, target in links:
             self.path(source, target).cuts[why] = self.timeline.time
 
     def heal(self, why: str) -> None:
-        """That cut ends; what waits is sent again, each connection in its order."""
+        """End the named cut, and resend the held segments, in order within each connection."""
         for path in self._paths.values():
             since = path.cuts.pop(why, None)
             if since is not None and not path.cuts:
@@ -119,7 +121,7 @@ class Network:
             self.heal(why)
 
     def _send_again(self, path: Path, cut_s: float) -> None:
-        """The kernel's pause between two attempts has grown with the length of the cut."""
+        """Resend a path's held segments. The retransmission delay grows with the length of the cut."""
         held, path.held = path.held, []
         delays: dict[Socket, float] = {}
         for socket, kind, data in held:
@@ -128,20 +130,20 @@ class Network:
             self._schedule(path, socket, kind, data, delays[socket])
 
     def reset_between(self, one: str, two: str) -> None:
-        """Something on the way forgets all connections between two machines: RST to both ends."""
+        """Reset all connections between two machines at both ends, as a firewall might."""
         for socket in list(self.sockets):
             if {socket.here, socket.there} == {one, two}:
                 self.timeline.after(self.chance.uniform(*LAN_S), socket.refused)
 
     def drop_held(self, socket: Socket) -> None:
-        """The connection is given up: its bytes are not sent again."""
+        """Drop the held segments of a closed connection."""
         path = self.path(socket.here, socket.there)
         path.held = [held for held in path.held if held[0] is not socket]
 
     # ---- segments
 
     def segment(self, socket: Socket, kind: str, data: Any = None) -> None:
-        """From this end of a connection to the other."""
+        """Send a segment to the socket's peer."""
         path = self.path(socket.here, socket.there)
         if path.cuts:
             path.held.append((socket, kind, data))
@@ -149,7 +151,7 @@ class Network:
             self._schedule(path, socket, kind, data, 0.0)
 
     def reset(self, socket: Socket) -> None:
-        """RST to the other end; like all that is sent once only, a cut swallows it."""
+        """Send RST to the socket's peer. It is never retransmitted, so a cut loses it."""
         if not self.path(socket.here, socket.there).cuts:
             self.segment(socket, "rst")
 
@@ -167,12 +169,12 @@ class Network:
         elif peer.open:
             peer.arrived(kind, data)
         elif kind not in ("rst", "ack"):
-            self.segment(peer, "rst")  # as an answer it is not sent once only: what it answers is repeated
+            self.segment(peer, "rst")  # unlike other resets, this one is repeated, because its trigger is retransmitted
 
     # ---- connections
 
     def dial(self, connector: Connector, attempt: int = 0) -> None:
-        """SYN, again and again while nothing answers."""
+        """Send SYN, and repeat it until it is answered."""
         if not connector.dialling or connector.answered:
             return
         if attempt < len(SYN_RETRIES_S):
@@ -191,7 +193,7 @@ class Network:
         self.timeline.after(self.chance.uniform(*back.delay_s), self._answered, connector, port)
 
     def _answered(self, connector: Connector, port: Port | None) -> None:
-        """SYN-ACK or RST is here: the client's kernel knows, and both processes will."""
+        """Complete or refuse a connection when the client's kernel gets SYN-ACK or RST."""
         if not connector.dialling or not connector.process.alive:
             return
         if port is None or self.ports.get((port.process.name, port.number)) is not port:

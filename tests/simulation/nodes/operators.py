@@ -1,7 +1,6 @@
-"""What is done on purpose while all goes on: rights change node after node, tenants come and go, some send in bursts.
+"""Planned activity during a run: rolling permission changes, tenants that join and leave, and bursts of messages.
 
-What must hold is in `checkers/rights.py` and `checkers/pace.py`; realms, and who knows whose configuration, are looked
-at by `watch.py`.
+`checkers/rights.py` and `checkers/pace.py` check the results. `watch.py` checks realms and configuration mismatches.
 """
 
 from __future__ import annotations
@@ -23,12 +22,12 @@ DENIALS: tuple[tuple[tuple[str, str], ...], ...] = (
 TENANTS = ("tenants.a", "tenants.b", "tenants.c")
 CHANGES_PER_S = 0.6
 MEETINGS_PER_S = 1.0
-BURSTS_PER_S = 0.5  # of each hasty client
+BURSTS_PER_S = 0.5  # per rate-limited client
 STAY_S = (0.2, 4.0)  # in a tenant's realm
 
 
 class Operators:
-    """At work until `rest`."""
+    """Generates the activity until `rest` is called."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -40,7 +39,7 @@ class Operators:
         self._again(MEETINGS_PER_S, self._meet)
 
     def rest(self) -> None:
-        """No change any more, but for the last one: all nodes are as in the beginning, or all but one."""
+        """Stop, and restore the initial configuration on all nodes, or on all but one."""
         self._active = False
         names = self.world.names
         odd = self._chance.choice(names) if self._chance.random() < 0.5 else ""
@@ -58,7 +57,7 @@ class Operators:
     # ---- rights
 
     def _change(self) -> None:
-        """Another edition for some nodes, or all, one after the other."""
+        """Roll out another configuration to some or all nodes, one after the other."""
         gone = (HASTY,) if self._chance.random() < 0.25 else ()
         edition = Edition(self._chance.choice(DENIALS), gone, paced=self._chance.random() < 0.8)
         names = self._chance.sample(self.world.names, self._chance.randint(1, len(self.world.names)))
@@ -74,7 +73,7 @@ class Operators:
     # ---- tenants
 
     def _meet(self) -> None:
-        """Some join the same realm at the same time, at several nodes, and leave again."""
+        """Let several clients join one templated realm at once on different nodes, and leave again."""
         realm = self._chance.choice(TENANTS)
         for node in self._chance.sample(self.world.names, self._chance.randint(1, 3)):
             self._met += 1
@@ -96,7 +95,7 @@ class Operators:
             client.publish(self._chance.choice(TOPICS), acknowledge=self._chance.random() < 0.5)
             client.call(self._chance.choice(PROCEDURES))
 
-    # ---- those who send faster than they may
+    # ---- rate-limited clients
 
     def _hasty(self, number: int) -> Client:
         client = self.world.client(f"hasty{number}", port=HASTY_PORT, role=HASTY)

@@ -1,4 +1,4 @@
-"""A reactor for one process of the simulation: time, TCP and names, as far as `Node` and clients need them."""
+"""A simulated Twisted reactor for one process, with the timers, TCP and DNS that nodes and clients need."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class DelayedCall:
 
 @implementer(IReactorTime, IReactorTCP, IReactorPluggableNameResolver)
 class SimReactor:
-    """Of one process. Its clock is wrong by a constant rate, and counts from its own beginning."""
+    """The reactor of one process. Its clock has its own origin and a constant rate error."""
 
     def __init__(self, network: Network, process: Process, rate: float = 1.0, origin: float = 0.0) -> None:
         self.network, self.process = network, process
@@ -95,7 +95,7 @@ class SimReactor:
     # ---- IReactorTime
 
     def seconds(self) -> float:
-        timeline = self._timeline  # its `now()`, without the call: nodes read their clock all the time
+        timeline = self._timeline  # inlines `Timeline.now()`, because nodes read their clock very often
         timeline.time = now = timeline.time + CREEP_S
         return self._origin + (now - self._began) * self._rate
 
@@ -113,7 +113,7 @@ class SimReactor:
         return timer
 
     def at(self, time: float, call: Callable[[], None]) -> list[Any]:
-        """Enter the process when its clock shows `time`."""
+        """Run `call` in the process when the process's clock shows `time`."""
         real = self._began + (time - self._origin) / self._rate
         return self._timeline.after(real - self._timeline.time, self._enter_timer, call)
 
@@ -153,12 +153,12 @@ class _Resolution:
         self.name = name
 
     def cancel(self) -> None:
-        """Names are found at once."""
+        """Do nothing, because names resolve immediately."""
 
 
 @implementer(IHostnameResolver)
 class _Names:
-    """DNS: machine names, resolved to the address of this moment."""
+    """Resolves machine names to their current addresses."""
 
     def __init__(self, network: Network) -> None:
         self._network = network

@@ -1,4 +1,4 @@
-"""One seed, one run: configuration, load and faults, then calm, then all that must hold at the end."""
+"""Run one seed: configure a cluster, apply load and faults, let it recover, and check the result."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.simulation.nodes.load import Load, Watchers
 from tests.simulation.nodes.operators import Operators
 from tests.simulation.nodes.world import World
 
-CALM_S = 18.0  # longer than two foundings in a row, and than any checker excuses anything after a fault
+CALM_S = 18.0  # longer than founding a cluster twice, and than any checker's recovery time
 UNDISTURBED_S = 6.0  # enough if there were no faults
 LIVE_S = 5.0  # then every node must serve and acknowledge within this
 STOP_S = 20.0
@@ -26,21 +26,21 @@ TRACE_LINES = 60
 
 @dataclass(frozen=True)
 class Setting:
-    """What a run is besides its seed."""
+    """The parameters of a run, apart from its seed."""
 
     voters: int = 3
     observers: int = 1
     seconds: float = 20.0  # of faults
     rate: float = 40.0  # operations per second
     faults: float = 0.5  # per second, on average; each seed has its own rate
-    kinds: tuple[str, ...] = EVERYTHING  # of everything, each seed has its own selection
+    kinds: tuple[str, ...] = EVERYTHING  # with EVERYTHING, each seed picks its own subset
     keeps: bool = False  # half of all events are retained
     shares: bool = False  # most procedures have several callees
-    operated: bool = False  # rights change, tenants come and go, some send too fast (`operators.py`)
-    small: bool | None = None  # snapshots and queues at small thresholds; None: as the seed says
+    operated: bool = False  # permissions change, tenants come and go, clients send too fast (`operators.py`)
+    small: bool | None = None  # use small limits for snapshots and queues; None lets the seed decide
 
     def command(self, seed: int) -> str:
-        """What repeats the run."""
+        """Return the command line that repeats this run."""
         parts = [f"python -m tests.simulation.nodes --seed {seed}"]
         for field in dataclasses.fields(self):
             value = getattr(self, field.name)
@@ -51,21 +51,21 @@ class Setting:
 
 
 class FoundViolationsError(AssertionError):
-    """A run that broke a promise: what, the command that repeats it, and the trace around the first violation."""
+    """A run broke a promise. The message has the violations, the command to repeat it, and the trace."""
 
     def __init__(self, world: World, command: str) -> None:
-        super().__init__(_told(world, sorted(world.violations), command))
+        super().__init__(_describe(world, sorted(world.violations), command))
         self.world = world
 
 
 def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> World:
-    """Run a seed; raises `FoundViolationsError`. The world is closed, and can be looked at."""
+    """Run a seed and return its closed world for inspection. Raises `FoundViolationsError`."""
     setting = setting or Setting()
-    draw = random.Random(f"setting {seed}")  # of a string, it does not depend on PYTHONHASHSEED
+    draw = random.Random(f"setting {seed}")  # a string seed does not depend on PYTHONHASHSEED
     small = draw.random() < 0.4 if setting.small is None else setting.small
     options = {"log_entries_max": 60, "batch_bytes_max": 4000} if small else {}
     if small and setting.keeps:
-        options = {"log_entries_max": 60, "log_bytes_max": 20_000}  # events that are kept do not fit small batches
+        options = {"log_entries_max": 60, "log_bytes_max": 20_000}  # retained events don't fit into small batches
     with World(seed, setting.voters, setting.observers, **options) as world:
         world.fresh_ids = bool(seed % 2)
         if small:
@@ -74,11 +74,11 @@ def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> W
         world.operated = setting.operated
         world.network.split = draw.choice([0.0, 0.1, 0.5])
         kinds = setting.kinds
-        if kinds == EVERYTHING:  # what never happens leaves room for what then happens undisturbed
+        if kinds == EVERYTHING:  # leaving out some kinds lets the others play out undisturbed
             kinds = tuple(draw.sample(EVERYTHING, draw.randint(2, len(EVERYTHING))))
         chosen = dataclasses.replace(setting, kinds=kinds, faults=setting.faults * draw.choice([0.4, 1.0, 1.6]))
         try:
-            _rage_and_heal(world, chosen, load)
+            _inject_faults_and_recover(world, chosen, load)
             _end(world)
         except Exception as exception:
             if not world.violations:
@@ -93,7 +93,7 @@ def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> W
 
 
 def first_found(setting: Setting, first: int, seeds: Iterable[int]) -> FoundViolationsError | None:
-    """What the first of these seeds finds that finds anything; `first`, which did when last asked, is tried first."""
+    """Return the error of the first seed that finds a violation, or None. `first` is a seed that found one before."""
     for seed in dict.fromkeys((first, *seeds)):
         try:
             run(seed, setting)
@@ -102,7 +102,7 @@ def first_found(setting: Setting, first: int, seeds: Iterable[int]) -> FoundViol
     return None
 
 
-def _rage_and_heal(world: World, setting: Setting, kind: type[Load]) -> None:
+def _inject_faults_and_recover(world: World, setting: Setting, kind: type[Load]) -> None:
     world.start_all(certified=world.chance.random() < 0.5)
     world.until_serving()
     Watchers(world)
@@ -125,7 +125,7 @@ def _rage_and_heal(world: World, setting: Setting, kind: type[Load]) -> None:
 
 
 def _live(world: World) -> None:
-    """Every node serves, and acknowledges what a newcomer asks."""
+    """Check that every node serves, and acknowledges a new client's requests."""
     began = world.timeline.time
     probes = [world.client(f"probe-{name}", node=name, reconnects=False) for name in world.names]
     for client in probes:
@@ -143,7 +143,7 @@ def _live(world: World) -> None:
 
 
 def _agree(world: World) -> None:
-    """Nodes know whose configuration is not theirs, and that all are the same again; tenants have left nothing."""
+    """Check that nodes detect differing configurations and their end, and that no templated realm is left."""
     world.watch.check_config_check()
     for name in [name for name in world.names if world.editions.get(name, PLAIN) != PLAIN]:
         world.reload(name, PLAIN)
@@ -167,7 +167,7 @@ def _not_live(world: World, what: str, probes: list[Client]) -> str:
 
 
 def _end(world: World) -> None:
-    """All leave; nothing may be left, in the tables and in the processes."""
+    """End all sessions and stop all nodes. Check that nothing is left in the tables or the processes."""
     watchers = [client for client in world.clients.values() if client.name.startswith("watcher")]
     for client in [*(each for each in world.clients.values() if each not in watchers), *watchers]:
         if client is watchers[0]:
@@ -192,7 +192,7 @@ def _report(world: World, command: str) -> None:
         raise FoundViolationsError(world, command)
 
 
-def _told(world: World, violations: list[Violation], command: str) -> str:
+def _describe(world: World, violations: list[Violation], command: str) -> str:
     first = violations[0].time
     lines = [str(violation) for violation in violations[:12]]
     if len(violations) > len(lines):

@@ -1,10 +1,9 @@
-"""TCP as Twisted shows it to a process: transports, ports and connectors, over the simulated network.
+"""Twisted's TCP transports, ports and connectors, implemented on the simulated network.
 
-    write() -> Twisted's buffer, without limit -> [window: bytes in flight, and bytes that the peer's process has not
-    read] -> dataReceived(), in pieces of any size
+    write() -> Twisted's unlimited buffer -> TCP window -> dataReceived(), in pieces of any size
 
-A transport pauses its producer while more than 64 KiB are in the buffer, as Twisted does; a peer that does not read, or
-that is stopped, fills the window, and then the buffer.
+The window holds the bytes in flight and the bytes that the peer's process has not read. A peer that is paused or does
+not read fills the window, and then the buffer. As in Twisted, a transport pauses its producer above 64 KiB.
 """
 
 from __future__ import annotations
@@ -25,28 +24,28 @@ from zope.interface import implementer
 from tests.simulation.nodes.network import Network
 from tests.simulation.nodes.timeline import Process
 
-BUFFER_BYTES = 64 * 1024  # Twisted's mark, and its largest read
-PROBE_S = 0.5  # how often a kernel with a closed window asks whether there is room again
+BUFFER_BYTES = 64 * 1024  # Twisted's write buffer threshold, and its largest read
+PROBE_S = 0.5  # interval of zero-window probes
 _DONE, _LOST, _ABORTED = error.ConnectionDone, error.ConnectionLost, error.ConnectionAborted
 
 
 @implementer(ITCPTransport)
 class Socket:
-    """One end of a connection: what the kernel has of it, and Twisted's transport."""
+    """One end of a connection: the kernel's state and Twisted's transport."""
 
     def __init__(self, network: Network, process: Process, dirty: list[Socket], here: tuple[str, int]) -> None:
         self.network, self.process = network, process
         self.here, self.port = here
         self.peer: Socket = self  # set by `pair`
         self.open = True  # in the kernel
-        self.closed: Callable[[], None] = _nothing  # called when it is so no longer
-        self.last_arrival = 0.0  # of what this end has sent
+        self.closed: Callable[[], None] = _nothing  # called when the kernel closes the socket
+        self.last_arrival = 0.0  # arrival time of the last segment that this end sent
         self.used = 0  # bytes of the window towards the peer
-        self.segments = 1  # that have come, as far as anybody has looked
+        self.segments = 1  # received segments, updated only by TCP_INFO
         self.connected, self.disconnecting, self.disconnected = True, False, False
         self.protocol: Any = None
         self.connector: Connector | None = None
-        self._dirty = dirty  # of the process: what it flushes at the end of its turn
+        self._dirty = dirty  # the sockets that the process flushes at the end of its iteration
         self._is_dirty = False
         self._out: deque[bytes] = deque()
         self._out_bytes = 0
@@ -69,7 +68,7 @@ class Socket:
     # ---- the kernel
 
     def arrived(self, kind: str, data: Any) -> None:
-        """A segment of the peer."""
+        """Handle a segment from the peer."""
         if self._in_rst:
             return
         if kind == "data":
@@ -88,7 +87,7 @@ class Socket:
         self._wake_reader()
 
     def refused(self) -> None:
-        """RST came. What was read by nobody is lost or not, as the kernel and the poller please."""
+        """Handle RST. Unread data is kept or lost at random, as with a real kernel."""
         if not self.open:
             return
         self._in_rst = True
@@ -98,18 +97,18 @@ class Socket:
         self._wake_reader()
 
     def has_been_closed(self) -> bool:
-        """Whether FIN or RST has come, behind what is still to be read."""
+        """Return True if FIN or RST has arrived, even if unread data precedes it."""
         return self._in_fin or self._in_rst
 
     def vanish(self) -> None:
-        """The machine lost its power."""
+        """Close the socket silently, because the machine lost power."""
         self.open = False
         self.closed()
         self.network.sockets.pop(self, None)
         self.network.drop_held(self)
 
     def orphaned(self) -> None:
-        """The process was killed; the kernel sends what it has, and closes."""
+        """Close the socket as the kernel does when its process is killed."""
         self._kernel_close(reset=bool(self._in))
 
     def _kernel_close(self, reset: bool) -> None:
@@ -128,7 +127,7 @@ class Socket:
             self.network.segment(self, "fin")
 
     def _push(self) -> None:
-        """Twisted's buffer to the kernel, as far as the window is open."""
+        """Move data from Twisted's buffer to the kernel while the window has room."""
         out, room = self._out, self.network.window_bytes - self.used
         while out and room > 0:
             piece = out.popleft()
@@ -144,7 +143,7 @@ class Socket:
             self.network.timeline.after(PROBE_S, self._probe)
 
     def _probe(self) -> None:
-        """The kernel's question to a peer whose window is closed; one is enough, since it is sent until it arrives."""
+        """Probe a peer whose window is closed. One probe is enough, because it is retransmitted until it arrives."""
         if self.open and self._out and not self.peer.open:
             self.network.segment(self, "probe")
         elif self.open and self._out:
@@ -217,7 +216,7 @@ class Socket:
             self.network.segment(self, "fin")
 
     def flush(self) -> None:
-        """At the end of the process's turn: what it has written goes out."""
+        """Send the written data. Called at the end of the process's event-loop iteration."""
         self._is_dirty = False
         self._writable()
 
@@ -229,7 +228,7 @@ class Socket:
                 self.network.timeline.after(0.0, self.process.enter, _nothing)
 
     def lose(self, reason: Exception) -> None:
-        """The connection is over for the process."""
+        """Close the connection and notify the protocol."""
         if self.disconnected:
             return
         self.disconnected = True
@@ -317,13 +316,13 @@ class Socket:
         return IPv4Address("TCP", self.network.addresses[self.here], self.port)
 
     def setTcpNoDelay(self, enabled: bool) -> None:  # noqa: N802 - Twisted's name
-        """There is no delay here."""
+        """Do nothing: Nagle's algorithm is not simulated."""
 
     def getTcpNoDelay(self) -> bool:  # noqa: N802 - Twisted's name
         return True
 
     def setTcpKeepAlive(self, enabled: bool) -> None:  # noqa: N802 - Twisted's name
-        """Nor keep-alives of the kernel's."""
+        """Do nothing: TCP keep-alive is not simulated."""
 
     def getTcpKeepAlive(self) -> bool:  # noqa: N802 - Twisted's name
         return False
@@ -333,7 +332,7 @@ class Socket:
 
 
 class Kernel:
-    """The system's socket, as far as `transport/liveness.py` asks it: what a probe of this instant finds."""
+    """The part of the kernel socket that `transport/liveness.py` uses. It reports the result of an instant probe."""
 
     family = AF_INET
 
@@ -341,30 +340,30 @@ class Kernel:
         self._end = end
 
     def getsockopt(self, level: int, option: int, size: int) -> bytes:
-        """TCP_INFO: one more segment, or one more acknowledgement that is awaited."""
+        """Return TCP_INFO with one more received segment if the peer answers, or else an unacknowledged one."""
         assert (level, option) == (IPPROTO_TCP, TCP_INFO)
         end, network = self._end, self._end.network
         answered = network.reaches(end.here, end.there) and network.reaches(end.there, end.here)
         if answered and end.peer.open:
             end.segments += 1
         elif end.open:
-            network.segment(end, "probe")  # who has forgotten the connection answers by RST
+            network.segment(end, "probe")  # a peer that no longer has the connection answers with RST
         told = bytearray(size)
         pack_into("=I", told, 24, not (answered and end.peer.open))
         pack_into("=I", told, 140, end.segments)
         return bytes(told)
 
     def setsockopt(self, level: int, option: int, value: int) -> None:
-        """It is asked at every look anyway."""
+        """Do nothing, because every `getsockopt` call probes the peer anyway."""
 
 
 def _nothing() -> None:
-    """Nothing happens, but for the flush at the end of the turn."""
+    """Do nothing. Running this in a process triggers the flush at the end of its iteration."""
 
 
 @implementer(IListeningPort)
 class Port:
-    """Listens; a stopped process's kernel goes on accepting."""
+    """A listening port. The kernel keeps accepting connections while the process is paused."""
 
     def __init__(self, network: Network, process: Process, number: int, factory: Any, dirty: list[Socket]) -> None:
         self.network, self.process, self.number, self.factory, self.dirty = network, process, number, factory, dirty
@@ -384,11 +383,11 @@ class Port:
         return IPv4Address("TCP", self.network.addresses[self.process.name], self.number)
 
     def accept(self, socket: Socket) -> None:
-        """The process learns of a connection that the kernel made."""
+        """Pass a connection that the kernel has accepted to the process."""
         if not socket.open:
             return
         if self.network.ports.get((self.process.name, self.number)) is not self:
-            socket.orphaned()  # what waits to be accepted is reset when the port closes
+            socket.orphaned()  # unaccepted connections are reset when the port closes
             return
         protocol = self.factory.buildProtocol(socket.getPeer())
         if protocol is None:
@@ -401,7 +400,7 @@ class Port:
 
 @implementer(IConnector)
 class Connector:
-    """One attempt to connect, and the connection that it made."""
+    """A connection attempt and its resulting connection."""
 
     def __init__(self, reactor: Any, host: str, port: int, factory: Any, timeout: float) -> None:
         self.network: Network = reactor.network
@@ -455,7 +454,7 @@ class Connector:
         return near, far
 
     def connected(self, socket: Socket) -> None:
-        if not self.dialling:  # given up while its process was stopped
+        if not self.dialling:  # the attempt was abandoned while the process was paused
             socket.orphaned()
             return
         self._settle()

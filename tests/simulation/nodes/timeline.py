@@ -1,4 +1,4 @@
-"""Virtual time of a whole world, and processes that live in it: they pause, are slow, and die."""
+"""Virtual time for a simulated world, and processes that can pause, run slowly and die."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-CREEP_S = 1e-7  # the clock creeps a little at each reading: no loop can wait for a time that never comes
+CREEP_S = 1e-7  # each reading advances the clock a little, so that a busy loop cannot wait forever
 
 Due = list[Any]  # [time, sequence, call or None, arguments]
 
 
 class Timeline:
-    """What happens next, in the order of time; equal times in the order in which they were asked for."""
+    """Runs scheduled calls in time order. Calls with equal times run in the order in which they were scheduled."""
 
     def __init__(self) -> None:
         self.time = 1000.0
         self.steps = 0
-        self.current: Process | None = None  # whose turn it is
+        self.current: Process | None = None  # the process that is running
         self._heap: list[Due] = []
         self._sequence = 0
 
@@ -28,7 +28,7 @@ class Timeline:
         return self.time
 
     def after(self, delay_s: float, call: Callable[..., Any], *args: Any) -> Due:
-        """Call later; to cancel, put None in the place of the call."""
+        """Schedule a call. To cancel it, set the call in the returned list to None."""
         self._sequence += 1
         due: Due = [self.time + delay_s if delay_s > 0 else self.time, self._sequence, call, args]
         heapq.heappush(self._heap, due)
@@ -38,7 +38,7 @@ class Timeline:
         return sum(due[2] is not None for due in self._heap)
 
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
-        """Let time pass; True as soon as `until()` holds, which is asked after each step."""
+        """Advance the time. Stop and return True as soon as `until()` is true after a step."""
         heap, end, pop = self._heap, self.time + seconds, heapq.heappop
         while heap and heap[0][0] <= end:
             at, _, call, args = pop(heap)
@@ -54,15 +54,15 @@ class Timeline:
 
 
 class Process:
-    """A process: turn after turn, unless it is stopped, busy or dead.
+    """A process that handles one event at a time, unless it is paused, busy or dead.
 
-    `failed(exception)` hears of what a turn raised; `turned()` runs at the end of each.
+    `failed` gets any exception that an event raises. The functions in `turned` run after each event.
     """
 
     def __init__(self, timeline: Timeline, chance: random.Random, name: str) -> None:
         self.timeline, self.name = timeline, name
         self.alive, self.stopped = True, False
-        self.cost_s = 0.0  # what a turn takes
+        self.cost_s = 0.0  # processing time per event
         self.failed: Callable[[Exception], None] = _raise
         self.turned: list[Callable[[], None]] = []
         self._chance = chance
@@ -71,7 +71,7 @@ class Process:
         self._draining = False
 
     def enter(self, call: Callable[..., Any], *args: Any, timer: bool = False) -> None:
-        """Something for this process to handle has come: at once, or when it runs again."""
+        """Run `call` in this process now, or as soon as the process can run."""
         if not self.alive:
             return
         if self.timeline.current is self:  # one turn at a time
@@ -83,11 +83,11 @@ class Process:
             self._turn(call, args)
 
     def stop(self) -> None:
-        """SIGSTOP: the machine goes on, the process does not."""
+        """Pause the process, as SIGSTOP does. Its machine keeps running."""
         self.stopped = True
 
     def wake(self) -> None:
-        """SIGCONT: timers that are due and sockets that are ready are handled in any order, timers in their own."""
+        """Resume the process. Due timers keep their order, and socket events are mixed in at random."""
         self.stopped = False
         timers = deque(entry for entry in self._waiting if entry[0])
         others = [entry for entry in self._waiting if not entry[0]]

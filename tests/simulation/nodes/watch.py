@@ -1,4 +1,4 @@
-"""What must never happen inside: the invariants of the protocol (section 4), tables, bounds, leftovers."""
+"""Check the inside of simulated nodes: protocol invariants (section 4), tables, limits and leaked resources."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TRANSPORT_BYTES_MAX = 2 * 1024 * 1024  # Twisted's 64 KiB, one piece of a link's
 
 
 class WatchedMachine(Machine):
-    """The machine; every entry it applies is compared with what others applied there."""
+    """A state machine that compares each applied entry with what other nodes applied at that index."""
 
     def __init__(self, counters: Counters, watch: Watch, host: Host) -> None:
         super().__init__(counters)
@@ -48,7 +48,7 @@ class WatchedMachine(Machine):
 
 
 class Watch:
-    """Looks at all nodes; violations are noted and not raised, since a node would swallow or survive them."""
+    """Checks all nodes. It records violations instead of raising them, because a node would catch the exception."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -61,7 +61,9 @@ class Watch:
         self._claims: dict[int, int] = {}  # cluster -> highest claim
         self._status: dict[str, dict[str, Any]] = {}
         self._open_gaps: dict[tuple[str, str], list[h.Gap]] = {}
-        self.down: dict[tuple[str, str], float] = {}  # (who says so, to whom) -> since when there is no data link
+        self.down: dict[
+            tuple[str, str], float
+        ] = {}  # (reporting node, peer) -> time since which their data link is down
         self._looks = 0
 
     # ---- the log
@@ -94,7 +96,7 @@ class Watch:
         return term
 
     def look(self) -> None:
-        """Invariants 1-3; and one cluster at a time is served (rule 54)."""
+        """Check invariants 1-3, and that only one cluster serves at a time (rule 54)."""
         world = self._world
         statuses = [(host, host.node.ledger.status()) for host in world.hosts.values() if host.running]
         served = {status["cluster"] for _, status in statuses if status["serving"]}
@@ -155,18 +157,18 @@ class Watch:
     # ---- links
 
     def born(self, host: Host) -> None:
-        """A process begins without a link to anybody: until the first one, nothing can be sent at all."""
+        """Record a gap from a new process to every other node, which lasts until their link is up."""
         for name in self._world.names:
             if name != host.name:
                 self.down[host.name, name] = self._world.timeline.time
                 self._gap(host.name, name)
 
     def logged(self, event: dict[str, Any]) -> None:
-        """Between whom messages are lost, as the nodes announce it (P5), and since when the link had been down."""
+        """Record the gaps that nodes announce in their log (P5), and the times at which data links go down and up."""
         process, line = self._world.timeline.current, str(event["log_format"])
         if process is None:
             return
-        if line.startswith("fenced"):  # the incarnation ends, and with it what it has not sent yet
+        if line.startswith("fenced"):  # the incarnation's unsent messages are lost
             for name in self._world.names:
                 if name != process.name:
                     self._gap(process.name, name)
@@ -180,7 +182,7 @@ class Watch:
             self._up(process.name, event["name"])
 
     def _gap(self, source: str, target: str) -> None:
-        """It began when the link went down, and lasts until it is up."""
+        """Record a gap that starts when the link went down, and ends when it is up again."""
         now = self._world.timeline.time
         gap = h.Gap(source, target, min(self.down.get(pair, now) for pair in ((source, target), (target, source))), now)
         self._world.history.add(gap)
@@ -196,7 +198,7 @@ class Watch:
     # ---- the end
 
     def check_equal_tables(self) -> None:
-        """After healing: everybody in the same state."""
+        """Check that all nodes have the same tables."""
         digests = {}
         for host in self._world.running:
             member = host.node.ledger._member
@@ -205,7 +207,7 @@ class Watch:
             self._world.violated("P9", f"the tables differ: {list(digests.values())}")
 
     def retained(self) -> list[list[StoredEvent]]:
-        """What was retained, in the order of the log of each cluster that there was."""
+        """Return the retained events in log order, for each cluster of the run."""
         logs: dict[int | None, list[StoredEvent]] = {}
         handled: dict[tuple[int | None, Owner], int] = {}
         for (cluster, _), data in sorted(self.log.items(), key=lambda entry: entry[0][1]):
@@ -221,7 +223,7 @@ class Watch:
         return list(logs.values())
 
     def check_empty_tables(self) -> None:
-        """All clients have left: no route, no registration, no session and no call is left."""
+        """Check that no route, registration, session or call is left after all clients have left."""
         for host in self._world.running:
             node, tables = host.node, host.node.ledger.tables
             rows = sum(len(routes) for routes in tables.routes.values())
@@ -232,14 +234,14 @@ class Watch:
                 )
 
     def check_realms(self) -> None:
-        """Nobody is in any realm of a template: no node has or knows of one."""
+        """Check that no node still has a templated realm."""
         for host in self._world.running:
             realms = host.node.router.realms()
             if realms != {"open": 1, "dynamic": 0}:
                 self._world.violated("left over", f"{host.name}: {realms} realms")
 
     def check_config_check(self) -> None:
-        """Each node knows which other ones run another configuration than it does."""
+        """Check that each node knows which other nodes have a different configuration."""
         world = self._world
         for host in world.running:
             mine = world.editions.get(host.name)
@@ -252,7 +254,7 @@ class Watch:
                 world.violated("P9", sentence)
 
     def check_nothing_left(self, host: Host) -> None:
-        """A node that has stopped holds no timer, no connection and no port."""
+        """Check that a stopped node has no timer, connection or port left."""
         world = self._world
         timers = [timer._call for timer in host.reactor.timers]
         sockets = [socket for socket in world.network.sockets if socket.process is host.process]

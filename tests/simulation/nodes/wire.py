@@ -1,4 +1,4 @@
-"""A client's side of the two transports: frames in and out, over JSON, MessagePack or CBOR."""
+"""The client side of WebSocket and RawSocket, with JSON, MessagePack or CBOR."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _DECODE: dict[str, Callable[[bytes], Any]] = {
 
 @dataclass(frozen=True)
 class Speech:
-    """How a client speaks."""
+    """A client's transport and serializer."""
 
     transport: str  # rawsocket or websocket
     serializer: str
@@ -41,7 +41,7 @@ SPEECHES = tuple(Speech(t, s) for t in ("rawsocket", "rawsocket", "websocket") f
 
 
 class ClientProtocol(Protocol):
-    """Opens the transport, then hands over messages."""
+    """Performs the transport's handshake, then sends and receives WAMP messages."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class ClientProtocol(Protocol):
         self._buffer = b""
         self._read: Callable[[], bool] = self._shake_raw if speech.transport == "rawsocket" else self._shake_web
         self.closed = False
-        self.sent_away = False  # whether it has ended behind all that was sent, so that it comes back
+        self.sent_away = False  # the router closed cleanly, asking the client to reconnect
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
         if self._speech.transport == "rawsocket":
@@ -92,7 +92,7 @@ class ClientProtocol(Protocol):
             self._frame(0x81 if self._speech.serializer == "json" else 0x82, body)
 
     def close(self) -> None:
-        """End the connection in the transport's way."""
+        """Close the connection cleanly."""
         if self._speech.transport == "websocket":
             self._frame(0x88, (1000).to_bytes(2, "big"))
         self.transport.loseConnection()
@@ -104,7 +104,7 @@ class ClientProtocol(Protocol):
             return False
         assert self._buffer[0] == 0x7F and self._buffer[1] >= 0x10, self._buffer[:4]
         self._buffer = self._buffer[4:]
-        self.transport.write(bytes((1, 0, 0, 0)))  # a PING: only who knows them is sent any
+        self.transport.write(bytes((1, 0, 0, 0)))  # a PING: the router pings only clients that have sent one
         self._read = self._raw
         self._opened(self)
         return True

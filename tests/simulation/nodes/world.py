@@ -1,7 +1,7 @@
-"""Whole nodes and clients in one process, on one virtual clock, over one seeded network; and what must never happen.
+"""Simulate whole nodes and their clients in one process, with a virtual clock and a seeded network.
 
-The production class `Node` runs unchanged: it is given a reactor, the source of its identifiers, a machine that is
-watched, and small thresholds. One seed gives one run, whatever PYTHONHASHSEED is.
+The production class `Node` runs unchanged. It gets a simulated reactor, a seeded random source, a watched state machine
+and small limits. A seed always gives the same run, regardless of PYTHONHASHSEED.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ from wampha.transport import outbox
 
 _Kind = TypeVar("_Kind", bound=Client)
 
-LAST_TURNS_S = 0.25  # timers of a stopped node that find nothing to do any more have run out by then
-READING_S = (0.001, 0.05)  # what it takes to read a configuration in another thread
+LAST_TURNS_S = 0.25  # time for the last, idle timers of a stopped node to expire
+READING_S = (0.001, 0.05)  # time to read a configuration in a thread
 LOOK_S = 0.05  # how often the invariants over all nodes are checked
 
 
 class Host:
-    """One process that is a node."""
+    """The process of one node."""
 
     def __init__(self, world: World, name: str, certified: bool) -> None:
         self.world, self.name = world, name
@@ -54,7 +54,7 @@ class Host:
         rate = 1.0 + world.chance.uniform(-RHO, RHO)
         self.reactor = SimReactor(world.network, self.process, rate, origin=world.chance.uniform(10.0, 1e6))
         self.leaving = False
-        self.stopping = False  # its node knows that
+        self.stopping = False  # the node has begun its shutdown
         self.gone = False  # stopped, with everything closed
         settings = world.settings(name, certified)
         self.node = Node(
@@ -81,14 +81,14 @@ class Host:
         self.world.violated("log", f"{self.name} raised in a reactor turn:\n{lines}")
 
     def stop(self) -> Deferred[None]:
-        """A clean stop; the process ends when all is closed."""
+        """Shut the node down cleanly. The process ends when everything is closed."""
         self.leaving = True
         done: Deferred[None] = Deferred()
         self.process.enter(self._stop, done)
         return done
 
     def _work(self, work: Callable[[], Any], done: Callable[[Any], None]) -> bool:
-        """In the place of a thread: what it finds is told a bit later."""
+        """Replace the thread pool: do the work now, and deliver its result a little later."""
         self.reactor.callLater(self.world.chance.uniform(*READING_S), self._worked, work(), done)
         return True
 
@@ -97,7 +97,7 @@ class Host:
             done(result)
 
     def reload(self, record: h.Reload) -> None:
-        """Read the file again, as at SIGHUP; the record learns when it holds."""
+        """Reload the configuration as SIGHUP does, and set `record.end` when the reload is complete."""
         if self.running:
             self.node.reload().addCallback(self._reloaded, record)
 
@@ -131,11 +131,11 @@ class World:
         self.options = Options(**options)
         self.voters = [f"v{number}" for number in range(voters)]
         self.names = [*self.voters, *(f"w{number}" for number in range(observers))]
-        # Clients that have vanished, or never read again, are found soon.
+        # Detect vanished and unresponsive clients quickly.
         self.limits: dict[str, Any] = {"ping_interval_s": 3.0, "ping_timeout_s": 5.0, "busy_timeout_s": 0.0}
-        self.fresh_ids = False  # as those of a cluster of workers
-        self.operated = False  # nodes read their file again when told, and there are tenants and hasty clients
-        self.editions: dict[str, Edition] = {}  # of the file of a node, if it is not plain
+        self.fresh_ids = False  # start ids at a random number, as a cluster of workers does
+        self.operated = False  # enables reloads, tenants and rate-limited clients
+        self.editions: dict[str, Edition] = {}  # node -> its configuration, unless that is PLAIN
         self.hosts: dict[str, Host] = {}
         self.clients: dict[str, Client] = {}
         self.violations: list[h.Violation] = []
@@ -151,9 +151,9 @@ class World:
         self.timeline.after(LOOK_S, self._look)
 
     def close(self) -> None:
-        """Give back what the process shares: the log and the folder."""
+        """Remove the log observer, the patch and the temporary directory."""
         self._looking = False
-        gc.collect()  # a Deferred that failed unheard says so when it is collected
+        gc.collect()  # an unhandled failure of a Deferred is logged when it is collected
         globalLogPublisher.removeObserver(self._logged)
         self._systems.stop()
         for host in self.hosts.values():
@@ -167,7 +167,7 @@ class World:
         self.close()
 
     def settings(self, name: str, certified: bool) -> Settings:
-        """What an operator would write for this node."""
+        """Return the node's current configuration."""
         return Settings.model_validate(
             {
                 "node": {"name": name, **({"run_dir": self._folder.name} if certified else {})},
@@ -187,7 +187,7 @@ class World:
     # ---- processes
 
     def start(self, name: str, *, certified: bool = False, new_address: bool = False) -> Host:
-        """A new process on that machine, without any memory but its death certificate, if it is `certified`."""
+        """Start a node with empty state. With `certified`, it keeps the lock file that lists its dead incarnations."""
         former = self.hosts.get(name)
         assert former is None or not former.process.alive, f"{name} runs already"
         self.network.boot(name, new_address)
@@ -197,7 +197,7 @@ class World:
         self.note(f"{name} starts")
         for reload in self.history.reloads:
             if reload.node == name:
-                reload.end = min(reload.end, self.timeline.time)  # it begins with its file as it is
+                reload.end = min(reload.end, self.timeline.time)  # a new process reads the current file
         self.watch.born(host)
         host.process.enter(host.node.start)
         return host
@@ -207,7 +207,7 @@ class World:
             self.start(name, certified=certified)
 
     def kill(self, name: str, power: bool = False) -> None:
-        """SIGKILL, or power loss."""
+        """Kill a node, or power off its machine."""
         host = self.hosts[name]
         self.note(f"{name} is killed" + " without FIN" * power)
         if power:
@@ -217,7 +217,7 @@ class World:
         self._unlock(host)
 
     def reload(self, name: str, edition: Edition) -> None:
-        """The file of a node changes, and it is told to read it, if it runs."""
+        """Change a node's configuration file, and make the node reload it if it is running."""
         record = h.Reload(name, self.timeline.time, math.inf, edition.denied, edition.roles, edition.paced)
         self.history.add(record)
         self.editions[name] = edition
@@ -235,7 +235,7 @@ class World:
             self.hosts[name].process.wake()
 
     def _unlock(self, host: Host) -> None:
-        """What the kernel does with the locks of a dead process."""
+        """Release a dead process's file lock, as the kernel would."""
         certificate = host.node.cluster_connection.certificate
         if certificate is not None:
             certificate.close()
@@ -243,7 +243,7 @@ class World:
     def client(
         self, name: str = "", node: str = "", speech: Any = None, kind: type[_Kind] = Client, **changes: Any
     ) -> _Kind:
-        """A new client, not connected yet; it prefers `node`."""
+        """Create an unconnected client that tries `node` first."""
         order = list(self.names)
         if node:
             place = order.index(node)
@@ -270,7 +270,7 @@ class World:
     # ---- time
 
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
-        """Let time pass; fails as soon as anything was violated."""
+        """Advance the time, then fail if any violation was recorded."""
         met = self.timeline.run(seconds, until)
         self.check()
         return met
@@ -294,7 +294,7 @@ class World:
             self.watch.look()
             self.timeline.after(LOOK_S, self._look)
 
-    # ---- what is known
+    # ---- inspection
 
     @property
     def running(self) -> list[Host]:
@@ -311,7 +311,7 @@ class World:
         return [name for name in self.voters if name != leader]
 
     def note(self, line: str) -> None:
-        """Into the trace, by which runs of one seed are compared."""
+        """Add a line to the trace, which is used to compare runs of the same seed."""
         self.trace.append(f"{self.timeline.time:.6f} {line}")
 
     def violated(self, rule: str, sentence: str) -> None:
@@ -319,12 +319,12 @@ class World:
         self.note(f"VIOLATED {rule}: {sentence}")
 
     def digest(self) -> str:
-        """Of everything that happened."""
+        """Return a hash of everything that happened in the run."""
         lines = [*self.trace, *self.history.lines(), str(self.timeline.steps)]
         return hashlib.sha256("\n".join(lines).encode()).hexdigest()
 
     def _logged(self, event: dict[str, Any]) -> None:
-        """All nodes write into one log; each line names its node, or is traced as it is."""
+        """Trace a log event of any node. Errors and failures count as violations."""
         failure, level = event.get("log_failure"), event.get("log_level")
         if failure is not None:
             self.violated("log", f"{formatEvent(event)}\n{failure.getTraceback()}")

@@ -13,7 +13,7 @@ def asked(
     return voter_recoveries.on_request("b", life, applied, last_index=20 + int(now), quorum_time=quorum_time, now=now)
 
 
-def test_rule_43_a_life_is_opened_once_a_majority_confirmed_the_leader_after_it_first_asked() -> None:
+def test_rule_43_a_majority_must_confirm_the_leader_after_the_request() -> None:
     voter_recoveries = VoterRecoveries()
     assert asked(voter_recoveries, applied=30, quorum_time=9.9, now=10.0) is None
     assert asked(voter_recoveries, applied=30, quorum_time=10.0, now=10.1) is None

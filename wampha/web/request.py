@@ -163,7 +163,7 @@ class Request(server.Request):
             self.refused = True
             self.channel.site.service.counters.add("web_requests_refused")
             self.code = int(status)
-            self.channel.transport.write(answer(status, sentence))
+            self.channel.transport.write(answer(status, sentence, self._listener_headers()))
             self.channel.site.log(self)
             self.channel.stop_listening()
             self.channel.loseConnection()
@@ -194,9 +194,6 @@ class Request(server.Request):
         """Let the resource answer; what it raises is logged and answered by 500."""
         self.setHeader(b"Server", b"wampha")
         self.setHeader(b"X-Content-Type-Options", b"nosniff")
-        if self.site.headers and self.isSecure():
-            for name, value in self.site.headers.items():
-                self.setHeader(name, value)
         if self._bytes > self._bytes_max:
             self.channel.site.service.counters.add("web_requests_refused")
             self.tell(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, self._too_long)
@@ -253,6 +250,18 @@ class Request(server.Request):
         """Send the client to another address; likewise."""
         self.setHeader(b"Location", address)
         return self.tell(status, "It is at another address.")
+
+    def write(self, data: bytes) -> None:
+        """Write a part of the body. The first call adds the listener's headers that the response does not have."""
+        if not self.startedWriting and self.channel is not None:
+            for name, value in self._listener_headers():
+                if not self.responseHeaders.hasHeader(name):
+                    self.setHeader(name, value)
+        super().write(data)
+
+    def _listener_headers(self) -> list[tuple[str, str]]:
+        max_age = self.channel.site.hsts_max_age
+        return [("Strict-Transport-Security", f"max-age={max_age}")] if max_age is not None and self.isSecure() else []
 
     def finish(self) -> None:
         """All of the answer is written. Whoever still sends a body is not read any further."""

@@ -30,7 +30,6 @@ from wampha.web.resources import make_resource
 
 _HEAD: Final = re.compile(rb"GET ([^ ?\r\n]*)[^ \r\n]* HTTP/1\.1\r\n")
 _HEAD_END: Final = b"\r\n\r\n"
-_HSTS: Final = b"Strict-Transport-Security"
 _UPGRADE: Final = re.compile(rb"\r\nupgrade:[ \t]*websocket[ \t]*\r\n", re.IGNORECASE)
 
 Steps = tuple[bytes, ...]  # of a path, decoded
@@ -108,7 +107,7 @@ class WebServer(server.Site):
         self.service: Final = service
         self.services: Final = services
         self.websocket_paths: Final = websocket_paths
-        self.headers: Final = {} if hsts_max_age is None else {_HSTS: b"max-age=%d" % hsts_max_age}  # over TLS
+        self.hsts_max_age: Final = hsts_max_age
         self._logs: Final = logs
         self.kept_bytes = 0  # of the bodies of requests that are not answered
         self.protocol = self._channel

@@ -6,12 +6,14 @@ from typing import Any
 
 import pytest
 from twisted.internet import defer
+from twisted.internet.address import IPv4Address
 from twisted.internet.error import ConnectionRefusedError as RefusedError
 from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 from twisted.web.client import ResponseDone, ResponseFailed
 from twisted.web.http_headers import Headers
 
+from tests.support.transports import Bench
 from tests.support.website import Website
 from wampha.web import proxy
 from wampha.web.origin import RequestOrigin
@@ -120,6 +122,27 @@ def test_headers_of_the_connection_and_claims_about_the_client_are_not_passed_on
 )
 def test_the_port_is_that_by_which_the_client_came(host: str, encrypted: bool, port: str) -> None:
     assert RequestOrigin("192.0.2.1", encrypted, host).port == port
+
+
+@pytest.mark.parametrize(
+    ("scheme", "own", "expected"),
+    [("https", "", "max-age=100"), ("https", "max-age=5; preload", "max-age=5; preload"), ("http", "", None)],
+)
+def test_a_response_gets_the_hsts_header_unless_the_backend_sends_one(
+    agent: Agent, scheme: str, own: str, expected: str | None
+) -> None:
+    bench = Bench(proxies={"addresses": ("10.0.0.0/8",), "header": "forwarded"})
+    path = {"path": "/", "type": "proxy", "url": "http://127.0.0.1:3000", "body_bytes_max": 10}
+    browser = Website(path, bench=bench, hsts_max_age=100).connect()
+    browser.peerAddr = IPv4Address("TCP", "10.0.0.1", 50000)
+    forwarded = f"for=203.0.113.1;proto={scheme}"
+    browser.send(f"GET / HTTP/1.1\r\nHost: a\r\nForwarded: {forwarded}\r\n\r\n".encode())
+    response = Response(Strict_Transport_Security=own) if own else Response()
+    agent.answers[0].callback(response)
+    response.send(b"hello")
+    assert browser.answer().headers.get("strict-transport-security") == expected
+    refused = browser.ask("/", "POST", bytes(11), Forwarded=forwarded)
+    assert (refused.status, refused.headers.get("strict-transport-security")) == (413, expected and "max-age=100")
 
 
 def test_who_cannot_be_reached_or_is_late_is_told_of(agent: Agent) -> None:

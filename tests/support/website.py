@@ -85,23 +85,25 @@ class Website:
         entries = Entries(bytes(32)).add(settings, self.bench.limits)
         self.services = {path: self.bench.serve(entry) for path, entry in entries.items() if path is not None}
         self.descriptors = DescriptorReserve(descriptors=100, limits=self.bench.limits, counters=self.bench.counters)
-        self.private_files = PrivateFiles()
+        self.private = PrivateFiles()
         self.server = web_server(
             settings,
             service=self.bench.service,
             entrances=self.services,
             serializers=list(self.bench.serializers),
             node="node-1",
-            router=self.bench.router,
             descriptors=self.descriptors,
             connection_limit=self.bench.connection_limit,
-            private_files=lambda: self.private_files,
-            programs=None,
-            longpoll_sessions=self._longpoll_sessions,
-            workers=lambda: self,
+            shared=self,
         )
 
-    def _longpoll_sessions(self) -> LongPollSessions:
+    def private_files(self) -> PrivateFiles:
+        return self.private
+
+    def new_thread_pool(self) -> Website:
+        return self
+
+    def longpoll_sessions(self) -> LongPollSessions:
         if self.sessions is None:
             node = self._node or Node()
             self.sessions = LongPollSessions(

@@ -201,16 +201,15 @@ class ClientListeners:
             entrances=services,
             serializers=self._serializers,
             node=node_of(self._name),
-            router=self._router,
             descriptors=self._descriptors,
             connection_limit=self.connection_limit,
-            private_files=self._private_files,
-            programs=self._make_programs,
-            longpoll_sessions=self._make_longpoll_sessions,
-            workers=self._make_threads,
+            shared=self,
         )
 
-    def _make_longpoll_sessions(self) -> LongPollSessions:
+    def private_files(self) -> PrivateFiles:
+        return self._private_files()
+
+    def longpoll_sessions(self) -> LongPollSessions:
         from wampha.web.longpoll_sessions import LongPollSessions  # noqa: PLC0415 - few nodes have some
 
         if self._longpoll_sessions is None:
@@ -222,14 +221,14 @@ class ClientListeners:
             )
         return self._longpoll_sessions
 
-    def _make_programs(self) -> Programs:
+    def programs(self) -> Programs:
         from wampha.web.child.programs import Programs  # noqa: PLC0415 - few nodes have some
 
         if self._programs is None:
             self._programs = Programs(self._reactor, self._counters, self._run_dir)
         return self._programs
 
-    def _make_threads(self) -> Threads:
+    def new_thread_pool(self) -> Threads:
         self._threads.append(Threads(reactor=self._reactor, counters=self._counters))
         return self._threads[-1]
 

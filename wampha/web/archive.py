@@ -125,7 +125,7 @@ class PresentArchive:
     def __init__(self, context: WebContext) -> None:
         self._settings: Final[ArchivePath] = context.settings
         self._place: Final = Path(context.settings.archive)
-        self.workers: Final = context.workers()
+        self.workers: Final = context.shared.new_thread_pool()
         self._reactor: Final = context.reactor
         self._known = _Read(None, None)
         self._again_at = 0.0  # when it is read again although nothing has changed, if there are no files

@@ -1,18 +1,16 @@
-"""What the resource of a path is made from."""
+"""The settings and services that the resource of a path is built from."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
 from wampha.config.private_files import PrivateFiles
 from wampha.config.schema import ListenerSettings
-from wampha.limits import Limits
 from wampha.metrics import Counters
-from wampha.routing.ports import Audit, Workers
-from wampha.routing.router import Router
-from wampha.transport.backpressure import LeaseGate, Reactor
+from wampha.routing.ports import Workers
+from wampha.transport.backpressure import Reactor
 from wampha.transport.connection_limits import ConnectionLimit
 from wampha.transport.frames import Serializer
 from wampha.transport.listener_context import Service
@@ -23,39 +21,46 @@ if TYPE_CHECKING:
 
 
 class Descriptors(Protocol):
-    """Those of the process that clients may use."""
+    """The file descriptors of this process that clients may use."""
 
     def take(self) -> bool:
-        """One for a file or connection beside the client's own; False if there is no room."""
+        """Reserve a descriptor for a file or a backend connection. Return False if none is free."""
 
     def give_back(self) -> None:
-        """It is closed."""
+        """Release a descriptor that `take` reserved."""
 
     def lend(self) -> None:
-        """One more session is counted as a connection, and is none."""
+        """Note a long-poll session, which counts as a connection but uses no descriptor."""
 
     def take_back(self) -> None:
-        """It has ended."""
+        """Undo `lend` when the session ends."""
+
+
+class SharedByPaths(Protocol):
+    """The parts of a node that the paths of all listeners share. The node creates each on first use."""
+
+    def private_files(self) -> PrivateFiles:
+        """Return the files that no path may serve. A reload can add more."""
+
+    def programs(self) -> Programs: ...
+
+    def longpoll_sessions(self) -> LongPollSessions: ...
+
+    def new_thread_pool(self) -> Workers:
+        """Create a separate thread pool, for work that may take minutes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WebContext:
-    """Given to each function of `resources.MAKERS`."""
+    """The argument of each factory in `resources.FACTORIES`."""
 
-    settings: Any  # the section of the path: a `config.paths.PathSettings`
+    settings: Any  # the path's section, a `config.paths.PathSettings`
     listener: ListenerSettings
-    node: str  # its name
-    limits: Limits  # of the listener's clients; read whenever they are needed, they may change
-    router: Router  # publishes and calls
-    lease_gate: LeaseGate  # whether this node may serve WAMP now
+    node: str  # the node's name
+    shared: SharedByPaths
     descriptors: Descriptors
-    private_files: Callable[[], PrivateFiles]  # never served; a reload may add some
     counters: Counters
-    audit: Audit
     reactor: Reactor
-    service: Service  # what all clients of the listener share, or of the path if it lets in its own
-    connection_limit: ConnectionLimit  # of the node
+    service: Service  # the listener's, or the path's if the path admits WAMP clients itself
+    connection_limit: ConnectionLimit  # for the whole node
     serializers: Sequence[Serializer]
-    programs: Callable[[], Programs]  # of the node, behind its paths
-    longpoll_sessions: Callable[[], LongPollSessions]  # of the cluster
-    workers: Callable[[], Workers]  # threads of its own, for what may take minutes

@@ -72,7 +72,7 @@ class LongPoll(Resource):
         self._connection_limit: Final = context.connection_limit
         self._descriptors: Final = context.descriptors
         self._subprotocols: Final = subprotocols(context.serializers)
-        self._sessions: Final = context.longpoll_sessions()
+        self._sessions: Final = context.shared.longpoll_sessions()
 
     @property
     def body_bytes_max(self) -> int:

@@ -160,10 +160,7 @@ def web_server(
         WebContext,
         serializers=serializers,
         listener=listener,
-        limits=service.limits,
-        lease_gate=service.lease_gate,
         counters=service.counters,
-        audit=service.audit,
         reactor=service.reactor,
         **given,
     )

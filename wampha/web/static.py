@@ -232,11 +232,11 @@ class Folder(Pages):
     def __init__(self, context: WebContext) -> None:
         super().__init__(context)
         self._directory: Final[str] = context.settings.directory
-        self._private_files: Final = context.private_files
+        self._shared: Final = context.shared
 
     def render_GET(self, request: Any) -> object:  # noqa: N802 - Twisted's name
         """A file of it."""
-        return self.answer(request, PublicFiles(self._directory, self._private_files()))
+        return self.answer(request, PublicFiles(self._directory, self._shared.private_files()))
 
     render_HEAD = render_GET  # noqa: N815 - Twisted's name
 

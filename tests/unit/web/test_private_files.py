@@ -38,7 +38,7 @@ def configure(directory: Path, served: str = ".", *paths: Any, **settings: Any) 
 def public(directory: Path, private: PrivateFiles) -> set[str]:
     """Return the files that are served, after checking that the listings show the same."""
     website = Website({"path": "/", "type": "static", "directory": str(directory), "listing": True})
-    website.private_files = private
+    website.private = private
     names = {str(each.relative_to(directory)) for each in directory.rglob("*") if each.is_file()}
     served = {name for name in names if website.ask(f"/{name}").status == 200}
     for name in names:

@@ -111,7 +111,7 @@ def test_nothing_is_shown_that_lies_there_by_chance(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as listening:
         listening.bind(str(root / "node.sock"))
         website = site(root, listing=True)
-        website.private_files = PrivateFiles.named([root / "config.yaml"])
+        website.private = PrivateFiles.named([root / "config.yaml"])
         browser = website.connect()
         hidden = (
             "/.env", "/config.yaml", "/copy.txt", "/node.key", "/CERT.PEM", "/.git/config", "/%2Egit/config",

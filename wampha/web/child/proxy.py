@@ -32,7 +32,7 @@ class ProgramProxy(ReverseProxy):
 
     def __init__(self, context: WebContext) -> None:
         """The program is one more of the node's."""
-        self._program: Final = context.programs().add(context.settings)
+        self._program: Final = context.shared.programs().add(context.settings)
         super().__init__(context)
 
     def agent_for(self, pool: Any) -> Any:

@@ -21,9 +21,10 @@ boottime: Final[Callable[[], float]] = partial(time.clock_gettime, _CLOCK)
 """Seconds since the machine was started, those in which it was suspended included."""
 
 
-def wall_ms() -> int:
-    """Milliseconds since 1970 by the wall clock, which may be set: to be told, and for nothing to depend on (P11)."""
-    return time.time_ns() // 1_000_000
+class MonotonicClock:
+    """Real time for measuring durations, also in a simulation. It has no timers."""
+
+    now: Final = staticmethod(time.monotonic)
 
 
 def steady(reactor: Any) -> None:
@@ -56,6 +57,9 @@ class ReactorClock:
         self._reactor: Final = reactor
         self.now: Final[Callable[[], float]] = reactor.seconds
         """Seconds; only differences mean something."""
+
+    def wall_ms(self) -> int:
+        return time.time_ns() // 1_000_000
 
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> _Timer:
         """Run `call(*args)` in the reactor after `delay_s` seconds (0: in the next turn)."""

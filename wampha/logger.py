@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final, Self
 
 from twisted.python.failure import Failure
 
 from twisted import logger
+from wampha.routing.ports import Clock
 
 
 class Logger(logger.Logger):
@@ -28,15 +28,15 @@ class Seldom:
 
     EVERY_S: Final = 10.0
 
-    def __init__(self, seconds: Callable[[], float]) -> None:
-        self._seconds: Final = seconds
+    def __init__(self, clock: Clock) -> None:
+        self._clock: Final = clock
         self._silent_until = 0.0
         self._untold = 0
 
     def due(self) -> int:
         """It has happened once more. How often since the last line, if there may be one now; else 0."""
         self._untold += 1
-        now = self._seconds()
+        now = self._clock.now()
         if now < self._silent_until:
             return 0
         count, self._untold = self._untold, 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 
 class Measure(NamedTuple):
@@ -247,6 +247,10 @@ CATALOGUE: Final[Mapping[str, str]] = {
 }
 
 
+class TimeSource(Protocol):
+    def now(self) -> float: ...
+
+
 def _no_time() -> float:
     return 0.0
 
@@ -254,8 +258,8 @@ def _no_time() -> float:
 class Counters:
     """Monotonic counts, and distributions, since the start of the process."""
 
-    def __init__(self, seconds: Callable[[], float] = _no_time) -> None:
-        """`seconds` is the clock by which durations are measured; nothing else depends on it."""
+    def __init__(self, clock: TimeSource | None = None) -> None:
+        """`clock` only measures durations. Without it, every duration is 0."""
         self.values: Final = dict.fromkeys(
             CATALOGUE, 0
         )  # for the hot path, which adds 1 without a call; read `self[name]`
@@ -264,7 +268,7 @@ class Counters:
             **{name: Distribution(measure.bounds) for name, measure in MEASURES.items()},
             "publish_fanout": self.fanout,
         }
-        self.seconds: Final = seconds
+        self.seconds: Final[Callable[[], float]] = clock.now if clock else _no_time
         self.turn_began = 0.0  # by a clock like that: for the hot path, which reads none
 
     def add(self, name: str, amount: int = 1) -> None:

@@ -193,7 +193,7 @@ def _rest(protocol: Any) -> None:
     """Let turns pass until nothing is put off any more."""
     for _ in range(_TURNS_MAX):
         if protocol._kept is not None:
-            BENCH.delivery.relieved(protocol._client_handler)
+            BENCH.delivery.unblock(protocol._client_handler)
         elif len(BENCH.clock.calls) == 1:  # that of the deadlines
             return
         BENCH.clock.advance(0)

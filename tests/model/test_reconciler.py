@@ -10,7 +10,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.support.core import FakeLedger, Log
+from tests.support.core import FakeClock, FakeLedger, Log
 from wampha.metrics import Counters
 from wampha.routing.reconciler import NOTHING, REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey, Rows, Want
 from wampha.state.commands import AddRegistration, Command, Outcome, Owner, RemoveRegistration, Up
@@ -54,7 +54,7 @@ class World:
             self.log.append(Up(owner, (), "", ""))
         self.ledger = FakeLedger(self.log, OWN, None, self.counters)
         self.ledger.apply()
-        self.rows = Rows(ledger=self.ledger, counters=self.counters, wall_ms=lambda: 0)
+        self.rows = Rows(ledger=self.ledger, counters=self.counters, clock=FakeClock())
         self.ledger.events = self
         self.applied = self.rows.applied
         self.installed = self.rows.installed

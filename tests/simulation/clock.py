@@ -29,6 +29,9 @@ class VirtualClock:
         self.time += CREEP_S
         return self.time
 
+    def wall_ms(self) -> int:
+        return int(self.time * 1000)
+
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> Timer:
         timer = Timer(call, args)
         self._sequence += 1
@@ -61,6 +64,9 @@ class SkewedClock:
 
     def now(self) -> float:
         return self._world.now() * self._rate + self._offset
+
+    def wall_ms(self) -> int:
+        return self._world.wall_ms()
 
     def run_at(self, rate: float) -> None:
         """Change the clock's rate without making its time jump."""

@@ -40,6 +40,9 @@ class HostClock:
     def now(self) -> float:
         return self._machine.now()
 
+    def wall_ms(self) -> int:
+        return self._machine.wall_ms()
+
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> Timer:
         timer = self._machine.call_later(delay_s, lambda: None)
         timer.call, timer.args = self._host.run, (call, args, timer)
@@ -135,7 +138,7 @@ class Host:
             incarnations=SimulatedIncarnationLog(world, name),
             options=Options(**options),
         )
-        self.rows = Rows(ledger=self.ledger, counters=self.counters, wall_ms=lambda: 0)
+        self.rows = Rows(ledger=self.ledger, counters=self.counters, clock=world.machine_clock(name))
 
     # ---- the ledger's links
 

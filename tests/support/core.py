@@ -59,16 +59,27 @@ ALL = Permission(uri="", match="prefix", allow=frozenset(ACTIONS))
 MEANT = Permission(uri="wamp.", match="prefix", allow=frozenset(("call", "subscribe")))  # also to change something
 
 
-class FakeClock:
-    """Virtual time."""
+class RecordedAudit(list[tuple[str, dict[str, Any]]]):
+    """An audit log that is a list of its events."""
 
-    def __init__(self) -> None:
+    def record(self, kind: str, fields: Mapping[str, Any]) -> None:
+        self.append((kind, dict(fields)))
+
+
+class FakeClock:
+    """Virtual time. A test sets the wall clock by changing `epoch_ms`."""
+
+    def __init__(self, epoch_ms: int = 10**12 - 10**6) -> None:
+        self.epoch_ms = epoch_ms  # the wall clock's time when `now()` was 0
         self._now = 1000.0
         self._timers: list[tuple[float, int, Callable[[], None]]] = []
         self._count = 0
 
     def now(self) -> float:
         return self._now
+
+    def wall_ms(self) -> int:
+        return self.epoch_ms + round(self._now * 1000)
 
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> Any:
         self._count += 1
@@ -240,7 +251,7 @@ class RecorderClient:
         self.examined: list[Callable[[bool], None]] | None = None  # who waits for what an examination finds
         self.left = False  # it has closed its connection, and the router was not told yet
 
-    def pass_on(self, frames: list[bytes]) -> None:
+    def send_frames(self, frames: list[bytes]) -> None:
         raise AssertionError("a recorder gets messages, not frames")
 
     def recall(self, unwanted: Any) -> int:
@@ -256,8 +267,8 @@ class RecorderClient:
     def finish(self) -> None:
         self.finished = True
 
-    def send_back(self, sentence: str, *, clean: bool) -> None:
-        self.send(SentBack(sentence, clean))
+    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
+        self.send(SentBack(message, clean))
         self.finished = True
 
     def certificate(self) -> Any:
@@ -272,12 +283,12 @@ class RecorderClient:
     def cookie(self) -> Any:
         return self.brought
 
-    def examine(self, told: Callable[[bool], None]) -> None:
-        """Its system answers at once, unless a test keeps `told` for later."""
+    def probe(self, callback: Callable[[bool], None]) -> None:
+        """Its system answers at once, unless a test keeps `callback` for later."""
         if self.examined is None:
-            told(True)
+            callback(True)
         else:
-            self.examined.append(told)
+            self.examined.append(callback)
 
     def has_left(self) -> bool:
         return self.left
@@ -312,7 +323,7 @@ class RecorderOutbox:
             self.forwarded.append((owner, relayed))
         return self.linked
 
-    def relieved(self, awaited: Any) -> None:
+    def unblock(self, awaited: Any) -> None:
         self.reliefs.append(awaited)
 
     def pause_source(self) -> Callable[[], None]:
@@ -465,8 +476,7 @@ class Node:
         self.clock = clock or FakeClock()
         self.outbox = outbox or RecorderOutbox()
         self.limits = limits or Limits()
-        self.audit: list[tuple[str, dict[str, Any]]] = []
-        self.wall_ms = 1_000_000_000_000
+        self.audit = RecordedAudit()
         self.listener_auths: list[ListenerAuth] = [
             Trusting({})
         ]  # of its listeners, for sessions that come from other nodes
@@ -481,8 +491,7 @@ class Node:
                 ids=Ids(random.Random(name)),
                 limits=self.limits,
                 counters=self.counters,
-                wall_ms=lambda: self.wall_ms,
-                audit=lambda kind, fields: self.audit.append((kind, dict(fields))),
+                audit=self.audit,
             ),
             realms=[
                 RealmRules(

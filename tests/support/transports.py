@@ -12,7 +12,9 @@ from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
+from tests.support.core import RecordedAudit
 from tests.support.fakerouter import LISTENER_AUTH, FakeRouter, JsonStandIn, MsgpackStandIn
+from wampha.clock import ReactorClock
 from wampha.config import proxies as settings
 from wampha.limits import Limits
 from wampha.metrics import Counters
@@ -138,26 +140,23 @@ class Bench:
         self.clock = Clock()
         self.compression = Compression(CompressedWebSocketConnection, self.clock) if compression else None
         self.counters = Counters()
-        self.audit: list[tuple[str, dict[str, Any]]] = []
+        self.audit = RecordedAudit()
         self.limits = Limits(**limits)
         self.serving = True
         self.lease_gate = LeaseGate(serving=lambda: self.serving, reactor=self.clock)
         self.delivery = Delivery(forward=lambda owner, relayed: False, counters=self.counters, reactor=self.clock)
         self.slow = SlowClients(limits=self.limits, counters=self.counters, reactor=self.clock)
-        self.connection_limit = ConnectionLimit(limits=self.limits, counters=self.counters, audit=self._note)
+        self.connection_limit = ConnectionLimit(limits=self.limits, counters=self.counters, audit=self.audit)
         self.proxies = proxies and TrustedProxies(
             settings.TrustedProxies(**proxies),
             connection_limit=self.connection_limit,
             counters=self.counters,
-            seconds=self.clock.seconds,
+            clock=ReactorClock(self.clock),
         )
         self.service = self._make_service(listener_auth=LISTENER_AUTH, limits=self.limits, cookies=cookies)
         self.serializers = serializers or [JsonStandIn(), MsgpackStandIn()]
         self.websocket = WebSocketFactory(self.service, self.serializers)
         self.rawsocket = RawSocketFactory(self.service, self.serializers)
-
-    def _note(self, kind: str, fields: Mapping[str, Any]) -> None:
-        self.audit.append((kind, dict(fields)))
 
     def _make_service(self, **given: Any) -> Service:
         return Service(
@@ -172,7 +171,7 @@ class Bench:
             slow=self.slow,
             counters=self.counters,
             reactor=self.clock,
-            audit=self._note,
+            audit=self.audit,
             **given,
         )
 

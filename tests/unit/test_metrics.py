@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.core import Node
+from tests.support.core import FakeClock, Node
 from wampha.ledger.apply_lag import ApplyLag
 from wampha.metrics import MEASURES, Counters, Distribution, Sizes
 
@@ -55,18 +55,18 @@ def test_the_fan_out_of_a_publication_is_counted_once() -> None:
 
 
 def test_how_long_an_entry_takes_to_be_everywhere_is_measured_one_at_a_time() -> None:
-    now = [10.0]
-    counters = Counters(lambda: now[0])
+    clock = FakeClock()
+    counters = Counters(clock)
     spread, measured = ApplyLag(counters), counters.distributions["raft_applied_everywhere_seconds"]
     spread.update(applied=5, safe=5)
     spread.update(applied=7, safe=5)
-    now[0] = 10.25
+    clock.advance(0.25)
     spread.update(applied=9, safe=6)
     assert measured.sum == 0
-    now[0] = 10.5
+    clock.advance(0.25)
     spread.update(applied=9, safe=7)
     assert (sum(measured.counts), measured.sum) == (1, 0.5)
-    now[0] = 11.5
+    clock.advance(1.0)
     spread.update(applied=9, safe=9)
     assert (sum(measured.counts), measured.sum) == (2, 1.5)
     spread.update(applied=9, safe=9)

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from wampha import __version__
-from wampha.clock import wall_ms
 from wampha.cluster.authorities import Admission
 from wampha.cluster.dialer import TcpEndpoints
 from wampha.cluster.encryption import Encryption
@@ -206,7 +205,7 @@ class LinkMessageDispatcher(LinkOwner):
         self._parts.router.node_lost(owner)
 
     def on_relieved(self, owner: Owner) -> None:
-        self._parts.delivery.relieved(owner)
+        self._parts.delivery.unblock(owner)
 
 
 # ---- ledger and links
@@ -239,7 +238,6 @@ class ClusterConnection:
         admission: Admission | None = None,
         endpoints: TcpEndpoints | None = None,
         fresh_ids: bool = False,
-        wall_ms: Callable[[], int] = wall_ms,
     ) -> None:
         """`fresh_ids`: see `Node`. `machine` and `options` are for tests.
 
@@ -259,7 +257,6 @@ class ClusterConnection:
         tls = cluster.tls if cluster else None
         self.encryption: Final = Encryption(tls, node.name, reactor, admission) if tls else None
         self._data_dir: Final = node.data_dir
-        self._wall_ms: Final = wall_ms
         self.links: Final = self._make_links(cluster) if cluster else None
         self.ledger: Final = self._raft(cluster, self.links, options) if cluster and self.links else self._local()
 
@@ -299,7 +296,7 @@ class ClusterConnection:
     def _local(self) -> LocalLedger:
         machine = self._machine(self._counters)
         machine.give_ids_from(_FIRST_MIN + self._chance.randrange(_FIRSTS))
-        journal = Journal(Path(self._data_dir), machine, self._wall_ms) if self._data_dir else None
+        journal = Journal(Path(self._data_dir), machine, self._clock.wall_ms) if self._data_dir else None
         return LocalLedger(
             machine=machine,
             owner=Owner(self._name, self._chance.getrandbits(63)),

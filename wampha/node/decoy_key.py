@@ -28,6 +28,7 @@ from wampha.config.schema import Settings
 from wampha.logger import Logger
 from wampha.node.entries import terms_of
 from wampha.routing.access.decoy_exchange import DecoyExchange
+from wampha.routing.ports import Clock
 
 FILE: Final = "decoy.key"
 _DATE_BYTES: Final = 8
@@ -41,10 +42,10 @@ class DecoyKey:
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(self, drawn: bytes, wall_ms: Callable[[], int]) -> None:
+    def __init__(self, drawn: bytes, clock: Clock) -> None:
         """`drawn`: 32 random bytes."""
         self.value: Final = bytearray(drawn)  # changes in place, so that all listeners follow
-        self._wall_ms: Final = wall_ms
+        self._clock: Final = clock
         self._loaded = False
         self._path: Path | None = None
         self._exchange: DecoyExchange | None = None
@@ -58,7 +59,7 @@ class DecoyKey:
         if settings.cluster is not None and settings.cluster.secret:
             self.value[:] = _stretched(settings.cluster.name, settings.cluster.secret.encode())
             return
-        date = self._wall_ms().to_bytes(_DATE_BYTES)
+        date = self._clock.wall_ms().to_bytes(_DATE_BYTES)
         try:
             self._path = _directory(settings) / FILE
             dated = _read_or_create(self._path, date + self.value)

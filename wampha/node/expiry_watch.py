@@ -29,12 +29,9 @@ class ExpiryWatch:
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(
-        self, *, expiries: Callable[[], Mapping[str, Expiry | None]], wall_ms: Callable[[], int], clock: Clock
-    ) -> None:
+    def __init__(self, *, expiries: Callable[[], Mapping[str, Expiry | None]], clock: Clock) -> None:
         """`expiries`: of what clients see (`listeners`), and of what other nodes do (`links`)."""
         self._expiries: Final = expiries
-        self._wall_ms: Final = wall_ms
         self._clock: Final = clock
         self._told: dict[str, float] = {}  # sentence -> when it was
         self._next: Cancellable | None = None
@@ -57,7 +54,7 @@ class ExpiryWatch:
 
     def concerns(self) -> list[str]:
         """A sentence for each certificate of which a new one is late."""
-        now = self._wall_ms() / 1000
+        now = self._clock.wall_ms() / 1000
         return [
             _sentence(use, expiry.ends, now)
             for use, expiry in self._expiries().items()

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from twisted.internet import defer
 
 from wampha.auth.listener_methods import ListenerAuth
+from wampha.clock import ReactorClock
 from wampha.config.authentication import Auth
 from wampha.config.private_files import PrivateFiles
 from wampha.config.schema import ListenerSettings
@@ -154,7 +155,7 @@ class ClientListeners:
             listener.trusted_proxies,
             connection_limit=self.connection_limit,
             counters=self._counters,
-            seconds=self._reactor.seconds,
+            clock=ReactorClock(self._reactor),
         )
 
     def _services(

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import datetime
 import random
-import time
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
@@ -19,7 +18,7 @@ from twisted.internet import defer
 
 from wampha import __version__
 from wampha.auth.steps import RandomSource
-from wampha.clock import ReactorClock, wall_ms
+from wampha.clock import MonotonicClock, ReactorClock
 from wampha.cluster.authorities import Admission
 from wampha.cluster.dialer import TcpEndpoints
 from wampha.config.difference import fingerprint
@@ -51,7 +50,7 @@ from wampha.observe.recent_events import RecentEvents
 from wampha.observe.status import StatusReport, of_process, of_tables
 from wampha.routing.access.decoy_exchange import DecoyExchange
 from wampha.routing.config_check import Differing
-from wampha.routing.ports import Ports
+from wampha.routing.ports import Clock, Ports
 from wampha.routing.realm_rules import rules_of
 from wampha.routing.router import Router
 from wampha.state.commands import Owner
@@ -78,7 +77,7 @@ class Node:
         chance: random.Random | None = None,
         machine: Callable[[Counters], Machine] = Machine,
         options: Options | None = None,
-        wall_ms: Callable[[], int] = wall_ms,
+        clock: Clock | None = None,
         read: Callable[[], Loaded] | None = None,
         files: Callable[[], PrivateFiles] = PrivateFiles,
         show: Callable[[str], None] = lambda level: None,
@@ -96,23 +95,22 @@ class Node:
         members have to agree on that.
 
         `reactor` provides Twisted's IReactorTime, IReactorTCP and IReactorPluggableNameResolver, and has been made
-        `steady`: the node reads no other clock. `machine`, `options` and `wall_ms` are for tests.
+        `steady`: the node reads no other clock. `machine`, `options` and `clock` are for tests.
         """
         self.settings = settings  # that hold; `reload` puts others in their place
         self._limits: Final = PresentLimits.of(settings.limits)
-        self.counters: Final = Counters(time.monotonic)  # measures durations; nothing depends on them
+        self.counters: Final = Counters(MonotonicClock())  # measures durations; nothing depends on them
         self.reactor_lag: Final = ReactorLag(self.counters)
         self.newcomers: Final = Newcomers()
         self._reactor: Final = reactor
         self._files: Final = files
         self._log_lines_lost: Final = log_lines_lost
-        self._clock: Final = ReactorClock(reactor)
+        self._clock: Final = clock or ReactorClock(reactor)
         self._began: Final = self._clock.now()
-        self._began_ms: Final = wall_ms()
-        self._recent_events: Final = RecentEvents(wall_ms)
+        self._began_ms: Final = self._clock.wall_ms()
+        self._recent_events: Final = RecentEvents(self._clock)
         self._chance: Final = chance or random.SystemRandom()
-        self._audit_log: Final = Audit(self._clock)
-        self._audit: Final = self._audit_log.add
+        self._audit: Final = Audit(self._clock)
 
         self._threads: Final = Threads(reactor=reactor, counters=self.counters)
         self.cluster_connection: Final = ClusterConnection(
@@ -129,16 +127,15 @@ class Node:
             options=options,
             endpoints=endpoints,
             fresh_ids=fresh_ids,
-            wall_ms=wall_ms,
         )
         self.links: Final = self.cluster_connection.links
         self.ledger: Final = self.cluster_connection.ledger
         self.delivery: Final = self._make_delivery()
-        self._decoy_key: Final = DecoyKey(self._chance.randbytes(32), wall_ms)
+        self._decoy_key: Final = DecoyKey(self._chance.randbytes(32), self._clock)
         self._entries: Final = Entries(self._decoy_key.value)  # type: ignore[arg-type]  # it changes in place
-        self._expiry_watch: Final = ExpiryWatch(expiries=self._expiries, wall_ms=wall_ms, clock=self._clock)
+        self._expiry_watch: Final = ExpiryWatch(expiries=self._expiries, clock=self._clock)
         self._compared: Final = compared
-        self.router: Final = self._make_router(wall_ms)
+        self.router: Final = self._make_router()
         self._compare(settings, _fingerprints(compared(settings)))
         self.status_report: Final = StatusReport(
             status=self.status, machine=lambda: self.ledger.machine, clock=self._clock
@@ -156,7 +153,7 @@ class Node:
         )
         self.serving: Final = self._make_serving()
         self._reloading: Final = self._make_reloading(read, show)
-        self.monitor: Final = self._make_monitor(wall_ms)
+        self.monitor: Final = self._make_monitor()
 
     # ---- start and stop
 
@@ -262,7 +259,7 @@ class Node:
     def _stopped(self, _: object) -> defer.Deferred[Any]:
         self._expiry_watch.stop()
         self._decoy_key.stop()
-        self._audit_log.stop()
+        self._audit.stop()
         self._threads.stop()
         if self.cluster_connection.certificate:
             self.cluster_connection.certificate.close()  # this process never serves again
@@ -312,7 +309,7 @@ class Node:
             reactor=self._reactor,
         )
 
-    def _make_router(self, wall_ms: Callable[[], int]) -> Router:
+    def _make_router(self) -> Router:
         realms, templates = rules_of(self.settings, self._compared(self.settings).components)
         return Router(
             Ports(
@@ -322,7 +319,6 @@ class Node:
                 ids=Ids(self._chance, random.Random(self._chance.getrandbits(256))),
                 limits=self._limits,
                 counters=self.counters,
-                wall_ms=wall_ms,
                 audit=self._audit,
             ),
             realms=realms,
@@ -399,7 +395,7 @@ class Node:
             tells=node_of(self.settings.node.name) == self.settings.node.name,
         )
 
-    def _make_monitor(self, wall_ms: Callable[[], int]) -> Monitor:
+    def _make_monitor(self) -> Monitor:
         cluster = self.settings.cluster
         return Monitor(
             status=self.status,
@@ -418,7 +414,6 @@ class Node:
             reactor_lag=self.reactor_lag,
             recent_events=self._recent_events,
             clock=self._clock,
-            wall_ms=wall_ms,
         )
 
 

@@ -163,7 +163,7 @@ class Reloading:
         """Change nothing; `own`: this process has a reason that others of its node may not have."""
         if self._tells or own:
             self._counters.add("config_reload_failures")
-            self._audit("configuration_refused", {"problems": len(problems)})
+            self._audit.record("configuration_refused", {"problems": len(problems)})
             self._log.error("the configuration stays as it was; problems: {count}", count=len(problems))
             for problem in problems:
                 self._log.error("{problem}", problem=problem)
@@ -194,7 +194,7 @@ class Reloading:
             self._log.info("the configuration was read again")
             return
         fields: Mapping[str, Any] = {"changed": _listed(reloaded.changed), "restart": _listed(reloaded.restart)}
-        self._audit("configuration_changed", fields)
+        self._audit.record("configuration_changed", fields)
         for warning in reloaded.warnings:
             self._log.warn("{warning}", warning=warning)
         changed = _listed(reloaded.changed) or "nothing"

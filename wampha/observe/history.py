@@ -44,21 +44,19 @@ class History:
         cluster_queries: ClusterQueries,
         shared_answers: SharedAnswers,
         clock: Clock,
-        wall_ms: Callable[[], int],
     ) -> None:
         """`status` is what the node says of itself."""
         self._status: Final = status
         self._cluster_queries: Final = cluster_queries
         self._shared_answers: Final = shared_answers
         self._clock: Final = clock
-        self._wall_ms: Final = wall_ms
         self._samples: Final[deque[Sample]] = deque(maxlen=_SAMPLES_MAX)
         self._timer: Cancellable | None = None
         cluster_queries.answer(HistoryOf, lambda _: list(self._samples), answers=list[Sample])
 
     def start(self) -> None:
         """Take samples from now on, at the same moments as the other nodes."""
-        wait_s = _EVERY_S - self._wall_ms() / 1000 % _EVERY_S
+        wait_s = _EVERY_S - self._clock.wall_ms() / 1000 % _EVERY_S
         if wait_s < 1:  # the two clocks differ a little, and this moment has its sample
             wait_s += _EVERY_S
         self._timer = self._clock.call_later(wait_s, self._sample)
@@ -78,7 +76,7 @@ class History:
         events, publications, calls = (counters.get(name, 0) for name in _COUNTERS)
         self._samples.append(
             Sample(
-                at_ms=round(self._wall_ms() / 1000 / _EVERY_S) * _EVERY_S * 1000,
+                at_ms=round(self._clock.wall_ms() / 1000 / _EVERY_S) * _EVERY_S * 1000,
                 sessions=status["sessions"],
                 behind=status["lag"] + status["barrier_lag"],
                 busy_s=status["turns"]["total_s"],

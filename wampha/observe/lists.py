@@ -41,9 +41,7 @@ class Router(Protocol):
 class Lists:
     """Of one node."""
 
-    def __init__(
-        self, *, ledger: Ledger, router: Router, shared_answers: SharedAnswers, clock: Clock, wall_ms: Callable[[], int]
-    ) -> None:
+    def __init__(self, *, ledger: Ledger, router: Router, shared_answers: SharedAnswers, clock: Clock) -> None:
         self._ledger: Final = ledger
         self._shared_answers: Final = shared_answers
         searches = Searches(clock)
@@ -53,7 +51,6 @@ class Lists:
             searches=searches,
             sessions=router.open_sessions,
             clock=clock,
-            wall_ms=wall_ms,
         )
         topics = topic_list.TopicList(
             ledger=ledger, cluster_queries=router.cluster_queries, searches=searches, subscribers=router.subscribers

@@ -361,7 +361,7 @@ class Audit:
         self._count: Final[dict[str, int]] = {}  # kind -> events in that period
         self._timers: Final[dict[str, Cancellable]] = {}  # kind -> when it is told how many were too many
 
-    def add(self, kind: str, fields: Mapping[str, Any]) -> None:
+    def record(self, kind: str, fields: Mapping[str, Any]) -> None:
         """Tell one event, e.g. `authentication_failed`; values must hold no secret."""
         now = self._clock.now()
         if now - self._began.get(kind, -AUDIT_PERIOD_S) >= AUDIT_PERIOD_S:

@@ -168,7 +168,6 @@ class Monitor:
         reactor_lag: ReactorLag,
         recent_events: RecentEvents,
         clock: Clock,
-        wall_ms: Callable[[], int],
     ) -> None:
         """`status` is what the node says of itself, `frame` what does not change: name, version, cluster, voters.
 
@@ -183,22 +182,18 @@ class Monitor:
         self._counters: Final = counters
         self._reactor_lag: Final = reactor_lag
         self._recent_events: Final = recent_events
-        self._wall_ms: Final = wall_ms
         self._clock: Final = clock
         self._session_counts: Final = SessionCounts(sessions=router.open_sessions, clock=clock)
         self._cluster_status: Final = ClusterStatus(
             ledger=ledger, cluster_queries=router.cluster_queries, clock=clock, report=self.report, frame=self._frame
         )
         shared_answers = SharedAnswers(clock)
-        self._lists: Final = Lists(
-            ledger=ledger, router=router, shared_answers=shared_answers, clock=clock, wall_ms=wall_ms
-        )
+        self._lists: Final = Lists(ledger=ledger, router=router, shared_answers=shared_answers, clock=clock)
         self._history: Final = History(
             status=status,
             cluster_queries=router.cluster_queries,
             shared_answers=shared_answers,
             clock=clock,
-            wall_ms=wall_ms,
         )
         self._kill: Final = Kills(
             ledger=ledger, session_updates=router.session_manager.session_registry.session_updates, clock=clock
@@ -231,7 +226,7 @@ class Monitor:
     def _frame(self) -> Mapping[str, Any]:
         status = self._status()
         leads = {"leader": status.get("leader"), "term": status.get("term")}
-        return {**self._static, **leads, "at_ms": self._wall_ms()}
+        return {**self._static, **leads, "at_ms": self._clock.wall_ms()}
 
     # ---- the server
 

@@ -11,9 +11,7 @@ either. And where the process should have been run to begin a turn and was not, 
 from __future__ import annotations
 
 import math
-import time
 from bisect import bisect_left
-from collections.abc import Callable
 from itertools import pairwise
 from typing import Any, Final
 
@@ -35,10 +33,10 @@ class ReactorLag:
 
     _log = Logger(namespace="wampha.observe")
 
-    def __init__(self, counters: Counters, now: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, counters: Counters) -> None:
         self.longest_s = 0.0
         self._counters: Final = counters
-        self._now: Final = now
+        self._now: Final = counters.seconds
         self._short = 0
         self._total_s = 0.0
         self._noted = [0] * (len(_BOUNDS_S) + 1)  # turns up to each of _BOUNDS_S, and longer ones

@@ -83,7 +83,6 @@ class SessionList:
         searches: Searches,
         sessions: Callable[[], Sequence[Session]],
         clock: Clock,
-        wall_ms: Callable[[], int],
     ) -> None:
         """`sessions` gives those of this node as a list that does not change."""
         self._ledger: Final = ledger
@@ -91,7 +90,6 @@ class SessionList:
         self._searches: Final = searches
         self._sessions: Final = sessions
         self._clock: Final = clock
-        self._wall_ms: Final = wall_ms
         cluster_queries.answer_later(SessionsOf, self._own, answers=ListedSessions)
 
     def ask(self, asked: Wanted, told: Callable[[dict[str, Any]], None]) -> None:
@@ -167,7 +165,7 @@ class SessionList:
             peer=short(transport_of(session.client.describe()).peer) if transport else "",
             transport=transport,
             serializer=serializer,
-            since_ms=self._wall_ms() - round((self._clock.now() - session.since) * 1000),
+            since_ms=self._clock.wall_ms() - round((self._clock.now() - session.since) * 1000),
             waiting_bytes=_waiting_bytes(session),
             subscriptions=len(session.subscriptions),
             registrations=len(session.registrations),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from wampha.auth.steps import BrowserCookie, Certificate
 from wampha.limits import Limits
@@ -23,7 +23,7 @@ class Client(Protocol):
     def group(self) -> Any:
         """For what `Outbox.deliver` frames events; None once nothing can be sent any more."""
 
-    def pass_on(self, frames: list[bytes]) -> None:
+    def send_frames(self, frames: list[bytes]) -> None:
         """Queue events that were framed for `group`, in order."""
 
     def recall(self, unwanted: Unwanted) -> int:
@@ -47,7 +47,7 @@ class Client(Protocol):
     def finish(self) -> None:
         """Close the connection once all that is queued has been written. Idempotent."""
 
-    def send_back(self, sentence: str, *, clean: bool) -> None:
+    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         """Close the connection so that the client's library connects again by itself (`sessions/ends.py`).
 
         It gets all that is queued before. `clean`: whether it may end as if all were well, or must look like a loss.
@@ -66,10 +66,10 @@ class Client(Protocol):
     def cookie(self) -> BrowserCookie | None:
         """The cookie of a browser, where the listener gives cookies to browsers."""
 
-    def examine(self, told: Callable[[bool], None]) -> None:
+    def probe(self, callback: Callable[[bool], None]) -> None:
         """Find out whether the client's system is there, however busy the client is, and tell it within two seconds.
 
-        `told` may be called before this returns; with False the connection is lost by then. Where nobody can know, or
+        `callback` may be called before this returns; with False the connection is lost by then. If unknown, or
         there is no connection, it is True.
         """
 
@@ -110,7 +110,7 @@ class Outbox(Protocol):
     def deliver(self, receivers: Sequence[Receiver], event: Any) -> None:
         """Queue one EVENT to each receiver; encoded and framed once per kind of connection."""
 
-    def relieved(self, awaited: Any) -> None:
+    def unblock(self, awaited: Any) -> None:
         """What `errors.Later` named has come: messages that wait for it may be handed in again."""
 
     def forward(self, owner: Owner, relayed: Relayed) -> bool:
@@ -130,19 +130,30 @@ class Cancellable(Protocol):
 
 
 class Clock(Protocol):
-    """Time that cannot be set: CLOCK_BOOTTIME in production, virtual in simulation."""
+    """The source of time and timers."""
 
     def now(self) -> float:
-        """Seconds since some fixed instant."""
+        """Return monotonic seconds: CLOCK_BOOTTIME in production, virtual time in simulation."""
+
+    def wall_ms(self) -> int:
+        """Return milliseconds since 1970. The wall clock can jump, so routing decisions must not use it (P11)."""
 
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> Cancellable: ...
 
 
-Audit = Callable[[str, Mapping[str, Any]], None]  # kind of event, its fields; never a secret
+class Audit(Protocol):
+    """The audit log."""
+
+    def record(self, kind: str, fields: Mapping[str, Any]) -> None:
+        """Log one event, such as `authentication_failed`. The fields must contain no secret."""
 
 
-def no_audit(kind: str, fields: Mapping[str, Any]) -> None:
-    """Nobody wants to know."""
+class _NoAudit:
+    def record(self, kind: str, fields: Mapping[str, Any]) -> None:
+        pass
+
+
+NO_AUDIT: Final[Audit] = _NoAudit()
 
 
 class Workers(Protocol):
@@ -199,7 +210,7 @@ class LedgerEvents(Protocol):
     def serving_changed(self, serving: bool) -> None:
         """The lease came or went; never a promise for later: `serving()` is asked per received chunk."""
 
-    def fenced(self, sentence: str) -> None:
+    def fenced(self, reason: str) -> None:
         """The incarnation is dead (rule 4): drop sessions and local truth; `owner` is new already."""
 
     def ticked(self) -> None:
@@ -216,5 +227,4 @@ class Ports:
     ids: Ids
     limits: Limits
     counters: Counters
-    wall_ms: Callable[[], int]  # since 1970; for what clients are told of the age of things (P11)
-    audit: Audit = no_audit
+    audit: Audit = NO_AUDIT

@@ -273,7 +273,7 @@ class Realm:
         message, error = uncarried.message, uncarried.error
         names = {name: getattr(message, name) for name in _URIS if hasattr(message, name)}
         fields = {**who(session), "request": type(message).__name__.upper(), **names, "why": str(error)}
-        self._audit("payload_refused", fields)
+        self._audit.record("payload_refused", fields)
         if not self._uncarried.end(session, uncarried):
             self._refuse(session, message, error)
 
@@ -354,7 +354,7 @@ class Realm:
 
     def _refuse(self, session: Session, message: Any, error: WampError) -> None:
         if isinstance(error, NotAuthorized):
-            self._audit("denied", {**who(session), "request": type(message).__name__.upper(), "why": str(error)})
+            self._audit.record("denied", {**who(session), "request": type(message).__name__.upper(), "why": str(error)})
         kind = type(message)
         if kind is Publish or kind is Call:
             self._others[kind] = self._others.get(kind, 0) + 1

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, Protocol
 import msgspec
 
 from wampha.metrics import Counters
-from wampha.routing.ports import Ledger
+from wampha.routing.ports import Clock, Ledger
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.changes import RegistrationAdded, RegistrationRemoved, RouteAdded, RouteRemoved
 from wampha.state.commands import AddRegistration, AddRoute, Command, Outcome, Owner, RemoveRegistration, RemoveRoute
@@ -194,16 +194,13 @@ class Rows:
         *,
         ledger: Ledger,
         counters: Counters,
-        wall_ms: Callable[[], int],
+        clock: Clock,
         linked: Callable[[str], bool] = lambda name: True,
     ) -> None:
-        """`wall_ms` gives milliseconds since 1970: rows say when they were made.
-
-        `linked`: whether there is a link to the node of a name.
-        """
+        """`linked` returns True if a link to the named node is up."""
         self._linked: Final = linked
         self._ledger: Final = ledger
-        self._wall_ms: Final = wall_ms
+        self._clock: Final = clock
         self._counters: Final = counters
         self._rows: dict[tuple[str, str, str, str, int], _Row] = {}  # by `RowKey`
         # To be looked at in the next tick, oldest first. In a dict it would take the longer to find the first key, the
@@ -448,7 +445,7 @@ class Rows:
         owner, table, want = self._ledger.owner, TABLES[row.key.table], row.want
         # A change of terms is remove, then add: `apply` changes no row that stands.
         if want != NOTHING and have in (NOTHING, want):
-            command = table.add(owner, row, self._wall_ms())
+            command = table.add(owner, row, self._clock.wall_ms())
         else:
             command, want = table.remove(owner, row), NOTHING
         self._counters.values["proposals"] += 1

@@ -65,7 +65,7 @@ class Router:
         self._ledger: Final = ports.ledger
         self._calls: Final = Calls(ports)
         self._pending_requests: Final = PendingRequests(ports)
-        self._rows: Final = Rows(ledger=ports.ledger, counters=ports.counters, wall_ms=ports.wall_ms, linked=linked)
+        self._rows: Final = Rows(ledger=ports.ledger, counters=ports.counters, clock=ports.clock, linked=linked)
         self.singletons: Final = Singletons(ports, rows=self._rows)
         self._event_store_writer: Final = EventStoreWriter(ports)
         self.cluster_queries: Final = ClusterQueries(ports)

@@ -121,7 +121,7 @@ class Backpressure:
         producer.patient = True
         producer.stop_flow()
 
-    def relieved(self, awaited: Hashable, go_on: Callable[[Producer], None]) -> None:
+    def unblock(self, awaited: Hashable, go_on: Callable[[Producer], None]) -> None:
         """It has come, or the node is lost: those who wait for it may try again, one after the other."""
         for producer in self._waiting.get(awaited, ()):
             if producer.patient:

@@ -357,12 +357,12 @@ class ClientConnection:
         else:
             self._age -= 1  # its turn comes with the next tick
 
-    def examine(self, told: Callable[[bool], None]) -> None:
+    def probe(self, callback: Callable[[bool], None]) -> None:
         """Tell whether the client's system answers (`liveness.Examination`); if not, the session has ended by then."""
         if self._curious is not None:
-            self._curious.append(told)
+            self._curious.append(callback)
         elif self.phase is Phase.OPEN:
-            self._curious = [told]
+            self._curious = [callback]
             now = self.service.reactor.seconds()
             if now - self._pinged >= SHORTEST_S:  # so that nobody can have a client pinged as often as he likes
                 self._pinged = now
@@ -370,7 +370,7 @@ class ClientConnection:
             Examination(self.transport, self.service.reactor, self._examined)
         else:
             self.ended()
-            told(False)
+            callback(False)
 
     def _examined(self, answers: bool) -> None:
         deadlines = self.service.deadlines
@@ -406,12 +406,12 @@ class ClientConnection:
             self.closing()
             self.close_politely()
 
-    def send_back(self, sentence: str, *, clean: bool) -> None:
+    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         """Close so that the client's library connects again by itself (decision 34). Idempotent, bounded as well."""
         if self.phase.value < Phase.CLOSING.value:
             self.closing()
             if clean:
-                self.close_for_now(sentence)
+                self.close_for_now(message)
             else:
                 self.close_like_a_loss()
 

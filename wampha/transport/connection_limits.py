@@ -16,7 +16,7 @@ from wampha.auth.throttle import SharedCounts, Unshared, household
 from wampha.limits import Limits
 from wampha.logger import Logger
 from wampha.metrics import Counters
-from wampha.routing.ports import Audit, no_audit
+from wampha.routing.ports import NO_AUDIT, Audit
 
 _ROOMY: Final = 0.9  # so full or less, it may be said again that there is no room
 _TURNED_AWAY_MAX: Final = 1000  # who wait to hear that they are too many
@@ -31,7 +31,7 @@ class ConnectionLimit:
 
     _log = Logger(namespace="wampha.transport")
 
-    def __init__(self, *, limits: Limits, counters: Counters, audit: Audit = no_audit) -> None:
+    def __init__(self, *, limits: Limits, counters: Counters, audit: Audit = NO_AUDIT) -> None:
         self._limits: Final = limits  # read whenever they are needed
         self._counters: Final = counters
         self._audit: Final = audit
@@ -123,7 +123,7 @@ class ConnectionLimit:
             and self._by_address.get(address, 0) + self.shared.elsewhere(address.encode()) + more > most
         ):
             self._counters.add("connections_refused_address")
-            self._audit("connection_refused", {"address": address, "limit": "address_connections_max"})
+            self._audit.record("connection_refused", {"address": address, "limit": "address_connections_max"})
             return CROWDED
         return None
 

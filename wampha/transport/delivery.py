@@ -37,7 +37,7 @@ class Delivery:
     ) -> None:
         """`forward` hands a message to the data links, `flush_links` writes what they have queued.
 
-        `behind` holds, at any time, the nodes for which much waits; `relieved` is to be called when one is not there
+        `behind` holds, at any time, the nodes for which much waits; `unblock` is to be called when one is not there
         any more.
         """
         self.write_batcher: Final = WriteBatcher(reactor, flush_links)
@@ -48,9 +48,9 @@ class Delivery:
         self._counters: Final = counters
         self._problem: Exception = WamphaError()  # why the last event could not be framed that could not
 
-    def relieved(self, awaited: Hashable) -> None:
+    def unblock(self, awaited: Hashable) -> None:
         """What `errors.Later` named has come, or is lost: let those go on who wait for it."""
-        self.backpressure.relieved(awaited, self.write_batcher.let_go)
+        self.backpressure.unblock(awaited, self.write_batcher.let_go)
 
     def deliver(self, receivers: Sequence[Receiver], event: Any) -> None:
         """Queue the event to each receiver: encoded and framed once per group, one look-up and append per receiver."""

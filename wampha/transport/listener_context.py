@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from wampha.auth.listener_methods import ListenerAuth
+from wampha.clock import ReactorClock
 from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
 from wampha.logger import Seldom
 from wampha.metrics import Counters
 from wampha.newcomers import Newcomers
-from wampha.routing.ports import Audit, no_audit
+from wampha.routing.ports import NO_AUDIT, Audit
 from wampha.routing.sessions.ends import Ending
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.transport.backpressure import Backpressure, LeaseGate, Reactor
@@ -88,7 +89,7 @@ class Service:
         newcomers: Newcomers | None = None,
         cookies: BrowserCookies | None = None,
         origins: Origins | None = None,
-        audit: Audit = no_audit,
+        audit: Audit = NO_AUDIT,
         groups: FrameGroups | None = None,
         proxies: TrustedProxies | None = None,
         compression: Compression | None = None,
@@ -107,7 +108,7 @@ class Service:
         self.compression: Final = compression
         self.origins: Final = origins or Origins()
         self.proxies: Final = proxies
-        self.audit: Final = audit
+        self.audit: Final = audit.record
         self.router: Final = router
         self.listener_auth: Final = listener_auth
         self.lease_gate: Final = lease_gate
@@ -121,9 +122,10 @@ class Service:
         self.cookies: Final = cookies
         self.groups: Final = groups or FrameGroups()
         self.deadlines: Final = Deadlines(reactor=reactor, limits=limits, lease_gate=lease_gate)
-        self.failed_handshakes: Final = FailedHandshakes(counters=counters, seconds=cast(Any, reactor).seconds)
-        self.unexpected_proxies: Final = Seldom(cast(Any, reactor).seconds)
-        self.unexpected_tls: Final = Seldom(cast(Any, reactor).seconds)
+        self.clock: Final = ReactorClock(reactor)
+        self.failed_handshakes: Final = FailedHandshakes(counters=counters, clock=self.clock)
+        self.unexpected_proxies: Final = Seldom(self.clock)
+        self.unexpected_tls: Final = Seldom(self.clock)
         self.gone: Callable[[Ended], None] = lambda _: None  # called after each connection that ended
 
     @property

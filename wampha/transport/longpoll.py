@@ -473,11 +473,11 @@ class LongPollConnection(ClientConnection):
             if self._age * deadlines.tick_s > self._session_timeout_s and deadlines.may_cut():
                 self._cut_for("clients_cut_silent", f"it has asked for nothing for {self._session_timeout_s:g} s")
 
-    def examine(self, told: Callable[[bool], None]) -> None:
+    def probe(self, callback: Callable[[bool], None]) -> None:
         """Nobody can ask it: until the session times out it counts as being there."""
         if self.phase is not Phase.OPEN:
             self.ended()
-        told(self.phase is Phase.OPEN)
+        callback(self.phase is Phase.OPEN)
 
     def close_politely(self) -> None:
         """The client fetches what waits, and then hears that there is no session any more."""

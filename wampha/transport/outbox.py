@@ -39,7 +39,7 @@ class OutboxConnection(Protocol):
     def finish(self) -> None:
         """Close in the transport's way: with a close frame, or at the end of the stream."""
 
-    def send_back(self, sentence: str, *, clean: bool) -> None:
+    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         """Close so that the client connects again by itself."""
 
     def describe(self) -> str: ...
@@ -52,7 +52,7 @@ class OutboxConnection(Protocol):
 
     def cookie(self) -> BrowserCookie | None: ...
 
-    def examine(self, told: Callable[[bool], None]) -> None: ...
+    def probe(self, told: Callable[[bool], None]) -> None: ...
 
     def unsendable(self, message: Any, problem: WamphaError) -> None:
         """The message cannot be sent to this client: do what is due for its kind."""
@@ -136,7 +136,7 @@ class ClientOutbox:
         else:
             self.write(frame)
 
-    def pass_on(self, frames: list[bytes]) -> None:
+    def send_frames(self, frames: list[bytes]) -> None:
         """Queue events that were framed for `group`; nothing happens once the connection is closing."""
         if self.group is None:
             return
@@ -161,9 +161,9 @@ class ClientOutbox:
         """Close the connection behind all that is queued, within goodbye_timeout_s at the latest."""
         self._connection.finish()
 
-    def send_back(self, sentence: str, *, clean: bool) -> None:
+    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         """Close the connection so that the client connects again by itself."""
-        self._connection.send_back(sentence, clean=clean)
+        self._connection.close_for_reconnect(message, clean=clean)
 
     def certificate(self) -> Certificate | None:
         """What the client has shown in its TLS handshake."""
@@ -181,9 +181,9 @@ class ClientOutbox:
         """The cookie of a browser, where the listener gives cookies to browsers."""
         return self._connection.cookie()
 
-    def examine(self, told: Callable[[bool], None]) -> None:
+    def probe(self, callback: Callable[[bool], None]) -> None:
         """Tell soon whether the client's system answers; who does not has no session any more then."""
-        self._connection.examine(told)
+        self._connection.probe(callback)
 
     def has_left(self) -> bool:
         """Whether the client has closed the connection; bytes of its may still wait to be read."""

@@ -24,6 +24,7 @@ from wampha.auth.steps import (
 )
 from wampha.logger import Logger, Seldom
 from wampha.metrics import Counters
+from wampha.routing.ports import Clock
 from wampha.sockets import over_tls
 from wampha.tls import TlsTransport, believe, common_name, context, digests, expires, files_of, why
 
@@ -78,9 +79,9 @@ class FailedHandshakes:
 
     _log = Logger(namespace="wampha.transport")
 
-    def __init__(self, *, counters: Counters, seconds: Callable[[], float]) -> None:
+    def __init__(self, *, counters: Counters, clock: Clock) -> None:
         self._counters: Final = counters
-        self._lines: Final = Seldom(seconds)
+        self._lines: Final = Seldom(clock)
 
     def add(self, peer: str, error: SSL.Error) -> None:
         """One has failed."""

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
 
 from wampha.logger import Logger, Seldom
 from wampha.metrics import Counters
+from wampha.routing.ports import Clock
 from wampha.sockets import address_of, over_tls
 from wampha.transport.connection_limits import ConnectionLimit
 from wampha.transport.forwarded import HEADERS, OF_PROXIES, client_in
@@ -23,15 +24,13 @@ class TrustedProxies:
 
     _log = Logger(namespace="wampha.transport")
 
-    def __init__(
-        self, settings: Any, *, connection_limit: ConnectionLimit, counters: Counters, seconds: Callable[[], float]
-    ) -> None:
+    def __init__(self, settings: Any, *, connection_limit: ConnectionLimit, counters: Counters, clock: Clock) -> None:
         """`settings`: a `config.proxies.TrustedProxies`."""
         self.header: Final[str] = settings.header
         self.speak_first: Final = settings.header not in HEADERS  # by the PROXY protocol
         self._connection_limit: Final = connection_limit
         self._counters: Final = counters
-        self._refusals: Final = Seldom(seconds)
+        self._refusals: Final = Seldom(clock)
         self.become(settings.addresses)
 
     def become(self, addresses: Iterable[str]) -> None:

@@ -10,7 +10,6 @@ from typing import Any, ClassVar, Final
 import msgspec
 from msgspec import Raw
 
-from wampha.clock import ReactorClock, wall_ms
 from wampha.errors import ProtocolViolation
 from wampha.messages.model import Call, Error, Publish, Uncarried
 from wampha.messages.payload import Family, Payload, Transcoder, Untranscodable
@@ -57,11 +56,10 @@ class Bridge(JsonPost):
             signatures=_signatures(settings),
             networks=[ipaddress.ip_network(network) for network in settings.networks],
             only_tls=settings.only_tls,
-            wall_ms=wall_ms,
+            clock=service.clock,
         )
         self._timeout_s: Final[float] = self.timeout_s(settings)
         self._service: Final = service
-        self._clock: Final = ReactorClock(service.reactor)
         self._serializer: Final = JsonSerializer(
             limits=service.limits, counters=service.counters, writer=JsonWriter(Transcoder())
         )

@@ -133,9 +133,9 @@ class BridgeSession(Unconnected):
             refused = isinstance(message, Abort)
             self._over(Unanswered(sentence, HTTPStatus.INTERNAL_SERVER_ERROR) if refused else Unanswered(sentence))
 
-    def send_back(self, sentence: str, *, clean: bool) -> None:
+    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         """It may come back later."""
-        self._over(Unanswered(sentence) if sentence else SUSPENDED)
+        self._over(Unanswered(message) if message else SUSPENDED)
 
     def finish(self) -> None:
         """The session, or the attempt to get one, is over."""

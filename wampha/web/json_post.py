@@ -7,7 +7,7 @@ is heard only if it had to ask before (`Content-Type: application/json`) and the
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -15,6 +15,7 @@ import msgspec
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET
 
+from wampha.routing.ports import Clock
 from wampha.transport.browsers import Origins
 from wampha.web.cross_origin import admit_page, answer_question, header_of, page_of
 from wampha.web.origin import origin_of
@@ -44,7 +45,7 @@ class JsonPost(Resource):
         signatures: Signatures | None,
         networks: Sequence[Network],
         only_tls: bool,
-        wall_ms: Callable[[], int],
+        clock: Clock,
     ) -> None:
         """`origins`: the web pages that are heard; `networks`: the addresses that are, all if there are none.
 
@@ -56,7 +57,7 @@ class JsonPost(Resource):
         self._signatures: Final = signatures
         self._networks: Final = tuple(networks)
         self._only_tls: Final = only_tls
-        self._wall_ms: Final = wall_ms
+        self._clock: Final = clock
 
     def take(self, body: bytes, request: Any) -> None:
         """Begin to answer a request that is granted, by `answer` or `refuse`; may raise Refused."""
@@ -88,7 +89,7 @@ class JsonPost(Resource):
         self._check_connection(request)
         body: bytes = request.content.read()
         if self._signatures is not None:
-            self._signatures.check(request.args, body, self._wall_ms() / 1000)
+            self._signatures.check(request.args, body, self._clock.wall_ms() / 1000)
         return body
 
     def _check_connection(self, request: Any) -> None:

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from twisted.logger import formatEvent, globalLogPublisher
 
+from tests.support.core import RecordedAudit
 from tests.support.fakerouter import LISTENER_AUTH, FakeConversation, FakeRouter, JsonStandIn, MsgpackStandIn
 from tests.support.rawclients import (
     CLOSE,
@@ -31,6 +32,7 @@ from tests.support.rawclients import (
     ws_frame,
 )
 from tests.support.reactors import in_reactor, reactor
+from wampha.clock import ReactorClock
 from wampha.config import proxies as settings
 from wampha.errors import StartError
 from wampha.limits import Limits
@@ -68,7 +70,7 @@ class Server:
     ) -> None:
         self.router = FakeRouter(lambda client_handler, message: client_handler.client.send(message))
         self.counters = Counters()
-        self.audit: list[tuple[str, dict[str, Any]]] = []
+        self.audit = RecordedAudit()
         self.serving = True
         self.lease_gate = LeaseGate(serving=lambda: self.serving, reactor=reactor)  # type: ignore[arg-type]
         self.delivery = Delivery(
@@ -76,7 +78,7 @@ class Server:
             counters=self.counters,
             reactor=reactor,  # type: ignore[arg-type]
         )
-        connection_limit = ConnectionLimit(limits=Limits(**limits), counters=self.counters, audit=self._note)
+        connection_limit = ConnectionLimit(limits=Limits(**limits), counters=self.counters, audit=self.audit)
         self.listener = Listener(
             endpoint_string=endpoint,
             protocols=protocols,
@@ -86,7 +88,7 @@ class Server:
                 lease_gate=self.lease_gate,
                 write_batcher=self.delivery.write_batcher,
                 backpressure=self.delivery.backpressure,
-                audit=self._note,
+                audit=self.audit,
                 slow=SlowClients(limits=Limits(**limits), counters=self.counters, reactor=reactor),  # type: ignore[arg-type]
                 limits=Limits(**limits),
                 counters=self.counters,
@@ -96,16 +98,13 @@ class Server:
                     settings.TrustedProxies(**proxies),
                     connection_limit=connection_limit,
                     counters=self.counters,
-                    seconds=reactor.seconds,  # type: ignore[attr-defined]
+                    clock=ReactorClock(reactor),
                 ),
             ),
             descriptors=DescriptorReserve(descriptors=descriptors, limits=Limits(**limits), counters=self.counters),
             connection_limit=connection_limit,
             serializers=[JsonStandIn(), MsgpackStandIn()],
         )
-
-    def _note(self, kind: str, fields: Mapping[str, Any]) -> None:
-        self.audit.append((kind, dict(fields)))
 
     @property
     def port(self) -> int:

@@ -29,6 +29,7 @@ from tests.simulation.nodes.sockets import Socket
 from tests.simulation.nodes.timeline import Process, Timeline
 from tests.simulation.nodes.watch import Watch, WatchedMachine
 from tests.simulation.nodes.wire import SPEECHES
+from wampha.clock import ReactorClock
 from wampha.config.load import Loaded
 from wampha.config.schema import Settings
 from wampha.ledger.pysyncobj_adapter import Options
@@ -41,6 +42,17 @@ _Kind = TypeVar("_Kind", bound=Client)
 LAST_TURNS_S = 0.25  # time for the last, idle timers of a stopped node to expire
 READING_S = (0.001, 0.05)  # time to read a configuration in a thread
 LOOK_S = 0.05  # how often the invariants over all nodes are checked
+
+
+class SimulatedClock(ReactorClock):
+    """A node's clock whose wall time is the simulated time."""
+
+    def __init__(self, reactor: SimReactor, world: World) -> None:
+        super().__init__(reactor)
+        self._timeline = world.timeline
+
+    def wall_ms(self) -> int:
+        return int(self._timeline.time * 1000)
 
 
 class Host:
@@ -64,7 +76,7 @@ class Host:
             machine=lambda counters: WatchedMachine(counters, world.watch, self),
             options=world.options,
             fresh_ids=world.fresh_ids,
-            wall_ms=lambda: int(world.timeline.time * 1000),
+            clock=SimulatedClock(self.reactor, world),
             read=(lambda: Loaded(world.settings(name, certified))) if world.operated else None,
         )
         self.node._threads.run = self._work

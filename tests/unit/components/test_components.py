@@ -67,12 +67,12 @@ class Host:
     def __init__(self) -> None:
         self.doors: list[Door] = []
         self.names = Names()
-        self.workers = Threads(reactor=reactor, counters=Counters(lambda: 0.0))
+        self.workers = Threads(reactor=reactor, counters=Counters())
         self.components = Components(
             node="a",
             listen=self.listen,
             singletons=self.names,  # type: ignore[arg-type]
-            counters=Counters(lambda: 0.0),
+            counters=Counters(),
             reactor=reactor,
             workers=self.workers,
             stop_s=0.3,

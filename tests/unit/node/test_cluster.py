@@ -46,7 +46,7 @@ def test_messages_and_losses_go_to_the_router_and_what_they_cause_to_the_ways_ou
     link_message_dispatcher.on_chunk_end()
     link_message_dispatcher.on_relieved(OTHER)
     link_message_dispatcher.on_owner_lost(OTHER)
-    assert parts.told == [("relayed", OTHER, message), ("flush",), ("relieved", OTHER), ("node_lost", OTHER)]
+    assert parts.told == [("relayed", OTHER, message), ("flush",), ("unblock", OTHER), ("node_lost", OTHER)]
 
 
 def test_a_node_alone_has_no_mail() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.core import Cluster, Node
+from tests.support.core import Cluster, FakeClock, Node
 from wampha.config.schema import Settings
 from wampha.node.decoy_key import FILE, DecoyKey
 from wampha.routing.access.decoy_exchange import DecoyExchange
@@ -29,7 +29,7 @@ def settings(secret: str = "old", *, auth: Any = None, **more: Any) -> Settings:
 
 def started(at_ms: int, given: Settings, state: Path, node: Node | None = None) -> bytearray:
     """Return the key of a node that starts at this time, with this state directory."""
-    node, key = node or Node(), DecoyKey(bytes([255 - at_ms]) * 32, lambda: at_ms)
+    node, key = node or Node(), DecoyKey(bytes([255 - at_ms]) * 32, FakeClock(epoch_ms=at_ms))
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv("STATE_DIRECTORY", raising=False)
         patch.setenv("XDG_STATE_HOME", str(state))

@@ -16,9 +16,9 @@ ENDS = datetime(2027, 1, 31, 12, tzinfo=UTC).timestamp()
 
 def test_an_end_is_told_once_a_day_and_no_more_when_there_is_a_new_certificate() -> None:
     clock = FakeClock()
-    began = ENDS - 20 * DAY - clock.now()
+    clock.epoch_ms = round((ENDS - 20 * DAY - clock.now()) * 1000)
     found: dict[str, Expiry | None] = {"listeners": None, "links": Expiry(ENDS, ENDS - 14 * DAY)}
-    watch = ExpiryWatch(expiries=lambda: found, wall_ms=lambda: round((began + clock.now()) * 1000), clock=clock)
+    watch = ExpiryWatch(expiries=lambda: found, clock=clock)
     with capturedLogs() as said:
         watch.start()
         clock.advance(5 * DAY)

@@ -24,7 +24,7 @@ class Place:
         self.is_serving = self.recovering = self.open_to_clients = self.turns_away = False
         self.clock = FakeClock()
         self.counters = Counters()
-        self.recent_events = RecentEvents(lambda: 0)
+        self.recent_events = RecentEvents(FakeClock())
         self.serving_ = Lifecycle(
             name="a",
             voters=voters,

@@ -8,6 +8,7 @@ from typing import Any, cast
 from twisted.internet.testing import MemoryReactorClock
 from twisted.logger import capturedLogs
 
+from tests.support.core import RecordedAudit
 from wampha.config.load import Loaded
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
@@ -53,7 +54,7 @@ class Bench:
         self.file: Loaded | Exception = Loaded(self.settings)
         self.workers = Late()
         self.counters = Counters()
-        self.audit: list[tuple[str, dict[str, Any]]] = []
+        self.audit = RecordedAudit()
         self.steps: list[str] = []
         self.certificates = {"cluster.tls.key": b"1", "listeners[tcp:8080].tls.key": b"1"}
         self.renewed: dict[str, bytes] = {}
@@ -66,7 +67,7 @@ class Bench:
             certificates=lambda: dict(self.certificates),
             workers=self.workers,
             counters=self.counters,
-            audit=lambda kind, fields: self.audit.append((kind, dict(fields))),
+            audit=self.audit,
         )
 
     def _read(self) -> Loaded:

@@ -14,14 +14,14 @@ def test_an_event_is_one_line_with_its_fields_and_repeats_are_summed_up() -> Non
     try:
         audit = Audit(clock)
         for number in range(AUDIT_LINES_MAX + 7):
-            audit.add("denied", {"authid": "joe", "number": number})
-        audit.add("authenticated", {"authid": "eva"})
+            audit.record("denied", {"authid": "joe", "number": number})
+        audit.record("authenticated", {"authid": "eva"})
         clock.advance(AUDIT_PERIOD_S)
         told = len(lines)
-        audit.add("denied", {"authid": "joe", "number": 0})
+        audit.record("denied", {"authid": "joe", "number": 0})
         clock.advance(AUDIT_PERIOD_S)
         for number in range(AUDIT_LINES_MAX + 2):
-            audit.add("lost", {"number": number})
+            audit.record("lost", {"number": number})
         audit.stop()
     finally:
         globalLogPublisher.removeObserver(lines.append)
@@ -39,7 +39,7 @@ def test_what_a_stranger_has_written_makes_no_endless_line() -> None:
     lines = list[LogEvent]()
     globalLogPublisher.addObserver(lines.append)
     try:
-        Audit(FakeClock()).add("authentication_failed", {"authid": "x" * 1_000_000, "realm": "realm1", "session": 7})
+        Audit(FakeClock()).record("authentication_failed", {"authid": "x" * 1_000_000, "realm": "realm1", "session": 7})
     finally:
         globalLogPublisher.removeObserver(lines.append)
     (line,) = lines

@@ -18,12 +18,12 @@ class Figures:
     def __init__(self, node: Node) -> None:
         self.node = node
         self.asked = 0
+        node.clock.epoch_ms = 0
         self.history = History(
             status=self.status,
             cluster_queries=node.router.cluster_queries,
             shared_answers=SharedAnswers(node.clock),
             clock=node.clock,
-            wall_ms=lambda: round(node.clock.now() * 1000),
         )
 
     def status(self) -> dict[str, Any]:

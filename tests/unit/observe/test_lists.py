@@ -31,7 +31,6 @@ class Watch:
             router=node.router,
             shared_answers=SharedAnswers(node.clock),
             clock=node.clock,
-            wall_ms=lambda: node.wall_ms,
         )
 
     def ask(self, path: str, **query: str) -> None:

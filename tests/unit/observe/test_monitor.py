@@ -86,7 +86,6 @@ def test_however_many_ask_for_metrics_they_are_read_few_times_a_second(monkeypat
         reactor_lag=cast(Any, SimpleNamespace(distribution=dict)),
         recent_events=cast(Any, None),
         clock=node.clock,
-        wall_ms=lambda: 0,
     )
     ask = watch.routes()["/metrics"]["GET"]
     told: list[bytes] = []

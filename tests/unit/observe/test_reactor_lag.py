@@ -9,6 +9,7 @@ import pytest
 from twisted.internet.epollreactor import EPollReactor
 from twisted.logger import LogLevel, globalLogPublisher
 
+from wampha.clock import MonotonicClock
 from wampha.metrics import Counters
 from wampha.observe.reactor_lag import ReactorLag
 
@@ -39,12 +40,15 @@ class FakeReactor:
 
 class Scene:
     def __init__(self) -> None:
-        self.counters = Counters()
+        self.counters = Counters(self)
         self.reactor = FakeReactor()
         self.poller = self.reactor._poller
-        self.reactor_lag = ReactorLag(self.counters, lambda: self.poller.now)
+        self.reactor_lag = ReactorLag(self.counters)
         assert self.reactor_lag.watch(self.reactor)
         self.turn(0)
+
+    def now(self) -> float:
+        return self.poller.now
 
     def turn(self, seconds: float) -> Any:
         self.poller.now += seconds
@@ -151,7 +155,7 @@ def test_a_reactor_without_a_poller_is_left_alone() -> None:
 def test_twisted_asks_its_poller_as_expected() -> None:
     """A private name: if a version of Twisted has another one, turns are not measured and this fails."""
     reactor = EPollReactor()
-    reactor_lag = ReactorLag(Counters())
+    reactor_lag = ReactorLag(Counters(MonotonicClock()))
     assert reactor_lag.watch(reactor)
     reactor.callLater(0, lambda: None)
     for _ in range(3):

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from tests.support.core import FakeClock
 from wampha.observe.recent_events import EVENTS_MAX, RecentEvents
 
 
 def test_memory_of_events_is_bounded_and_keeps_the_last() -> None:
-    now = iter(range(1000))
-    recent_events = RecentEvents(lambda: next(now))
+    clock = FakeClock(epoch_ms=0)
+    recent_events = RecentEvents(clock)
     for term in range(EVENTS_MAX + 3):
         recent_events.add("leader", name="a", term=term)
+        clock.advance(0.001)
     events = recent_events.events()
     assert len(events) == EVENTS_MAX
-    assert events[0] == {"at_ms": 3, "kind": "leader", "name": "a", "term": 3}
+    assert events[0] == {"at_ms": 1_000_003, "kind": "leader", "name": "a", "term": 3}
     assert events[-1]["term"] == EVENTS_MAX + 2

@@ -8,7 +8,17 @@ from typing import Any
 
 import pytest
 
-from tests.support.core import ALL, EVERYTHING, Cluster, FakeClock, Node, Peer, RecorderClient, RecorderOutbox
+from tests.support.core import (
+    ALL,
+    EVERYTHING,
+    Cluster,
+    FakeClock,
+    Node,
+    Peer,
+    RecordedAudit,
+    RecorderClient,
+    RecorderOutbox,
+)
 from wampha.auth.steps import CallProcedure, Grant, ProcedureResult
 from wampha.errors import AuthorizationFailed, AwaitingAuthorization, NotAuthorized
 from wampha.messages.model import Error, Invocation, Registered, Result, Subscribed
@@ -26,7 +36,7 @@ class Bench:
 
     def __init__(self, cache_s: float = 60.0) -> None:
         self.clock, self.counters, self.outbox = FakeClock(), Counters(), RecorderOutbox()
-        self.audit: list[tuple[str, dict[str, Any]]] = []
+        self.audit = RecordedAudit()
         self.asked: list[AuthorityQuestion] = []
         self.authorization = Authorization(
             authorizer=Authorizer(AUTHORIZE, cache_s),
@@ -39,7 +49,7 @@ class Bench:
             waiting_s=5.0,
             clock=self.clock,
             counters=self.counters,
-            audit=lambda kind, fields: self.audit.append((kind, dict(fields))),
+            audit=self.audit,
         )
 
     def awaits(self, action: str = "call", uri: str = "a.b", **options: Any) -> Any:

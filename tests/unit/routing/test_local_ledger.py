@@ -48,7 +48,6 @@ class Alone:
                 ids=Ids(random.Random(1)),
                 limits=Limits(),
                 counters=self.counters,
-                wall_ms=lambda: 0,
             ),
             realms=[RealmRules("realm1", {"user": Permissions([ALL])})],
             workers=AtOnce(),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.core import FakeLedger, Log
+from tests.support.core import FakeClock, FakeLedger, Log
 from wampha.metrics import Counters
 from wampha.routing.reconciler import REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey, Rows, Want
 from wampha.state.apply_registrations import FORCED
@@ -42,7 +42,7 @@ class Bench:
         self.log.append(Up(OWNER, (), "", ""))
         self.ledger = FakeLedger(self.log, OWNER, None, self.counters)
         self.ledger.apply()
-        self.rows = Rows(ledger=self.ledger, counters=self.counters, wall_ms=lambda: 0)
+        self.rows = Rows(ledger=self.ledger, counters=self.counters, clock=FakeClock())
         self.ledger.events = Events(self.rows)
         self.ledger.hold = True
         self.watcher = Watcher()

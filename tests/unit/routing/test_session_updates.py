@@ -29,7 +29,6 @@ class Place:
                 ids=None,  # type: ignore[arg-type]
                 limits=node.limits,
                 counters=node.counters,
-                wall_ms=lambda: 0,
             ),
         )
 

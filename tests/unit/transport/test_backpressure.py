@@ -39,7 +39,7 @@ class Crowded(Bench):
 
     def relieve(self, owner: Owner) -> None:
         self.behind.pop(owner.name, None)
-        self.delivery.relieved(owner)
+        self.delivery.unblock(owner)
 
 
 @pytest.fixture

@@ -146,7 +146,7 @@ class Authorizing:
 
     def allow(self) -> None:
         self.allowed = True
-        self.bench.delivery.relieved(self)
+        self.bench.delivery.unblock(self)
         self.bench.clock.advance(0)
 
 

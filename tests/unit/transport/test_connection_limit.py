@@ -8,6 +8,7 @@ import pytest
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
 from twisted.logger import capturedLogs
 
+from tests.support.core import RecordedAudit
 from tests.support.transports import Bench, websocket_request
 from wampha.limits import Limits, PresentLimits
 from wampha.metrics import Counters
@@ -47,11 +48,11 @@ def test_a_full_node_refuses_counts_and_says_it_once_until_there_is_room_again()
 
 
 def test_one_address_has_no_more_than_its_share_and_others_are_let_in() -> None:
-    counters, told = Counters(), []
+    counters, audit = Counters(), RecordedAudit()
     clients = ConnectionLimit(
         limits=Limits(address_connections_max=2),
         counters=counters,
-        audit=lambda kind, fields: told.append((kind, fields)),
+        audit=audit,
     )
     assert [clients.enter(v4("192.0.2.1")) for _ in range(3)] == [None, None, CROWDED]
     assert clients.enter(v4("192.0.2.2")) is None
@@ -60,7 +61,7 @@ def test_one_address_has_no_more_than_its_share_and_others_are_let_in() -> None:
     clients.leave(v4("192.0.2.1"), refused=False)
     assert clients.enter(v4("192.0.2.1")) is None
     assert counters["connections_refused_address"] == 2
-    assert told[0] == ("connection_refused", {"address": "192.0.2.1", "limit": "address_connections_max"})
+    assert audit[0] == ("connection_refused", {"address": "192.0.2.1", "limit": "address_connections_max"})
 
 
 def test_addresses_are_those_of_households_and_a_unix_socket_has_none() -> None:

@@ -96,12 +96,12 @@ def test_a_system_that_answers_is_found_at_once(kind: str) -> None:
     transport = bench.open_websocket() if kind == "websocket" else bench.open_rawsocket()
     transport.system = System()
     told: list[bool] = []
-    transport.protocol.outbox.examine(told.append)
+    transport.protocol.outbox.probe(told.append)
     assert told == []
     bench.pass_time(0.05)
     assert told == [True]
     assert transport.taken() == (b"\x89\x00" if kind == "websocket" else b"")  # nothing that a library could misread
-    transport.protocol.outbox.examine(told.append)
+    transport.protocol.outbox.probe(told.append)
     bench.pass_time(0.5)
     assert told == [True, True]
     assert transport.writes == []  # nor more than one a second, whoever asks
@@ -115,20 +115,20 @@ def test_who_does_not_answer_for_a_second_has_lost_his_session_by_the_time_it_is
     transport.system.answers = False
     outbox, told = transport.protocol.outbox, list[tuple[bool, int]]()
     for _ in range(3):
-        outbox.examine(lambda there: told.append((there, bench.router.conversations[0].losses)))
+        outbox.probe(lambda there: told.append((there, bench.router.conversations[0].losses)))
     bench.pass_time(0.9)
     assert told == [] and not transport.disconnecting
     bench.pass_time(0.4)
     assert told == [(False, 1)] * 3 and transport.disconnecting
     assert transport.system.asked <= 8  # by one examination
-    outbox.examine(lambda there: told.append((there, 0)))
+    outbox.probe(lambda there: told.append((there, 0)))
     assert told[-1] == (False, 0)
 
 
 def test_where_the_system_tells_nothing_nobody_is_given_up() -> None:
     bench = Bench()
     told: list[bool] = []
-    bench.open_rawsocket().protocol.outbox.examine(told.append)
+    bench.open_rawsocket().protocol.outbox.probe(told.append)
     assert told == [True]
 
 
@@ -138,7 +138,7 @@ def test_who_is_far_away_is_not_given_up_within_his_round_trip() -> None:
     transport.system = System()
     transport.system.answers, transport.system.trip_s = False, 2.0
     told: list[bool] = []
-    transport.protocol.outbox.examine(told.append)
+    transport.protocol.outbox.probe(told.append)
     bench.pass_time(2.0)
     assert told == [True]
 
@@ -149,7 +149,7 @@ def test_while_this_process_stood_still_nobody_could_answer() -> None:
     transport.system = System()
     transport.system.answers = False
     told: list[bool] = []
-    transport.protocol.outbox.examine(told.append)
+    transport.protocol.outbox.probe(told.append)
     bench.pass_time(0.9)
     bench.clock.rightNow += 60.0
     bench.turn()
@@ -166,7 +166,7 @@ def test_of_many_lost_ones_some_are_cut_per_turn() -> None:
     for transport in transports:
         transport.system = System()
         transport.system.answers = False
-        transport.protocol.outbox.examine(told.append)
+        transport.protocol.outbox.probe(told.append)
     most = 0
     while len(told) < len(transports):
         before = len(told)

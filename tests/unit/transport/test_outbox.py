@@ -274,7 +274,7 @@ def test_who_shall_come_back_over_rawsocket_gets_all_and_then_the_end() -> None:
     transport = bench.open_rawsocket()
     client = bench.router.conversations[0].client
     client.send(["last"])
-    client.send_back("Go on elsewhere.", clean=True)
+    client.close_for_reconnect("Go on elsewhere.", clean=True)
     assert messages(transport) == [["last"]]
     assert transport.half_closed and not transport.aborted
 
@@ -285,7 +285,7 @@ def test_who_takes_a_clean_end_amiss_gets_all_and_then_a_reset() -> None:
     busy.full()
     for client_handler in bench.router.conversations:
         client_handler.client.send(["last"])
-        client_handler.client.send_back("Not yet.", clean=False)
+        client_handler.client.close_for_reconnect("Not yet.", clean=False)
     assert messages(transport) == [["last"]]
     assert transport.aborted and not transport.half_closed
     bench.pass_time(1.5)

@@ -115,7 +115,7 @@ def test_events_of_a_session_that_can_be_resumed_count_as_well(policy: SlowPolic
     transport.full()
     most = 0
     for _ in range(100):
-        client.pass_on([frame, frame])
+        client.send_frames([frame, frame])
         most = max(most, bench.slow.total_bytes)
     bench.clock.advance(0)
     assert 60 * KIB < most < 68 * KIB

@@ -17,6 +17,7 @@ from twisted.internet.task import Clock
 from twisted.logger import LogEvent, globalLogPublisher
 
 from wampha.certs import CA, Authority, write
+from wampha.clock import ReactorClock
 from wampha.cluster.authorities import CLIENT_CA
 from wampha.config.tls import Tls
 from wampha.logger import Seldom
@@ -126,7 +127,7 @@ def test_a_reload_that_fails_keeps_what_there_was(folder: Path) -> None:
 
 def test_failed_handshakes_are_counted_and_said_once_in_a_while() -> None:
     counters, clock, lines = Counters(), Clock(), list[LogEvent]()
-    handshakes = FailedHandshakes(counters=counters, seconds=clock.seconds)
+    handshakes = FailedHandshakes(counters=counters, clock=ReactorClock(clock))
     globalLogPublisher.addObserver(lines.append)
     try:
         clock.advance(1)

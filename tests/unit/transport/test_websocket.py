@@ -428,7 +428,7 @@ def test_who_shall_come_back_gets_all_and_then_a_close_that_says_so() -> None:
     transport = bench.open_websocket()
     client = bench.router.conversations[0].client
     client.send(["last"])
-    client.send_back("Ä" * 100, clean=True)
+    client.close_for_reconnect("Ä" * 100, clean=True)
     client.finish()
     bench.clock.advance(0)
     (written,) = transport.writes
@@ -442,7 +442,7 @@ def test_who_shall_come_back_gets_all_and_then_a_close_that_says_so() -> None:
 def test_who_shall_come_back_and_has_no_session_gets_no_close_frame() -> None:
     bench = Bench()
     transport = bench.open_websocket()
-    bench.router.conversations[0].client.send_back("Not yet.", clean=False)
+    bench.router.conversations[0].client.close_for_reconnect("Not yet.", clean=False)
     assert transport.writes == [], "to Autobahn|Python a clean end before WELCOME means that all is done"
     assert transport.half_closed and not transport.aborted
 

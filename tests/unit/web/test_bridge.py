@@ -32,8 +32,8 @@ class Outbox(RecorderOutbox):
 
     delivery: Delivery
 
-    def relieved(self, awaited: Any) -> None:
-        self.delivery.relieved(awaited)
+    def unblock(self, awaited: Any) -> None:
+        self.delivery.unblock(awaited)
 
 
 class Web:

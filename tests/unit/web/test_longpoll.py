@@ -235,7 +235,7 @@ def test_a_message_that_has_to_wait_is_answered_when_it_is_handled_and_so_are_th
     requests = [client.begin("send", b"[%d]" % number) for number in (1, 2)]
     website.bench.pass_time(5)
     assert [request.writes for request in requests] == [[], []]
-    delivery.relieved("a node that is behind")
+    delivery.unblock("a node that is behind")
     website.bench.pass_time(1)
     assert [request.answer().status for request in requests] == [204, 204]
     assert client.conversation.received == [[1], [1], [2]]
@@ -277,7 +277,7 @@ def test_a_client_that_does_not_fetch_loses_events_or_its_session_as_its_realm_s
         client = Client(website)
         outbox = client.conversation.client
         for _ in range(200):
-            outbox.pass_on([outbox.group.frame(message)] if outbox.group else [])
+            outbox.send_frames([outbox.group.frame(message)] if outbox.group else [])
             website.bench.turn()
         website.bench.turn()
         assert client.conversation.losses == ends
@@ -403,7 +403,7 @@ def test_what_a_client_does_before_its_node_ends_is_told_to_it() -> None:
     assert client.receive().status == 404
     other = Client(website)
     waiting = other.begin("receive")
-    other.conversation.client.send_back("Another node serves.", clean=False)
+    other.conversation.client.close_for_reconnect("Another node serves.", clean=False)
     website.bench.turn()
     assert waiting.answer().status == 404
 

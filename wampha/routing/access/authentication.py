@@ -132,7 +132,7 @@ class Authentication:
             self.limits.tell_proved(identity, address)
         fields = {"realm": session.realm, "session": claim.session, "authid": grant.authid, "authrole": grant.authrole}
         method = COOKIE if came_by_cookie(grant) else grant.authmethod
-        self._audit("authenticated", {**_who(claim), **fields, "authmethod": method})
+        self._audit.record("authenticated", {**_who(claim), **fields, "authmethod": method})
 
     def refused(self, claim: LoginRequest, refused: SessionRefused) -> None:
         """The client could not prove who it is."""
@@ -143,7 +143,7 @@ class Authentication:
 
     def _tell_refused(self, fields: Mapping[str, Any], refused: SessionRefused) -> None:
         why = {"reason": refused.reason, "cause": refused.cause or str(refused)}
-        self._audit("authentication_failed", {**fields, **why})
+        self._audit.record("authentication_failed", {**fields, **why})
 
 
 def _account(hello: Any, realm: str, listener_auth: ListenerAuth) -> str:

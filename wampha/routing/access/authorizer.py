@@ -172,7 +172,7 @@ class Authorization:
             del self._awaited[key]
             self._decide(key, asked)
         decision.make()
-        self._outbox.relieved(decision)
+        self._outbox.unblock(decision)
 
     def _decide(self, key: _Key, asked: ProcedureResult) -> None:
         said = _read(asked)
@@ -181,7 +181,7 @@ class Authorization:
         if isinstance(said, str):
             self._counters.add("authorizations_failed")
             fields = {**self._subject, "procedure": self._authorizer.procedure, "action": key.action, "uri": key.uri}
-            self._audit("authorizer_failed", {**fields, "why": said})
+            self._audit.record("authorizer_failed", {**fields, "why": said})
             said = _Said(allow=False)
         if len(self._verdicts) >= _VERDICTS_MAX:
             self._verdicts.clear()

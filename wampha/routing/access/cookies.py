@@ -180,7 +180,7 @@ class KnownCookies:
         """The cookie of this session, which is about to end, lets nobody in any more."""
         held = self._held.get(session.id)
         if held is not None:
-            self._audit("logged_out", who(session))
+            self._audit.record("logged_out", who(session))
             self._forget(held)
 
     def log_out_users(self, realm: str, users: Collection[tuple[str, str]]) -> None:

@@ -62,4 +62,4 @@ class RateLimiter:
 
     def _go_on(self) -> None:
         self._timer = None
-        self._outbox.relieved(self)
+        self._outbox.unblock(self)

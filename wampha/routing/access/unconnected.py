@@ -23,7 +23,7 @@ class Unconnected(Client):
         """It subscribes to nothing: no event is framed for it."""
         return None
 
-    def pass_on(self, frames: list[bytes]) -> None:
+    def send_frames(self, frames: list[bytes]) -> None:
         """Nor passed on to it."""
 
     def recall(self, unwanted: Unwanted) -> int:
@@ -36,7 +36,7 @@ class Unconnected(Client):
     def finish(self) -> None:
         """There is no connection to close."""
 
-    def send_back(self, sentence: str, *, clean: bool) -> None:
+    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         """Nor anybody who could come back."""
 
     def certificate(self) -> None:
@@ -55,9 +55,9 @@ class Unconnected(Client):
         """Nor a browser."""
         return None
 
-    def examine(self, told: Callable[[bool], None]) -> None:
+    def probe(self, callback: Callable[[bool], None]) -> None:
         """It is here."""
-        told(True)
+        callback(True)
 
     def has_left(self) -> bool:
         """Nor will it go."""

@@ -203,7 +203,7 @@ class Procedures:
         try:
             if procedure.changes:
                 pending.caller.permissions.require_meant("call", name)
-                self._audit("changed", {**who(pending.caller), "procedure": name})
+                self._audit.record("changed", {**who(pending.caller), "procedure": name})
             call = MetaCall(self._calls, self._counters, self._read_index, pending)
         except WampError as error:
             self._counters.add("meta_calls_refused")

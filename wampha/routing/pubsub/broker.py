@@ -101,7 +101,7 @@ class LatePublications:
         if not queue:
             del self.queues[publication.publisher]
         if queue.relieved():
-            self._outbox.relieved(self._ledger.owner)
+            self._outbox.unblock(self._ledger.owner)
 
     def _refuse(self, publication: Publication) -> None:
         """There is no room to keep it: nobody gets it."""

@@ -82,7 +82,7 @@ class EventStoreWriter(LogWriter[_Wanted]):
             self._applied.append((handled.index, None if place in refused else handled.index, wanted.tell))
         if self._crowded and self._waiting_bytes <= _WAITING_BYTES_MAX // 2:
             self._crowded = False
-            self._outbox.relieved(self._ledger.owner)
+            self._outbox.unblock(self._ledger.owner)
 
     def _answered(self) -> None:
         if not self._batch:

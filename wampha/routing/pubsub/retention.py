@@ -34,12 +34,12 @@ class Retention:
     """What one realm keeps of its events."""
 
     def __init__(self, ports: Ports, *, realm: str, histories: Iterable[Ring]) -> None:
-        """`histories` are those of the configuration; `wall_ms` gives the time of day, in milliseconds since 1970."""
+        """`histories` are those of the configuration."""
         self._realm: Final = realm
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._ledger: Final = ports.ledger
-        self._wall_ms: Final = ports.wall_ms
+        self._wall_ms: Final = ports.clock.wall_ms
         self._histories: PatternIndex[Ring]
         self.has_histories: bool
         self.adapt(histories)

@@ -170,7 +170,7 @@ class Resumes:
         if not self._resumptions.detach(resumption):
             self._over(session, ending)
             return
-        self._audit("detached", fields)
+        self._audit.record("detached", fields)
         session.connection = None
         self._session_registry.detached(session)
 
@@ -254,7 +254,7 @@ class Resumes:
         peer = connection.client.describe()
         details = {**self._welcome(realm, session, peer), **resumed}
         fields = {"session": session.id, "authid": session.authid, "authrole": session.authrole}
-        self._audit("resumed", {"realm": realm.name, "peer": peer, **fields})
+        self._audit.record("resumed", {"realm": realm.name, "peer": peer, **fields})
         if connection.resumed(session, details):
             resumption.session_outbox.attach(connection.client)
         else:  # it has gone while the session came

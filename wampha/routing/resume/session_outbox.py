@@ -199,7 +199,7 @@ class SessionOutbox:
             self.sent += 1
             client.send(message)
 
-    def pass_on(self, frames: list[bytes]) -> None:
+    def send_frames(self, frames: list[bytes]) -> None:
         """Nobody stands behind a line."""
         raise AssertionError("frames come to a line by its queue")
 
@@ -212,7 +212,7 @@ class SessionOutbox:
         self.queue.clear()
         if frames and self._client is not None:
             self.sent += len(frames)
-            self._client.pass_on(frames)
+            self._client.send_frames(frames)
         for message in messages:
             self._put(message)
 
@@ -238,10 +238,10 @@ class SessionOutbox:
         if self._client is not None:
             self._client.finish()
 
-    def send_back(self, sentence: str, *, clean: bool) -> None:
+    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         """Close the connection, if there is one, so that the client comes back."""
         if self._client is not None:
-            self._client.send_back(sentence, clean=clean)
+            self._client.close_for_reconnect(message, clean=clean)
 
     def certificate(self) -> Certificate | None:
         """What the present client has shown in its TLS handshake."""
@@ -259,12 +259,12 @@ class SessionOutbox:
         """The cookie of the present client."""
         return None if self._client is None else self._client.cookie()
 
-    def examine(self, told: Callable[[bool], None]) -> None:
+    def probe(self, callback: Callable[[bool], None]) -> None:
         """Who has no connection is waited for, and not examined."""
         if self._client is None:
-            told(True)
+            callback(True)
         else:
-            self._client.examine(told)
+            self._client.probe(callback)
 
     def has_left(self) -> bool:
         """Whether the present client has."""

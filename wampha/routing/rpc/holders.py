@@ -131,7 +131,7 @@ class Holders:
 
         for registration, session in question.offers:
             if self._keeps(registration, session):
-                self._sessions[session].client.examine(found)
+                self._sessions[session].client.probe(found)
             else:
                 found(False)
 

@@ -2,7 +2,7 @@
 
 Client libraries take GOODBYE and ABORT as the last word: after them autobahn-js and wampy.js never connect again. So
 they are said only where coming back would be in vain, or is not wanted. What passes is not said: the connection ends in
-the way after which every library comes back by itself (`Client.send_back`; decision 34).
+the way after which every library comes back by itself (`Client.close_for_reconnect`; decision 34).
 """
 
 from __future__ import annotations

@@ -168,7 +168,7 @@ class ClientHandler:
             return
         clean = self._may_end_cleanly()
         self.lost(ending)
-        self.client.send_back(ending.message or "", clean=clean)
+        self.client.close_for_reconnect(ending.message or "", clean=clean)
 
     def dismiss(self, ending: Ending) -> None:
         """End the session from our side, or the way to one, and tell the client what is due."""
@@ -190,7 +190,7 @@ class ClientHandler:
         if left:
             return self.client.finish
         if ending.how.passes and (welcomed or not self._hopes_after_abort):
-            return partial(self.client.send_back, ending.message or "", clean=clean)
+            return partial(self.client.close_for_reconnect, ending.message or "", clean=clean)
         return partial(self._say_abort, ending)
 
     def superseded(self, reason: str, sentence: str) -> None:

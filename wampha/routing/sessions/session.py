@@ -93,7 +93,7 @@ class _Nowhere:
     slow = False
     kind = ("", "")
 
-    def pass_on(self, frames: list[bytes]) -> None:
+    def send_frames(self, frames: list[bytes]) -> None:
         """Nobody gets them."""
 
     def send(self, message: Any) -> None:
@@ -109,7 +109,7 @@ class _Nowhere:
     def finish(self) -> None:
         """There is nothing to close."""
 
-    def send_back(self, sentence: str, *, clean: bool) -> None:
+    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         """There is nobody."""
 
     def certificate(self) -> None:
@@ -126,9 +126,9 @@ class _Nowhere:
     def cookie(self) -> None:
         """There is none."""
 
-    def examine(self, told: Callable[[bool], None]) -> None:
+    def probe(self, callback: Callable[[bool], None]) -> None:
         """There is nobody any more."""
-        told(False)
+        callback(False)
 
     def has_left(self) -> bool:
         """It is over."""

@@ -201,7 +201,7 @@ class SessionManager:
         if session is not None:
             self.over(session, ending)
         elif ending.how in (How.VIOLATION, How.CUT):
-            self._audit(ending.how.value, {"peer": connection.client.describe(), **ending.told()})
+            self._audit.record(ending.how.value, {"peer": connection.client.describe(), **ending.told()})
 
     # ---- sessions begin
 
@@ -300,7 +300,7 @@ class SessionManager:
 
     def unresumed(self, client: Client, refused: SessionRefused) -> None:
         """A client did not get the session that it wanted."""
-        self._audit("resumption_refused", {"peer": client.describe(), "reason": refused.reason})
+        self._audit.record("resumption_refused", {"peer": client.describe(), "reason": refused.reason})
 
     def proved(self, session: Session) -> None:
         """The client of a session that was resumed has shown that it knows."""
@@ -335,7 +335,7 @@ class SessionManager:
     def over(self, session: Session, ending: Ending) -> None:
         """A session has ended; its connection may stay, and get another one."""
         lasted_s = round(self._clock.now() - session.since, 1)
-        self._audit(ending.how.value, {**who(session), "lasted_s": lasted_s, **ending.told()})
+        self._audit.record(ending.how.value, {**who(session), "lasted_s": lasted_s, **ending.told()})
         session.open = False
         del self.sessions[session.id]
         self.counters.values["sessions_closed"] += 1

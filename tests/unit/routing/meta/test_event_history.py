@@ -35,7 +35,7 @@ class Place:
     def publish(self, *numbers: Any, topic: str = "com.log.auth", **options: Any) -> list[int]:
         """The publication ids."""
         for number in numbers:
-            self.cluster["a"].wall_ms += 1000
+            self.cluster["a"].clock.epoch_ms += 1000
             self.publisher.publish(topic, Payload.of([number]), acknowledge=True, **options)
             self.cluster.settle()
         return [message.publication for message in self.publisher.take()]
@@ -135,7 +135,7 @@ def test_a_payload_of_any_family_and_an_empty_one_are_told(place: Place) -> None
 def test_the_order_is_that_of_the_log_whatever_the_clocks_of_nodes_say() -> None:
     place = Place("b")
     other = place.cluster["b"].join()
-    place.cluster["b"].wall_ms -= 3_600_000
+    place.cluster["b"].clock.epoch_ms -= 3_600_000
     place.publish(1)
     other.publish("com.log.auth", Payload.of([2]))
     place.cluster.settle()
@@ -218,7 +218,7 @@ def test_a_realm_may_answer_as_crossbar_does() -> None:
     place.cluster.settle()
     ((event,),) = place.ask(subscription, 1).payload.args()
     assert (event["args"], event["kwargs"]) == ([], {})
-    assert event["time_ns"] == place.cluster["a"].wall_ms * 1_000_000
+    assert event["time_ns"] == place.cluster["a"].clock.wall_ms() * 1_000_000
 
 
 # ---- who may have what

@@ -25,8 +25,8 @@ from bench.process import RouterProcess
 from bench.routers import REALM, Wampha
 from tests.support.rawclients import RawClient
 from tests.support.wampclient import ABORT, HELLO, ROLES, WELCOME, Connection, connect
-from wampha.cli.authentication import Proof
-from wampha.cli.hash import of_cra_password, of_scram_password, of_ticket
+from wampha.cli.authentication import Login
+from wampha.cli.hash import hash_cra_password, hash_scram_password, hash_ticket
 from wampha.cli.target import Credentials
 
 CHALLENGE, AUTHENTICATE = 4, 5
@@ -42,9 +42,9 @@ def auth() -> dict[str, Any]:
     password, salt, role = RIGHT.decode(), b"s" * 16, {"role": "anonymous"}
     key = Ed25519PrivateKey.from_private_bytes(RIGHT).public_key().public_bytes_raw().hex()
     return {
-        "ticket": {"principals": {JOE: {**of_ticket(password, salt), **role}}},
-        "wampcra": {"users": {JOE: {**of_cra_password(password, salt), **role}}},
-        "scram": {"principals": {JOE: {**of_scram_password(password, salt), **role}}},
+        "ticket": {"principals": {JOE: {**hash_ticket(password, salt), **role}}},
+        "wampcra": {"users": {JOE: {**hash_cra_password(password, salt), **role}}},
+        "scram": {"principals": {JOE: {**hash_scram_password(password, salt), **role}}},
         "cryptosign": {"principals": {JOE: {"authorized_keys": [key], **role}}},
         "anonymous": {"role": "anonymous"},  # the bench looks so whether the router is there
     }
@@ -58,7 +58,7 @@ class Candidate:
 
     def log_in(self, connection: Connection) -> tuple[int, float]:
         """The router's last word, and the seconds that it took for its answers."""
-        proof = Proof(self._credentials)
+        proof = Login(self._credentials)
         began = time.perf_counter()
         connection.send([HELLO, REALM, {"roles": ROLES, **proof.offer()}])
         code, method, extra = connection.receive()

@@ -1,4 +1,4 @@
-"""Write docs/cli.md, the manual of the `wampha` command, from the command itself: `make reference`."""
+"""Generate the command-line reference from the `wampha` command itself. Run by `make reference`."""
 
 from __future__ import annotations
 
@@ -11,28 +11,27 @@ from typing import Final
 import click
 
 from wampha.cli import main
-from wampha.cli.target import NAMES, at_router
+from wampha.cli.target import NAMES, router_options
 
 PAGE: Final = Path(__file__).parent / "cli.md"
 _BEGINNING: Final = """\
 # The command line
 
-`wampha` runs and checks nodes, tells how they are, and is a WAMP client with which one can try a router and write
-scripts. `wampha COMMAND --help` has the same text as this page, which is written by `make reference`.
+`wampha` runs, checks and inspects nodes. It is also a WAMP client, for trying a router and for scripts.
+`make reference` generates this page from the text of `wampha COMMAND --help`.
 
-On a terminal the commands of the client (`pub`, `sub`, `call`, `register`, `bench`) print for people; anywhere else
-they print one JSON object per line. `status` prints a table, or with `--json` what the node answers. What a command has
-to say besides goes to standard error. Ctrl-C ends everything in an orderly manner.
+The client commands (`pub`, `sub`, `call`, `register`, `bench`) print readable text on a terminal. Otherwise they
+print one JSON object per line. `status` prints a table, or JSON with `--json`. All other messages go to standard error.
+Ctrl-C stops any command cleanly.
 """
 
 
 def page() -> str:
-    """The text of the manual."""
     return "\n".join([_BEGINNING, *_exits(), *_shared(), *(part for path in commands() for part in _chapter(path))])
 
 
 def commands() -> Iterator[tuple[str, ...]]:
-    """All commands, each as its words: `bench pub` comes after `bench`."""
+    """Yield each command as a tuple of words. A group such as `bench` precedes its subcommands."""
 
     def below(group: click.Group, path: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
         for name in group.list_commands(click.Context(group)):
@@ -45,7 +44,7 @@ def commands() -> Iterator[tuple[str, ...]]:
 
 
 def command_at(path: tuple[str, ...]) -> click.Command:
-    """The command of these words."""
+    """Return the command with these words."""
     command: click.Command = main
     for name in path:
         assert isinstance(command, click.Group)
@@ -56,7 +55,7 @@ def command_at(path: tuple[str, ...]) -> click.Command:
 
 
 def examples(path: tuple[str, ...]) -> list[str]:
-    """The lines of a command's help that show how it is used."""
+    """Return the example lines from a command's help."""
     return [line[4:] for line in _help(command_at(path)).splitlines() if line.startswith("    ")]
 
 
@@ -72,11 +71,13 @@ def _exits() -> list[str]:
 
 def _shared() -> list[str]:
     @click.command()
-    @at_router
+    @router_options
     def anything() -> None:
-        """Stand for each of them."""
+        """Stand in for any client command."""
 
-    words = "`pub`, `sub`, `call`, `register` and `bench` take these, or environment variables instead:\n"
+    words = (
+        "`pub`, `sub`, `call`, `register` and `bench` accept these options, or the matching environment variables:\n"
+    )
     return ["## Options of commands that talk to a router\n", words, *_options(anything, ()), *_proxies()]
 
 
@@ -84,16 +85,17 @@ def _proxies() -> list[str]:
     rows = [
         ("`HTTPS_PROXY`", "`wss://`"),
         ("`HTTP_PROXY`", "`ws://`, and the `http://` of `status`"),
-        ("`ALL_PROXY`", "what has none of its own, and RawSocket"),
-        ("`NO_PROXY`", "hosts, domains and networks to reach without, with commas between; `*` for all"),
+        ("`ALL_PROXY`", "RawSocket, and any URL whose own variable is not set"),
+        ("`NO_PROXY`", "comma-separated hosts, domains and networks to reach directly; `*` for all"),
     ]
     return [
         "## Behind a company's proxy\n",
-        "These commands and `status` go by the proxy that the environment names, as curl does, in capitals or not:\n",
+        "Like curl, these commands and `status` read the proxy from these variables, in upper or lower case:\n",
         *_table(("variable", "for"), rows),
-        "A proxy is `http://HOST:PORT` or `http://USER:PASSWORD@HOST:PORT`, with `%40` for `@`; `https://` if it\n"
-        "speaks TLS itself. Many connect to port 443 only. This machine is always reached without, and so is\n"
-        "a router to which the proxy does not connect. Nodes never use these variables for links to each other.\n",
+        "Write a proxy as `http://HOST:PORT` or `http://USER:PASSWORD@HOST:PORT`, with `%40` for `@`. Use `https://`\n"
+        "if the proxy itself uses TLS. Many proxies allow only port 443.\n",
+        "The commands connect directly to loopback addresses, and also if the proxy fails. Nodes never use these\n"
+        "variables for their links to each other.\n",
     ]
 
 
@@ -111,7 +113,7 @@ def _chapter(path: tuple[str, ...]) -> list[str]:
 
 
 def _description(command: click.Command) -> Iterator[str]:
-    """Paragraphs, and examples in blocks of their own."""
+    """Yield the help's paragraphs, with examples as code blocks."""
     for paragraph in re.split(r"\n\s*\n", _help(command)):
         lines = [line for line in paragraph.splitlines() if line.strip()]
         prose = [line.strip() for line in lines if not line.startswith("    ")]

@@ -1,4 +1,4 @@
-"""`python -m wampha` is the `wampha` command."""
+"""Run the `wampha` command as `python -m wampha`."""
 
 from wampha.cli import main
 

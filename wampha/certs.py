@@ -22,11 +22,11 @@ from wampha.cluster.authorities import CLIENT_CA, NODE_CA, name_of
 CA: Final = "ca"  # file name of the CA for clients and listeners, without .pem or .key
 CA_OF_NODES: Final = "node-ca"
 _NODE: Final = x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, "wampha node")  # labels a node's certificate
-_BACKDATED: Final = datetime.timedelta(hours=1)  # clocks differ
+_BACKDATED: Final = datetime.timedelta(hours=1)  # allows for clock skew
 
 
 class Authority:
-    """A key that signs, and its certificate."""
+    """A certificate authority: its private key and its certificate."""
 
     def __init__(self, key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> None:
         self.key: Final = key
@@ -35,7 +35,7 @@ class Authority:
 
     @classmethod
     def new(cls, days: int, name: str = CLIENT_CA) -> Authority:
-        """A new authority that signs itself."""
+        """Create a self-signed CA."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _name(name)
         builder = _builder(subject, subject, key, days)
@@ -45,28 +45,28 @@ class Authority:
         return cls(key, builder.sign(key, hashes.SHA256()))
 
     @classmethod
-    def load(cls, folder: Path, file: str = CA) -> Authority:
+    def load(cls, directory: Path, file: str = CA) -> Authority:
         """Read the CA in FILE.pem and FILE.key. Raises OSError or ValueError."""
-        key = serialization.load_pem_private_key((folder / f"{file}.key").read_bytes(), None)
+        key = serialization.load_pem_private_key((directory / f"{file}.key").read_bytes(), None)
         if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise ValueError(f"{folder / file}.key holds no ECDSA key")
-        return cls(key, x509.load_pem_x509_certificate((folder / f"{file}.pem").read_bytes()))
+            raise ValueError(f"{directory / file}.key does not contain an ECDSA key")
+        return cls(key, x509.load_pem_x509_certificate((directory / f"{file}.pem").read_bytes()))
 
     @classmethod
-    def of(cls, folder: Path, days: int, *, nodes: bool) -> Authority:
+    def of(cls, directory: Path, days: int, *, nodes: bool) -> Authority:
         """Read the directory's CA for nodes or for clients, and create it first if needed. Raises like `load`."""
         file, name = (CA_OF_NODES, NODE_CA) if nodes else (CA, CLIENT_CA)
-        if not (folder / f"{file}.pem").exists():
-            made = cls.new(days, name)
-            write(folder, file, made.key, made.certificate)
-        authority = cls.load(folder, file)
+        if not (directory / f"{file}.pem").exists():
+            created = cls.new(days, name)
+            write(directory, file, created.key, created.certificate)
+        authority = cls.load(directory, file)
         if authority.for_nodes != nodes:
             wrong = "is not a node CA" if nodes else "is a node CA, which must not sign clients"
-            raise ValueError(f"{folder / file}.pem {wrong}; rename it and its key, or use another directory")
+            raise ValueError(f"{directory / file}.pem {wrong}; rename it and its key, or use another directory")
         return authority
 
     def sign(self, name: str, hosts: Sequence[str], days: int) -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
-        """A key and certificate for `name`, which may serve at, and connect from, `hosts` (names or addresses)."""
+        """Issue a key and certificate for `name` and `hosts` (DNS names or IP addresses), for servers and clients."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([_NODE, *_name(name)]) if self.for_nodes else _name(name)
         builder = _builder(subject, self.certificate.subject, key, days)
@@ -81,19 +81,19 @@ class Authority:
         return key, builder.sign(self.key, hashes.SHA256())
 
 
-def write(folder: Path, name: str, key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> None:
-    """Write NAME.pem and NAME.key, the key as `write_new` does; both or neither."""
-    private, pem = folder / f"{name}.key", serialization.Encoding.PEM
+def write(directory: Path, name: str, key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> None:
+    """Write both NAME.pem and NAME.key, or neither. The key is written with `write_new`."""
+    private, pem = directory / f"{name}.key", serialization.Encoding.PEM
     write_new(private, key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
     try:
-        _write(folder / f"{name}.pem", os.O_TRUNC, 0o666, certificate.public_bytes(pem))
+        _write(directory / f"{name}.pem", os.O_TRUNC, 0o666, certificate.public_bytes(pem))
     except OSError:
         private.unlink()
         raise
 
 
 def write_new(path: Path, content: bytes) -> None:
-    """Write a file for its owner's eyes only, whole or not at all; FileExistsError rather than overwrite one."""
+    """Create a file that only its owner can read, completely or not at all. Raises FileExistsError if it exists."""
     _write(path, os.O_EXCL, 0o600, content)
 
 
@@ -102,7 +102,7 @@ def _write(path: Path, flags: int, mode: int, content: bytes) -> None:
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(content)
-    except OSError as error:  # a full disk: half a file would be in the way of the next attempt
+    except OSError as error:  # for example a full disk; a partial file would block the next attempt
         path.unlink()
         raise OSError(error.errno, error.strerror, str(path)) from None
 

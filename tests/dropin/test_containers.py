@@ -127,7 +127,7 @@ def test_components_of_a_router_without_transports_talk_to_each_other(tmp_path: 
     with running(tmp_path, alone) as node:
         eventually(lambda: "the answer is 42" in node.log(), START_S, "an answer", node.log)
         again = CliRunner().invoke(main, ["start", "--cbdir", str(node.folder / ".crossbar")])
-        assert again.exit_code == 1 and f"process {node.process.pid} runs " in again.stderr
+        assert again.exit_code == 1 and f"process {node.process.pid} already runs " in again.stderr
 
 
 def test_a_class_that_is_not_let_in_tries_again(tmp_path: Path) -> None:

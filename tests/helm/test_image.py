@@ -198,7 +198,7 @@ def test_it_has_what_dockerfiles_expect_of_crossbars_image(
         # What people put there takes its place; config.yaml would go before their config.json.
         assert container.exec("sh", "-c", "ls /node/.crossbar/config.*").split() == ["/node/.crossbar/config.json"]
         assert container.exec("crossbar", "version") == f"wampha {__version__}"
-        assert "OK, node wampha on its own" in container.exec("crossbar", "check", "--cbdir", "/node/.crossbar")
+        assert "OK, standalone node wampha" in container.exec("crossbar", "check", "--cbdir", "/node/.crossbar")
         assert container.stop(GRACE_S) in (0, 143)
         assert error_lines(container.logs()) == []
     finally:

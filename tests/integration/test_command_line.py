@@ -174,8 +174,8 @@ def test_calls_are_answered_by_an_echo_and_by_commands(wampha: Commands, tmp_pat
     assert wampha("call", "com.example.sh.x", ":").lines == [{"args": [], "kwargs": {}}]
     assert wampha("call", "com.example.sh.x", "echo a b").lines == [{"args": ["a b"], "kwargs": {}}]
     failed, late = (wampha("call", "com.example.sh.x", command) for command in ("exit 3", "sleep 30"))
-    assert failed.code == Exit.FAILED and "runtime_error" in failed.err and "ended with status 3" in failed.err
-    assert late.code == Exit.TIMEOUT and "did not end within 2 s" in late.err
+    assert failed.code == Exit.FAILED and "runtime_error" in failed.err and "exited with status 3" in failed.err
+    assert late.code == Exit.TIMEOUT and "did not finish within 2 s" in late.err
     assert [each.end().code for each in (echo, adder, shell)] == [Exit.DONE] * 3
 
 
@@ -267,7 +267,7 @@ def test_errors_have_their_exit_status_and_one_sentence(door: Door, wampha: Comm
         (wampha.start("call", "x", "--url", f"ws://127.0.0.1:{nobody}/"), Exit.UNREACHABLE, "connection refused"),
         (wampha.start("call", "x", "--url", f"rs://127.0.0.1:{nobody}"), Exit.UNREACHABLE, "connection refused"),
         (wampha.start("call", "x", "--url", "ws://no-such-host.invalid/"), Exit.UNREACHABLE, "no such host"),
-        (wampha.start("call", "x", "--url", f"{door.url}/elsewhere"), Exit.UNREACHABLE, "answers 404: nothing speaks"),
+        (wampha.start("call", "x", "--url", f"{door.url}/elsewhere"), Exit.UNREACHABLE, "HTTP 404: no WebSocket"),
         (wampha.start("call", "x", "--url", "rs://unix:/no/socket"), Exit.UNREACHABLE, "no such file or directory"),
         (wampha.start("call", "x", "--url", "gopher://x"), Exit.USAGE, "should begin with ws://"),
         (wampha.start("register", "x"), Exit.USAGE, "either --echo or --exec"),
@@ -280,7 +280,7 @@ def test_errors_have_their_exit_status_and_one_sentence(door: Door, wampha: Comm
 @pytest.mark.parametrize(
     ("kind", "told"),
     [
-        ("text/plain; charset=utf-8", "answers 503: This node has no room\\u001b[2J.\n"),
+        ("text/plain; charset=utf-8", "HTTP 503: This node has no room\\u001b[2J.\n"),
         ("text/html", "its log may say why\n"),
     ],
 )
@@ -327,10 +327,10 @@ def test_tls_is_believed_if_its_authority_is_and_only_then(door: Door, wampha: C
         (wampha.start("pub", "a.b", "-a", "--url", wss, "--ca", str(door.ca)), Exit.DONE, ""),
         (wampha.start("pub", "a.b", "-a", "--url", rss, "--ca", str(door.ca)), Exit.DONE, ""),
         (wampha.start("pub", "a.b", "-a", "--url", wss, "--insecure"), Exit.DONE, ""),
-        (wampha.start("pub", "a.b", "-a", "--url", wss), Exit.UNREACHABLE, "name its authority with --ca"),
-        (wampha.start("pub", "a.b", "-a", "--url", f"ws://{place}/"), Exit.UNREACHABLE, "is it one with TLS"),
-        (wampha.start("pub", "a.b", "-a", "--url", door.url.replace("ws", "wss")), Exit.UNREACHABLE, "one without TLS"),
-        (wampha.start("call", "x", "--url", f"rss://127.0.0.1:{door.port}"), Exit.UNREACHABLE, "one without TLS"),
+        (wampha.start("pub", "a.b", "-a", "--url", wss), Exit.UNREACHABLE, "server's CA with --ca"),
+        (wampha.start("pub", "a.b", "-a", "--url", f"ws://{place}/"), Exit.UNREACHABLE, "rss:// for TLS"),
+        (wampha.start("pub", "a.b", "-a", "--url", door.url.replace("ws", "wss")), Exit.UNREACHABLE, "not use TLS"),
+        (wampha.start("call", "x", "--url", f"rss://127.0.0.1:{door.port}"), Exit.UNREACHABLE, "not use TLS"),
         (wampha.start("pub", "a.b", "-a", "--url", rss, "--ca", __file__), Exit.USAGE, "no certificate"),
     ]
     for command, code, words in started:
@@ -440,7 +440,7 @@ def test_a_full_disk_ends_it_with_a_sentence(door: Door) -> None:
         publisher.publish("com.example.full", ["unwritten"])
     _, said = process.communicate(timeout=30)
     assert process.returncode == Exit.FAILED
-    assert said == b"wampha: standard output cannot be written: No space left on device\n"
+    assert said == b"wampha: cannot write to standard output: No space left on device\n"
 
 
 def test_on_a_terminal_events_are_shown_for_people(door: Door) -> None:
@@ -500,13 +500,13 @@ def test_a_router_to_which_the_proxy_does_not_connect_is_reached_directly(
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        ("407 x\r\nProxy-Authenticate: Basic realm=x", "wants a user and a password: http://USER:PASSWORD@127.0.0.1:"),
-        ("407 x\r\nProxy-Authenticate: Negotiate\r\nProxy-Authenticate: NTLM", "wants a login by Negotiate"),
+        ("407 x\r\nProxy-Authenticate: Basic realm=x", "requires a user and password: http://USER:PASSWORD@127.0.0.1:"),
+        ("407 x\r\nProxy-Authenticate: Negotiate\r\nProxy-Authenticate: NTLM", "requires Negotiate authentication"),
         ("403 Forbidden\r\nContent-Type: text/html", f"refuses connections to {UNKNOWN}:80 (403)"),
-        ("302 Found\r\nLocation: http://log.in/", "sends everybody to http://log.in/ first"),
-        ("503 x", f"gets no connection to {UNKNOWN}:80: it answers 503"),
-        ("200 OK\r\nContent-Type: text/html\r\n\r\n<html>Welcome!</html>", "(by the proxy 127.0.0.1:"),
-        ("", "does not speak HTTP"),
+        ("302 Found\r\nLocation: http://log.in/", "redirects to http://log.in/;"),
+        ("503 x", f"cannot connect to {UNKNOWN}:80 (HTTP 503)"),
+        ("200 OK\r\nContent-Type: text/html\r\n\r\n<html>Welcome!</html>", "(through the proxy 127.0.0.1:"),
+        ("", "did not respond with HTTP"),
     ],
 )
 def test_what_a_proxy_says_instead_is_told(door: Door, wampha: Commands, answer: str, words: str) -> None:
@@ -515,4 +515,4 @@ def test_what_a_proxy_says_instead_is_told(door: Door, wampha: Commands, answer:
         told = wampha("call", "--url", f"ws://{UNKNOWN}/ws", "wamp.session.count", HTTP_PROXY=proxy.address)
     assert told.code == Exit.UNREACHABLE
     assert words in told.err
-    assert "; and without it: " in told.err
+    assert "; without the proxy: " in told.err

@@ -22,7 +22,7 @@ from tests.support.promlint import complaints, families, value
 from tests.support.wampclient import CALL, EVENT, AnsweredError
 from tests.support.watched import Watched
 from tests.support.web import Answer, ask
-from wampha.cli.admin_client import status_of
+from wampha.cli.admin_client import fetch_status
 
 
 def reasons(answer: Answer) -> dict[str, str]:
@@ -258,7 +258,7 @@ def test_a_foreign_host_gets_only_health_and_metrics_but_the_command_works(
     resolve = socket.getaddrinfo
     monkeypatch.setattr(socket, "getaddrinfo", lambda _, *rest: resolve("127.0.0.1", *rest))
     monkeypatch.setenv("no_proxy", "*")
-    assert status_of(f"http://other.example:{port}")["nodes"]
+    assert fetch_status(f"http://other.example:{port}")["nodes"]
 
 
 def test_monitoring_is_on_by_default_at_loopback(fresh_node: Callable[..., NodeProcess]) -> None:

@@ -84,4 +84,4 @@ def test_twistd_wampha_has_its_options(installed: Path, tmp_path: Path) -> None:
 
 def test_the_command_is_installed(installed: Path, tmp_path: Path) -> None:
     checked = run(installed / "wampha", "check", "-c", ROOT / "config" / "single.yaml", folder=tmp_path)
-    assert "OK, node wampha on its own" in checked
+    assert "OK, standalone node wampha" in checked

@@ -91,12 +91,12 @@ def test_any_node_shows_the_cluster_and_what_became_of_it(watched: Cluster, wamp
         START_S,
         "the others notice that a voter is missing",
     )
-    assert "b: is a voter, and is not there; start it, or see its log if it runs" in left.out
+    assert "b: this voter is down or unreachable; start it, or check its log" in left.out
     done = gone.done()
     assert done.code == Exit.UNREACHABLE and "connection refused" in done.err
 
     watched["a"].kill()
-    watching.wait_for('"error": "no node at')
+    watching.wait_for('"error": "cannot reach a node at')
     ended = watching.end()
     assert ended.code == Exit.DONE
     sizes = [len(json.loads(line).get("nodes", ())) for line in ended.out.splitlines()]
@@ -115,7 +115,7 @@ def test_on_a_terminal_each_look_takes_the_place_of_the_one_before(
     os.close(theirs)
     with node.session() as session:
         shown = read_until(ours, b"\x1b[H\x1b[J", 2)
-        assert b"a node on its own, as node sees it" in shown and b"All is well." in shown
+        assert b"standalone node, as seen by node" in shown and b"All is well." in shown
         session.leave()
     process.send_signal(signal.SIGINT)
     _, said = process.communicate(timeout=LIMIT_S)

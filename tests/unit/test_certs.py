@@ -44,7 +44,7 @@ def test_no_key_is_overwritten(tmp_path: Path) -> None:
     before = (tmp_path / "a.key").read_bytes()
     again = runner.invoke(main, ["certs", str(tmp_path), "a"])
     assert again.exit_code == 1
-    assert "a.key is there already" in again.output
+    assert "a.key already exists" in again.output
     assert (tmp_path / "a.key").read_bytes() == before
 
 

@@ -1,4 +1,4 @@
-"""The `wampha` command. Each subcommand is imported when it is asked for, so that help is quick."""
+"""The `wampha` command. It imports each subcommand on demand, so that --help is fast."""
 
 from __future__ import annotations
 
@@ -12,76 +12,76 @@ import click
 from wampha import __version__
 from wampha.node import process_one, standard_files
 
-process_one.heed_stop()  # before a command imports what it needs
+process_one.heed_stop()  # before the slow imports of a subcommand
 
 _HELP: Final = """A highly available WAMP router, and a WAMP client for the command line.
 
 \b
-Run one node for development (127.0.0.1:8080, realm1), and try it:
+Run a development node (127.0.0.1:8080, realm1) and try it:
     wampha run
     wampha sub com.example.hello
     wampha pub com.example.hello "hello world"
-Run a node with a configuration, after checking it:
+Check a configuration file, then run a node with it:
     wampha check config.yaml
     wampha run config.yaml
-Run a node in the place of Crossbar.io, in its node directory:
+Replace Crossbar.io, using its node directory:
     wampha start
 
-All commands that talk to a router take the same options (`wampha pub --help`), or environment variables:
-WAMPHA_URL, WAMPHA_REALM, WAMPHA_AUTHID, WAMPHA_TICKET_FILE and so on.
+All client commands share their connection options (see `wampha pub --help`). You can also set these as environment
+variables: WAMPHA_URL, WAMPHA_REALM, WAMPHA_AUTHID, WAMPHA_TICKET_FILE and so on.
 
 \b
 Exit status:
-    0    done
-    1    an error was answered, or something failed (status: something is wrong; may: no)
-    2    the command line is wrong (convert: something is missing; may: nobody can say)
-    3    no connection, or it was lost
-    4    the router refuses: who one is, or what one wants to do
-    5    no answer in time
+    0    success
+    1    the command failed or got an error (status: it found a problem; may: not allowed)
+    2    invalid command line (convert: a feature is missing; may: no answer is possible)
+    3    connection failed or was lost
+    4    login or permission denied
+    5    timed out
     130  interrupted
 """
 
-INTERRUPTED: Final = 130  # of exit_status.Exit, which is imported with the command
+INTERRUPTED: Final = 130  # same as Exit.INTERRUPTED, which is not imported yet
 
-# name -> its module, in the order of the help, and what the overview says of it.
+# command -> its module and its summary, in the order of --help
 COMMANDS: Final = {
-    "run": ("run", "Run one node."),
-    "start": ("start", "Start a node in the place of Crossbar.io, with its configuration."),
-    "stop": ("stop", "End a node that `wampha start` has started."),
-    "check": ("check", "Tell all that is wrong with a configuration file."),
-    "may": ("may", "Tell whether a role may do something, and by which permission."),
-    "schema": ("check", "Print the JSON Schema of configuration files."),
-    "convert": ("convert", "Turn another router's configuration into one of wampha's."),
-    "status": ("status", "Show the cluster at a glance, and what is wrong."),
-    "sessions": ("lists", "Show who is connected: from where, since when, how slow."),
-    "topics": ("lists", "Show which topics there are, and who has subscribed."),
-    "procedures": ("lists", "Show which procedures there are, and who offers them."),
-    "kill": ("kill", "End a session of any node."),
-    "drain": ("admin", "Have a node send its clients away, and end."),
-    "reload": ("admin", "Have a node read its configuration again."),
-    "log-level": ("admin", "Change what a running node logs."),
+    "run": ("run", "Run a node in the foreground."),
+    "start": ("start", "Start a node from a Crossbar.io configuration."),
+    "stop": ("stop", "Stop a node that `wampha start` started."),
+    "check": ("check", "Check a configuration file and list its problems."),
+    "may": ("may", "Check if a role is allowed an action, and show why."),
+    "schema": ("check", "Print the JSON Schema for configuration files."),
+    "convert": ("convert", "Convert another router's configuration to wampha's format."),
+    "status": ("status", "Show the cluster's nodes and current problems."),
+    "sessions": ("lists", "List the sessions in the cluster."),
+    "topics": ("lists", "List topics and their subscribers."),
+    "procedures": ("lists", "List procedures and their callees."),
+    "kill": ("kill", "End a session on any node."),
+    "drain": ("admin", "Disconnect a node's clients gracefully, then stop it."),
+    "reload": ("admin", "Reload a node's configuration and certificates."),
+    "log-level": ("admin", "Change the log level of a running node."),
     "pub": ("pub", "Publish an event."),
     "sub": ("sub", "Subscribe to a topic and print its events."),
-    "call": ("call", "Call a procedure and print what it answers."),
-    "register": ("register", "Offer a procedure: an echo, or a command of the shell."),
-    "bench": ("bench", "Measure rate and latency of events or calls."),
-    "keygen": ("keys", "Make a key pair for cryptosign, or a cluster's secret."),
-    "certs": ("keys", "Make certificates, and an authority that signs them."),
-    "hash": ("hash", "Print what a configuration keeps of a ticket or password."),
-    "completion": ("completion", "Print what makes a shell complete wampha's commands."),
+    "call": ("call", "Call a procedure and print the result."),
+    "register": ("register", "Register a procedure that echoes or runs a shell command."),
+    "bench": ("bench", "Measure throughput and latency of events or calls."),
+    "keygen": ("keys", "Generate a cryptosign key pair or a cluster secret."),
+    "certs": ("keys", "Create TLS certificates and a certificate authority (CA)."),
+    "hash": ("hash", "Hash a ticket or password for the configuration."),
+    "completion": ("completion", "Print a shell completion script."),
 }
 
-_ALSO_CALLED: Final = {"publish": "pub", "subscribe": "sub", "listen": "sub", "validate": "check", "cert": "certs"}
+_SYNONYMS: Final = {"publish": "pub", "subscribe": "sub", "listen": "sub", "validate": "check", "cert": "certs"}
 
-# With what tutorials for Crossbar.io begin, and what takes its place.
-_INSTEAD: Final = {
-    "init": "`wampha run` is a node that needs no files; with a configuration: wampha run config.yaml",
-    "upgrade": "`wampha start` reads the files of every version as they are",
+# Crossbar.io commands that its tutorials use and wampha lacks -> what to do instead
+_ALTERNATIVES: Final = {
+    "init": "`wampha run` starts a node without any files; to use a configuration: wampha run config.yaml",
+    "upgrade": "`wampha start` reads every version of Crossbar.io's configuration unchanged",
 }
 
-# Under this name, as a link, it is the command that programs and scripts for Crossbar.io start: word -> arguments.
+# Run through a link named `crossbar`, wampha accepts these Crossbar.io commands: command -> wampha's arguments.
 _CROSSBAR: Final = "crossbar"
-_AS_CROSSBAR: Final = {
+_CROSSBAR_COMMANDS: Final = {
     "start": ("start",),
     "stop": ("stop",),
     "status": ("status", "--cbdir", ""),
@@ -90,20 +90,21 @@ _AS_CROSSBAR: Final = {
 }
 
 
-def _of_crossbar(ctx: click.Context, args: list[str]) -> list[str]:
-    """Our arguments for those of the command `crossbar`; ends the process if there is nothing like it here."""
-    at = next((at for at, word in enumerate(args) if word in _AS_CROSSBAR), None)
-    if at is None or (at and not args[0].startswith("-")):
-        instead = next((f" ({_INSTEAD[word]})" for word in args[:1] if word in _INSTEAD), "")
-        click.echo(f"crossbar: is wampha here, with {', '.join(_AS_CROSSBAR)}{instead}; else: wampha --help", err=True)
+def _translate_crossbar(ctx: click.Context, args: list[str]) -> list[str]:
+    """Translate the arguments of `crossbar` into wampha's. Exit with 2 if wampha has no such command."""
+    index = next((index for index, word in enumerate(args) if word in _CROSSBAR_COMMANDS), None)
+    if index is None or (index and not args[0].startswith("-")):
+        instead = next((f" ({_ALTERNATIVES[word]})" for word in args[:1] if word in _ALTERNATIVES), "")
+        supported = ", ".join(_CROSSBAR_COMMANDS)
+        click.echo(f"crossbar: this is wampha, which supports {supported}{instead}; see `wampha --help`", err=True)
         ctx.exit(2)
-    # Options of `start` may stand before it; those before the other words mean nothing here.
-    before = args[:at] if args[at] == "start" else []
-    return [*_AS_CROSSBAR[args[at]], *before, *args[at + 1 :]]
+    # Options may precede `start`. Options that precede any other command are ignored.
+    before = args[:index] if args[index] == "start" else []
+    return [*_CROSSBAR_COMMANDS[args[index]], *before, *args[index + 1 :]]
 
 
 class _Commands(click.Group):
-    """The commands of a table, each imported when it is needed."""
+    """A command group that imports each entry of COMMANDS on demand."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(COMMANDS)
@@ -116,9 +117,9 @@ class _Commands(click.Group):
         return command
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Take `help`, `help COMMAND` and `version` as words, too."""
+        """Also accept `help`, `help COMMAND`, `version`, and the commands of `crossbar`."""
         if ctx.info_name == _CROSSBAR:
-            args = _of_crossbar(ctx, args)
+            args = _translate_crossbar(ctx, args)
         elif args[:1] == ["help"]:
             args = [*args[1:2], "--help"]
         elif args == ["version"]:
@@ -128,16 +129,16 @@ class _Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command; who mistypes is told what was probably meant."""
+        """Find the subcommand, or fail and suggest a similar name."""
         if args and args[0] not in COMMANDS and not args[0].startswith("-"):
-            if args[0] in _INSTEAD:
-                ctx.fail(f"No such command '{args[0]}': {_INSTEAD[args[0]]}.")
-            near = [_ALSO_CALLED[args[0]]] if args[0] in _ALSO_CALLED else get_close_matches(args[0], COMMANDS, 1)
-            ctx.fail(f"No such command '{args[0]}'." + (f" Did you mean '{near[0]}'?" if near else ""))
+            if args[0] in _ALTERNATIVES:
+                ctx.fail(f"No such command '{args[0]}': {_ALTERNATIVES[args[0]]}.")
+            similar = [_SYNONYMS[args[0]]] if args[0] in _SYNONYMS else get_close_matches(args[0], COMMANDS, 1)
+            ctx.fail(f"No such command '{args[0]}'." + (f" Did you mean '{similar[0]}'?" if similar else ""))
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run it; click's own exit status for Ctrl-C is 1, which means something else here."""
+        """Run the subcommand. Exit with 130 on Ctrl-C, because click's default of 1 means failure here."""
         standard_files.complete()
         try:
             return super().invoke(ctx)
@@ -145,13 +146,13 @@ class _Commands(click.Group):
             click.echo(err=True)  # the terminal shows ^C
             ctx.exit(INTERRUPTED)
         except OSError as error:
-            if error.errno == EPIPE:  # click's business: nobody reads any more
+            if error.errno == EPIPE:  # click handles a closed pipe
                 raise
-            click.echo(f"wampha: {error.filename or 'standard output'} cannot be used: {error.strerror}", err=True)
+            click.echo(f"wampha: cannot use {error.filename or 'standard output'}: {error.strerror}", err=True)
             ctx.exit(1)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the overview from the table: nothing is imported for it."""
+        """List the commands in --help without importing them."""
         with formatter.section("Commands"):
             formatter.write_dl([(name, summary) for name, (_, summary) in COMMANDS.items()])
 

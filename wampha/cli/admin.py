@@ -1,4 +1,4 @@
-"""`wampha drain`, `wampha reload` and `wampha log-level`: what changes a running node, by the socket in its run_dir."""
+"""`wampha drain`, `wampha reload` and `wampha log-level`: control a running node through its admin socket."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from typing import Any, Final
 import click
 import msgspec
 
-from wampha.cli.admin_client import ANSWER_S, sessions_at, told
+from wampha.cli.admin_client import TIMEOUT_S, admin_request, session_count
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.values import at_terminal, say
+from wampha.cli.values import is_terminal, print_note
 
 DEFAULT_SOCKET: Final = Path("/run/wampha/admin.sock")
-_NAME: Final = "admin.sock"
+_SOCKET_NAME: Final = "admin.sock"
 _POLL_S: Final = 0.1
 
 
 class _Reloaded(msgspec.Struct):
-    """What a node answers."""
+    """A node's response to POST /reload."""
 
     done: bool
     changed: list[str] = []
@@ -31,62 +31,62 @@ class _Reloaded(msgspec.Struct):
     warnings: list[str] = []
 
 
-def at_socket(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command the options that say which node; it gets the path as `path`."""
+def socket_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --socket and --config, which select a node. The command receives them as `path` and `config`."""
     where = click.option(
         "--socket",
         "path",
         envvar="WAMPHA_SOCKET",
         show_envvar=True,
         type=click.Path(path_type=Path),
-        help=f"the node's socket, admin.sock in its node.run_dir [default: {DEFAULT_SOCKET}]",
+        help=f"the node's admin socket: admin.sock in its node.run_dir [default: {DEFAULT_SOCKET}]",
     )
     config = click.option(
-        "-c", "--config", type=click.Path(path_type=Path), help="the node's configuration file, which says its run_dir"
+        "-c", "--config", type=click.Path(path_type=Path), help="find the admin socket from this configuration file"
     )
     return where(config(command))
 
 
-def socket_of(path: Path | None, config: Path | None, otherwise: str = "") -> Path:
-    """The admin socket that these options name; raises CommandFailed.
+def socket_path(path: Path | None, config: Path | None, alternative: str = "") -> Path:
+    """Return the admin socket that --socket or --config selects.
 
-    `otherwise` does the same where there is none.
+    Raises CommandFailed if the configuration has no `node.run_dir`. The message then suggests `alternative`, if given.
     """
     if config is None:
         return path or DEFAULT_SOCKET
-    node = _sections_of(config, ("node", "run_dir")).get("node")
-    folder = node.get("run_dir") if isinstance(node, dict) else None
-    if not isinstance(folder, str):
-        remedy = (
-            f"instead: {otherwise}" if otherwise else "set it, as in node: {run_dir: /run/wampha}, and start it again"
+    node = _read_config(config, ("node", "run_dir")).get("node")
+    directory = node.get("run_dir") if isinstance(node, dict) else None
+    if not isinstance(directory, str):
+        fix = (
+            f"instead use: {alternative}" if alternative else "add `node: {run_dir: /run/wampha}` and restart the node"
         )
-        raise CommandFailed(Exit.FAILED, f"{config}: node.run_dir is not set, so the node has no socket; {remedy}")
-    # A relative folder begins where the node was started, which mostly is where its configuration is.
-    beside = config.parent / folder / _NAME
-    return beside if beside.exists() else Path(folder) / _NAME
+        raise CommandFailed(Exit.FAILED, f"{config}: node.run_dir is not set, so the node has no admin socket; {fix}")
+    # A relative run_dir starts at the node's working directory, which usually holds the configuration file.
+    beside = config.parent / directory / _SOCKET_NAME
+    return beside if beside.exists() else Path(directory) / _SOCKET_NAME
 
 
-def _sections_of(config: Path, needed: tuple[str, str]) -> dict[str, Any]:
-    """What the file says; raises CommandFailed if the value at `needed` refers to what is not there."""
-    from wampha.config.yaml_document import read  # noqa: PLC0415 - who names the socket need not wait for it
+def _read_config(config: Path, needed: tuple[str, str]) -> dict[str, Any]:
+    """Read a configuration file without validating it. Raises CommandFailed if `needed` cannot be resolved."""
+    from wampha.config.yaml_document import read  # noqa: PLC0415 - slow, and --socket does not need it
     from wampha.errors import ConfigError  # noqa: PLC0415
 
     try:
         document = read(config)
     except ConfigError as error:
         raise CommandFailed(Exit.FAILED, str(error)) from None
-    for (_, path), sentence in document.problems.items():
+    for (_, path), message in document.problems.items():
         if path == needed:
-            raise CommandFailed(Exit.FAILED, f"{config}: {'.'.join(needed)}: {sentence}")
+            raise CommandFailed(Exit.FAILED, f"{config}: {'.'.join(needed)}: {message}")
     return document.data if isinstance(document.data, dict) else {}
 
 
-def monitored_at(config: Path) -> str | Path:
-    """Where the node of this configuration tells its status: by its monitoring port or, without one, its socket."""
-    monitoring = _sections_of(config, ("monitoring", "endpoint")).get("monitoring", {})
+def status_address(config: Path) -> str | Path:
+    """Return the node's monitoring URL or socket. If monitoring is off, return its admin socket."""
+    monitoring = _read_config(config, ("monitoring", "endpoint")).get("monitoring", {})
     if monitoring is None:
-        return socket_of(None, config)
-    from wampha.config.endpoints import place_of  # noqa: PLC0415 - likewise
+        return socket_path(None, config)
+    from wampha.config.endpoints import place_of  # noqa: PLC0415 - slow
     from wampha.config.schema import MonitoringSettings  # noqa: PLC0415
 
     endpoint = monitoring.get("endpoint") if isinstance(monitoring, dict) else None
@@ -95,48 +95,48 @@ def monitored_at(config: Path) -> str | Path:
     except ValueError as error:
         raise CommandFailed(Exit.FAILED, f"{config}: monitoring.endpoint {error}") from None
     if place is None or place.port is None:
-        return socket_of(None, config) if place is None or place.path is None else Path(place.path)
+        return socket_path(None, config) if place is None or place.path is None else Path(place.path)
     host = place.interface or "127.0.0.1"
     return f"http://[{host}]:{place.port}" if ":" in host else f"http://{host}:{place.port}"
 
 
 @click.command()
-@at_socket
-@click.option("--wait", is_flag=True, help="return when the node has ended")
-@click.option(
-    "--timeout", "timeout_s", default=60.0, show_default=True, type=click.FloatRange(0, 3600), help="seconds to wait"
-)
-def drain(path: Path | None, config: Path | None, wait: bool, timeout_s: float) -> None:
-    """Have a node send its clients to other nodes, leave the cluster and end, as SIGTERM does.
+@socket_options
+@click.option("--wait", is_flag=True, help="wait until the node has stopped")
+@click.option("--timeout", default=60.0, show_default=True, type=click.FloatRange(0, 3600), help="seconds for --wait")
+def drain(path: Path | None, config: Path | None, wait: bool, timeout: float) -> None:
+    """Stop a node gracefully, as SIGTERM does.
+
+    The node disconnects its clients, which can then reconnect to other nodes. It then leaves the cluster and exits.
 
     \b
         wampha drain -c config.yaml
         wampha drain --wait --socket /run/wampha/admin.sock
     """
-    at = socket_of(path, config, "kill PID")
-    sessions = sessions_at(at) if wait and at_terminal(sys.stderr) else 0
-    say(told(at, "/drain"))
+    address = socket_path(path, config, "kill PID")
+    sessions = session_count(address) if wait and is_terminal(sys.stderr) else 0
+    print_note(admin_request(address, "/drain"))
     if wait:
-        _wait(at, timeout_s, sessions)
+        _wait(address, timeout, sessions)
 
 
-def _wait(at: Path, timeout_s: float, sessions: int) -> None:
-    """Wait for the node's end, and show how many of the `sessions` that it had have gone; with 0 show nothing."""
+def _wait(address: Path, timeout_s: float, sessions: int) -> None:
+    """Wait until the node stops. Show a progress bar for its initial number of `sessions`, unless that is 0."""
     deadline = time.monotonic() + timeout_s
     with click.progressbar(length=sessions, label="sessions", file=sys.stderr, hidden=not sessions) as bar:
-        while _listens(at):
+        while _listens(address):
             if time.monotonic() > deadline:
-                raise CommandFailed(Exit.TIMEOUT, f"the node has not ended within {timeout_s:g} s")
+                raise CommandFailed(Exit.TIMEOUT, f"the node did not stop within {timeout_s:g} s")
             if sessions:
-                bar.update(max(0, sessions - sessions_at(at) - bar.pos))
+                bar.update(max(0, sessions - session_count(address) - bar.pos))
             time.sleep(_POLL_S)
         bar.update(sessions - bar.pos)
 
 
 def _listens(path: Path) -> bool:
-    """Whether a node has this socket; it has until all else is closed, and one that was killed leaves it behind."""
+    """Return True if the socket accepts connections. A node closes it last; a killed node leaves only the file."""
     with socket.socket(socket.AF_UNIX) as probe:
-        probe.settimeout(ANSWER_S)
+        probe.settimeout(TIMEOUT_S)
         try:
             probe.connect(str(path))
         except OSError:
@@ -145,48 +145,47 @@ def _listens(path: Path) -> bool:
 
 
 @click.command()
-@at_socket
+@socket_options
 def reload(path: Path | None, config: Path | None) -> None:
-    """Have a node read its configuration and certificates again, as SIGHUP does.
+    """Reload a node's configuration and certificates, as SIGHUP does.
 
-    \b
-    What cannot be used changes nothing: the sentence says why, and the exit status is 1.
+    If the new configuration is invalid, the node keeps the old one. This command then prints why and exits with 1.
 
     \b
         wampha reload -c config.yaml
     """
-    at = socket_of(path, config, "kill -HUP PID")
-    shown = reloaded_for_people if at_terminal(sys.stderr) else str
+    address = socket_path(path, config, "kill -HUP PID")
+    render = format_reload if is_terminal(sys.stderr) else str
     try:
-        say(shown(told(at, "/reload")))
+        print_note(render(admin_request(address, "/reload")))
     except CommandFailed as failed:
-        raise CommandFailed(failed.status, shown(failed.message)) from None
+        raise CommandFailed(failed.status, render(failed.message)) from None
 
 
-def reloaded_for_people(answer: str) -> str:
-    """What came of a reload, for people; the answer itself if it is something else."""
+def format_reload(response: str) -> str:
+    """Format a reload response for a terminal. Return any other response unchanged."""
     try:
-        told = msgspec.json.decode(answer, type=_Reloaded)
+        result = msgspec.json.decode(response, type=_Reloaded)
     except msgspec.DecodeError:
-        return answer
-    changed = ", ".join(told.changed) or "nothing"
-    lines = [f"changed: {changed}"] if told.done else ["nothing was changed:", *told.problems]
-    if told.restart:
-        lines.append(f"changed in the file, stays as it was until the node starts again: {', '.join(told.restart)}")
-    return "\n".join((*lines, *told.warnings))
+        return response
+    changed = ", ".join(result.changed) or "nothing"
+    lines = [f"changed: {changed}"] if result.done else ["nothing was changed:", *result.problems]
+    if result.restart:
+        lines.append(f"restart the node to apply: {', '.join(result.restart)}")
+    return "\n".join((*lines, *result.warnings))
 
 
 @click.command("log-level")
 @click.argument("level", type=click.Choice(["debug", "info", "warn", "error", "critical"]))
-@at_socket
+@socket_options
 def log_level(level: str, path: Path | None, config: Path | None) -> None:
-    """Change what a running node writes into its log, until it ends.
+    """Change the log level of a running node. The change lasts until the node stops.
 
     \b
         wampha log-level debug -c config.yaml
         wampha log-level info -c config.yaml
     """
-    say(told(socket_of(path, config, "kill -USR1 PID"), f"/log-level?level={level}"))
+    print_note(admin_request(socket_path(path, config, "kill -USR1 PID"), f"/log-level?level={level}"))
 
 
 COMMANDS: Final = {"drain": drain, "reload": reload, "log-level": log_level}

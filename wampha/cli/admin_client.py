@@ -1,4 +1,4 @@
-"""Questions to a running node over HTTP: its monitoring port, or the socket by which its operator changes it."""
+"""HTTP requests to a running node, through its monitoring port or its admin socket."""
 
 from __future__ import annotations
 
@@ -17,40 +17,39 @@ from wampha.cli.forward_proxy import ForwardProxy, ProxyFailed, proxy_for
 from wampha.names.urls import shown_url
 from wampha.observe.hosts import PROGRAM_HEADER
 
-ANSWER_S: Final = 10.0  # a node waits one second for the others
+TIMEOUT_S: Final = 10.0  # a node itself waits up to 1 s for the other nodes
 ANSWER_BYTES_MAX: Final = 32 * 1024 * 1024
 
 
 class _UnixConnection(http.client.HTTPConnection):
-    """HTTP over a socket in the file system."""
+    """An HTTP connection over a Unix socket."""
 
     def __init__(self, path: Path) -> None:
-        super().__init__("localhost", timeout=ANSWER_S)
+        super().__init__("localhost", timeout=TIMEOUT_S)
         self._path: Final = path
 
     def connect(self) -> None:
-        """Connect to the path."""
         self.sock = socket.socket(socket.AF_UNIX)
         self.sock.settimeout(self.timeout)
         self.sock.connect(str(self._path))
 
 
-def status_of(where: str | Path) -> dict[str, Any]:
-    """The cluster as the node sees it that answers there: at a URL, or a socket. Raises CommandFailed."""
+def fetch_status(where: str | Path) -> dict[str, Any]:
+    """Fetch the cluster's status from the node at a URL or Unix socket. Raises CommandFailed."""
     if isinstance(where, Path):
-        answer = _ask(_UnixConnection(where), "GET", "/status", f"no node at {where}", _NO_SOCKET)
+        result = _request(_UnixConnection(where), "GET", "/status", f"cannot reach a node at {where}", _SOCKET_ADVICE)
     else:
-        answer = _status_at(where)
+        result = _status_from_url(where)
     try:
-        status: Any = msgspec.json.decode(answer.body)
+        status: Any = msgspec.json.decode(result.body)
     except msgspec.DecodeError:
         status = None
-    if answer.status != http.client.OK or not isinstance(status, dict) or "nodes" not in status:
-        raise CommandFailed(Exit.UNREACHABLE, f"what answers at {where} is no wampha node; its monitoring port is 9180")
+    if result.status != http.client.OK or not isinstance(status, dict) or "nodes" not in status:
+        raise CommandFailed(Exit.UNREACHABLE, f"{where} is not a wampha monitoring port; the default port is 9180")
     return status
 
 
-def _status_at(url: str) -> _Answer:
+def _status_from_url(url: str) -> _Response:
     try:
         parts = urlsplit(url)
         host, port = parts.hostname, parts.port or 9180
@@ -61,98 +60,96 @@ def _status_at(url: str) -> _Answer:
     try:
         proxy = proxy_for("http", host, port)
         if proxy is not None:
-            return _status_by(proxy, url, f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
+            return _status_through_proxy(proxy, url, f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
         failed = None
     except (ProxyFailed, CommandFailed) as failure:
         failed = failure
-    try:  # not every host that is near stands in NO_PROXY
-        connection = http.client.HTTPConnection(host, port, timeout=ANSWER_S)
-        return _ask(connection, "GET", "/status", f"no node at {shown_url(url)}", _DEAD)
-    except CommandFailed as directly:
-        raise CommandFailed(directly.status, f"{failed}; and without it: {directly}") if failed else directly from None
+    try:  # connect directly: NO_PROXY may omit a host on the local network
+        connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
+        return _request(connection, "GET", "/status", f"cannot reach a node at {shown_url(url)}", _URL_ADVICE)
+    except CommandFailed as direct:
+        raise CommandFailed(direct.status, f"{failed}; without the proxy: {direct}") if failed else direct from None
 
 
-def _status_by(proxy: ForwardProxy, url: str, place: str) -> _Answer:
-    make = http.client.HTTPSConnection if proxy.encrypted else http.client.HTTPConnection
-    nobody = f"{proxy} cannot be asked for {shown_url(url)}"
-    answer = _ask(
-        make(proxy.host, proxy.port, timeout=ANSWER_S),
-        "GET",
-        f"http://{place}/status",
-        nobody,
-        _NO_PROXY,
-        headers=proxy.headers,
-    )
-    if answer.status not in (http.client.OK, http.client.NOT_FOUND):
-        demand, location = (", ".join(answer.headers.get_all(name, [])) for name in ("proxy-authenticate", "location"))
-        raise CommandFailed(
-            Exit.UNREACHABLE, f"no node at {shown_url(url)}: {proxy.problem(answer.status, place, demand, location)}"
+def _status_through_proxy(proxy: ForwardProxy, url: str, target: str) -> _Response:
+    connection_class = http.client.HTTPSConnection if proxy.encrypted else http.client.HTTPConnection
+    connection = connection_class(proxy.host, proxy.port, timeout=TIMEOUT_S)
+    failure = f"cannot reach {shown_url(url)} through {proxy}"
+    result = _request(connection, "GET", f"http://{target}/status", failure, _PROXY_ADVICE, headers=proxy.headers)
+    if result.status not in (http.client.OK, http.client.NOT_FOUND):
+        challenge, location = (
+            ", ".join(result.headers.get_all(name, [])) for name in ("proxy-authenticate", "location")
         )
-    return answer
+        problem = proxy.problem(result.status, target, challenge, location)
+        raise CommandFailed(Exit.UNREACHABLE, f"cannot reach a node at {shown_url(url)}: {problem}")
+    return result
 
 
-_NO_PROXY: Final = "see whether the variable is right, or name the host in NO_PROXY"
-_DEAD: Final = "start it, or name another one by --url; a node listens at its monitoring.endpoint"
-_NO_SOCKET: Final = (
-    "start it, or say which one is meant: by -c FILE, its configuration, or by --socket PATH, the admin.sock in its "
-    "node.run_dir; only the node's user may open that"
+_PROXY_ADVICE: Final = "check that environment variable, or add the host to NO_PROXY"
+_URL_ADVICE: Final = (
+    "start the node, or set --url to its monitoring.endpoint (`wampha start` has one only with --monitoring)"
+)
+_SOCKET_ADVICE: Final = (
+    "start the node, or select it with -c FILE (its configuration) or --socket PATH (admin.sock in its node.run_dir). "
+    "Only the user who runs the node can open the socket"
 )
 
 
-def sessions_at(path: Path) -> int:
-    """How many sessions the node has whose socket this is; 0 if that cannot be learnt any more."""
+def session_count(path: Path) -> int:
+    """Return the number of sessions on the node with this admin socket, or 0 if the request fails."""
     try:
-        status: Any = msgspec.json.decode(_ask(_UnixConnection(path), "GET", "/status", "", "").body)
+        status: Any = msgspec.json.decode(_request(_UnixConnection(path), "GET", "/status", "", "").body)
         return sum(int(node["sessions"]) for node in status["nodes"] if node["name"] == status["node"])
     except (CommandFailed, msgspec.DecodeError, KeyError, TypeError, ValueError):
         return 0
 
 
-def listed(path: Path, request: str) -> dict[str, Any]:
-    """What a node answers that is asked for a list by its socket, e.g. `/sessions`. Raises CommandFailed."""
+def fetch_list(path: Path, request: str) -> dict[str, Any]:
+    """Fetch a list such as `/sessions` through the admin socket. Raises CommandFailed."""
     try:
-        found: Any = msgspec.json.decode(told(path, request, "GET"))
+        found: Any = msgspec.json.decode(admin_request(path, request, "GET"))
     except msgspec.DecodeError:
         found = None
     if not isinstance(found, dict):
-        raise CommandFailed(Exit.FAILED, f"the node at {path} answers in a form that this version does not know")
+        raise CommandFailed(Exit.FAILED, f"the node at {path} sent a response that this version cannot read")
     return found
 
 
-def told(path: Path, request: str, method: str = "POST") -> str:
-    """What a node answers that is told something by its socket, e.g. `/drain`. Raises CommandFailed."""
-    answer = _ask(_UnixConnection(path), method, request, f"no node at {path}", _NO_SOCKET)
-    sentence = answer.body.decode(errors="replace").strip()
-    if answer.status >= http.client.BAD_REQUEST:
-        raise CommandFailed(Exit.FAILED, sentence or f"the node answered {answer.status}")
-    return sentence
+def admin_request(path: Path, request: str, method: str = "POST") -> str:
+    """Send a request such as `/drain` to the admin socket and return the response's text. Raises CommandFailed."""
+    result = _request(_UnixConnection(path), method, request, f"cannot reach a node at {path}", _SOCKET_ADVICE)
+    text = result.body.decode(errors="replace").strip()
+    if result.status >= http.client.BAD_REQUEST:
+        raise CommandFailed(Exit.FAILED, text or f"the node returned HTTP {result.status}")
+    return text
 
 
-class _Answer(NamedTuple):
+class _Response(NamedTuple):
     status: int
     headers: http.client.HTTPMessage
     body: bytes
 
 
-def _ask(
+def _request(
     connection: http.client.HTTPConnection,
     method: str,
     request: str,
-    nobody: str,
+    failure: str,
     advice: str,
     *,
     headers: Mapping[str, str] = MappingProxyType({}),
-) -> _Answer:
+) -> _Response:
+    """Send one request. If it fails, raise CommandFailed with the message "FAILURE: CAUSE; ADVICE"."""
     try:
         connection.request(method, request, headers={**headers, PROGRAM_HEADER: "cli"})
         response = connection.getresponse()
-        return _Answer(response.status, response.headers, response.read(ANSWER_BYTES_MAX))
+        return _Response(response.status, response.headers, response.read(ANSWER_BYTES_MAX))
     except TimeoutError:
-        raise CommandFailed(Exit.TIMEOUT, f"{nobody} answers within {ANSWER_S:g} s") from None
-    except (OSError, UnicodeError) as error:  # the latter for what cannot be the name of a host
-        why = getattr(error, "strerror", None) or str(error)
-        raise CommandFailed(Exit.UNREACHABLE, f"{nobody}: {why[:1].lower()}{why[1:]}; {advice}") from None
+        raise CommandFailed(Exit.TIMEOUT, f"{failure}: no response within {TIMEOUT_S:g} s") from None
+    except (OSError, UnicodeError) as error:  # UnicodeError means an invalid host name
+        cause = getattr(error, "strerror", None) or str(error)
+        raise CommandFailed(Exit.UNREACHABLE, f"{failure}: {cause[:1].lower()}{cause[1:]}; {advice}") from None
     except http.client.HTTPException as error:
-        raise CommandFailed(Exit.UNREACHABLE, f"{nobody} that speaks HTTP: {error!r}; {advice}") from None
+        raise CommandFailed(Exit.UNREACHABLE, f"{failure}: the response is not HTTP ({error!r}); {advice}") from None
     finally:
         connection.close()

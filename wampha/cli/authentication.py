@@ -1,4 +1,4 @@
-"""The client's side of WAMP's methods of authentication: what HELLO offers, and what answers a CHALLENGE."""
+"""The client side of WAMP authentication: build HELLO, answer CHALLENGE and verify WELCOME."""
 
 from __future__ import annotations
 
@@ -14,26 +14,26 @@ from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 from wampha.cli.target import Credentials
 
-ITERATIONS_MAX: Final = 10_000_000  # what a router may ask of us
+ITERATIONS_MAX: Final = 10_000_000  # limits the work that a router can demand from the client
 _MEMORY_KIB_MAX: Final = 4 * 1024 * 1024
-_ARGON2ID: Final = ("argon2id13", "argon2id-13")  # the specification's word, and that of older nodes
+_ARGON2ID: Final = ("argon2id13", "argon2id-13")  # the name in the specification, and the name that older nodes use
 
 
-class ProofError(Exception):
-    """The challenge cannot be answered; `str()` says why."""
+class LoginError(Exception):
+    """The router's challenge or signature is unacceptable. The message says why."""
 
 
-class Proof:
-    """How one session proves who it is."""
+class Login:
+    """The authentication exchange of one session."""
 
     def __init__(self, credentials: Credentials, nonce: str | None = None) -> None:
-        """`nonce` is drawn unless it is given."""
+        """Use a random WAMP-SCRAM nonce unless `nonce` is given."""
         self._credentials: Final = credentials
         self._nonce: Final = nonce or base64.b64encode(os.urandom(16)).decode()
-        self._expected: str | None = None  # the router's own proof, of method wamp-scram
+        self._server_signature: str | None = None  # the WAMP-SCRAM server signature that WELCOME must carry
 
     def offer(self) -> dict[str, Any]:
-        """The arguments of HELLO."""
+        """Return the authentication arguments for HELLO."""
         method, authid = self._credentials.method, self._credentials.authid
         if method == "anonymous":
             offered = {"authmethods": ["anonymous", "tls"]} if self._credentials.certificate else {}
@@ -48,23 +48,23 @@ class Proof:
         return None
 
     def answer(self, method: str, extra: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
-        """Signature and extra of AUTHENTICATE. Raises ProofError."""
+        """Answer a CHALLENGE: return the signature and extra for AUTHENTICATE. Raises LoginError."""
         if method != self._credentials.method:
-            raise ProofError(f"it asks for method {method}, which was not offered")
+            raise LoginError(f"the router asked for method {method}, which the client did not offer")
         try:
             return _ANSWERS[method](self, extra)
         except (KeyError, TypeError, ValueError) as error:
-            raise ProofError(f"its challenge makes no sense: {type(error).__name__} {error}") from None
+            raise LoginError(f"the router sent an invalid challenge: {type(error).__name__} {error}") from None
 
     def check(self, extra: Mapping[str, Any] | None) -> None:
-        """Check what WELCOME has of the router's own proof. Raises ProofError."""
+        """Verify the WAMP-SCRAM server signature in WELCOME's authextra. Raises LoginError. Other methods pass."""
         if self._credentials.method != "wamp-scram":
             return
-        if self._expected is None:
-            raise ProofError("it has not asked for a proof, and shown none; this may be somebody else's router")
-        shown = (extra or {}).get("scram_server_signature") or (extra or {}).get("verifier") or ""
-        if not hmac.compare_digest(str(shown).encode(), self._expected.encode()):
-            raise ProofError("it does not know the password itself; this may be somebody else's router")
+        if self._server_signature is None:
+            raise LoginError("the router skipped the WAMP-SCRAM challenge; it may be an impostor")
+        signature = (extra or {}).get("scram_server_signature") or (extra or {}).get("verifier") or ""
+        if not hmac.compare_digest(str(signature).encode(), self._server_signature.encode()):
+            raise LoginError("the router's WAMP-SCRAM signature is wrong or missing; it may be an impostor")
 
     def _key(self) -> Ed25519PrivateKey:
         assert self._credentials.key is not None
@@ -78,21 +78,21 @@ class Proof:
         assert self._credentials.secret is not None
         secret = self._credentials.secret.encode()
         if extra.get("salt") is not None:
-            rounds = _bounded(extra.get("iterations", 1000), ITERATIONS_MAX)
-            length = _bounded(extra.get("keylen", 32), 64)
+            rounds = _check_range(extra.get("iterations", 1000), ITERATIONS_MAX)
+            length = _check_range(extra.get("keylen", 32), 64)
             secret = base64.b64encode(hashlib.pbkdf2_hmac("sha256", secret, extra["salt"].encode(), rounds, length))
         return base64.b64encode(hmac.digest(secret, extra["challenge"].encode(), "sha256")).decode(), {}
 
     def _cryptosign(self, extra: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
         challenge = bytes.fromhex(extra["challenge"])
-        if len(challenge) != 32:  # what we sign shall be nothing else
-            raise ValueError("not 32 bytes")
+        if len(challenge) != 32:  # never sign arbitrary data
+            raise ValueError("the challenge must have 32 bytes")
         return self._key().sign(challenge).hex() + extra["challenge"], {}
 
     def _scram(self, extra: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
-        """RFC 5802, as WAMP's advanced profile has it."""
+        """Compute the client proof as in RFC 5802 and WAMP's advanced profile."""
         if not extra["nonce"].startswith(self._nonce):
-            raise ValueError("the nonce is not ours")
+            raise ValueError("the nonce does not start with the client's nonce")
         salted = self._salted(extra)
         name = str(self._credentials.authid).replace("=", "=3D").replace(",", "=2C")
         message = (
@@ -102,31 +102,31 @@ class Proof:
         client = hmac.digest(salted, b"Client Key", "sha256")
         signature = hmac.digest(hashlib.sha256(client).digest(), message, "sha256")
         server = hmac.digest(hmac.digest(salted, b"Server Key", "sha256"), message, "sha256")
-        self._expected = base64.b64encode(server).decode()
+        self._server_signature = base64.b64encode(server).decode()
         proof = bytes(a ^ b for a, b in zip(client, signature, strict=True))
         return base64.b64encode(proof).decode(), {"nonce": extra["nonce"], "channel_binding": None, "cbind_data": None}
 
     def _salted(self, extra: Mapping[str, Any]) -> bytes:
         assert self._credentials.secret is not None
         password, salt = self._credentials.secret.encode(), base64.b64decode(extra["salt"], validate=True)
-        rounds = _bounded(extra["iterations"], ITERATIONS_MAX)
+        rounds = _check_range(extra["iterations"], ITERATIONS_MAX)
         if extra["kdf"] == "pbkdf2":
             return hashlib.pbkdf2_hmac("sha256", password, salt, rounds)
         if extra["kdf"] not in _ARGON2ID:
             raise ValueError(f"unknown kdf {extra['kdf']}")
-        memory = _bounded(extra["memory"], _MEMORY_KIB_MAX)
+        memory = _check_range(extra["memory"], _MEMORY_KIB_MAX)
         return Argon2id(salt=salt, length=32, iterations=rounds, lanes=1, memory_cost=memory).derive(password)
 
 
-def _bounded(value: Any, most: int) -> int:
-    if not isinstance(value, int) or not 0 < value <= most:
-        raise ValueError(f"{value!r} is not from 1 to {most}")
+def _check_range(value: Any, maximum: int) -> int:
+    if not isinstance(value, int) or not 0 < value <= maximum:
+        raise ValueError(f"{value!r} is not between 1 and {maximum}")
     return value
 
 
 _ANSWERS: Final = {
-    "ticket": Proof._ticket,
-    "wampcra": Proof._wampcra,
-    "cryptosign": Proof._cryptosign,
-    "wamp-scram": Proof._scram,
+    "ticket": Login._ticket,
+    "wampcra": Login._wampcra,
+    "cryptosign": Login._cryptosign,
+    "wamp-scram": Login._scram,
 }

@@ -1,4 +1,4 @@
-"""`wampha call`."""
+"""`wampha call`: call a procedure and print its results."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ import click
 from twisted.internet import defer
 
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.one_shot import visit
-from wampha.cli.patterns import advise
+from wampha.cli.one_shot import run_in_session
+from wampha.cli.patterns import warn_about_wildcards
 from wampha.cli.session import Session
-from wampha.cli.target import Target, at_router
-from wampha.cli.values import Printer, arguments, harmless, keywords, payload, plain
+from wampha.cli.target import Target, router_options
+from wampha.cli.values import Printer, escape_controls, format_payload, parse_args, parse_kwargs, to_json
 
 
 @click.command()
@@ -20,11 +20,11 @@ from wampha.cli.values import Printer, arguments, harmless, keywords, payload, p
 @click.argument("args", nargs=-1)
 @click.option("-k", "--kwarg", "kwargs", multiple=True, metavar="KEY=VALUE", help="a keyword argument; may be repeated")
 @click.option(
-    "--timeout", "timeout_s", type=click.FloatRange(0.001, 86400), help="seconds after which the call is cancelled"
+    "--timeout", "timeout_s", type=click.FloatRange(0.001, 86400), help="cancel the call after this many seconds"
 )
-@click.option("--progress/--no-progress", default=True, help="whether results on the way are asked for")
-@click.option("--raw", is_flag=True, help="print the result alone: each argument in a line, a text without quotes")
-@at_router
+@click.option("--progress/--no-progress", default=True, help="request progressive results (default: yes)")
+@click.option("--raw", is_flag=True, help="print only the result's values, one per line, and strings without quotes")
+@router_options
 def call(
     target: Target,
     *,
@@ -35,44 +35,48 @@ def call(
     progress: bool,
     raw: bool,
 ) -> None:
-    """Call PROCEDURE, and print what it answers; results on the way (progressive ones) as they come.
+    """Call PROCEDURE and print the result. Progressive results are printed as they arrive.
 
-    \b
-    ARGS are JSON where they parse, else text. An answer is shown for people on a terminal; else it is a line of
-    JSON with args and kwargs, and "progress": true if more follows. An error goes to standard error: exit status
-    1, or 4 if the call is not allowed, 5 if it took too long.
+    Each of ARGS is parsed as JSON, or sent as a string if it is not valid JSON. In a pipe or file, each result is one
+    line of JSON with args and kwargs, and with "progress": true if more results follow.
+
+    Errors go to standard error. The exit status is 4 if the call is not allowed, 5 on a timeout, and 1 for any other
+    error result.
 
     \b
         wampha call com.example.add 2 3
         wampha call --timeout 5 com.example.search --kwarg 'query=red shoes'
         wampha call --raw wamp.session.count
     """
-    given, named = arguments(args), keywords(kwargs)
-    tell = _tell_raw if raw else _tell
-    advise(procedure, None)
+    positional, named = parse_args(args), parse_kwargs(kwargs)
+    show = _print_raw if raw else _print_result
+    warn_about_wildcards(procedure, None)
 
-    async def errand(reactor: Any, session: Session) -> None:
+    async def work(reactor: Any, session: Session) -> None:
         printer = Printer()
-        called = session.call(procedure, given, named, (lambda part: tell(printer, part)) if progress else None)
+        called = session.call(procedure, positional, named, (lambda part: show(printer, part)) if progress else None)
         if timeout_s is not None:
             called.addTimeout(timeout_s, reactor)
         try:
-            tell(printer, await called)
+            show(printer, await called)
         except defer.TimeoutError:
             raise CommandFailed(Exit.TIMEOUT, f"{procedure} did not answer within {timeout_s:g} s") from None
 
-    visit(target, errand)
+    run_in_session(target, work)
 
 
-def _tell(printer: Printer, result: Any) -> None:
+def _print_result(printer: Printer, result: Any) -> None:
     args, kwargs = result.args or [], result.kwargs or {}
     more = {"progress": True} if result.progress else {}
-    printer.tell({"args": args, "kwargs": kwargs, **more}, payload(args, kwargs))
+    printer.record({"args": args, "kwargs": kwargs, **more}, format_payload(args, kwargs))
 
 
-def _tell_raw(printer: Printer, result: Any) -> None:
+def _print_raw(printer: Printer, result: Any) -> None:
     for value in (*(result.args or []), *([result.kwargs] if result.kwargs else [])):
-        printer.line(harmless(value) if isinstance(value, str) and printer.readable else plain(value))
+        if isinstance(value, str):
+            printer.line(escape_controls(value) if printer.on_terminal else value)
+        else:
+            printer.line(to_json(value))
 
 
 COMMANDS: Final = {"call": call}

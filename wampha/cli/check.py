@@ -1,4 +1,4 @@
-"""`wampha check` and `wampha schema`: what one asks about a configuration file."""
+"""`wampha check` and `wampha schema`: validate a configuration file, or print its JSON Schema."""
 
 from __future__ import annotations
 
@@ -19,14 +19,15 @@ from wampha.errors import ConfigError
 
 @click.command()
 @configuration
-@click.option("--cbdir", help="or a node directory of Crossbar.io, in which FILE is looked for")
+@click.option("--cbdir", help="look for the configuration file in this Crossbar.io node directory")
 def check(path: Path | None, cbdir: str | None) -> None:
-    """Tell all that is wrong with a configuration file.
+    """Check a configuration file and list all its problems, without starting a node.
 
-    \b
-    Prints one line per problem (file:line:column: key: sentence) and exits with 1; prints one line and
-    exits with 0 if there is none, behind a line for each warning. Nothing is started; variables and files
-    that it refers to are read. Of a Crossbar.io node's configuration it tells what is missing or different here.
+    Each problem is one line, "file:line:column: key: message", and the exit status is 1. For a valid file, the command
+    prints any warnings, then a summary with "OK", and exits with 0.
+
+    The check reads the environment variables and files that the configuration refers to. For a Crossbar.io
+    configuration, it also lists the features that wampha lacks or handles differently.
 
     \b
         wampha check config.yaml
@@ -34,7 +35,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         WAMPHA_SECRET=0123456789abcdef wampha check node-0.yaml
     """
     try:
-        if cbdir is not None or path is None or _is_only_there(path):
+        if cbdir is not None or path is None or _is_only_in_node_directory(path):
             path = _in_node_directory(cbdir, path)
         loaded = examine_crossbar(path) if is_node_file(path) else examine(path)
     except ConfigError as error:
@@ -48,13 +49,13 @@ def check(path: Path | None, cbdir: str | None) -> None:
     click.echo(f"{path}: OK, {describe(loaded.settings)}")
 
 
-def _is_only_there(path: Path) -> bool:
-    """Whether the file is in the node directory alone, as `crossbar check --config` has it."""
+def _is_only_in_node_directory(path: Path) -> bool:
+    """Return True if the file exists only in the default node directory, where `crossbar check --config` looks."""
     return not path.exists() and (node_directory(None) / path).is_file()
 
 
 def _in_node_directory(cbdir: str | None, path: Path | None) -> Path:
-    """The file that `wampha start` would take."""
+    """Return the configuration file that `wampha start` would use."""
     try:
         return find(node_directory(cbdir), str(path) if path else None)
     except ConfigError:
@@ -65,9 +66,9 @@ def _in_node_directory(cbdir: str | None, path: Path | None) -> Path:
 
 @click.command()
 def schema() -> None:
-    """Print the JSON Schema of configuration files, for editors and charts.
+    """Print the JSON Schema for configuration files, for use in editors and Helm charts.
 
-    Editors go by it if the first line of a configuration is `# yaml-language-server: $schema=wampha.schema.json`.
+    To use it in an editor, start the configuration with `# yaml-language-server: $schema=wampha.schema.json`.
 
     \b
         wampha schema > wampha.schema.json
@@ -81,20 +82,20 @@ def schema_text() -> str:
 
 
 def describe(settings: Settings) -> str:
-    """Return what a node with these settings would be, in one line."""
+    """Summarize the node's name, cluster role, realms and listeners in one line."""
     realms = ", ".join(realm.name for realm in settings.realms)
-    places = ", ".join(listener.endpoint for listener in settings.listeners) or "none"
+    endpoints = ", ".join(listener.endpoint for listener in settings.listeners) or "none"
     workers = f", workers: {settings.node.workers}" if settings.node.workers != 1 else ""
-    return f"{_member(settings)}{workers}; realms: {realms}; listeners: {places}"
+    return f"{_describe_membership(settings)}{workers}; realms: {realms}; listeners: {endpoints}"
 
 
-def _member(settings: Settings) -> str:
+def _describe_membership(settings: Settings) -> str:
     name, cluster = settings.node.name, settings.cluster
     if cluster is None:
-        return f"node {name} on its own"
+        return f"standalone node {name}"
     voters = [voter.name for voter in cluster.voters]
-    place = f"voter {voters.index(name) + 1} of {len(voters)}" if name in voters else "an observer"
-    return f"node {name}, {place} in cluster {cluster.name}"
+    role = f"voter {voters.index(name) + 1} of {len(voters)}" if name in voters else "an observer"
+    return f"node {name}, {role} in cluster {cluster.name}"
 
 
 COMMANDS: Final = {"check": check, "schema": schema}

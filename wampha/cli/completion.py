@@ -1,4 +1,4 @@
-"""`wampha completion`: what makes a shell complete commands and options."""
+"""`wampha completion`: print a shell completion script."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ SHELLS: Final = ("bash", "zsh", "fish")
 @click.argument("shell", type=click.Choice(SHELLS))
 @click.pass_context
 def completion(context: click.Context, shell: str) -> None:
-    """Print what makes SHELL complete wampha's commands and options.
+    """Print the completion script for SHELL.
 
-    For bash 4.4 or newer this line belongs into ~/.bashrc, and for zsh, with its name, into ~/.zshrc:
+    For bash 4.4 or newer, add this line to ~/.bashrc. For zsh, add it to ~/.zshrc with `zsh` instead of `bash`:
 
     \b
         eval "$(wampha completion bash)"
@@ -26,9 +26,9 @@ def completion(context: click.Context, shell: str) -> None:
     \b
         wampha completion fish > ~/.config/fish/completions/wampha.fish
     """
-    made = get_completion_class(shell)
-    assert made is not None
-    click.echo(made(context.find_root().command, {}, "wampha", "_WAMPHA_COMPLETE").source())
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None
+    click.echo(completion_class(context.find_root().command, {}, "wampha", "_WAMPHA_COMPLETE").source())
 
 
 COMMANDS: Final = {"completion": completion}

@@ -1,4 +1,4 @@
-"""The configuration file on a command line: as an option, or simply as an argument."""
+"""The configuration file on the command line, given as an argument or with -c."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ import click
 
 
 def configuration(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command `[FILE]` and `-c FILE`, which mean the same; it gets the one that is given as `path`, or None."""
+    """Add the equivalent `[FILE]` and `-c FILE`. The command receives the file, or None, as `path`."""
 
     @functools.wraps(command)
     def with_path(*, file: Path | None, config: Path | None, **others: Any) -> Any:
         if file is not None and config is not None:
-            raise click.UsageError(f"two files are given: {file} and {config}")
+            raise click.UsageError(f"give only one configuration file, not both {file} and {config}")
         return command(path=file or config, **others)
 
     kind = click.Path(path_type=Path)
-    option = click.option("-c", "--config", type=kind, metavar="FILE", help="the configuration file; or name it alone")
+    option = click.option("-c", "--config", type=kind, metavar="FILE", help="the configuration file; -c is optional")
     return option(click.argument("file", required=False, type=kind)(with_path))

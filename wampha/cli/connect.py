@@ -1,4 +1,4 @@
-"""Connecting to a router: TCP or TLS, WebSocket or RawSocket, one URL after the other."""
+"""Connect to a router over WebSocket or RawSocket, with or without TLS, trying each URL in turn."""
 
 from __future__ import annotations
 
@@ -19,70 +19,66 @@ from zope.interface import implementer
 
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.forward_proxy import ForwardProxy, ProxyFailed, ThroughProxy, proxy_for
-from wampha.cli.session import AWAY, Lost, Refused, Session
-from wampha.cli.target import DEFAULT_URL, Target, Trust, Url
-from wampha.cli.values import harmless
+from wampha.cli.session import TEMPORARY_REASONS, JoinRefused, Session, SessionLost
+from wampha.cli.target import DEFAULT_URL, Target, TlsOptions, Url
+from wampha.cli.values import escape_controls
 from wampha.tls import certificates_in, own_certificate
 
-PING_S: Final = 15.0  # of silence, after which a WebSocket server is asked whether it lives, and so long may answer
-_UPGRADE_FAILED: Final = re.compile(r"upgrade failed \[(\d+)\]")  # Autobahn's words
-_UNTOLD: Final = "it does not want this connection, and its log may say why"
-_REASON_MAX: Final = 300  # characters; nodes have shorter sentences
+PING_S: Final = 15.0  # idle time before a WebSocket ping, and also the timeout for the pong
+_UPGRADE_FAILED: Final = re.compile(r"upgrade failed \[(\d+)\]")  # Autobahn's error message
+_NO_REASON: Final = "the server rejected the connection; its log may say why"
+_REASON_MAX: Final = 300  # characters; a node's messages are shorter
+_NOT_FOUND: Final = "no WebSocket endpoint at this path and port. Nodes use /ws or /; is this a monitoring port?"
 _DROPPED: Final = "peer dropped"
 _SERIALIZERS: Final[dict[str, Any]] = {"json": JsonSerializer, "msgpack": MsgPackSerializer, "cbor": CBORSerializer}
 
 
-class _Told:
-    """Tells the session when, and why, its connection is gone: Autobahn says so only to sessions that were opened."""
+class _ReportsClose:
+    """A mixin that reports a closed connection and its cause to the session. Autobahn reports only to open sessions."""
 
     factory: Any
     wasNotCleanReason: str | None = None  # noqa: N815 - Autobahn's name
     remoteCloseReason: str | None = None  # noqa: N815 - Autobahn's name
 
     def connectionLost(self, reason: Any) -> None:  # noqa: N802 - Twisted's name
-        super().connectionLost(reason)  # type: ignore[misc]  # of the protocol beside
-        self.factory.session.lost(self._why(reason.value))
+        super().connectionLost(reason)  # type: ignore[misc]  # defined by the protocol class
+        self.factory.session.lost(self._close_reason(reason.value))
 
-    def _why(self, failure: BaseException) -> str:
-        said = self.wasNotCleanReason
+    def _close_reason(self, failure: BaseException) -> str:
+        unclean = self.wasNotCleanReason
         if self.remoteCloseReason:
-            return f"the router says: {self.remoteCloseReason}"
-        if refused := _UPGRADE_FAILED.search(said or ""):
-            why = (
-                "nothing speaks WebSocket at that path; nodes do at /ws and /"
-                if refused[1] == "404"
-                else self._reason()
-            )
-            return f"it answers {refused[1]}: {why}"
+            return f"the router closed the connection: {self.remoteCloseReason}"
+        if refused := _UPGRADE_FAILED.search(unclean or ""):
+            return f"HTTP {refused[1]}: {_NOT_FOUND if refused[1] == '404' else self._rejection_reason()}"
         closed = isinstance(failure, error.ConnectionDone | error.ConnectionLost)
-        if closed and not self.factory.session.opened and (said is None or _DROPPED in said):
+        if closed and not self.factory.session.opened and (unclean is None or _DROPPED in unclean):
             return _NO_HANDSHAKE[self.factory.encrypted]
-        if closed and said is not None and _DROPPED in said:
-            return "it was closed without a farewell"
-        return _words(failure, said)
+        if closed and unclean is not None and _DROPPED in unclean:
+            return "the connection closed unexpectedly"
+        return _explain(failure, unclean)
 
-    def _reason(self) -> str:
-        """Why an answer in HTTP opens no WebSocket."""
-        return _UNTOLD
+    def _rejection_reason(self) -> str:
+        """Return the server's reason for rejecting the WebSocket upgrade."""
+        return _NO_REASON
 
 
-class _WebSocket(_Told, WampWebSocketClientProtocol):  # type: ignore[misc]  # untyped in Autobahn
+class _WebSocket(_ReportsClose, WampWebSocketClientProtocol):  # type: ignore[misc]  # untyped in Autobahn
     http_headers: dict[str, str]
     data: bytes
 
-    def _reason(self) -> str:
-        """Nodes say it in the answer's body, which has come with the head or not at all."""
+    def _rejection_reason(self) -> str:
+        """Return the first line of a plain-text response body, where nodes put the reason, if it has arrived."""
         body = self.data.partition(b"\r\n\r\n")[2].decode("utf-8", "replace").strip()
         if not body or not self.http_headers.get("content-type", "").startswith("text/plain"):
-            return _UNTOLD  # what a proxy says is a page
-        return harmless(body.splitlines()[0][:_REASON_MAX])
+            return _NO_REASON  # proxies send an HTML page
+        return escape_controls(body.splitlines()[0][:_REASON_MAX])
 
 
-class _RawSocket(_Told, WampRawSocketClientProtocol):  # type: ignore[misc]  # untyped in Autobahn
+class _RawSocket(_ReportsClose, WampRawSocketClientProtocol):  # type: ignore[misc]  # untyped in Autobahn
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
         super().connectionMade()  # type: ignore[no-untyped-call]  # in Autobahn
         transport: Any = self.transport
-        transport.setTcpKeepAlive(True)  # RawSocket's own pings are unknown to Autobahn
+        transport.setTcpKeepAlive(True)  # Autobahn does not support RawSocket pings
 
 
 def _factory(url: Url, target: Target, session: Session) -> Any:
@@ -107,60 +103,62 @@ def _factory(url: Url, target: Target, session: Session) -> Any:
 
 
 async def connect(reactor: Any, target: Target) -> Session:
-    """A session that has joined, at the first URL of the target that has one for us.
+    """Try the target's URLs in order and return the first session that joins.
 
-    Raises CommandFailed: UNREACHABLE with one sentence per URL, or REFUSED.
+    Raises CommandFailed: REFUSED if a router denies the login, or UNREACHABLE with the error for each URL.
     """
     failures = []
     for url in target.urls:
         try:
             return await _join(reactor, url, target)
-        except Lost as lost:
+        except SessionLost as lost:
             failures.append(f"{url}: {lost}")
-        except Refused as refused:
-            if refused.reason not in AWAY:
-                raise CommandFailed(Exit.REFUSED, f"{url} refuses: {refused}") from None
+        except JoinRefused as refused:
+            if refused.reason not in TEMPORARY_REASONS:
+                raise CommandFailed(Exit.REFUSED, f"{url} refused the session: {refused}") from None
             failures.append(f"{url}: {refused}")
-    hint = "; --url says where a router is" if [url.text for url in target.urls] == [DEFAULT_URL] else ""
+    hint = (
+        "; start a router with `wampha run`, or set --url" if [url.text for url in target.urls] == [DEFAULT_URL] else ""
+    )
     raise CommandFailed(Exit.UNREACHABLE, "cannot connect to " + "; ".join(failures) + hint)
 
 
 async def _join(reactor: Any, url: Url, target: Target) -> Session:
-    """By the proxy if there is one, else directly: not every host that is near stands in NO_PROXY.
+    """Join through the proxy, if any. Then try directly, since NO_PROXY may omit a host on the local network.
 
-    Raises Lost or Refused.
+    Raises SessionLost or JoinRefused.
     """
     try:
         proxy = None if url.path is not None else proxy_for(url.scheme, url.host, url.port)
         if proxy is not None:
-            return await _join_by(reactor, url, target, proxy)
+            return await _join_through(reactor, url, target, proxy)
         failed = None
-    except (ProxyFailed, Lost) as failure:
+    except (ProxyFailed, SessionLost) as failure:
         failed = failure
     try:
-        return await _join_by(reactor, url, target, None)
-    except Lost as lost:
-        raise Lost(f"{failed}; and without it: {lost}") if failed else lost from None
+        return await _join_through(reactor, url, target, None)
+    except SessionLost as lost:
+        raise SessionLost(f"{failed}; without the proxy: {lost}") if failed else lost from None
 
 
-async def _join_by(reactor: Any, url: Url, target: Target, proxy: ForwardProxy | None) -> Session:
-    """Raises Lost, Refused or ProxyFailed."""
+async def _join_through(reactor: Any, url: Url, target: Target, proxy: ForwardProxy | None) -> Session:
+    """Connect and join, directly if `proxy` is None. Raises SessionLost, JoinRefused or ProxyFailed."""
     session = Session(target)
     endpoint = _endpoint(reactor, url, target, proxy)
     try:
         await endpoint.connect(_factory(url, target, session)).addTimeout(target.connect_timeout_s, reactor)
     except (error.ConnectError, error.DNSLookupError, defer.TimeoutError, OSError, ValueError) as failure:
-        raise Lost(f"{proxy}: {_words(failure)}" if proxy else _words(failure)) from None
+        raise SessionLost(f"{proxy}: {_explain(failure)}" if proxy else _explain(failure)) from None
     try:
         await session.joined.addTimeout(target.connect_timeout_s, reactor)
     except defer.TimeoutError:
         session.abandon()
-        raise Lost(f"it accepts connections, but lets nobody join within {target.connect_timeout_s:g} s") from None
+        raise SessionLost(f"connected, but could not open a session within {target.connect_timeout_s:g} s") from None
     except defer.CancelledError:
         session.abandon()
         raise
-    except Lost as lost:
-        raise Lost(f"{lost} (by {proxy})") if proxy else lost from None
+    except SessionLost as lost:
+        raise SessionLost(f"{lost} (through {proxy})") if proxy else lost from None
     return session
 
 
@@ -173,22 +171,22 @@ def _endpoint(reactor: Any, url: Url, target: Target, proxy: ForwardProxy | None
         if proxy.encrypted:
             endpoint = wrapClientTLS(ssl.optionsForClientTLS(proxy.host), endpoint)
         endpoint = ThroughProxy(proxy, endpoint, url.host, url.port)
-    return wrapClientTLS(_creator(url.host, target.trust), endpoint) if url.encrypted else endpoint
+    return wrapClientTLS(_tls_creator(url.host, target.tls), endpoint) if url.encrypted else endpoint
 
 
-def _creator(host: str, trust: Trust) -> Any:
-    """What makes TLS connections to `host`. Raises CommandFailed for files that are no certificates."""
+def _tls_creator(host: str, tls: TlsOptions) -> Any:
+    """Return the TLS connection creator for `host`. Raises CommandFailed if a certificate or key file is invalid."""
     try:
-        own = own_certificate(trust.certificate, trust.key) if trust.certificate and trust.key else None
-        if trust.insecure or trust.server:
-            return _WithoutAuthority(host, own, certificates_in(trust.server)[0] if trust.server else None)
+        own = own_certificate(tls.certificate, tls.key) if tls.certificate and tls.key else None
+        if tls.insecure or tls.server:
+            return _WithoutAuthority(host, own, certificates_in(tls.server)[0] if tls.server else None)
         authority = None
-        if trust.authority is not None:
+        if tls.authority is not None:
             root: Any = ssl.trustRootFromCertificates
-            authority = root(certificates_in(trust.authority))
+            authority = root(certificates_in(tls.authority))
         return ssl.optionsForClientTLS(host, trustRoot=authority, clientCertificate=own)
-    except (SSL.Error, ValueError) as wrong:
-        raise CommandFailed(Exit.USAGE, f"the TLS files cannot be used: {_openssl(wrong)}") from None
+    except (SSL.Error, ValueError) as failure:
+        raise CommandFailed(Exit.USAGE, f"cannot load the TLS files: {_explain_openssl(failure)}") from None
 
 
 @implementer(IOpenSSLClientConnectionCreator)
@@ -201,34 +199,34 @@ class _WithoutAuthority:
         self._context: Final = make(verify=False, **given).getContext()
         if expected is not None:
             wanted = expected.original.to_cryptography()
-            # OpenSSL asks about each certificate of the chain; the server's own has depth 0.
+            # OpenSSL calls back for each certificate in the chain. The server's own has depth 0.
             self._context.set_verify(
-                SSL.VERIFY_PEER, lambda _, shown, _error, depth, _ok: depth > 0 or shown.to_cryptography() == wanted
+                SSL.VERIFY_PEER,
+                lambda _, presented, _error, depth, _ok: depth > 0 or presented.to_cryptography() == wanted,
             )
         self._host: Final = host
 
     def clientConnectionForTLS(self, protocol: Any) -> Any:  # noqa: N802 - Twisted's name
-        """Return the connection for a new protocol."""
         connection = SSL.Connection(self._context, None)
         connection.set_tlsext_host_name(self._host.encode("idna"))
         return connection
 
 
 _NO_HANDSHAKE: Final = {
-    True: "it closes the connection during the handshake; is it one without TLS (ws://, rs://)?",
-    False: "it closes the connection during the handshake; is it one with TLS (wss://, rss://), or no router?",
+    True: "the server closed the connection during the handshake; if it does not use TLS, try ws:// or rs://",
+    False: "the server closed the connection during the handshake; check the port, or try wss:// or rss:// for TLS",
 }
 
 
-def _words(failure: BaseException, autobahn: str | None = None) -> str:
-    """Why a connection failed or ended, for people."""
+def _explain(failure: BaseException, autobahn: str | None = None) -> str:
+    """Explain why a connection failed or closed. `autobahn` is Autobahn's own explanation, used as a fallback."""
     if isinstance(failure, SSL.Error):
-        return f"TLS: {_openssl(failure)}"
+        return f"TLS: {_explain_openssl(failure)}"
     if isinstance(failure, VerificationError):
-        return "TLS: its certificate is for another name"
-    for kind, words in _WORDS:
+        return "TLS: the server's certificate does not match the host name in the URL"
+    for kind, message in _EXPLANATIONS:
         if isinstance(failure, kind):
-            return words
+            return message
     if isinstance(failure, error.ConnectError) and isinstance(failure.osError, int):
         return os.strerror(failure.osError).lower()
     if autobahn:
@@ -236,24 +234,24 @@ def _words(failure: BaseException, autobahn: str | None = None) -> str:
     return str(failure) or type(failure).__name__
 
 
-_WORDS: Final[Iterable[tuple[type[BaseException], str]]] = (
-    (error.ConnectionRefusedError, "connection refused; nothing listens there"),
-    (error.DNSLookupError, "there is no such host"),
-    (error.TimeoutError, "no answer"),
-    (defer.TimeoutError, "no answer"),
+_EXPLANATIONS: Final[Iterable[tuple[type[BaseException], str]]] = (
+    (error.ConnectionRefusedError, "connection refused; nothing listens on that port"),
+    (error.DNSLookupError, "no such host (DNS lookup failed)"),
+    (error.TimeoutError, "connection timed out"),
+    (defer.TimeoutError, "connection timed out"),
 )
 
 
 _HINTS: Final = {
-    "verify failed": "; name its authority with --ca FILE, or check that it has not expired and matches --server-cert",
-    "wrong version number": "; is it one without TLS (ws://, rs://)?",
+    "verify failed": "; pass the server's CA with --ca FILE, or check its certificate's expiry and --server-cert",
+    "wrong version number": "; if the server does not use TLS, try ws:// or rs://",
 }
 
 
-def _openssl(failure: BaseException) -> str:
-    """OpenSSL's own words, and what helps."""
+def _explain_openssl(failure: BaseException) -> str:
+    """Return OpenSSL's error message, with advice for common errors."""
     if isinstance(failure, SSL.Error) and failure.args and isinstance(failure.args[0], list):
-        words = ", ".join(sorted({entry[-1] for entry in failure.args[0] if entry[-1]}))
-        hint = "".join(hint for part, hint in _HINTS.items() if part in words)
-        return (words or "broken off") + hint
+        message = ", ".join(sorted({entry[-1] for entry in failure.args[0] if entry[-1]}))
+        hint = "".join(hint for part, hint in _HINTS.items() if part in message)
+        return (message or "connection aborted") + hint
     return str(failure)

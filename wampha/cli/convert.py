@@ -1,4 +1,4 @@
-"""`wampha convert`: configurations of other routers."""
+"""`wampha convert`: convert the configuration of another router."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Final
 
 import click
 
-from wampha.certs import write_new
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.values import say
+from wampha.cli.keys import create_private_file
+from wampha.cli.values import print_note
 from wampha.config.crossbar.endpoints import relocation
 from wampha.config.crossbar.load import read_and_convert
 from wampha.errors import ConfigError
@@ -17,7 +17,7 @@ from wampha.errors import ConfigError
 
 @click.group()
 def convert() -> None:
-    """Turn the configuration of another router into one of wampha's.
+    """Convert another router's configuration to wampha's format.
 
     \b
         wampha convert crossbar-config .crossbar/config.json -o config.yaml
@@ -26,17 +26,16 @@ def convert() -> None:
 
 @convert.command("crossbar-config")
 @click.argument("source", metavar="IN", type=click.Path(path_type=Path))
-@click.option(
-    "-o", "--output", "target", type=click.Path(path_type=Path), help="the file to write; else standard output"
-)
+@click.option("-o", "--output", "target", type=click.Path(path_type=Path), help="file to write; default: stdout")
 def crossbar_config(source: Path, target: Path | None) -> None:
-    """Convert the node configuration of Crossbar.io in IN, JSON or YAML.
+    """Convert the Crossbar.io node configuration in the JSON or YAML file IN.
 
-    \b
-    One node needs no conversion: wampha start. For a cluster, add `node` and `cluster` to the output. What is
-    different here is listed by its path on standard error; the exit status is 0, 2 if something is missing that an
-    application needs, and 1 if the file is none, or has nothing of use. Secrets come along, so the output is for its
-    owner's eyes only. An output that is there already is not overwritten. See what it became: wampha check -c OUTPUT.
+    A single node needs no conversion: use `wampha start`. For a cluster, add the sections `node` and `cluster` to the
+    output, and check it with `wampha check`. The output includes your secrets, so only its owner can read the new
+    file. An existing file is never overwritten.
+
+    Standard error lists each setting that wampha handles differently. The exit status is 2 if wampha lacks a feature
+    that your application may need, and 1 if IN is invalid or has nothing to convert.
 
     \b
         wampha convert crossbar-config .crossbar/config.json -o config.yaml
@@ -50,22 +49,16 @@ def crossbar_config(source: Path, target: Path | None) -> None:
     if target is None:
         click.echo(text, nl=False)
     else:
-        _write(target, text)
+        try:
+            create_private_file(target, text)
+        except click.ClickException as error:
+            raise CommandFailed(Exit.FAILED, error.message) from None
     for line in conversion.different:
-        say(line)
+        print_note(line)
     for line in conversion.missing:
-        say(f"missing: {line}")
+        print_note(f"missing: {line}")
     if conversion.missing:
-        raise CommandFailed(Exit.USAGE, "an application may need what is missing")
-
-
-def _write(target: Path, text: str) -> None:
-    try:
-        write_new(target, text.encode())
-    except FileExistsError:
-        raise CommandFailed(Exit.FAILED, f"{target} is there already; delete it, or choose another name") from None
-    except OSError as error:
-        raise CommandFailed(Exit.FAILED, f"{target} cannot be written: {error.strerror}") from None
+        raise CommandFailed(Exit.USAGE, "your application may need the missing features listed above")
 
 
 COMMANDS: Final = {"convert": convert}

@@ -1,4 +1,4 @@
-"""Exit statuses of the commands, and the one sentence on standard error that goes with them."""
+"""Exit statuses, and the exception that ends a command with one."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import click
 
 
 class Exit(IntEnum):
-    """What the exit status means; `wampha --help` has the same list."""
+    """The exit statuses, as listed in `wampha --help`."""
 
     DONE = 0
     FAILED = 1
@@ -21,18 +21,16 @@ class Exit(IntEnum):
 
 
 class CommandFailed(click.ClickException):
-    """Ends the command with a status; `message` may be empty."""
+    """Ends the command with an exit status. A non-empty `message` is printed on standard error."""
 
     def __init__(self, status: Exit, message: str = "") -> None:
         super().__init__(message)
         self.status = status
 
     @property
-    def exit_code(self) -> int:  # type: ignore[override]  # a constant of the class in click
-        """The process's exit status."""
+    def exit_code(self) -> int:  # type: ignore[override]  # click defines it as a class attribute
         return int(self.status)
 
     def show(self, file: IO[Any] | None = None) -> None:
-        """Say it on standard error."""
         if self.message:
             click.echo(f"wampha: {self.message}", err=True, file=file)

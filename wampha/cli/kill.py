@@ -1,4 +1,4 @@
-"""`wampha kill`: end a session of any node, by the socket of one."""
+"""`wampha kill`: end a session anywhere in the cluster, through one node's admin socket."""
 
 from __future__ import annotations
 
@@ -8,27 +8,31 @@ from urllib.parse import urlencode
 
 import click
 
-from wampha.cli.admin import at_socket, socket_of
-from wampha.cli.admin_client import told
-from wampha.cli.values import say
+from wampha.cli.admin import socket_options, socket_path
+from wampha.cli.admin_client import admin_request
+from wampha.cli.values import print_note
+
+
+class _SessionId(click.IntRange):
+    name = "session ID; `wampha sessions AUTHID` shows a client's ID"  # click prints "'x' is not a valid NAME."
 
 
 @click.command()
-@click.argument("session", type=click.IntRange(1, 2**53))
-@click.option("--message", default="", help="a sentence for the client, in its GOODBYE")
-@at_socket
+@click.argument("session", type=_SessionId(1, 2**53))
+@click.option("--message", default="", help="a message to send to the client in GOODBYE")
+@socket_options
 def kill(session: int, message: str, path: Path | None, config: Path | None) -> None:
-    """End a session, whichever node it is at; `wampha sessions` shows its number.
+    """End a session on any node of the cluster. SESSION is the ID that `wampha sessions` shows.
 
-    \b
-    Its client may come back at once: to keep somebody out, change the configuration.
+    The client may reconnect at once. To keep it out, change the configuration.
 
     \b
         wampha kill 1234567890 -c config.yaml
         wampha kill 1234567890 --message "Please update your client." -c config.yaml
     """
-    asked = urlencode({"session": session, "message": message}, errors="surrogateescape")
-    say(told(socket_of(path, config), f"/kill?{asked}"))
+    query = urlencode({"session": session, "message": message}, errors="surrogateescape")
+    print_note(admin_request(socket_path(path, config), f"/kill?{query}"))
+    print_note("The client may reconnect. To keep it out, change the configuration.")
 
 
 COMMANDS: Final = {"kill": kill}

@@ -1,4 +1,4 @@
-"""The lines of standard input, each when it comes, while the reactor goes on."""
+"""Read standard input line by line without blocking the reactor."""
 
 from __future__ import annotations
 
@@ -11,59 +11,55 @@ from twisted.internet import defer
 
 from wampha.cli.exit_status import CommandFailed, Exit
 
-INPUT_LINE_BYTES_MAX: Final = 16 * 1024 * 1024  # what a message may have
+INPUT_LINE_BYTES_MAX: Final = 16 * 1024 * 1024  # the usual size limit of a WAMP message
 _CHUNK_BYTES: Final = 64 * 1024
-_CHUNKS_AHEAD_MAX: Final = 10  # that are read before they are wanted
+_CHUNKS_AHEAD_MAX: Final = 10  # limits how far the thread reads ahead
 
 
 class Lines:
-    """Reads in a thread of its own, which nobody waits for: it may hang in a read for ever."""
+    """Reads lines from the descriptor `file`. It uses a daemon thread, because a read may block forever."""
 
     def __init__(self, reactor: Any, file: int = 0) -> None:
-        """`file`: a descriptor."""
         self._reactor: Final = reactor
         self._file: Final = file
-        self._chunks: Final[defer.DeferredQueue[bytes]] = defer.DeferredQueue()  # b"" is the end
-        self._room: Final = threading.Semaphore(_CHUNKS_AHEAD_MAX)
+        self._chunks: Final[defer.DeferredQueue[bytes]] = defer.DeferredQueue()  # b"" marks the end of input
+        self._free_slots: Final = threading.Semaphore(_CHUNKS_AHEAD_MAX)
         self._lines: Final[deque[bytes]] = deque()
-        self._begun = b""  # a line whose end has not come
-        self._problem: str | None = None  # why nothing more can be read
+        self._partial = b""  # the incomplete last line
+        self._error: str | None = None  # the read error, if any
         threading.Thread(target=self._run, daemon=True).start()
 
     async def next(self) -> str | None:
-        """The next line without its end; None after the last.
-
-        Raises CommandFailed for what is no text, or cannot be read.
-        """
+        """Return the next line without its newline, or None at the end. Raises CommandFailed for unreadable input."""
         ended = False
         while not self._lines and not ended:
             chunk = await self._chunks.get()
-            self._room.release()
+            self._free_slots.release()
             ended = not chunk
-            *lines, self._begun = (self._begun + chunk).split(b"\n")
+            *lines, self._partial = (self._partial + chunk).split(b"\n")
             self._lines.extend(lines)
-            if len(self._begun) > INPUT_LINE_BYTES_MAX:
+            if len(self._partial) > INPUT_LINE_BYTES_MAX:
                 raise CommandFailed(Exit.USAGE, f"a line of standard input has more than {INPUT_LINE_BYTES_MAX} bytes")
         if not self._lines:
-            if self._problem is not None:
-                raise CommandFailed(Exit.FAILED, f"standard input cannot be read: {self._problem}")
-            self._chunks.put(b"")  # for who asks again
-            if not self._begun:
+            if self._error is not None:
+                raise CommandFailed(Exit.FAILED, f"cannot read standard input: {self._error}")
+            self._chunks.put(b"")  # so that later calls also see the end
+            if not self._partial:
                 return None
-            self._lines.append(self._begun)
-            self._begun = b""
+            self._lines.append(self._partial)
+            self._partial = b""
         try:
             return self._lines.popleft().decode().removesuffix("\r")
         except UnicodeDecodeError:
             raise CommandFailed(Exit.USAGE, "standard input is not UTF-8") from None
 
     def _run(self) -> None:
-        # Not sys.stdin: the interpreter would wait at its end for who reads from it.
+        # Avoid sys.stdin: at exit, the interpreter would wait for the thread that is reading from it.
         chunk = b"-"
         while chunk:
-            self._room.acquire()
+            self._free_slots.acquire()
             try:
                 chunk = os.read(self._file, _CHUNK_BYTES)
-            except OSError as error:  # such as a terminal that has gone
-                self._problem, chunk = error.strerror, b""
+            except OSError as error:  # for example, the terminal was closed
+                self._error, chunk = error.strerror, b""
             self._reactor.callFromThread(self._chunks.put, chunk)

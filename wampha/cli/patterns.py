@@ -1,24 +1,26 @@
-"""Stars, as configurations and other systems write patterns, where a command takes a name."""
+"""Warn when a URI contains wildcard characters that WAMP treats literally."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from wampha.cli.values import say, shown
+from wampha.cli.values import print_note, to_json
 
-_STARS: Final = ("*", ">", "#", "+")  # of configurations, NATS and MQTT
+_WILDCARDS: Final = ("*", ">", "#", "+")  # as used in wampha's configuration, NATS and MQTT
 
 
-def advise(uri: str, match: str | None) -> None:
-    """Tell who wrote a pattern with stars how it is written here; `match` is None where none can be."""
+def warn_about_wildcards(uri: str, match: str | None) -> None:
+    """Warn if `uri` has wildcard characters, and suggest --match. `match` is None if the command takes no pattern."""
     components = uri.replace("/", ".").split(".")
-    if not any(component in _STARS for component in components):
+    if not any(component in _WILDCARDS for component in components):
         return
     if match is None:
-        say(f"{shown(uri)} is taken as one name: an event or a call goes to one, and to no pattern")
+        print_note(f"{to_json(uri)} is used literally: you cannot publish to a pattern or call one")
         return
-    if components[-1] in ("*", ">", "#") and not any(component in _STARS for component in components[:-1]):
-        better = f"""--match prefix {".".join((*components[:-1], "")) or "''"}"""
+    if components[-1] in ("*", ">", "#") and not any(component in _WILDCARDS for component in components[:-1]):
+        suggestion = f"""--match prefix {".".join((*components[:-1], "")) or "''"}"""
     else:
-        better = f"--match wildcard {'.'.join('' if each in _STARS else each for each in components)}"
-    say(f"{shown(uri)} is taken as it stands, since stars are no pattern here; for a pattern: {better}")
+        suggestion = f"--match wildcard {'.'.join('' if each in _WILDCARDS else each for each in components)}"
+    print_note(
+        f"{to_json(uri)} is used literally, because WAMP has no wildcard characters; for a pattern, use: {suggestion}"
+    )

@@ -1,4 +1,4 @@
-"""Which process runs a Crossbar.io node directory: `node.pid` there says it, as long as somebody holds its lock."""
+"""The `node.pid` file of a Crossbar.io node directory. It is valid only while its process holds a lock on it."""
 
 from __future__ import annotations
 
@@ -12,92 +12,92 @@ from pathlib import Path
 from typing import IO, Any, Final, NamedTuple, Protocol
 
 _NAME: Final = "node.pid"
-_AGAIN_S: Final = 0.5
+_RETRY_S: Final = 0.5
 _NAMESPACE: Final = Path("/proc/self/ns/pid")
 
 
-class Runner(NamedTuple):
-    """Who runs a node directory."""
+class RunningNode(NamedTuple):
+    """The process that runs a node directory."""
 
-    process: int
-    here: bool  # else it is in another container, and its number is somebody else's here
+    pid: int
+    same_namespace: bool  # if False, it runs in another container, and `pid` is not valid in this one
 
 
 class Reactor(Protocol):
-    """Twisted's, as far as it is needed."""
+    """The part of Twisted's reactor that this module needs."""
 
     def callLater(self, delay: float, call: Callable[[], None]) -> Any: ...  # noqa: N802 - Twisted's name
 
 
-def claim(folder: Path, reactor: Reactor) -> Callable[[], None]:
-    """Say that this process runs it, as soon as no other one does; returns what takes that back.
+def claim(directory: Path, reactor: Reactor) -> Callable[[], None]:
+    """Write and lock `node.pid` as soon as no other process holds it. Return a function that removes the file.
 
-    What is left of a killed one means nothing. A node runs as well where nothing can be written.
+    A file left by a killed process is overwritten. Write errors are ignored, so a read-only directory works too.
     """
-    return _Claim(folder / _NAME, reactor).forget
+    return _Claim(directory / _NAME, reactor).release
 
 
 class _Claim:
     def __init__(self, file: Path, reactor: Reactor) -> None:
         self._file: Final = file
         self._reactor: Final = reactor
-        self._told: IO[str] | None = None  # open while it is claimed: the lock ends with the process
-        self._timer: Any = None  # while another one has it
+        self._handle: IO[str] | None = None  # kept open to hold the lock, which ends with the process
+        self._timer: Any = None  # the next attempt, while another process holds the lock
         self._take()
 
     def _take(self) -> None:
         self._timer = None
         with suppress(OSError), ExitStack() as stack:
-            told = stack.enter_context(self._file.open("a+"))
-            if not self._locked(told):
-                # A node that stops has let its ports go before; and who looks has the lock for a moment.
-                self._timer = self._reactor.callLater(_AGAIN_S, self._take)
+            handle = stack.enter_context(self._file.open("a+"))
+            if not self._try_lock(handle):
+                # A stopping node frees its ports before this lock. Readers also hold the lock briefly.
+                self._timer = self._reactor.callLater(_RETRY_S, self._take)
                 return
-            told.truncate(0)
-            json.dump({"pid": os.getpid(), "argv": sys.argv, "pid_namespace": _namespace()}, told)
-            told.flush()
+            handle.truncate(0)
+            json.dump({"pid": os.getpid(), "argv": sys.argv, "pid_namespace": _namespace()}, handle)
+            handle.flush()
             stack.pop_all()
-            self._told = told
+            self._handle = handle
 
-    def _locked(self, told: IO[str]) -> bool:
+    def _try_lock(self, handle: IO[str]) -> bool:
         try:
-            fcntl.flock(told.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(handle.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             return False
-        return self._stands(told)
+        return self._is_current(handle)
 
-    def _stands(self, told: IO[str]) -> bool:
-        """Whether the file still has its name: who ends removes it."""
-        return self._file.exists() and os.path.samestat(os.fstat(told.fileno()), self._file.stat())
+    def _is_current(self, handle: IO[str]) -> bool:
+        """Return True if `handle` is still the file named `node.pid`. A process deletes the file when it exits."""
+        return self._file.exists() and os.path.samestat(os.fstat(handle.fileno()), self._file.stat())
 
-    def forget(self) -> None:
-        """This process runs it no longer."""
+    def release(self) -> None:
+        """Stop trying to take the lock, and delete the file if this process owns it."""
         if self._timer is not None:
             self._timer.cancel()
-        if self._told is not None:
+        if self._handle is not None:
             with suppress(OSError):
-                if self._stands(self._told):
+                if self._is_current(self._handle):
                     self._file.unlink()
-            self._told.close()
+            self._handle.close()
 
 
 def _namespace() -> str:
-    """In which the numbers of processes mean something: each container has its own."""
+    """Return this process's PID namespace, which differs between containers."""
     try:
         return str(_NAMESPACE.readlink())
     except OSError:  # not on Linux
         return ""
 
 
-def runner(folder: Path) -> Runner | None:
-    """The process that runs it; None if none does."""
+def running_node(directory: Path) -> RunningNode | None:
+    """Return the process that runs this node directory, or None."""
     try:
-        with (folder / _NAME).open() as told:
+        with (directory / _NAME).open() as handle:
             try:
-                fcntl.flock(told.fileno(), fcntl.LOCK_SH | fcntl.LOCK_NB)
+                fcntl.flock(handle.fileno(), fcntl.LOCK_SH | fcntl.LOCK_NB)
             except BlockingIOError:
-                said = json.load(told)
-                return Runner(int(said["pid"]), said["pid_namespace"] == _namespace())
-    except (OSError, ValueError, LookupError, TypeError):  # there is none, or it is being written
+                content = json.load(handle)
+                return RunningNode(int(content["pid"]), content["pid_namespace"] == _namespace())
+    except (OSError, ValueError, LookupError, TypeError):  # the file is missing or half written
         pass
     return None

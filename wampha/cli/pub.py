@@ -1,4 +1,4 @@
-"""`wampha pub`."""
+"""`wampha pub`: publish events."""
 
 from __future__ import annotations
 
@@ -10,28 +10,26 @@ import click
 from twisted.internet import task
 
 from wampha.cli.lines import Lines
-from wampha.cli.one_shot import visit
-from wampha.cli.patterns import advise
+from wampha.cli.one_shot import run_in_session
+from wampha.cli.patterns import warn_about_wildcards
 from wampha.cli.session import Session, wamp
-from wampha.cli.target import Target, at_router
-from wampha.cli.values import Printer, argument, arguments, at_terminal, keywords, say
+from wampha.cli.target import Target, router_options
+from wampha.cli.values import Printer, is_terminal, parse_args, parse_argument, parse_kwargs, print_note
 
-AT_ONCE_MAX: Final = 100  # lines between looks at what arrives
-UNSURE_MAX: Final = 1000  # events on their way to a router that may be slow
+AT_ONCE_MAX: Final = 100  # with --lines, let the reactor run after this many events
+UNSURE_MAX: Final = 1000  # unacknowledged events before waiting for a router that may be slow
 
 
 @click.command()
 @click.argument("topic")
 @click.argument("args", nargs=-1)
 @click.option("-k", "--kwarg", "kwargs", multiple=True, metavar="KEY=VALUE", help="a keyword argument; may be repeated")
-@click.option("-a", "--acknowledge", is_flag=True, help="have the router confirm it, and print the publication's id")
-@click.option("--retain", is_flag=True, help="keep the event for those who subscribe later")
-@click.option("--count", default=1, show_default=True, type=click.IntRange(1), help="how many events")
-@click.option(
-    "-l", "--lines", is_flag=True, help="an event for each line of standard input, which is its last argument"
-)
-@click.option("--interval", default=0.0, type=click.FloatRange(0, 86400), help="seconds between them")
-@at_router
+@click.option("-a", "--acknowledge", is_flag=True, help="wait for confirmation and print the publication ID")
+@click.option("--retain", is_flag=True, help="ask the router to keep the event for later subscribers")
+@click.option("--count", default=1, show_default=True, type=click.IntRange(1), help="number of events")
+@click.option("-l", "--lines", is_flag=True, help="publish an event per line of stdin, with the line as last argument")
+@click.option("--interval", default=0.0, type=click.FloatRange(0, 86400), help="seconds between events")
+@router_options
 def pub(
     target: Target,
     *,
@@ -46,9 +44,8 @@ def pub(
 ) -> None:
     """Publish an event to TOPIC.
 
-    \b
-    ARGS are JSON where they parse, else text: 12 is a number, hello a text, '"12"' a text again.
-    Without --acknowledge the router confirms the first of many events, and every thousandth.
+    Each of ARGS is parsed as JSON, or sent as a string if it is not valid JSON: 12 is a number, while hello and '"12"'
+    are strings. Without --acknowledge, the command waits for confirmation only of the first and every 1000th event.
 
     \b
         wampha pub com.example.hello "hello world"
@@ -58,30 +55,30 @@ def pub(
         wampha pub -- com.example.temperature -12
         echo 21.5 | wampha pub --lines com.example.reading
     """
-    given, named = arguments(args), keywords(kwargs)
+    positional, named = parse_args(args), parse_kwargs(kwargs)
     options = {"retain": True} if retain else {}
-    advise(topic, None)
+    warn_about_wildcards(topic, None)
     if lines and count > 1:
-        raise click.UsageError("--lines and --count exclude each other")
+        raise click.UsageError("--lines and --count cannot be used together")
     if lines and sys.stdin is None:
         raise click.UsageError("--lines reads standard input, which is closed")
-    if args == ("-",) and not lines and not at_terminal(sys.stdin):
-        say('this publishes the text "-"; for what standard input says: --lines')
+    if args == ("-",) and not lines and not is_terminal(sys.stdin):
+        print_note('publishing the string "-"; to publish standard input, use --lines')
 
-    async def publish(session: Session, args: list[Any], *, sure: bool) -> int | None:
-        """Publish an event; the publication's id, if it is to be `sure` that the router has it."""
-        if not sure:
+    async def publish(session: Session, args: list[Any], *, confirm: bool) -> int | None:
+        """Publish one event. If `confirm` is set, wait for the router and return the publication ID."""
+        if not confirm:
             session.publish(topic, args, named, **options)
             return None
-        about = {"topic": topic, "args": args, "kwargs": named, "acknowledge": True, **options}
-        publication: int = (await session.request(wamp.Publish, **about)).publication
+        fields = {"topic": topic, "args": args, "kwargs": named, "acknowledge": True, **options}
+        publication: int = (await session.request(wamp.Publish, **fields)).publication
         return publication
 
-    async def errand(reactor: Any, session: Session) -> None:
+    async def work(reactor: Any, session: Session) -> None:
         printer, source = Printer(), Lines(reactor) if lines else None
         for number in itertools.count() if lines else range(count):
             if number and (interval or not lines or number % AT_ONCE_MAX == 0):
-                # Even without a pause, so that what arrives is read, and Ctrl-C is heard.
+                # Let the reactor run even if the interval is 0, so that it handles input and Ctrl-C.
                 await task.deferLater(reactor, interval)
             last = []
             if source is not None:
@@ -89,13 +86,13 @@ def pub(
                 if line is None:
                     return
                 last.append(line)
-            # Who may not publish here hears of it at the first event; and now and then the router has to keep up.
-            sure = acknowledge or number % UNSURE_MAX == 0
-            publication = await publish(session, [*given, *map(argument, last)], sure=sure)
+            # The first confirmation reveals a missing permission. Later ones provide backpressure.
+            confirm = acknowledge or number % UNSURE_MAX == 0
+            publication = await publish(session, [*positional, *map(parse_argument, last)], confirm=confirm)
             if acknowledge:
-                printer.tell({"topic": topic, "publication": publication}, f"published {publication}")
+                printer.record({"topic": topic, "publication": publication}, f"published {publication}")
 
-    visit(target, errand)
+    run_in_session(target, work)
 
 
 COMMANDS: Final = {"pub": pub}

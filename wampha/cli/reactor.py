@@ -1,4 +1,4 @@
-"""Runs the work of one command in the reactor until it ends, is interrupted, or fails: never with a traceback."""
+"""Run a command's coroutine in the reactor, and turn signals and errors into exit statuses without a traceback."""
 
 from __future__ import annotations
 
@@ -18,42 +18,41 @@ Work = Callable[[Any], Coroutine[Any, Any, None]]
 
 
 def run(work: Work, interrupted: Exit = Exit.INTERRUPTED) -> None:
-    """Run `work(reactor)` to its end. Raises CommandFailed.
+    """Run `work(reactor)` until it finishes. Raises CommandFailed.
 
-    The first SIGINT or SIGTERM cancels it, and it may still say goodbye; the second one ends the process at once.
-    `interrupted` is the exit status then: to be interrupted is how some commands always end.
+    The first SIGINT or SIGTERM cancels the work, which may still send GOODBYE. The exit status is then `interrupted`.
+    A second signal ends the process at once.
     """
-    from twisted.internet import reactor  # noqa: PLC0415 - the import makes one
+    from twisted.internet import reactor  # noqa: PLC0415 - the import installs a reactor
 
-    # What libraries log is no concern of who uses the command: what matters to them is an exception, or printed.
+    # Discard library logs. Everything that the user needs is raised or printed.
     observers: list[Any] = [lambda event: None]
     globalLogBeginner.beginLoggingTo(observers, redirectStandardIO=False, discardBuffer=True)
-    running = _Running(reactor, work)
-    running.run()
-    if isinstance(running.error, defer.CancelledError | ConnectingCancelledError):
+    task = _Task(reactor)
+    task.run(work)
+    if isinstance(task.error, defer.CancelledError | ConnectingCancelledError):
         raise CommandFailed(interrupted)
-    if isinstance(running.error, CommandFailed):
-        raise running.error
-    if running.error is not None:
-        raise CommandFailed(Exit.FAILED, f"{type(running.error).__name__}: {running.error}")
+    if isinstance(task.error, CommandFailed):
+        raise task.error
+    if task.error is not None:
+        raise CommandFailed(Exit.FAILED, f"{type(task.error).__name__}: {task.error}")
 
 
-class _Running:
-    def __init__(self, reactor: Any, work: Work) -> None:
+class _Task:
+    def __init__(self, reactor: Any) -> None:
         self.error: BaseException | None = None
         self._reactor: Final = reactor
-        self._work: Final = work
         self._working: defer.Deferred[None] | None = None
 
-    def run(self) -> None:
-        self._reactor.callWhenRunning(self._begin)
+    def run(self, work: Work) -> None:
+        self._reactor.callWhenRunning(self._start, work)
         self._reactor.run()
 
-    def _begin(self) -> None:
-        # Twisted's own handlers, which are there by now, would stop the reactor at once.
+    def _start(self, work: Work) -> None:
+        # Replace the handlers that Twisted has just installed: they would stop the reactor at once.
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, self._interrupt)
-        self._working = defer.Deferred.fromCoroutine(self._work(self._reactor))
+        self._working = defer.Deferred.fromCoroutine(work(self._reactor))
         self._working.addErrback(self._failed)
         self._working.addBoth(lambda _: self._reactor.stop())
 

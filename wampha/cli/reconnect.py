@@ -1,4 +1,4 @@
-"""Commands that stay: they join again, with growing pauses, whenever the connection is lost."""
+"""Keep a long-running command connected: reconnect with exponential backoff."""
 
 from __future__ import annotations
 
@@ -10,93 +10,90 @@ from twisted.internet import task
 
 from wampha.cli.connect import connect
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.session import Lost, Session
+from wampha.cli.session import Session, SessionLost
 from wampha.cli.target import Target
-from wampha.cli.values import say
+from wampha.cli.values import print_note
 
-FIRST_PAUSE_S: Final = 0.2
-LONGEST_PAUSE_S: Final = 15.0
+FIRST_DELAY_S: Final = 0.2
+LONGEST_DELAY_S: Final = 15.0
 _GROWTH: Final = 2.0
 
 
-class Pauses:
-    """How long to wait before the next attempt: each time longer, and never the same for all clients."""
+class Backoff:
+    """Exponential backoff with jitter, so that clients do not all reconnect at once."""
 
-    def __init__(self, chance: Callable[[], float] = random.random) -> None:
-        """`chance` gives a number from 0 to 1."""
-        self._chance: Final = chance
-        self._next_s = FIRST_PAUSE_S
+    def __init__(self) -> None:
+        self._next_s = FIRST_DELAY_S
 
     def next_s(self) -> float:
-        """From the half to the whole of a pause, in seconds."""
-        pause, self._next_s = self._next_s, min(self._next_s * _GROWTH, LONGEST_PAUSE_S)
-        return pause * (1 + self._chance()) / 2
+        """Return 50 to 100 % of the current delay in seconds, and double the delay for the next call."""
+        pause, self._next_s = self._next_s, min(self._next_s * _GROWTH, LONGEST_DELAY_S)
+        return pause * (1 + random.random()) / 2
 
     def reset(self) -> None:
-        """All went well: begin with short ones again."""
-        self._next_s = FIRST_PAUSE_S
+        self._next_s = FIRST_DELAY_S
 
 
-class Stay:
-    """Keeps a session, and `settle`s each new one (subscribes, registers) until it is told to end."""
+class ReconnectingSession:
+    """Keeps a session open, and calls `set_up` on each new session to subscribe or register."""
 
     def __init__(
-        self, reactor: Any, target: Target, settle: Callable[[Session], Awaitable[None]], *, reconnect: bool = True
+        self, reactor: Any, target: Target, set_up: Callable[[Session], Awaitable[None]], *, reconnect: bool = True
     ) -> None:
-        """`settle` may raise what a session's requests raise, or CommandFailed."""
+        """`set_up` may raise SessionLost or CommandFailed."""
         self._reactor: Final = reactor
         self._target = target
-        self._settle: Final = settle
+        self._set_up: Final = set_up
         self._reconnect: Final = reconnect
-        self._pauses: Final = Pauses()
+        self._backoff: Final = Backoff()
         self._session: Session | None = None
         self._ending = False
 
     async def run(self) -> None:
-        """Stay until `end`, or until it is cancelled. Raises CommandFailed if the first attempt fails."""
-        await self._begin()
+        """Stay connected until `end` is called or this task is cancelled. Raises CommandFailed if it gives up."""
+        await self._connect()
         while True:
             assert self._session is not None
             try:
-                why = await self._session.until_ended()
+                reason = await self._session.until_ended()
             finally:
                 await self._session.leave(self._reactor)
             if self._ending:
                 return
             if not self._reconnect:
-                raise CommandFailed(Exit.UNREACHABLE, f"the connection is lost: {why}")
-            say(f"connection lost: {why}")
-            await self._again()
+                raise CommandFailed(Exit.UNREACHABLE, f"connection lost: {reason}")
+            print_note(f"connection lost: {reason}")
+            await self._retry()
 
     def end(self) -> None:
-        """Leave; `run` returns then."""
+        """Leave the session without reconnecting, so that `run` returns."""
         self._ending = True
         if self._session is not None:
             self._session.goodbye()
 
-    async def _begin(self) -> None:
+    async def _connect(self) -> None:
         self._session = await connect(self._reactor, self._target)
         try:
-            await self._settle(self._session)
-        except Lost as lost:
-            raise CommandFailed(Exit.UNREACHABLE, f"the connection is lost: {lost}") from None
+            await self._set_up(self._session)
+        except SessionLost as lost:
+            raise CommandFailed(Exit.UNREACHABLE, f"connection lost: {lost}") from None
         except BaseException:
             await self._session.leave(self._reactor)
             raise
 
-    async def _again(self) -> None:
-        """Join another time, beginning with the next URL; whoever is refused for good does not try again."""
+    async def _retry(self) -> None:
+        """Retry until connected, starting each attempt at the next URL. Give up if login or permission is denied."""
         while True:
-            await task.deferLater(self._reactor, self._pauses.next_s())
-            self._target = self._target.beginning_with(1)
+            await task.deferLater(self._reactor, self._backoff.next_s())
+            self._target = self._target.rotated(1)
             try:
-                await self._begin()
+                await self._connect()
             except CommandFailed as failed:
-                # Our own registration may stand until the router notices that its session is gone.
+                # Retry other errors: the old registration remains until the router notices the lost session.
                 if failed.status is Exit.REFUSED:
                     raise
-                say(f"not connected: {failed.message}")
+                print_note(f"not connected: {failed.message}")
             else:
-                self._pauses.reset()
-                say("connected again")
+                self._backoff.reset()
+                print_note("connected again")
                 return

@@ -1,4 +1,4 @@
-"""`wampha register`: a procedure that is an echo, or a command of the shell, bounded in time and output."""
+"""`wampha register`: register a procedure that echoes its arguments or runs a shell command."""
 
 from __future__ import annotations
 
@@ -8,76 +8,67 @@ import signal
 import subprocess
 import tempfile
 from collections import deque
-from collections.abc import Callable
 from typing import Any, Final
 
 import click
 from twisted.internet import defer, threads
 
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.patterns import advise
+from wampha.cli.patterns import warn_about_wildcards
 from wampha.cli.reactor import run
-from wampha.cli.reconnect import Stay
-from wampha.cli.session import Answered, Lost, Session, wamp
-from wampha.cli.target import Target, at_router
-from wampha.cli.values import Printer, parsed, payload, say, shown
+from wampha.cli.reconnect import ReconnectingSession
+from wampha.cli.session import ErrorReply, Session, SessionLost, wamp
+from wampha.cli.target import Target, router_options
+from wampha.cli.values import Printer, format_payload, json_or_string, print_note, to_json
 
-OUTPUT_BYTES_MAX: Final = 8 * 1024 * 1024  # what a result may have; a message of 16 MiB is what most routers take
+OUTPUT_BYTES_MAX: Final = 8 * 1024 * 1024  # limits a result; most routers accept messages of up to 16 MiB
 
 
 class JobFailed(Exception):
-    """The command gave no result; `uri` is the error that a caller gets, with `str()` as its argument."""
+    """The shell command failed. The caller receives the error `uri`, with the message as its argument."""
 
-    def __init__(self, sentence: str, uri: str = "wamp.error.runtime_error") -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, uri: str = "wamp.error.runtime_error") -> None:
+        super().__init__(message)
         self.uri: Final = uri
 
 
 class Job:
-    """One run of a command. `done` fires with what it printed, without the last line end, or fails with JobFailed."""
+    """One run of a shell command. `done` fires with its output, minus the final newline, or fails with JobFailed."""
 
-    def __init__(
-        self,
-        reactor: Any,
-        command: str,
-        given: Any,
-        timeout_s: float,
-        in_thread: Callable[..., defer.Deferred[str]] = threads.deferToThread,
-    ) -> None:
-        """`given` is written to its standard input as JSON."""
+    def __init__(self, reactor: Any, command: str, stdin: Any, timeout_s: float) -> None:
+        """Start the command in a thread, with `stdin` as JSON on its standard input."""
         self._killed: JobFailed | None = None
         self._process: subprocess.Popen[bytes] | None = None
-        self._timer: Final = reactor.callLater(timeout_s, self._late, timeout_s)
-        self.done: Final[defer.Deferred[str]] = in_thread(self._run, command, shown(given).encode() + b"\n")
-        self.done.addBoth(self._end)
+        self._timer: Final = reactor.callLater(timeout_s, self._time_out, timeout_s)
+        self.done: Final[defer.Deferred[str]] = threads.deferToThread(self._run, command, stdin)
+        self.done.addBoth(self._cancel_timer)
 
-    def kill(self, sentence: str, uri: str = "wamp.error.runtime_error") -> None:
-        """End the command and its children; `done` fails with the sentence."""
-        self._killed = self._killed or JobFailed(sentence, uri)
+    def kill(self, message: str, uri: str = "wamp.error.runtime_error") -> None:
+        """Kill the command and its children. `done` then fails with this message and error URI."""
+        self._killed = self._killed or JobFailed(message, uri)
         if self._process is not None:
             _kill(self._process)
 
-    def _late(self, timeout_s: float) -> None:
-        self.kill(f"the command did not end within {timeout_s:g} s", "wamp.error.timeout")
+    def _time_out(self, timeout_s: float) -> None:
+        self.kill(f"the command did not finish within {timeout_s:g} s", "wamp.error.timeout")
 
-    def _end(self, result: Any) -> Any:
+    def _cancel_timer(self, result: Any) -> Any:
         if self._timer.active():
             self._timer.cancel()
         return result
 
-    def _run(self, command: str, given: bytes) -> str:
-        """In a thread; see `_live`."""
+    def _run(self, command: str, stdin: Any) -> str:
         try:
-            return self._live(command, given)
-        except OSError as error:  # no process is left, or no room for its input
-            raise JobFailed(f"the command cannot be run: {error.strerror}") from None
+            return self._execute(command, to_json(stdin).encode() + b"\n")
+        except OSError as error:  # the process limit is reached, or the disk has no room for the input
+            raise JobFailed(f"cannot run the command: {error.strerror}") from None
 
-    def _live(self, command: str, given: bytes) -> str:
-        """From the start of the command to its end."""
+    def _execute(self, command: str, stdin: bytes) -> str:
+        """Run the command and return its output. Blocks until the command exits."""
         with tempfile.TemporaryFile() as standard_input:
-            standard_input.write(given)
+            standard_input.write(stdin)
             standard_input.seek(0)
-            # A session of its own: so its children can be killed with it, and the terminal's Ctrl-C is ours alone.
+            # A new process session lets us kill the command's children too, and shields it from Ctrl-C.
             with subprocess.Popen(
                 ["/bin/sh", "-c", command], stdin=standard_input, stdout=subprocess.PIPE, start_new_session=True
             ) as process:
@@ -92,7 +83,7 @@ class Job:
         if self._killed is not None:
             raise self._killed
         if status != 0:
-            ended = f"was ended by signal {-status}" if status < 0 else f"ended with status {status}"
+            ended = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
             raise JobFailed(f"the command {ended}")
         return output.decode(errors="replace").removesuffix("\n").removesuffix("\r")
 
@@ -103,32 +94,26 @@ def _kill(process: subprocess.Popen[bytes]) -> None:
             os.killpg(process.pid, signal.SIGKILL)
 
 
-# ---- the command
-
-CALLS_WAITING_MAX: Final = 1000  # calls that wait until a command ends; more are refused with wamp.error.unavailable
+CALLS_WAITING_MAX: Final = 1000  # limits the queue of calls; further calls fail with wamp.error.unavailable
 _POLICIES: Final = ["single", "first", "last", "random", "roundrobin"]
 
 
 @click.command()
 @click.argument("procedure")
 @click.option("--echo", is_flag=True, help="answer each call with its own arguments")
-@click.option("--exec", "command", metavar="COMMAND", help="run a command of the shell for each call")
+@click.option("--exec", "command", metavar="COMMAND", help="run this shell command for each call")
 @click.option(
     "--match",
     type=click.Choice(["exact", "prefix", "wildcard"]),
     default="exact",
     show_default=True,
-    help="how PROCEDURE is compared: as it is, as the beginning of URIs, or with empty components for any",
+    help="how to match PROCEDURE; with wildcard, an empty component matches anything, as in com..add",
 )
 @click.option(
-    "--invoke", type=click.Choice(_POLICIES), default="single", show_default=True, help="who of several is asked"
+    "--invoke", type=click.Choice(_POLICIES), default="single", show_default=True, help="how to choose among callees"
 )
 @click.option(
-    "--concurrency",
-    default=4,
-    show_default=True,
-    type=click.IntRange(1, 64),
-    help="commands that run at once; more wait",
+    "--concurrency", default=4, show_default=True, type=click.IntRange(1, 64), help="maximum commands running at once"
 )
 @click.option(
     "--timeout",
@@ -136,10 +121,10 @@ _POLICIES: Final = ["single", "first", "last", "random", "roundrobin"]
     default=60.0,
     show_default=True,
     type=click.FloatRange(0.1, 86400),
-    help="seconds after which a command is killed",
+    help="kill a command after this many seconds",
 )
-@click.option("--reconnect/--no-reconnect", default=True, help="what to do when the connection is lost")
-@at_router
+@click.option("--reconnect/--no-reconnect", default=True, help="reconnect after a lost connection (default: yes)")
+@router_options
 def register(
     target: Target,
     *,
@@ -152,12 +137,13 @@ def register(
     timeout_s: float,
     reconnect: bool,
 ) -> None:
-    """Offer PROCEDURE until Ctrl-C: an echo, or a command of the shell for each call.
+    """Register PROCEDURE and answer calls until Ctrl-C, with an echo or by running a shell command.
 
-    \b
-    A command gets {"procedure", "args", "kwargs"} as JSON on its standard input. What it prints is the result: JSON
-    if it parses, else text without the last line end; nothing is a result without arguments. Another exit status
-    than 0 is the error wamp.error.runtime_error. What callers send is never part of the command itself.
+    The shell command reads a JSON object with procedure, args and kwargs from standard input. The caller's data never
+    becomes part of the command line. Calls beyond --concurrency are queued.
+
+    The command's output is the result: parsed as JSON if possible, otherwise a string without the final newline. Empty
+    output gives a result without arguments. A non-zero exit status gives the error wamp.error.runtime_error.
 
     \b
         wampha register com.example.echo --echo
@@ -166,119 +152,125 @@ def register(
         wampha register --match prefix com.example.files. --exec ./answer.py
     """
     if echo == (command is not None):
-        raise click.UsageError("either --echo or --exec COMMAND says what the procedure does")
-    advise(procedure, match)
-    work = _Callee(target, procedure, command, concurrency, timeout_s)
+        raise click.UsageError("give either --echo or --exec COMMAND")
+    warn_about_wildcards(procedure, match)
+    callee = _Callee(procedure, command, concurrency, timeout_s)
     options = {"match": match, "invoke": invoke}
 
-    async def staying(reactor: Any) -> None:
-        work.reactor = reactor
-        reactor.suggestThreadPoolSize(concurrency + 2)  # each command that runs takes a thread
-        stay = Stay(reactor, target, lambda session: work.settle(session, options), reconnect=reconnect)
+    async def work(reactor: Any) -> None:
+        callee.reactor = reactor
+        reactor.suggestThreadPoolSize(concurrency + 2)  # each running command needs a thread
+        connection = ReconnectingSession(
+            reactor, target, lambda session: callee.set_up(session, options), reconnect=reconnect
+        )
         try:
-            await stay.run()
+            await connection.run()
         finally:
-            work.kill_all()
+            callee.kill_all()
 
-    run(staying, interrupted=Exit.DONE)
+    run(work, interrupted=Exit.DONE)
 
 
 class _Callee:
-    """Answers invocations, a bounded number of them at once."""
+    """Answers invocations. It runs at most `concurrency` commands at once and queues the other calls."""
 
-    def __init__(self, target: Target, procedure: str, command: str | None, concurrency: int, timeout_s: float) -> None:
+    def __init__(self, procedure: str, command: str | None, concurrency: int, timeout_s: float) -> None:
         self.reactor: Any = None
         self._procedure: Final = procedure
         self._command: Final = command
         self._concurrency: Final = concurrency
         self._timeout_s: Final = timeout_s
         self._printer: Final = Printer()
-        self._running: Final[dict[tuple[int, int], Job]] = {}  # (session, request) of the invocation -> its command
-        self._waiting: Final[deque[tuple[Session, Any]]] = deque()  # invocations that wait for one to end
+        self._running: Final[dict[tuple[int, int], Job]] = {}  # key: session id, invocation's request id
+        self._queue: Final[deque[tuple[Session, Any]]] = deque()  # queued invocations, oldest first
 
-    async def settle(self, session: Session, options: dict[str, Any]) -> None:
-        """Register on a new session."""
+    async def set_up(self, session: Session, options: dict[str, Any]) -> None:
+        """Register the procedure on a new session."""
         session.on_invocation = lambda invocation: self._invoked(session, invocation)
         session.on_interrupt = lambda interrupt: self._interrupted(session, interrupt)
         try:
             await session.request(wamp.Register, self._procedure, **options)
-        except Answered as answered:
-            raise answered.as_failure() from None
-        say(f"registered {self._procedure}")
+        except ErrorReply as reply:
+            raise reply.as_failure() from None
+        print_note(f"registered {self._procedure}")
 
     def kill_all(self) -> None:
-        """End all commands that run."""
-        self._waiting.clear()
+        """Kill all running commands and drop the queued calls."""
+        self._queue.clear()
         for job in self._running.values():
-            job.kill("the callee ends")
+            job.kill("the callee is shutting down")
 
     def _invoked(self, session: Session, invocation: Any) -> None:
         args, kwargs = invocation.args or [], invocation.kwargs or {}
         name = invocation.procedure or self._procedure
-        self._printer.tell({"procedure": name, "args": args, "kwargs": kwargs}, f"{name}  {payload(args, kwargs)}")
+        self._printer.record(
+            {"procedure": name, "args": args, "kwargs": kwargs}, f"{name}  {format_payload(args, kwargs)}"
+        )
         if self._command is None:
             _yield(session, invocation, args=args, kwargs=kwargs)
-        elif len(self._waiting) >= CALLS_WAITING_MAX:
-            _send(session, _error(invocation, "wamp.error.unavailable", f"{CALLS_WAITING_MAX} calls wait already"))
+        elif len(self._queue) >= CALLS_WAITING_MAX:
+            _send(
+                session, _error(invocation, "wamp.error.unavailable", f"{CALLS_WAITING_MAX} calls are already queued")
+            )
         else:
-            self._waiting.append((session, invocation))
-            self._begin()
+            self._queue.append((session, invocation))
+            self._start_queued()
 
-    def _begin(self) -> None:
-        """Run commands for those who waited longest, as long as one more may run."""
-        while self._waiting and len(self._running) < self._concurrency:
-            session, invocation = self._waiting.popleft()
+    def _start_queued(self) -> None:
+        """Start commands for the oldest queued calls, up to the concurrency limit."""
+        while self._queue and len(self._running) < self._concurrency:
+            session, invocation = self._queue.popleft()
             name = invocation.procedure or self._procedure
-            told = {"procedure": name, "args": invocation.args or [], "kwargs": invocation.kwargs or {}}
+            call = {"procedure": name, "args": invocation.args or [], "kwargs": invocation.kwargs or {}}
             assert self._command is not None
-            job = Job(self.reactor, self._command, told, self._timeout_s)
+            job = Job(self.reactor, self._command, call, self._timeout_s)
             self._running[session.id, invocation.request] = job
             defer.Deferred.fromCoroutine(self._finish(session, invocation, job))
 
     async def _finish(self, session: Session, invocation: Any, job: Job) -> None:
-        """Answer when the command has ended, and let the next one begin."""
+        """Wait for the command, send its result or error, and start the next queued call."""
         try:
             output = await job.done
         except JobFailed as failed:
             _send(session, _error(invocation, failed.uri, str(failed)))
         else:
-            _yield(session, invocation, args=[parsed(output)] if output else None)
+            _yield(session, invocation, args=[json_or_string(output)] if output else None)
         finally:
             del self._running[session.id, invocation.request]
-            self._begin()
+            self._start_queued()
 
     def _interrupted(self, session: Session, interrupt: Any) -> None:
         job = self._running.get((session.id, interrupt.request))
         if job is not None:
             job.kill("the caller cancelled the call", "wamp.error.canceled")
             return
-        for waiting in self._waiting:
-            if waiting[0] is session and waiting[1].request == interrupt.request:
-                self._waiting.remove(waiting)
-                _send(session, _error(waiting[1], "wamp.error.canceled", "the caller cancelled the call"))
+        for queued in self._queue:
+            if queued[0] is session and queued[1].request == interrupt.request:
+                self._queue.remove(queued)
+                _send(session, _error(queued[1], "wamp.error.canceled", "the caller cancelled the call"))
                 return
 
 
-def _error(invocation: Any, uri: str, sentence: str) -> Any:
-    return wamp.Error(wamp.Invocation.MESSAGE_TYPE, invocation.request, uri, args=[sentence])
+def _error(invocation: Any, uri: str, message: str) -> Any:
+    return wamp.Error(wamp.Invocation.MESSAGE_TYPE, invocation.request, uri, args=[message])
 
 
 def _yield(session: Session, invocation: Any, **result: Any) -> None:
-    """Answer by a result, or by an error if it cannot be written, as half a surrogate pair cannot."""
+    """Send a result. Send an error instead if the result cannot be serialized, such as a lone surrogate."""
     try:
         session.send(wamp.Yield(invocation.request, **result))
     except CommandFailed as failed:
         _send(session, _error(invocation, "wamp.error.runtime_error", str(failed)))
-    except Lost as lost:
-        say(f"a call is not answered: {lost}")
+    except SessionLost as lost:
+        print_note(f"cannot answer a call: {lost}")
 
 
 def _send(session: Session, message: Any) -> None:
-    """Answer, if there is still somebody to answer to."""
+    """Send a message, and print a note instead of raising if that fails."""
     try:
         session.send(message)
-    except (Lost, CommandFailed) as error:
-        say(f"a call is not answered: {error}")
+    except (SessionLost, CommandFailed) as error:
+        print_note(f"cannot answer a call: {error}")
 
 
 COMMANDS: Final = {"register": register}

@@ -1,4 +1,4 @@
-"""`wampha run`: a node in the foreground."""
+"""`wampha run`: run a node in the foreground."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from wampha.node.runner import run_twistd
 @click.command()
 @configuration
 def run(path: Path | None) -> None:
-    """Run one node in the foreground, by the configuration in FILE.
+    """Run a node in the foreground with the configuration in FILE.
 
-    \b
-    Without a configuration: a development node on 127.0.0.1:8080, realm1, for this machine only.
-    Ctrl-C and SIGTERM send clients away in an orderly manner before the node ends. It ends with its terminal, too,
-    unless `nohup` is before the command. `twistd wampha -c FILE` runs the same node as a daemon.
+    Without FILE, this runs a development node on 127.0.0.1:8080 with the realm realm1, for local clients only.
+
+    On Ctrl-C or SIGTERM, the node disconnects its clients gracefully and exits. It also stops when its terminal
+    closes, unless you start it with `nohup`. To run it as a daemon, use `twistd wampha -c FILE`.
 
     \b
         wampha run

@@ -1,7 +1,7 @@
-"""One WAMP session of a client: requests and their answers, events and invocations, over one of Autobahn's transports.
+"""A WAMP client session on top of Autobahn's transports.
 
-Autobahn's own session class turns arguments into those of Python functions, and loses which results had one argument
-that is null and which had none. Here a message stays what it was.
+Autobahn's own session class maps payloads to Python arguments, so it cannot distinguish a null result from an empty
+one. This class passes messages on unchanged.
 """
 
 from __future__ import annotations
@@ -12,51 +12,51 @@ from typing import Any, Final
 
 import txaio
 
-txaio.use_twisted()  # type: ignore[no-untyped-call]  # Autobahn's serializers ask for it when imported
+txaio.use_twisted()  # type: ignore[no-untyped-call]  # must precede the import of Autobahn's serializers
 
 from autobahn.wamp import message as _message  # noqa: E402 - txaio comes first
 from autobahn.wamp import role as _role  # noqa: E402
 from twisted.internet import defer  # noqa: E402
 
-from wampha.cli.authentication import Proof, ProofError  # noqa: E402
+from wampha.cli.authentication import Login, LoginError  # noqa: E402
 from wampha.cli.exit_status import CommandFailed, Exit  # noqa: E402
 from wampha.cli.target import Target  # noqa: E402
-from wampha.cli.values import payload  # noqa: E402
+from wampha.cli.values import format_payload  # noqa: E402
 
 wamp: Any = _message  # untyped in Autobahn
 role: Any = _role
-GOODBYE_S: Final = 2.0  # for which the end of a session waits
+GOODBYE_S: Final = 2.0  # timeout for the router's reply to GOODBYE
 
-_NO_RIGHT: Final = ("wamp.error.not_authorized", "wamp.error.authorization_failed")
-_TOO_LATE: Final = ("wamp.error.timeout",)
-# A node that refuses with these may serve later, and another one now.
-AWAY: Final = ("wamp.error.unavailable", "wamp.close.system_shutdown", "wamp.error.system_shutdown")
-
-
-class Lost(Exception):
-    """There is no session (any more); `str()` says why."""
+_PERMISSION_ERRORS: Final = ("wamp.error.not_authorized", "wamp.error.authorization_failed")
+_TIMEOUT_ERRORS: Final = ("wamp.error.timeout",)
+# After an ABORT with one of these reasons, another node or a later attempt may succeed.
+TEMPORARY_REASONS: Final = ("wamp.error.unavailable", "wamp.close.system_shutdown", "wamp.error.system_shutdown")
 
 
-class Refused(Exception):
-    """The router does not let us in."""
+class SessionLost(Exception):
+    """The connection failed or closed. The message says why."""
 
-    def __init__(self, reason: str, sentence: str) -> None:
-        super().__init__(f"{reason}: {sentence}" if sentence else reason)
+
+class JoinRefused(Exception):
+    """The session could not join: the router sent ABORT, or authentication failed."""
+
+    def __init__(self, reason: str, message: str) -> None:
+        super().__init__(f"{reason}: {message}" if message else reason)
         self.reason: Final = reason
 
 
-class Answered(Exception):
-    """An ERROR: its URI and payload."""
+class ErrorReply(Exception):
+    """The router answered a request with ERROR."""
 
     def __init__(self, uri: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
-        super().__init__(f"{uri}: {payload(args, kwargs)}" if args or kwargs else uri)
+        super().__init__(f"{uri}: {format_payload(args, kwargs)}" if args or kwargs else uri)
         self.uri: Final = uri
 
     def as_failure(self) -> CommandFailed:
-        """How a command ends that cannot go on."""
-        if self.uri in _NO_RIGHT:
+        """Convert this error to CommandFailed with the matching exit status."""
+        if self.uri in _PERMISSION_ERRORS:
             return CommandFailed(Exit.REFUSED, str(self))
-        return CommandFailed(Exit.TIMEOUT if self.uri in _TOO_LATE else Exit.FAILED, str(self))
+        return CommandFailed(Exit.TIMEOUT if self.uri in _TIMEOUT_ERRORS else Exit.FAILED, str(self))
 
 
 def _roles() -> dict[str, Any]:
@@ -75,24 +75,24 @@ def _roles() -> dict[str, Any]:
 
 
 class Session:
-    """A session that joins as soon as its transport is open. `joined` fires, or fails with Lost or Refused."""
+    """A session that joins when its transport opens. `joined` fires then, or fails with SessionLost or JoinRefused."""
 
-    _authid = _session_id = None  # Autobahn's transports show them in their traces
+    _authid = _session_id = None  # Autobahn's transports read these for their trace logs
 
     def __init__(self, target: Target) -> None:
-        self.joined: Final[defer.Deferred[Any]] = defer.Deferred()  # -> WELCOME
+        self.joined: Final[defer.Deferred[Any]] = defer.Deferred()  # fires with WELCOME
         self.on_event: Callable[[Any], None] | None = None
         self.on_invocation: Callable[[Any], None] | None = None
         self.on_interrupt: Callable[[Any], None] | None = None
         self._target: Final = target
-        self._proof: Final = Proof(target.credentials)
+        self._login: Final = Login(target.credentials)
         self._ids: Final = count(1)
-        self._waiting: Final[dict[int, defer.Deferred[Any]]] = {}  # request id -> who waits for its answer
-        self._progress: Final[dict[int, Callable[[Any], None]]] = {}  # request id of a CALL -> who wants its parts
+        self._pending: Final[dict[int, defer.Deferred[Any]]] = {}  # request id -> Deferred for the reply
+        self._progress: Final[dict[int, Callable[[Any], None]]] = {}  # CALL's request id -> progress handler
         self._transport: Any = None
         self._opened = self._ended = False
-        self._end_heard: Final[list[defer.Deferred[str]]] = []  # who waits for the end
-        self._why: str | None = None  # it ends or ended, if the peer said so before the connection closed
+        self._end_waiters: Final[list[defer.Deferred[str]]] = []
+        self._end_reason: str | None = None  # the first known reason for the session's end
         self._handlers: Final[dict[type, Callable[[Any], None]]] = {
             wamp.Welcome: self._welcome,
             wamp.Challenge: self._challenge,
@@ -108,15 +108,19 @@ class Session:
             ),
         }
 
-    # ---- what Autobahn's transports call
+    def __repr__(self) -> str:
+        state = "closed" if self._ended else "joined" if self.id else "joining"
+        return f"<Session {self.id} {state}, {len(self._pending)} pending>"
+
+    # ---- called by Autobahn's transports
 
     def onOpen(self, transport: Any) -> None:  # noqa: N802 - Autobahn's name
-        """Say HELLO."""
+        """Send HELLO."""
         self._transport, self._opened = transport, True
-        transport.send(wamp.Hello(self._target.realm, _roles(), **self._proof.offer()))
+        transport.send(wamp.Hello(self._target.realm, _roles(), **self._login.offer()))
 
     def onMessage(self, message: Any) -> None:  # noqa: N802 - Autobahn's name
-        """Take a message of the router; what a handler raises ends the session, and whoever waits is told."""
+        """Dispatch a message. If its handler raises CommandFailed, fail all waiting Deferreds and leave."""
         handler = self._handlers.get(type(message))
         if handler is not None:
             try:
@@ -125,63 +129,63 @@ class Session:
                 self._fail(failed)
 
     def onClose(self, was_clean: bool) -> None:  # noqa: N802 - Autobahn's name
-        """Nothing: `lost` follows, and knows why."""
+        """Do nothing: the transport calls `lost` next, with the reason."""
 
-    def lost(self, why: str) -> None:
-        """The connection is closed: nothing will be answered any more."""
+    def lost(self, reason: str) -> None:
+        """Fail pending requests with SessionLost and fire `until_ended`. Called when the connection has closed."""
         self._transport = None
-        self._why = self._why or why
-        waiting, lost = list(self._waiting.values()), Lost(self._why)
-        self._waiting.clear()
+        self._end_reason = self._end_reason or reason
+        waiting, lost = list(self._pending.values()), SessionLost(self._end_reason)
+        self._pending.clear()
         for each in (*waiting, self.joined):
             if not each.called:
                 each.errback(lost)
         self._ended = True
-        for heard in self._end_heard:
-            if not heard.called:
-                heard.callback(self._why)
-        self._end_heard.clear()
+        for listener in self._end_waiters:
+            if not listener.called:
+                listener.callback(self._end_reason)
+        self._end_waiters.clear()
 
     def _fail(self, failed: CommandFailed) -> None:
-        waiting = [*self._waiting.values(), *self._end_heard]
-        self._waiting.clear()
+        waiting = [*self._pending.values(), *self._end_waiters]
+        self._pending.clear()
         for each in waiting:
             if not each.called:
                 each.errback(failed)
         self.goodbye()
 
-    # ---- what commands ask for
+    # ---- called by commands
 
     @property
     def opened(self) -> bool:
-        """Whether WAMP was ever spoken."""
+        """Return True if the transport's handshake ever completed."""
         return self._opened
 
     @property
     def id(self) -> int:
-        """The session's id; 0 before it has joined."""
+        """Return the session id, or 0 before the session has joined."""
         return self._session_id or 0
 
     def send(self, message: Any) -> None:
-        """Send a message. Raises Lost; CommandFailed if it cannot be written or is too large."""
+        """Send a message. Raises SessionLost, or CommandFailed if the message is too large or not serializable."""
         if self._transport is None or not self._transport.isOpen():
-            raise Lost(self._why or "the connection is closed")
+            raise SessionLost(self._end_reason or "the connection is closed")
         try:
             self._transport.send(message)
         except Exception as error:
-            raise CommandFailed(Exit.FAILED, f"the message cannot be sent: {error}") from None
+            raise CommandFailed(Exit.FAILED, f"cannot send the message: {error}") from None
 
-    def request(self, kind: Any, *given: Any, **options: Any) -> defer.Deferred[Any]:
-        """Send the request `kind(id, ...)`. Fires with its answer; fails with Answered or Lost."""
-        number = next(self._ids)
-        asked: defer.Deferred[Any] = defer.Deferred(lambda _: self._forget(number))
-        self._waiting[number] = asked
+    def request(self, kind: Any, *args: Any, **options: Any) -> defer.Deferred[Any]:
+        """Send `kind(request_id, ...)`. The Deferred fires with the reply, or fails with ErrorReply or SessionLost."""
+        request_id = next(self._ids)
+        reply: defer.Deferred[Any] = defer.Deferred(lambda _: self._forget(request_id))
+        self._pending[request_id] = reply
         try:
-            self.send(kind(number, *given, **options))
+            self.send(kind(request_id, *args, **options))
         except Exception:
-            del self._waiting[number]
+            del self._pending[request_id]
             raise
-        return asked
+        return reply
 
     def publish(self, topic: str, args: Sequence[Any], kwargs: Mapping[str, Any], **options: Any) -> None:
         """Publish without asking for an acknowledgement."""
@@ -194,37 +198,37 @@ class Session:
         kwargs: Mapping[str, Any],
         on_progress: Callable[[Any], None] | None = None,
     ) -> defer.Deferred[Any]:
-        """Call. Fires with RESULT; fails with Answered or Lost; to cancel it cancels the call."""
-        number = next(self._ids)
-        asked: defer.Deferred[Any] = defer.Deferred(lambda _: self._cancel(number))
-        self._waiting[number] = asked
+        """Call a procedure and return a Deferred like `request`. Cancelling the Deferred sends CANCEL."""
+        request_id = next(self._ids)
+        reply: defer.Deferred[Any] = defer.Deferred(lambda _: self._cancel(request_id))
+        self._pending[request_id] = reply
         if on_progress:
-            self._progress[number] = on_progress
+            self._progress[request_id] = on_progress
         progressive = True if on_progress else None
-        self.send(wamp.Call(number, procedure, args=list(args), kwargs=dict(kwargs), receive_progress=progressive))
-        return asked
+        self.send(wamp.Call(request_id, procedure, args=list(args), kwargs=dict(kwargs), receive_progress=progressive))
+        return reply
 
-    def _forget(self, number: int) -> None:
-        self._waiting.pop(number, None)
-        self._progress.pop(number, None)
+    def _forget(self, request_id: int) -> None:
+        self._pending.pop(request_id, None)
+        self._progress.pop(request_id, None)
 
-    def _cancel(self, number: int) -> None:
-        self._forget(number)
+    def _cancel(self, request_id: int) -> None:
+        self._forget(request_id)
         if self._transport is not None:
-            self._transport.send(wamp.Cancel(number, mode=wamp.Cancel.KILLNOWAIT))
+            self._transport.send(wamp.Cancel(request_id, mode=wamp.Cancel.KILLNOWAIT))
 
     def goodbye(self) -> None:
-        """Begin to leave."""
-        if self._transport is None or self._why is not None:
+        """Send GOODBYE without waiting for the reply. If the session has not joined yet, close the connection."""
+        if self._transport is None or self._end_reason is not None:
             return
-        self._why = "left"
+        self._end_reason = "left"
         if self._session_id is None:
             self._transport.close()
         else:
             self._transport.send(wamp.Goodbye())
 
     async def leave(self, reactor: Any) -> None:
-        """Say GOODBYE, wait (2 s at most) until all that was sent is done, and close."""
+        """Send GOODBYE and wait until the connection closes. Abort the connection after GOODBYE_S."""
         if self._transport is None:
             return
         self.goodbye()
@@ -234,16 +238,16 @@ class Session:
             timer.cancel()
 
     def until_ended(self) -> defer.Deferred[str]:
-        """Fires when the session has ended, with the reason; fails if its own work failed; may be cancelled."""
+        """Return a Deferred that fires with the reason when the session ends, or fails with a handler's error."""
         waiting: defer.Deferred[str] = defer.Deferred()
         if self._ended:
-            waiting.callback(self._why or "")
+            waiting.callback(self._end_reason or "")
         else:
-            self._end_heard.append(waiting)
+            self._end_waiters.append(waiting)
         return waiting
 
     def abandon(self) -> None:
-        """Close the connection without a word."""
+        """Abort the connection without sending GOODBYE."""
         if self._transport is not None:
             self._transport.abort()
 
@@ -251,53 +255,53 @@ class Session:
 
     def _welcome(self, welcome: Any) -> None:
         try:
-            self._proof.check(welcome.authextra)
-        except ProofError as error:
-            self._distrust(error)
+            self._login.check(welcome.authextra)
+        except LoginError as error:
+            self._abort_login(error)
             return
         self._session_id, self._authid = welcome.session, welcome.authid
         self.joined.callback(welcome)
 
     def _challenge(self, challenge: Any) -> None:
         try:
-            signature, extra = self._proof.answer(challenge.method, challenge.extra or {})
-        except ProofError as error:
-            self._distrust(error)
+            signature, extra = self._login.answer(challenge.method, challenge.extra or {})
+        except LoginError as error:
+            self._abort_login(error)
         else:
             self.send(wamp.Authenticate(signature, extra))
 
-    def _distrust(self, error: ProofError) -> None:
+    def _abort_login(self, error: LoginError) -> None:
         self._transport.send(wamp.Abort("wamp.error.cannot_authenticate", str(error)))
         self._transport.close()
-        self.joined.errback(Refused("wamp.error.cannot_authenticate", str(error)))
+        self.joined.errback(JoinRefused("wamp.error.cannot_authenticate", str(error)))
 
     def _abort(self, abort: Any) -> None:
-        self._why = str(Refused(abort.reason, abort.message or ""))
+        self._end_reason = str(JoinRefused(abort.reason, abort.message or ""))
         if not self.joined.called:
-            self.joined.errback(Refused(abort.reason, abort.message or ""))
+            self.joined.errback(JoinRefused(abort.reason, abort.message or ""))
         self._transport.close()
 
     def _goodbye(self, goodbye: Any) -> None:
-        if self._why is None:
-            self._why = f"the router says goodbye: {Refused(goodbye.reason, goodbye.message or '')}"
+        if self._end_reason is None:
+            self._end_reason = f"the router ended the session: {JoinRefused(goodbye.reason, goodbye.message or '')}"
             self._transport.send(wamp.Goodbye(wamp.Goodbye.DEFAULT_REASON))
         self._transport.close()
 
     def _error(self, error: Any) -> None:
         self._progress.pop(error.request, None)
-        waiting = self._waiting.pop(error.request, None)
+        waiting = self._pending.pop(error.request, None)
         if waiting is not None:
-            waiting.errback(Answered(error.error, error.args or [], error.kwargs or {}))
+            waiting.errback(ErrorReply(error.error, error.args or [], error.kwargs or {}))
 
     def _result(self, result: Any) -> None:
         if result.progress:
-            if heard := self._progress.get(result.request):
-                heard(result)
+            if listener := self._progress.get(result.request):
+                listener(result)
             return
         self._progress.pop(result.request, None)
         self._answer(result)
 
     def _answer(self, answer: Any) -> None:
-        waiting = self._waiting.pop(answer.request, None)
+        waiting = self._pending.pop(answer.request, None)
         if waiting is not None:
             waiting.callback(answer)

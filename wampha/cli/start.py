@@ -1,4 +1,4 @@
-"""`wampha start`: a node that takes the place of Crossbar.io, with its node directory and its options."""
+"""`wampha start`: replace `crossbar start`, with the same node directory and options."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, Final
 import click
 
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.pid_file import claim, runner
+from wampha.cli.pid_file import claim, running_node
 from wampha.config.crossbar.file import find, has_transports, node_directory
 from wampha.errors import ConfigError
 from wampha.node.runner import run_twistd
@@ -24,68 +24,68 @@ _LEVELS: Final = {
     "trace": "debug",
 }
 _FORMATS: Final = {**dict.fromkeys(("standard", "syslogd", "none", "color", "nocolor", "text"), "text"), "json": "json"}
-_LOG: Final = "node.log"  # in the folder of --logdir
+_LOG: Final = "node.log"  # in the directory given by --logdir
 
 
 @click.command()
-@click.option("--cbdir", help="the node directory; else CROSSBAR_DIR, ./.crossbar, or this one")
-@click.option("--config", help="the configuration in it; else config.yaml or config.json")
-@click.option("--loglevel", type=click.Choice(list(_LEVELS)), help="the least important lines that are shown")
-@click.option("--logformat", type=click.Choice(list(_FORMATS)), help="json for machines, all others are text")
+@click.option("--cbdir", help="the node directory; default: $CROSSBAR_DIR, ./.crossbar or the current directory")
+@click.option("--config", help="configuration file in the node directory; default: config.yaml or config.json")
+@click.option("--loglevel", type=click.Choice(list(_LEVELS)), help="the lowest level to log")
+@click.option("--logformat", type=click.Choice(list(_FORMATS)), help="every format except json gives plain text")
 @click.option("--logtofile", is_flag=True, help=f"write the log to {_LOG} in the node directory")
-@click.option("--logdir", help=f"with --logtofile: where {_LOG} is; starts at the node directory")
-@click.option("--shutdownafter", type=click.IntRange(min=1), help="seconds after which the node stops")
-@click.option("--monitoring", metavar="ENDPOINT", help="where health and metrics are, as in tcp:9180; else nowhere")
+@click.option("--logdir", help=f"with --logtofile: directory for {_LOG}, relative to the node directory")
+@click.option("--shutdownafter", type=click.IntRange(min=1), help="stop the node after this many seconds")
+@click.option("--monitoring", metavar="ENDPOINT", help="serve health and metrics here, e.g. tcp:9180; default: off")
 @click.option("--reactor", type=click.Choice(["select", "poll", "epoll", "kqueue", "iocp"]), help="Twisted's reactor")
-@click.option("--color", expose_value=False, type=click.Choice(["true", "false", "auto"]), help="accepted")
+@click.option("--color", expose_value=False, type=click.Choice(["true", "false", "auto"]), help="ignored")
 @click.option("--debug", expose_value=False, is_flag=True, hidden=True)
 @click.option("--debug-lifecycle", expose_value=False, is_flag=True, hidden=True)
 @click.option("--debug-programflow", expose_value=False, is_flag=True, hidden=True)
 @click.option("--enable-vmprof", "--vmprof", expose_value=False, is_flag=True, hidden=True)
 @click.option("--personality", expose_value=False, hidden=True)
 def start(cbdir: str | None, config: str | None, reactor: str | None, **options: Any) -> None:
-    """Start a node in the place of Crossbar.io, with its configuration as it is.
+    """Start a node from an unchanged Crossbar.io configuration. The options are those of `crossbar start`.
 
-    \b
-    Reads config.json or config.yaml of the node directory, and says what is different here. The options are those of
-    `crossbar start`. To see it all without a start: wampha check -c .crossbar/config.json. For a cluster, write the
-    configuration anew: wampha convert crossbar-config .crossbar/config.json -o config.yaml
+    The node reads config.json or config.yaml from the node directory, and logs what wampha handles differently. To see
+    these differences without starting a node, run `wampha check .crossbar/config.json`. For a cluster, convert the
+    file with `wampha convert crossbar-config`.
 
     \b
         wampha start
         wampha start --cbdir /node/.crossbar --loglevel warn
     """
-    folder = node_directory(cbdir)
+    directory = node_directory(cbdir)
     try:
-        file = find(folder, config)
+        file = find(directory, config)
     except ConfigError as error:
         raise CommandFailed(Exit.FAILED, str(error)) from None
-    other = runner(folder)
-    if other is not None and other.here and not has_transports(file):  # no port would be in the way of a second one
-        raise CommandFailed(Exit.FAILED, f"process {other.process} runs {folder} already; `wampha stop` ends it")
-    log = _log_file(folder, options["logdir"]) if options["logtofile"] else None
+    other = running_node(directory)
+    # Without transports, no port conflict would stop a second node.
+    if other is not None and other.same_namespace and not has_transports(file):
+        raise CommandFailed(Exit.FAILED, f"process {other.pid} already runs {directory}; stop it with `wampha stop`")
+    log = _log_file(directory, options["logdir"]) if options["logtofile"] else None
     node = {
         "crossbar": file,
-        "cbdir": folder,
+        "cbdir": directory,
         "loglevel": _LEVELS.get(options["loglevel"]),
         "logformat": _FORMATS.get(options["logformat"]),
         "monitoring": options["monitoring"],
         "shutdownafter": options["shutdownafter"],
     }
-    run_twistd(_given(reactor=reactor, logfile=log), _given(**node), begun=partial(claim, folder))
+    run_twistd(_as_arguments(reactor=reactor, logfile=log), _as_arguments(**node), begun=partial(claim, directory))
 
 
-def _given(**options: Any) -> list[str]:
+def _as_arguments(**options: Any) -> list[str]:
     return [f"--{name}={value}" for name, value in options.items() if value is not None]
 
 
-def _log_file(folder: Path, named: str | None) -> Path:
-    place = folder / named if named else folder
+def _log_file(directory: Path, logdir: str | None) -> Path:
+    log_directory = directory / logdir if logdir else directory
     try:
-        place.mkdir(exist_ok=True)
+        log_directory.mkdir(exist_ok=True)
     except OSError as error:
-        raise CommandFailed(Exit.FAILED, f"--logdir: {place} cannot be made: {error.strerror}") from None
-    return place / _LOG
+        raise CommandFailed(Exit.FAILED, f"--logdir: cannot create {log_directory}: {error.strerror}") from None
+    return log_directory / _LOG
 
 
 COMMANDS: Final = {"start": start}

@@ -1,4 +1,4 @@
-"""`wampha status`: the cluster at a glance, a line for each node, and what is not as it should be."""
+"""`wampha status`: show a table of the cluster's nodes, and list current problems."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from typing import Any, Final
 
 import click
 
-from wampha.cli.admin import monitored_at
-from wampha.cli.admin_client import status_of
+from wampha.cli.admin import status_address
+from wampha.cli.admin_client import fetch_status
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.pid_file import runner
-from wampha.cli.values import Printer, shown
+from wampha.cli.pid_file import running_node
+from wampha.cli.values import Printer, escaped, to_json
 from wampha.config.crossbar.file import node_directory
 from wampha.observe.quorum import absent, undecided, waiting
 
-LAG_ENTRIES: Final = 1000  # of the log, that a node may be behind for a moment without a word
+LAG_ENTRIES: Final = 1000  # replication lag, in log entries, above which a node is reported
 
 _COLUMNS: Final = (
     *("NODE", "ROLE", "STAGE", "LAG", "SESSIONS", "ROUTES", "PROCEDURES", "MESSAGES/S", "EVENTS/S", "DROPPED", "CUT"),
     *("MEMORY", "UP"),
 )
-# On a narrow terminal.
-_FIRST_TO_GO: Final = ("PROCEDURES", "ROUTES", "MEMORY", "UP", "EVENTS/S", "ROLE", "CUT", "DROPPED")
-_TO_THE_LEFT: Final = 3  # columns; numbers stand to the right
+# A narrow terminal drops these columns, in this order.
+_DROP_ORDER: Final = ("PROCEDURES", "ROUTES", "MEMORY", "UP", "EVENTS/S", "ROLE", "CUT", "DROPPED")
+_TEXT_COLUMNS: Final = 3  # the first columns are text; the numbers after them are right-aligned
 _DROPPED: Final = ("events_dropped_newest", "events_dropped_oldest", "resumable_events_dropped", "events_undeliverable")
 _CUT: Final = ("clients_cut_slow", "clients_cut_crowded", "clients_cut_silent")
 
@@ -34,20 +34,20 @@ Status = Mapping[str, Any]
 
 
 def lines(status: Status, earlier: Status | None, width: int | None = None) -> list[str]:
-    """The whole overview; rates are those since `earlier`, if there is one. `width`: characters that a row may have."""
+    """Format the status as lines, dropping columns to fit `width`. Rates need an `earlier` status to compare with."""
     before = {node["name"]: node for node in (earlier or {}).get("nodes", ())}
     rows = [_row(node, before.get(node["name"]), status.get("leader")) for node in status["nodes"]]
-    runs = waiting(status)
-    rows += [[name, "", "waiting" if name in runs else "missing"] for name in absent(status)]
-    wrong = problems(status)
+    not_ready = waiting(status)
+    rows += [[name, "", "waiting" if name in not_ready else "missing"] for name in absent(status)]
+    messages = problems(status)
     components = _components(status["nodes"])
-    return [_head(status), "", *_table(rows, width), "", *components, *(wrong or ["All is well."])]
+    return [_head(status), "", *_table(rows, width), "", *components, *(messages or ["All is well."])]
 
 
 def _head(status: Status) -> str:
-    cluster = f"cluster {status['cluster']}" if status.get("cluster") else "a node on its own"
-    leader = f", {status['leader']} leads in term {status['term']}" if status.get("leader") else ""
-    return _plain(f"{cluster}, as {status['node']} sees it{leader}")
+    cluster = f"cluster {status['cluster']}" if status.get("cluster") else "standalone node"
+    leader = f"; leader: {status['leader']} (term {status['term']})" if status.get("leader") else ""
+    return escaped(f"{cluster}, as seen by {status['node']}{leader}")
 
 
 def _row(node: Status, before: Status | None, leader: str | None) -> list[str]:
@@ -65,20 +65,20 @@ def _row(node: Status, before: Status | None, leader: str | None) -> list[str]:
         str(sum(counters.get(name, 0) for name in _DROPPED)),
         str(sum(counters.get(name, 0) for name in _CUT)),
         f"{node['resident_bytes'] / 2**20:.0f} MiB" if "resident_bytes" in node else "",
-        span(node.get("uptime_s", 0.0)),
+        format_duration(node.get("uptime_s", 0.0)),
     ]
 
 
 def _rate(node: Status, before: Status | None, count: Any) -> str:
-    """Per second since `before`, which must be of the same life of the node."""
+    """Format the increase of `count` per second since `before`. Return "" if the node has restarted since."""
     if before is None or before.get("started_s") != node.get("started_s"):
         return ""
     seconds = node["uptime_s"] - before["uptime_s"]
     return f"{(count(node) - count(before)) / seconds:.0f}" if seconds > 0 else ""
 
 
-def span(seconds: float) -> str:
-    """About how long, in words."""
+def format_duration(seconds: float) -> str:
+    """Format a duration, rounded to its largest unit, such as "2 h"."""
     for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
         if seconds >= length:
             return f"{seconds / length:.0f} {unit}"
@@ -86,12 +86,12 @@ def span(seconds: float) -> str:
 
 
 def _table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
-    cells = [list(_COLUMNS), *([_plain(cell) for cell in row] + [""] * (len(_COLUMNS) - len(row)) for row in rows)]
+    cells = [list(_COLUMNS), *([escaped(cell) for cell in row] + [""] * (len(_COLUMNS) - len(row)) for row in rows)]
     widths = [max(len(row[column]) for row in cells) for column in range(len(_COLUMNS))]
     shown_columns = _fitting(widths, width)
     return [
         "  ".join(
-            row[column].ljust(widths[column]) if column < _TO_THE_LEFT else row[column].rjust(widths[column])
+            row[column].ljust(widths[column]) if column < _TEXT_COLUMNS else row[column].rjust(widths[column])
             for column in shown_columns
         ).rstrip()
         for row in cells
@@ -99,9 +99,9 @@ def _table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
 
 
 def _fitting(widths: Sequence[int], width: int | None) -> list[int]:
-    """The columns for which there is room."""
+    """Return the indexes of the columns that fit into `width` characters."""
     columns = list(range(len(widths)))
-    for name in _FIRST_TO_GO:
+    for name in _DROP_ORDER:
         if width is None or sum(widths[column] + 2 for column in columns) - 2 <= width:
             break
         columns.remove(_COLUMNS.index(name))
@@ -109,94 +109,87 @@ def _fitting(widths: Sequence[int], width: int | None) -> list[int]:
 
 
 def _components(nodes: Iterable[Status]) -> list[str]:
-    """Which components there are, where they run, and how often they were started again there."""
+    """Format a table of components, with the nodes that run each one and its total restarts."""
     found: dict[str, tuple[list[str], list[int]]] = {}
     for node in nodes:
         for name, component in sorted(node.get("components", {}).items()):
-            places, restarts = found.setdefault(name, ([], []))
-            places.extend([node["name"]] if component.get("state") == "running" else [])
+            hosts, restarts = found.setdefault(name, ([], []))
+            hosts.extend([node["name"]] if component.get("state") == "running" else [])
             restarts.append(component.get("restarts", 0))
     if not found:
         return []
     rows = [("COMPONENT", "RUNS ON", "RESTARTS")]
     rows += [
-        (_plain(name), _plain(", ".join(on) or "no node"), str(sum(again)))
-        for name, (on, again) in sorted(found.items())
+        (escaped(name), escaped(", ".join(on) or "no node"), str(sum(restarts)))
+        for name, (on, restarts) in sorted(found.items())
     ]
     widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
     return [*("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows), ""]
 
 
-def _plain(text: str) -> str:
-    """Harmless on a terminal, whoever answered."""
-    return shown(text)[1:-1]
-
-
 def problems(status: Status) -> list[str]:
-    """One sentence for each thing that is not as it should be; none if all is well."""
-    return [_plain(sentence) for sentence in (*_of_cluster(status), *_of_nodes(status["nodes"]))]
+    """Return a message for each problem in the cluster."""
+    return [escaped(message) for message in (*_cluster_problems(status), *_node_problems(status["nodes"]))]
 
 
-def _of_cluster(status: Status) -> Iterable[str]:
-    apart = {peer for node in status["nodes"] for peer, link in node.get("links", {}).items() if link.get("refusal")}
-    runs = waiting(status)
+def _cluster_problems(status: Status) -> Iterable[str]:
+    refused = {peer for node in status["nodes"] for peer, link in node.get("links", {}).items() if link.get("refusal")}
+    not_ready = waiting(status)
     for name in absent(status):
         if name in status.get("missing", ()):
-            yield f"{name}: did not answer in time"
-        elif name in runs:
-            yield f"{name}: is a voter, and runs, but does not serve yet"
-        elif name in apart:
-            yield f"{name}: is a voter, and runs, but not together with these nodes"
+            yield f"{name}: did not respond in time"
+        elif name in not_ready:
+            yield f"{name}: this voter is running, but is not ready for clients yet"
+        elif name in refused:
+            yield f"{name}: this voter is running, but its link to the cluster was refused"
         else:
-            yield f"{name}: is a voter, and is not there; start it, or see its log if it runs"
-    if sentence := undecided(status):
-        yield sentence
+            yield f"{name}: this voter is down or unreachable; start it, or check its log"
+    if message := undecided(status):
+        yield message
     if len(versions := sorted({node["version"] for node in status["nodes"] if "version" in node})) > 1:
         yield f"nodes have different versions: {', '.join(versions)}"
     yield from _differences(status["nodes"])
 
 
 def _differences(nodes: Iterable[Status]) -> Iterable[str]:
-    """Each pair of nodes that have different configurations, once, though both say so."""
+    """Return one message for each pair of nodes whose configurations differ, although both nodes report it."""
     found: dict[frozenset[str], str] = {}
     for node in nodes:
         for other, parts in sorted((node.get("config") or {}).get("differing", {}).items()):
-            sentence = f"{node['name']} and {other} have different configurations: {', '.join(sorted(parts))}"
-            found.setdefault(frozenset((node["name"], other)), sentence)
+            message = f"{node['name']} and {other} have different configurations: {', '.join(sorted(parts))}"
+            found.setdefault(frozenset((node["name"], other)), message)
     return found.values()
 
 
-def _of_nodes(nodes: Iterable[Status]) -> Iterable[str]:
+def _node_problems(nodes: Iterable[Status]) -> Iterable[str]:
     for node in nodes:
         name = node["name"]
         for reason in node.get("reasons", ()):
             yield f"{name}: {reason}"
         if (node.get("lag") or 0) > LAG_ENTRIES:
-            yield f"{name}: is {node['lag']} entries of the log behind"
+            yield f"{name}: replication lags by {node['lag']} log entries"
         if node.get("late"):
-            how = "leads, and is late by" if node.get("leading") else "gets the leader's answers after"
-            why = "for which all wait who subscribe or register; see its CPU and network"
-            yield f"{name}: {how} {node['late_s']:.2f} s, {why}"
+            cause = "the leader responds late, by" if node.get("leading") else "the leader's responses arrive after"
+            effect = "which delays subscribing and registering; check this node's CPU and network"
+            yield f"{name}: {cause} {node['late_s']:.2f} s, {effect}"
         if lost := node.get("log_lines_lost"):
-            yield f"{name}: cannot write its log, and has lost {lost} lines of it; see whether the disk is full"
+            yield f"{name}: cannot write its log and has lost {lost} lines; check if the disk is full"
         for peer, link in sorted(node.get("links", {}).items()):
             if not link.get("up"):
-                if not node.get("waits_for"):  # else its reasons say so
+                if not node.get("waits_for"):  # otherwise `reasons` already reports the missing link
                     yield f"{name}: {link.get('refusal') or f'has no link to {peer}'}"
             elif link.get("behind"):
-                yield f"{name}: {peer} does not keep up with what it is sent"
-        for component, about in sorted(node.get("components", {}).items()):
-            if about.get("state") == "paused":
-                yield f"{name}: component {component} {about.get('last_end')}, and will be started again; see the log"
+                yield f"{name}: {peer} reads too slowly from its link to this node"
+        for component, details in sorted(node.get("components", {}).items()):
+            if details.get("state") == "paused":
+                yield f"{name}: component {component} {details.get('last_end')} and will be restarted; see the log"
         slow = node.get("slow", {})
         if slow.get("clients"):
-            who = "1 client does" if slow["clients"] == 1 else f"{slow['clients']} clients do"
-            yield f"{name}: {who} not keep up; {slow['bytes']} bytes wait"
+            clients = "1 slow client" if slow["clients"] == 1 else f"{slow['clients']} slow clients"
+            yield f"{name}: {clients} with {slow['bytes']} bytes queued"
 
 
-# ---- the command
-
-_FIRST_RATES_S: Final = 1.0  # between the two looks that a rate takes; a node gives one overview again for 0.5 s
+_SAMPLE_GAP_S: Final = 1.0  # between the two samples for the rates; a node caches its status for 0.5 s
 _CLEAR: Final = "\x1b[H\x1b[J"
 
 
@@ -207,33 +200,31 @@ _CLEAR: Final = "\x1b[H\x1b[J"
     show_envvar=True,
     default="http://127.0.0.1:9180",
     show_default=True,
-    help="the monitoring port of any node",
+    help="the monitoring URL of any node",
 )
 @click.option(
-    "-c", "--config", type=click.Path(path_type=Path), help="instead: the node's configuration file, which says where"
+    "-c", "--config", type=click.Path(path_type=Path), help="find the node from this configuration, not --url"
 )
-@click.option(
-    "--cbdir",
-    help="say instead whether `wampha start` runs in this node directory of Crossbar.io; empty: the usual one",
-)
+@click.option("--cbdir", help="only report if a node runs in this Crossbar.io node directory ('' for the default one)")
 @click.option(
     "--assert",
     "expected",
     type=click.Choice(["running", "stopped"]),
-    help="likewise, and end with 1 if it does not fit",
+    help="like --cbdir, but exit with 1 unless the node is in this state",
 )
-@click.option("--json", "as_json", is_flag=True, help="print what the node answers, on one line")
-@click.option("--watch", is_flag=True, help="go on until Ctrl-C")
+@click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
+@click.option("--watch", is_flag=True, help="keep refreshing until Ctrl-C")
 @click.option(
-    "--interval", default=2.0, show_default=True, type=click.FloatRange(0.5, 3600), help="seconds between two looks"
+    "--interval", default=2.0, show_default=True, type=click.FloatRange(0.5, 3600), help="seconds between refreshes"
 )
 def status(url: str, config: Path | None, as_json: bool, watch: bool, interval: float, **crossbar: str | None) -> None:
-    """Show the cluster as any of its nodes sees it: leader, lag, sessions, rates, and what is wrong.
+    """Show the cluster's nodes, leader, replication lag, sessions, message rates and current problems.
 
-    \b
-    The exit status is 0 if all is well, 1 if something is wrong, 3 if the node is not there, 5 if it does not answer.
-    DROPPED counts events that slow clients did not get, CUT clients that were disconnected because they were slow or
-    silent, both since the node started. A narrow terminal shows fewer columns.
+    DROPPED counts events that were not delivered, mostly to slow clients. CUT counts clients that were disconnected as
+    slow or unresponsive. Both count from the node's start. A narrow terminal shows fewer columns.
+
+    The exit status is 0 if the cluster is healthy, 1 if it has a problem, 3 if the node is unreachable, and 5 if the
+    request times out.
 
     \b
         wampha status
@@ -242,76 +233,74 @@ def status(url: str, config: Path | None, as_json: bool, watch: bool, interval: 
         wampha status --json --url http://127.0.0.1:9180
     """
     if any(given is not None for given in crossbar.values()):
-        _tell_whether_it_runs(**crossbar)
+        _crossbar_status(**crossbar)
         return
     printer = Printer()
-    where = url if config is None else monitored_at(config)
+    where = url if config is None else status_address(config)
     try:
         if watch:
             _watch(printer, where, as_json, interval)
-        found = status_of(where)
+        found = fetch_status(where)
         earlier = None
         if not as_json:
-            time.sleep(_FIRST_RATES_S)
-            earlier, found = found, status_of(where)
+            time.sleep(_SAMPLE_GAP_S)
+            earlier, found = found, fetch_status(where)
         _show(printer, found, earlier, as_json)
     except KeyboardInterrupt:
         raise CommandFailed(Exit.DONE if watch else Exit.INTERRUPTED) from None
-    if _read(found, earlier)[1]:
+    if _interpret(found, earlier)[1]:
         raise CommandFailed(Exit.FAILED)
 
 
-def _tell_whether_it_runs(cbdir: str | None, expected: str | None) -> None:
-    """As `crossbar status` does."""
-    found = "stopped" if runner(node_directory(cbdir)) is None else "running"
+def _crossbar_status(cbdir: str | None, expected: str | None) -> None:
+    """Print RUNNING or STOPPED for a node directory, as `crossbar status` does."""
+    found = "stopped" if running_node(node_directory(cbdir)) is None else "running"
     click.echo(f"Status is {found.upper()}")
     if expected not in (None, found):
         raise CommandFailed(Exit.FAILED)
 
 
 def _watch(printer: Printer, where: str | Path, as_json: bool, interval: float) -> None:
-    """Show it again and again; a node that is gone may come back."""
+    """Print the status repeatedly. Keep trying while the node is unreachable."""
     earlier: Mapping[str, Any] | None = None
     while True:
         try:
-            found = status_of(where)
+            found = fetch_status(where)
         except CommandFailed as failed:
             if failed.status is Exit.USAGE:
                 raise
-            printer.line(shown({"error": failed.message}) if as_json else _framed(printer, [failed.message]))
+            printer.line(to_json({"error": failed.message}) if as_json else _frame(printer, [failed.message]))
         else:
-            _show(printer, found, earlier, as_json, again=True)
+            _show(printer, found, earlier, as_json, repeated=True)
             earlier = found
         time.sleep(interval)
 
 
-def _read(
-    found: Mapping[str, Any], earlier: Mapping[str, Any] | None, width: int | None = None
-) -> tuple[list[str], bool]:
-    """The overview, and whether something is wrong. Raises CommandFailed for what another version may have answered."""
+def _interpret(found: Status, earlier: Status | None, width: int | None = None) -> tuple[list[str], bool]:
+    """Return the formatted status, and True if it has problems. Raises CommandFailed for an unknown format."""
     try:
         return lines(found, earlier, width), bool(problems(found))
     except (KeyError, TypeError, ValueError, AttributeError) as error:
-        about = f"{type(error).__name__} {error}"
-        raise CommandFailed(
-            Exit.FAILED,
-            f"the node answers in a form that this version does not know ({about}); --json shows it as it is",
-        ) from None
+        raise unreadable_response(error) from None
 
 
-def _show(
-    printer: Printer, found: Mapping[str, Any], earlier: Mapping[str, Any] | None, as_json: bool, again: bool = False
-) -> None:
+def unreadable_response(error: Exception) -> CommandFailed:
+    """Return the error for a response in an unknown format, which probably comes from another version."""
+    cause = f"{type(error).__name__} {error}"
+    return CommandFailed(Exit.FAILED, f"this version cannot read the node's response ({cause}); use --json to see it")
+
+
+def _show(printer: Printer, found: Status, earlier: Status | None, as_json: bool, repeated: bool = False) -> None:
     if as_json:
-        printer.line(shown(found))
+        printer.line(to_json(found))
     else:
-        text, _ = _read(found, earlier, shutil.get_terminal_size().columns if printer.readable else None)
-        printer.line(_framed(printer, text) if again else "\n".join(text))
+        text, _ = _interpret(found, earlier, shutil.get_terminal_size().columns if printer.on_terminal else None)
+        printer.line(_frame(printer, text) if repeated else "\n".join(text))
 
 
-def _framed(printer: Printer, text: list[str]) -> str:
-    """On a terminal each look takes the place of the one before."""
-    return (_CLEAR if printer.readable else "") + "\n".join([*text, ""])
+def _frame(printer: Printer, text: list[str]) -> str:
+    """Join the lines for --watch. On a terminal, clear the screen first."""
+    return (_CLEAR if printer.on_terminal else "") + "\n".join([*text, ""])
 
 
 COMMANDS: Final = {"status": status}

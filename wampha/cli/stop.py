@@ -1,4 +1,4 @@
-"""`wampha stop`: ends what `wampha start` has started, as `crossbar stop` does."""
+"""`wampha stop`: stop a node that `wampha start` started, as `crossbar stop` does."""
 
 from __future__ import annotations
 
@@ -10,45 +10,41 @@ from typing import Final
 import click
 
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.pid_file import runner
+from wampha.cli.pid_file import running_node
 from wampha.config.crossbar.file import node_directory
 
-_PAUSE_S: Final = 0.1
+_POLL_S: Final = 0.1
 
 
 @click.command()
-@click.option("--cbdir", help="the node directory; else CROSSBAR_DIR, ./.crossbar, or this one")
-@click.option(
-    "--timeout", default=60.0, show_default=True, type=click.FloatRange(0, 3600), help="seconds to wait for its end"
-)
+@click.option("--cbdir", help="the node directory; default: $CROSSBAR_DIR, ./.crossbar or the current directory")
+@click.option("--timeout", default=60.0, show_default=True, type=click.FloatRange(0, 3600), help="seconds to wait")
 def stop(cbdir: str | None, timeout: float) -> None:
-    """End the node that `wampha start` has started in a node directory of Crossbar.io, and wait until it has ended.
+    """Stop the node that `wampha start` started in a Crossbar.io node directory, and wait until it exits.
 
-    \b
-    It sends its clients away first. A node with a configuration of wampha's own ends by `wampha drain`, or SIGTERM.
+    The node first disconnects its clients gracefully. To stop any other node, use `wampha drain` or SIGTERM.
 
     \b
         wampha stop
         wampha stop --cbdir /node/.crossbar
     """
-    folder = node_directory(cbdir)
-    found = runner(folder)
-    if found is None:
-        raise CommandFailed(Exit.FAILED, f"no node runs from {folder}")
-    if not found.here:
-        raise CommandFailed(Exit.FAILED, f"the node of {folder} runs in another container: stop it there, or that one")
-    process = found.process
+    directory = node_directory(cbdir)
+    node = running_node(directory)
+    if node is None:
+        raise CommandFailed(Exit.FAILED, f"no node is running in {directory}")
+    if not node.same_namespace:
+        raise CommandFailed(Exit.FAILED, f"the node in {directory} runs in another container; stop it from there")
     try:
-        os.kill(process, signal.SIGTERM)
-    except ProcessLookupError:  # it has ended since
+        os.kill(node.pid, signal.SIGTERM)
+    except ProcessLookupError:  # it has just exited
         pass
     except PermissionError:
-        raise CommandFailed(Exit.FAILED, f"process {process} belongs to another user") from None
-    until = time.monotonic() + timeout
-    while runner(folder) == found:
-        if time.monotonic() > until:
-            raise CommandFailed(Exit.TIMEOUT, f"process {process} has not ended yet")
-        time.sleep(_PAUSE_S)
+        raise CommandFailed(Exit.FAILED, f"process {node.pid} belongs to another user") from None
+    deadline = time.monotonic() + timeout
+    while running_node(directory) == node:
+        if time.monotonic() > deadline:
+            raise CommandFailed(Exit.TIMEOUT, f"process {node.pid} did not exit within {timeout:g} s")
+        time.sleep(_POLL_S)
 
 
 COMMANDS: Final = {"stop": stop}

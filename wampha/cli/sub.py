@@ -1,4 +1,4 @@
-"""`wampha sub`."""
+"""`wampha sub`: subscribe to a topic and print its events."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from typing import Any, Final
 import click
 
 from wampha.cli.exit_status import Exit
-from wampha.cli.patterns import advise
+from wampha.cli.patterns import warn_about_wildcards
 from wampha.cli.reactor import run
-from wampha.cli.reconnect import Stay
-from wampha.cli.session import Answered, Session, wamp
-from wampha.cli.target import Target, at_router
-from wampha.cli.values import Printer, payload, say, shown
+from wampha.cli.reconnect import ReconnectingSession
+from wampha.cli.session import ErrorReply, Session, wamp
+from wampha.cli.target import Target, router_options
+from wampha.cli.values import Printer, escaped, format_payload, print_note
 
 _DETAILS: Final = ("publisher", "publisher_authid", "publisher_authrole", "retained")
 
@@ -25,18 +25,17 @@ _DETAILS: Final = ("publisher", "publisher_authid", "publisher_authrole", "retai
     type=click.Choice(["exact", "prefix", "wildcard"]),
     default="exact",
     show_default=True,
-    help="how TOPIC is compared: as it is, as the beginning of topics, or with empty components for any",
+    help="how to match TOPIC; with wildcard, an empty component matches anything, as in com..hello",
 )
-@click.option("--count", type=click.IntRange(1), help="end after so many events")
-@click.option("--retained", is_flag=True, help="begin with the event that was kept, if there is one")
-@click.option("--reconnect/--no-reconnect", default=True, help="what to do when the connection is lost")
-@at_router
+@click.option("--count", type=click.IntRange(1), help="exit after this many events")
+@click.option("--retained", is_flag=True, help="first receive the topic's retained event, if it has one")
+@click.option("--reconnect/--no-reconnect", default=True, help="reconnect after a lost connection (default: yes)")
+@router_options
 def sub(target: Target, *, topic: str, match: str, count: int | None, retained: bool, reconnect: bool) -> None:
-    """Subscribe to TOPIC, and print each event until Ctrl-C.
+    """Subscribe to TOPIC and print each event until Ctrl-C.
 
-    \b
-    On a terminal an event is shown for people; else as a line of JSON with topic, publication, args and kwargs.
-    A lost connection is made again with growing pauses; events of the meantime are lost.
+    In a pipe or file, each event is one line of JSON with topic, publication, args and kwargs. If the connection is
+    lost, the command reconnects with exponential backoff. It misses the events published in the meantime.
 
     \b
         wampha sub com.example.hello
@@ -45,45 +44,45 @@ def sub(target: Target, *, topic: str, match: str, count: int | None, retained: 
         wampha sub --count 1 --retained com.example.state
         wampha sub com.example.reading | jq '.args[0]'
     """
-    advise(topic, match)
+    warn_about_wildcards(topic, match)
     events = _Events(count)
 
-    async def settle(session: Session) -> None:
-        session.on_event = events.heard
+    async def set_up(session: Session) -> None:
+        session.on_event = events.on_event
         try:
             await session.request(wamp.Subscribe, topic, match=match, get_retained=retained or None)
-        except Answered as answered:
-            raise answered.as_failure() from None
-        say(f"subscribed to {shown(topic)[1:-1] or 'everything'}")
+        except ErrorReply as reply:
+            raise reply.as_failure() from None
+        print_note(f"subscribed to {escaped(topic) or 'everything'}")
 
     async def work(reactor: Any) -> None:
-        stay = Stay(reactor, target, settle, reconnect=reconnect)
-        events.topic, events.on_enough = topic, stay.end
-        await stay.run()
+        connection = ReconnectingSession(reactor, target, set_up, reconnect=reconnect)
+        events.topic, events.on_done = topic, connection.end
+        await connection.run()
 
     run(work, interrupted=Exit.DONE)
 
 
 class _Events:
-    """Prints events until there were enough."""
+    """Prints events, and calls `on_done` after `count` of them."""
 
     def __init__(self, count: int | None) -> None:
         self.topic = ""
-        self.on_enough: Any = None
+        self.on_done: Any = None
         self._left = count
         self._printer: Final = Printer()
 
-    def heard(self, event: Any) -> None:
+    def on_event(self, event: Any) -> None:
         if self._left == 0:
             return
         topic, args, kwargs = event.topic or self.topic, event.args or [], event.kwargs or {}
         details = {name: value for name in _DETAILS if (value := getattr(event, name)) is not None}
-        facts = {"topic": topic, "publication": event.publication, "args": args, "kwargs": kwargs, **details}
-        self._printer.tell(facts, f"{time.strftime('%H:%M:%S')}  {shown(topic)[1:-1]}  {payload(args, kwargs)}")
+        fields = {"topic": topic, "publication": event.publication, "args": args, "kwargs": kwargs, **details}
+        self._printer.record(fields, f"{time.strftime('%H:%M:%S')}  {escaped(topic)}  {format_payload(args, kwargs)}")
         if self._left is not None:
             self._left -= 1
             if self._left == 0:
-                self.on_enough()
+                self.on_done()
 
 
 COMMANDS: Final = {"sub": sub}

@@ -1,4 +1,4 @@
-"""Which router a command talks to, and as whom: options and environment variables that all such commands share."""
+"""The options that all client commands share: the router's URLs, the realm, credentials and TLS."""
 
 from __future__ import annotations
 
@@ -9,26 +9,25 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import click
 
-from wampha.cli.values import say
+from wampha.cli.values import print_note
 from wampha.names.urls import shown_url
 
 DEFAULT_URL: Final = "ws://127.0.0.1:8080/ws"
 SECRET_FILE_BYTES_MAX: Final = 64 * 1024
 METHODS: Final = ("anonymous", "ticket", "wampcra", "wamp-scram", "cryptosign", "tls")
+_SERIALIZERS: Final = ("json", "msgpack", "cbor")
 _PORTS: Final = {"ws": 80, "wss": 443, "rs": None, "rss": None}
 _KEY: Final = re.compile(r"[0-9a-fA-F]{64}")
-
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True, slots=True)
 class Url:
-    """Where a router listens: at a host and port, or (`path`) at a Unix socket of this machine."""
+    """A router's address: a host and port, or the `path` of a Unix socket."""
 
     text: str
     scheme: str
@@ -41,166 +40,131 @@ class Url:
 
     @property
     def encrypted(self) -> bool:
-        """Whether TLS is spoken there."""
         return self.scheme in ("wss", "rss")
 
     @property
     def websocket(self) -> bool:
-        """Whether WebSocket is spoken there; else RawSocket."""
+        """Return True for WebSocket and False for RawSocket."""
         return self.scheme in ("ws", "wss")
 
     @classmethod
     def read(cls, text: str) -> Url:
-        """Read a URL; ValueError with a sentence."""
-        shown = shown_url(text)
+        """Parse a URL. Raises ValueError with a message for the user."""
+        redacted = shown_url(text)
         try:
             parts = urlsplit(text)
             host, port = parts.hostname, parts.port
         except ValueError as error:
-            raise ValueError(f'"{shown}" is no URL: {error if shown == text else "check its host and port"}') from None
+            raise ValueError(
+                f'"{redacted}" is not a valid URL: {error if redacted == text else "check its host and port"}'
+            ) from None
         if parts.scheme not in _PORTS:
-            raise ValueError(f'"{shown}" should begin with ws://, wss://, rs:// or rss://')
+            raise ValueError(f'"{redacted}" should begin with ws://, wss://, rs:// or rss://')
         if parts.username is not None or parts.password is not None:
-            raise ValueError("a URL should have no user and no password; use --authid and --ticket-file")
+            raise ValueError("the URL must not contain a user or password; use --authid and --ticket-file")
         if parts.netloc == "unix:":
             if parts.path in ("", "/") or parts.scheme not in ("ws", "rs"):
-                raise ValueError(f'"{shown}" should be ws://unix:/PATH or rs://unix:/PATH: a Unix socket, without TLS')
+                raise ValueError(f'"{redacted}" should be ws://unix:/PATH or rs://unix:/PATH (Unix sockets use no TLS)')
             return cls(text, parts.scheme, "localhost", 0, parts.path)
         port = port or _PORTS[parts.scheme]
         if not host or not port:
-            raise ValueError(f'"{shown}" should name a host{"" if parts.scheme.startswith("ws") else " and a port"}')
+            raise ValueError(f'"{redacted}" should name a host{"" if parts.scheme.startswith("ws") else " and a port"}')
         return cls(text, parts.scheme, host, port)
 
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """By what the router is shown who we are; `key` is an Ed25519 private key, 32 bytes."""
+    """The client's login method and secrets. `key` is a 32-byte Ed25519 private key."""
 
     method: str
     authid: str | None = None
     ticket: str | None = None
     secret: str | None = None
     key: bytes | None = None
-    certificate: bool = False  # whether one is shown, which is enough for method tls
+    certificate: bool = False  # True if the client presents a certificate, as method tls requires
 
 
 @dataclass(frozen=True, slots=True)
-class Trust:
-    """What a server's certificate must be signed by (None: what the system trusts), and what we show ourselves."""
+class TlsOptions:
+    """TLS options: how to verify the server, and the client's own certificate and key."""
 
     insecure: bool
-    authority: Path | None
+    authority: Path | None  # CA certificates; None means the system's
     certificate: Path | None
     key: Path | None
-    server: Path | None = None  # if given, the server must show exactly this certificate
+    server: Path | None = None  # if given, the server must present exactly this certificate
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A router, by the URLs of its nodes, each of which will do, and how to join it."""
+    """A router's alternative URLs, and the settings for joining it."""
 
     urls: tuple[Url, ...]
     realm: str
     serializer: str
     credentials: Credentials
-    trust: Trust
+    tls: TlsOptions
     connect_timeout_s: float
 
-    def beginning_with(self, index: int) -> Target:
-        """The same, but for the URL that is tried first; the others follow in their order."""
+    def rotated(self, index: int) -> Target:
+        """Return a copy with the URLs rotated so that the one at `index` comes first."""
         return dataclasses.replace(self, urls=self.urls[index:] + self.urls[:index])
 
 
-def _secret(option: str, name: str, variable: str, meaning: str) -> list[Callable[[Any], Any]]:
-    """A secret as an option, or better as a file or in the environment."""
+def _option(option: str, variable: str, meaning: str, *, name: str = "", **more: Any) -> Callable[[Any], Any]:
+    """Return an option that can also be set with the environment variable WAMPHA_`variable`."""
+    names = (option, name) if name else (option,)
+    return click.option(*names, envvar=f"WAMPHA_{variable}", show_envvar=True, show_default=True, help=meaning, **more)
+
+
+def _secret(option: str, variable: str, meaning: str) -> list[Callable[[Any], Any]]:
+    """Return an option for a secret, and its safer variant that reads a file."""
     return [
-        click.option(option, name, envvar=variable, show_envvar=True, help=f"{meaning}; others see it in `ps`"),
-        click.option(
-            f"{option}-file",
-            f"{name}_file",
-            envvar=f"{variable}_FILE",
-            show_envvar=True,
-            type=click.Path(path_type=Path),
-            help="a file that holds it",
-        ),
+        _option(option, variable, f"{meaning}; visible to other users in `ps`"),
+        _option(f"{option}-file", f"{variable}_FILE", f"read {option} from this file", type=_PATH),
     ]
 
 
-def _path(option: str, name: str, variable: str, meaning: str) -> Callable[[Any], Any]:
-    kind = click.Path(path_type=Path)
-    return click.option(option, name, envvar=variable, show_envvar=True, type=kind, help=meaning)
-
-
+_PATH: Final = click.Path(path_type=Path)
 _OPTIONS: Final[list[Callable[[Any], Any]]] = [
-    click.option(
+    _option(
         "--url",
-        "urls",
-        envvar="WAMPHA_URL",
-        show_envvar=True,
+        "URL",
+        "the router's URL: ws:// or wss:// (WebSocket), rs:// or rss:// (RawSocket), or ws://unix:/PATH. "
+        "Separate several URLs with commas for failover",
+        name="urls",
         default=DEFAULT_URL,
-        show_default=True,
-        help="where the router is: ws://, wss://, rs:// or rss:// (RawSocket), ws://unix:/PATH for a Unix socket; "
-        "several with commas between: the next one is tried when one fails",
     ),
-    click.option(
-        "--realm",
-        envvar="WAMPHA_REALM",
-        show_envvar=True,
-        default="realm1",
-        show_default=True,
-        help="the realm to join",
-    ),
-    click.option(
-        "--serializer",
-        envvar="WAMPHA_SERIALIZER",
-        show_envvar=True,
-        type=click.Choice(["json", "msgpack", "cbor"]),
-        default="json",
-        show_default=True,
-        help="how messages are written",
-    ),
-    click.option(
+    _option("--realm", "REALM", "the realm to join", default="realm1"),
+    _option("--serializer", "SERIALIZER", "message format", type=click.Choice(_SERIALIZERS), default="json"),
+    _option(
         "--authmethod",
-        envvar="WAMPHA_AUTHMETHOD",
-        show_envvar=True,
+        "AUTHMETHOD",
+        "authentication method; by default derived from the credentials given (--secret means wampcra)",
         type=click.Choice(METHODS),
-        help="how to prove who one is; else by what is given: ticket, secret (wampcra), key, certificate, or nothing",
     ),
-    click.option("--authid", envvar="WAMPHA_AUTHID", show_envvar=True, help="who one is"),
-    *_secret("--ticket", "ticket", "WAMPHA_TICKET", "for method ticket"),
-    # WAMPHA_SECRET is what configurations of clusters refer to, and no client's business.
-    *_secret("--secret", "secret", "WAMPHA_AUTH_SECRET", "for methods wampcra and wamp-scram"),
-    *_secret(
-        "--private-key",
-        "private_key",
-        "WAMPHA_PRIVATE_KEY",
-        "for method cryptosign: 64 hexadecimal digits, or PEM in a file",
-    ),
-    _path("--ca", "ca", "WAMPHA_CA", "PEM file of the authorities that are trusted; else the system's"),
-    _path(
+    _option("--authid", "AUTHID", "the user name to log in with"),
+    *_secret("--ticket", "TICKET", "the ticket for method ticket"),
+    # Not WAMPHA_SECRET: cluster configurations use that variable, and clients must not send it.
+    *_secret("--secret", "AUTH_SECRET", "the password for methods wampcra and wamp-scram"),
+    *_secret("--private-key", "PRIVATE_KEY", "the Ed25519 key for method cryptosign, as 64 hexadecimal digits or PEM"),
+    _option("--ca", "CA", "PEM file of the certificate authorities to trust instead of the system's", type=_PATH),
+    _option(
         "--server-cert",
-        "server_cert",
-        "WAMPHA_SERVER_CERT",
+        "SERVER_CERT",
         "PEM file of the only certificate to accept from the router, whatever its names, CA and dates",
+        type=_PATH,
     ),
-    _path("--cert", "cert", "WAMPHA_CERT", "PEM file of the certificate to show, for method tls"),
-    _path("--cert-key", "cert_key", "WAMPHA_CERT_KEY", "PEM file of its private key, if that is another file"),
-    click.option(
-        "--insecure",
-        envvar="WAMPHA_INSECURE",
-        show_envvar=True,
-        is_flag=True,
-        help="take any certificate: anybody between can read and change everything",
-    ),
-    click.option(
+    _option("--cert", "CERT", "PEM file of the client certificate, for method tls", type=_PATH),
+    _option("--cert-key", "CERT_KEY", "PEM file of the private key for --cert, if it is a separate file", type=_PATH),
+    _option("--insecure", "INSECURE", "accept any certificate; attackers can read and change traffic", is_flag=True),
+    _option(
         "--connect-timeout",
-        "connect_timeout_s",
-        envvar="WAMPHA_CONNECT_TIMEOUT",
-        show_envvar=True,
+        "CONNECT_TIMEOUT",
+        "seconds to wait at each URL for the connection, and again for the login",
+        name="connect_timeout_s",
         type=click.FloatRange(0.1, 600),
         default=10.0,
-        show_default=True,
-        help="seconds for each URL, until one has joined",
     ),
 ]
 NAMES: Final = (
@@ -210,81 +174,90 @@ NAMES: Final = (
 )
 
 
-def at_router(command: Command) -> Command:
-    """Give a command the options of a router; it gets them as `target`."""
+def router_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the connection options to a command. It receives them as one Target named `target`."""
 
     @functools.wraps(command)
-    def with_target(**given: Any) -> Any:
-        return command(target=target_of({name: given.pop(name) for name in NAMES}), **given)
+    def with_target(**options: Any) -> Any:
+        return command(target=_build_target({name: options.pop(name) for name in NAMES}), **options)
 
-    decorated: Any = with_target
+    decorated: Callable[..., Any] = with_target
     for option in reversed(_OPTIONS):
         decorated = option(decorated)
-    made: Command = decorated
-    return made
+    return decorated
 
 
-def target_of(given: dict[str, Any]) -> Target:
-    """The target that options describe; click.UsageError with a sentence."""
+def _build_target(options: dict[str, Any]) -> Target:
+    """Build a Target from the parsed options. Raises click.UsageError."""
     try:
-        urls = tuple(Url.read(text) for text in re.split(r"[,\s]+", given["urls"].strip(", ")))
+        urls = tuple(Url.read(text) for text in re.split(r"[,\s]+", options["urls"].strip(", ")))
     except ValueError as error:
         raise click.UsageError(f"--url: {error}") from None
-    trust = Trust(
-        given["insecure"], given["ca"], given["cert"], given["cert_key"] or given["cert"], given["server_cert"]
+    tls = TlsOptions(
+        options["insecure"],
+        options["ca"],
+        options["cert"],
+        options["cert_key"] or options["cert"],
+        options["server_cert"],
     )
-    checks = {"--ca": trust.authority, "--server-cert": trust.server, "--insecure": trust.insecure}
+    checks = {"--ca": tls.authority, "--server-cert": tls.server, "--insecure": tls.insecure}
     if len(chosen := [option for option, value in checks.items() if value]) > 1:
-        raise click.UsageError(f"{' and '.join(chosen)} exclude each other")
-    for option, path in (("--cert", trust.certificate), ("--cert-key", trust.key), ("--server-cert", trust.server)):
+        raise click.UsageError(f"{' and '.join(chosen)} cannot be used together")
+    for option, path in (("--cert", tls.certificate), ("--cert-key", tls.key), ("--server-cert", tls.server)):
         if path is not None:
-            _content(option, path)
-    if trust.authority is not None and not os.access(trust.authority, os.R_OK):  # a bundle may be large
-        raise click.UsageError(f"--ca: {trust.authority} cannot be read")
-    return Target(urls, given["realm"], given["serializer"], _credentials(given), trust, given["connect_timeout_s"])
+            _read_file(option, path)
+    if tls.authority is not None and not os.access(
+        tls.authority, os.R_OK
+    ):  # don't read it here: a CA bundle may be large
+        raise click.UsageError(f"--ca: cannot read {tls.authority}")
+    return Target(
+        urls, options["realm"], options["serializer"], _credentials(options), tls, options["connect_timeout_s"]
+    )
 
 
-def _credentials(given: dict[str, Any]) -> Credentials:
-    ticket, secret = (_given(given, name, f"--{name}") for name in ("ticket", "secret"))
-    text = _given(given, "private_key", "--private-key")
+def _credentials(options: dict[str, Any]) -> Credentials:
+    ticket, secret = (_secret_value(options, name, f"--{name}") for name in ("ticket", "secret"))
+    text = _secret_value(options, "private_key", "--private-key")
     key = _private_key(text) if text is not None else None
-    told = [name for name, value in (("ticket", ticket), ("wampcra", secret), ("cryptosign", key)) if value is not None]
-    method = given["authmethod"]
+    methods = [
+        name for name, value in (("ticket", ticket), ("wampcra", secret), ("cryptosign", key)) if value is not None
+    ]
+    method = options["authmethod"]
     if method is None:
-        if len(told) > 1:
-            raise click.UsageError(f"credentials for {' and '.join(told)} are given; say which by --authmethod")
-        method = told[0] if told else "anonymous"
+        if len(methods) > 1:
+            raise click.UsageError(f"credentials for {' and '.join(methods)} were given; choose one with --authmethod")
+        method = methods[0] if methods else "anonymous"
     needs = {
         "ticket": ("--ticket", ticket),
         "wampcra": ("--secret", secret),
         "wamp-scram": ("--secret", secret),
         "cryptosign": ("--private-key", key),
-        "tls": ("--cert", given["cert"]),
+        "tls": ("--cert", options["cert"]),
     }
     if method in needs and needs[method][1] is None:
         raise click.UsageError(f"method {method} needs {needs[method][0]}")
-    if method in ("ticket", "wampcra", "wamp-scram") and not given["authid"]:
+    if method in ("ticket", "wampcra", "wamp-scram") and not options["authid"]:
         raise click.UsageError(f"method {method} needs --authid")
-    return Credentials(method, given["authid"], ticket, secret, key, certificate=given["cert"] is not None)
+    return Credentials(method, options["authid"], ticket, secret, key, certificate=options["cert"] is not None)
 
 
-def _given(given: dict[str, Any], name: str, option: str) -> str | None:
-    said, path = given[name], given[f"{name}_file"]
-    if said is not None and path is not None:
-        raise click.UsageError(f"{option} and {option}-file exclude each other")
-    if said == "":
-        say(f"{option} is empty; is its variable set in this terminal?")
-    return said if path is None else _content(f"{option}-file", path).rstrip("\r\n")
+def _secret_value(options: dict[str, Any], name: str, option: str) -> str | None:
+    value, path = options[name], options[f"{name}_file"]
+    if value is not None and path is not None:
+        raise click.UsageError(f"{option} and {option}-file cannot be used together")
+    if value == "":
+        print_note(f"{option} is empty; is its variable set in this terminal?")
+    return value if path is None else _read_file(f"{option}-file", path).rstrip("\r\n")
 
 
-def _content(option: str, path: Path) -> str:
+def _read_file(option: str, path: Path) -> str:
     try:
         with path.open("rb") as file:
             content = file.read(SECRET_FILE_BYTES_MAX + 1).decode()
     except OSError as error:
-        raise click.UsageError(f"{option}: {path} cannot be read: {error.strerror}") from None
+        raise click.UsageError(f"{option}: cannot read {path}: {error.strerror}") from None
     except UnicodeDecodeError:
-        raise click.UsageError(f"{option}: {path} is no text") from None
+        raise click.UsageError(f"{option}: {path} is not UTF-8 text") from None
     if len(content) > SECRET_FILE_BYTES_MAX:
         raise click.UsageError(f"{option}: {path} has more than {SECRET_FILE_BYTES_MAX} bytes")
     return content
@@ -293,7 +266,7 @@ def _content(option: str, path: Path) -> str:
 def _private_key(text: str) -> bytes:
     if _KEY.fullmatch(text.strip()):
         return bytes.fromhex(text.strip())
-    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415 - 50 ms that most commands need not wait for
+    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415 - takes 50 ms, and is rarely needed
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey  # noqa: PLC0415
 
     ssh = "OPENSSH" in text

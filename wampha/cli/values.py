@@ -1,4 +1,4 @@
-"""Arguments of messages: how they are written on a command line, and how they are shown."""
+"""Parse WAMP arguments from the command line, and print values safely."""
 
 from __future__ import annotations
 
@@ -15,110 +15,109 @@ import click
 from wampha.cli.exit_status import CommandFailed, Exit
 
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
-# What would change how a terminal shows the rest; JSON escapes only what is below the space.
-_UNSEEN: Final = re.compile("[\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]")
+# Control and bidirectional characters that affect a terminal. JSON escapes only those below U+0020.
+_INVISIBLE: Final = re.compile("[\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]")
+_CONTROLS: Final = re.compile(f"[\x00-\x08\x0b-\x1f]|{_INVISIBLE.pattern}")
 
-_COMMANDS: Final = re.compile(f"[\x00-\x08\x0b-\x1f]|{_UNSEEN.pattern}")
 
-
-def argument(text: str) -> Any:
-    """The value of an argument: JSON if it parses, else the text itself; `'"12"'` is the text 12."""
+def parse_argument(text: str) -> Any:
+    """Parse an argument like `json_or_string`. Raises click.UsageError if it is not valid UTF-8."""
     try:
         text.encode()
     except UnicodeEncodeError:
         raise click.UsageError("an argument is not UTF-8") from None
-    return parsed(text)
+    return json_or_string(text)
 
 
-def parsed(text: str) -> Any:
-    """What a text stands for if it is JSON, else the text itself."""
+def json_or_string(text: str) -> Any:
+    """Parse the text as JSON. Return it unchanged if it is not valid JSON."""
     try:
-        return json.loads(text, parse_constant=_no_constant)
+        return json.loads(text, parse_constant=_reject_constant)
     except (ValueError, RecursionError):
         return text
 
 
-def _no_constant(name: str) -> Any:
+def _reject_constant(name: str) -> Any:
     raise ValueError(f"{name} is not JSON")
 
 
-def arguments(texts: Iterable[str]) -> list[Any]:
-    """The values of positional arguments."""
-    return [_typed(text) for text in texts]
+def parse_args(texts: Iterable[str]) -> list[Any]:
+    """Parse the positional arguments of an event or call."""
+    return [_parse_typed(text) for text in texts]
 
 
-def keywords(pairs: Iterable[str]) -> dict[str, Any]:
-    """The values of `--kwarg` options, each `key=value`; click.UsageError for anything else."""
-    given: dict[str, Any] = {}
+def parse_kwargs(pairs: Iterable[str]) -> dict[str, Any]:
+    """Parse `--kwarg key=value` options. Raises click.UsageError for a malformed or repeated key."""
+    kwargs: dict[str, Any] = {}
     for pair in pairs:
         key, equals, text = pair.partition("=")
         if not key or not equals:
             raise click.UsageError(f'--kwarg should be key=value, not "{pair}"')
-        if key in given:
+        if key in kwargs:
             raise click.UsageError(f"--kwarg {key} is given twice")
-        given[key] = _typed(text)
-    return given
+        kwargs[key] = _parse_typed(text)
+    return kwargs
 
 
-def _typed(text: str) -> Any:
-    """The value of an argument that somebody has typed; a shell takes the quotes of JSON that has none around it."""
-    value = argument(text)
+def _parse_typed(text: str) -> Any:
+    """Parse a typed argument. Warn if it looks like JSON whose quotes the shell has removed."""
+    value = parse_argument(text)
     if value is text and text[:1] + text[-1:] in ("{}", "[]"):
-        say(f"{text} is taken as text, since it is no JSON; that needs quotes around it, as in '{{\"a\": 1}}'")
+        print_note(f"{text} is not valid JSON and is sent as a string; quote JSON for the shell, as in '{{\"a\": 1}}'")
     return value
 
 
-def shown(value: Any) -> str:
-    """`value` as one line of JSON, harmless on a terminal; bytes as WAMP has them in JSON (a zero and base64)."""
-    text = json.dumps(value, ensure_ascii=False, default=_foreign)
+def to_json(value: Any) -> str:
+    """Return `value` as one line of JSON that is safe for a terminal. Bytes become NUL plus Base64, as in WAMP."""
+    text = json.dumps(value, ensure_ascii=False, default=_encode_other)
     text = text.encode(errors="backslashreplace").decode()  # lone surrogates
-    return _UNSEEN.sub(lambda found: f"\\u{ord(found.group()):04x}", text)
+    return _INVISIBLE.sub(lambda found: f"\\u{ord(found.group()):04x}", text)
 
 
-def plain(value: Any) -> str:
-    """A text as it is, and all else as JSON."""
-    return value if isinstance(value, str) else shown(value)
+def escaped(text: str) -> str:
+    """Escape a string as `to_json` does, but without the surrounding quotes."""
+    return to_json(text)[1:-1]
 
 
-def harmless(text: str) -> str:
-    """A text for a terminal: what would do more there than be read is escaped."""
-    return _COMMANDS.sub(lambda found: f"\\u{ord(found.group()):04x}", text)
+def escape_controls(text: str) -> str:
+    """Escape the characters that a terminal would interpret, except tab and newline."""
+    return _CONTROLS.sub(lambda found: f"\\u{ord(found.group()):04x}", text)
 
 
-def _foreign(value: Any) -> Any:
+def _encode_other(value: Any) -> Any:
     if isinstance(value, bytes | bytearray | memoryview):
         return "\0" + base64.b64encode(bytes(value)).decode()
     return str(value)  # CBOR has dates and more
 
 
-def payload(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-    """A payload for people: its arguments, and then its keyword arguments as `key=value`."""
-    return "  ".join((*map(shown, args), *(f"{shown(key)[1:-1]}={shown(value)}" for key, value in kwargs.items())))
+def format_payload(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+    """Format a payload for a terminal: its arguments, then its keyword arguments as `key=value`."""
+    return "  ".join((*map(to_json, args), *(f"{escaped(key)}={to_json(value)}" for key, value in kwargs.items())))
 
 
 class Printer:
-    """Standard output: one JSON object per line, or on a terminal something to read."""
+    """Writes to standard output: readable text on a terminal, otherwise one JSON object per line."""
 
     def __init__(self) -> None:
-        self.readable: Final = sys.stdout.isatty()
+        self.on_terminal: Final = sys.stdout.isatty()
 
-    def tell(self, facts: Mapping[str, Any], readable: str) -> None:
-        """Print a line; CommandFailed (without a word) when nobody reads any more, as behind `| head`."""
-        self.line(readable if self.readable else shown(facts))
+    def record(self, fields: Mapping[str, Any], text: str) -> None:
+        """Print `text` on a terminal, otherwise `fields` as JSON. Raises like `line`."""
+        self.line(text if self.on_terminal else to_json(fields))
 
     def line(self, text: str) -> None:
-        """Print a text at once; CommandFailed likewise, and with a sentence when it cannot be written."""
+        """Print and flush a line. Raises CommandFailed if that fails, with status 0 for a closed pipe (`| head`)."""
         try:
             print(self._encodable(text), flush=True)
         except BrokenPipeError:
-            _swallow()
+            _discard_stdout()
             raise CommandFailed(Exit.DONE) from None
         except OSError as error:
-            _swallow()
-            raise CommandFailed(Exit.FAILED, f"standard output cannot be written: {error.strerror}") from None
+            _discard_stdout()
+            raise CommandFailed(Exit.FAILED, f"cannot write to standard output: {error.strerror}") from None
 
     def _encodable(self, text: str) -> str:
-        """The same text for who reads JSON, where standard output takes ASCII only."""
+        """Replace non-ASCII characters with JSON escapes if standard output cannot encode the text."""
         try:
             text.encode(sys.stdout.encoding or "utf-8", sys.stdout.errors or "strict")
         except UnicodeEncodeError:
@@ -126,17 +125,17 @@ class Printer:
         return text
 
 
-def _swallow() -> None:
-    """Let nothing more be written: Python would complain when it flushes at the end."""
+def _discard_stdout() -> None:
+    """Redirect standard output to /dev/null, so that Python's final flush does not fail again."""
     sys.stdout = open("/dev/null", "w")  # noqa: SIM115 - it stays open
 
 
-def say(sentence: str) -> None:
-    """Tell how things go, on standard error; the work goes on if that cannot be written."""
+def print_note(message: str) -> None:
+    """Print a message on standard error, ignoring write errors."""
     with contextlib.suppress(OSError):
-        click.echo(sentence, err=True)
+        click.echo(message, err=True)
 
 
-def at_terminal(stream: IO[str] | None) -> bool:
-    """Whether a standard stream is a terminal; it is None if it was closed when we were started."""
+def is_terminal(stream: IO[str] | None) -> bool:
+    """Return True if the stream is a terminal. A standard stream is None if it was closed at startup."""
     return stream is not None and stream.isatty()

@@ -1,4 +1,4 @@
-"""What is shown of a reload on a terminal."""
+"""Finding a node from its configuration, and formatting a reload response."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from wampha.cli.admin import monitored_at, reloaded_for_people, socket_of
+from wampha.cli.admin import format_reload, socket_path, status_address
 from wampha.cli.exit_status import CommandFailed
 
 
@@ -22,45 +22,51 @@ from wampha.cli.exit_status import CommandFailed
         ("{monitoring: null, node: {run_dir: /run/of-test}}", Path("/run/of-test/admin.sock")),
     ],
 )
-def test_a_configuration_says_where_its_node_tells_its_status(tmp_path: Path, text: str, where: str | Path) -> None:
+def test_the_status_address_comes_from_the_configuration(tmp_path: Path, text: str, where: str | Path) -> None:
     (tmp_path / "a.yaml").write_text(text)
-    assert monitored_at(tmp_path / "a.yaml") == where
+    assert status_address(tmp_path / "a.yaml") == where
 
 
-def test_a_configuration_that_names_no_place_is_told(tmp_path: Path) -> None:
-    for text, said in (
+def test_a_configuration_without_a_usable_address_is_an_error(tmp_path: Path) -> None:
+    for text, message in (
         ("monitoring: null", "node.run_dir is not set"),
         ("monitoring: {endpoint: 'tcp:x'}", "no usable"),
     ):
         (tmp_path / "a.yaml").write_text(text)
-        with pytest.raises(CommandFailed, match=said):
-            monitored_at(tmp_path / "a.yaml")
+        with pytest.raises(CommandFailed, match=message):
+            status_address(tmp_path / "a.yaml")
 
 
-def test_a_place_may_stand_in_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_address_may_come_from_an_environment_variable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = tmp_path / "a.yaml"
     file.write_text("{node: {run_dir: {env: 'run${OF_TEST}'}}, monitoring: {endpoint: {env: 'tcp:918${OF_TEST}'}}}")
-    for where in (monitored_at, lambda config: socket_of(None, config)):
+    for where in (status_address, lambda config: socket_path(None, config)):
         with pytest.raises(CommandFailed, match="the environment variable OF_TEST is not set"):
             where(file)
     monkeypatch.setenv("OF_TEST", "1")
-    assert monitored_at(file) == "http://127.0.0.1:9181"
-    assert socket_of(None, file) == Path("run1/admin.sock")
+    assert status_address(file) == "http://127.0.0.1:9181"
+    assert socket_path(None, file) == Path("run1/admin.sock")
 
 
-def test_a_reload_is_told_in_lines() -> None:
-    told = {"done": True, "changed": ["log.level"], "restart": ["node.name"], "problems": [], "warnings": ["a:1:1: hm"]}
-    assert reloaded_for_people(json.dumps(told)).splitlines() == [
+def test_a_reload_response_is_formatted_as_lines() -> None:
+    response = {
+        "done": True,
+        "changed": ["log.level"],
+        "restart": ["node.name"],
+        "problems": [],
+        "warnings": ["a:1:1: hm"],
+    }
+    assert format_reload(json.dumps(response)).splitlines() == [
         "changed: log.level",
-        "changed in the file, stays as it was until the node starts again: node.name",
+        "restart the node to apply: node.name",
         "a:1:1: hm",
     ]
 
 
-def test_a_refusal_has_the_lines_of_check() -> None:
-    told = {"done": False, "changed": [], "restart": [], "problems": ['a:1:1: x: not "y"'], "warnings": []}
-    assert reloaded_for_people(json.dumps(told)) == 'nothing was changed:\na:1:1: x: not "y"'
+def test_a_rejected_reload_lists_its_problems() -> None:
+    response = {"done": False, "changed": [], "restart": [], "problems": ['a:1:1: x: not "y"'], "warnings": []}
+    assert format_reload(json.dumps(response)) == 'nothing was changed:\na:1:1: x: not "y"'
 
 
-def test_another_answer_stays_as_it_is() -> None:
-    assert reloaded_for_people("Not Found") == "Not Found"
+def test_an_unknown_response_is_unchanged() -> None:
+    assert format_reload("Not Found") == "Not Found"

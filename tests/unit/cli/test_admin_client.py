@@ -1,4 +1,4 @@
-"""Commands that ask or tell a node, and what they say when there is none."""
+"""Commands that send requests to a node, and their errors when the node is unreachable."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def run(*arguments: str) -> Result:
 
 @contextmanager
 def answering(answer: Callable[[str], bytes], family: int, address: object) -> Iterator[socket.socket]:
-    """A server that answers each request by its first line."""
+    """Run a server that passes each request line to `answer` and sends the result."""
     with socket.socket(family) as server:
         server.bind(address)
         server.listen()
@@ -54,31 +54,31 @@ def reply(body: bytes, status: str = "200 OK") -> bytes:
 
 @contextmanager
 def node(answer: Callable[[str], bytes]) -> Iterator[str]:
-    """The URL of something that answers."""
+    """Run such a server on a loopback port, and yield its URL."""
     with answering(answer, socket.AF_INET, ("127.0.0.1", 0)) as server:
         yield f"http://127.0.0.1:{server.getsockname()[1]}"
 
 
-UNKNOWN = f"{'n' * 64}.example"  # a name that is too long for name services: none is asked
+UNKNOWN = f"{'n' * 64}.example"  # too long for DNS, so no lookup is sent
 
 
-def nobody() -> str:
+def unused_url() -> str:
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         return f"http://127.0.0.1:{free.getsockname()[1]}"
 
 
 def test_a_dead_node_gets_a_sentence_that_says_what_to_do() -> None:
-    url = nobody()
+    url = unused_url()
     result = run("status", "--url", url)
     assert result.exit_code == Exit.UNREACHABLE
     assert result.stderr.startswith(
-        f"wampha: no node at {url}: connection refused; start it, or name another one by --url"
+        f"wampha: cannot reach a node at {url}: connection refused; start the node, or set --url"
     )
     assert result.stdout == ""
 
 
-def test_a_node_is_asked_by_the_proxy_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_uses_the_proxy_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     asked, answers = [], [reply(b'{"nodes": 1}'), reply(b"<html>", "407 x"), reply(b"<html>", "503 x")]
 
     def answer(first: str) -> bytes:
@@ -87,22 +87,22 @@ def test_a_node_is_asked_by_the_proxy_of_the_environment(monkeypatch: pytest.Mon
 
     with node(answer) as proxy:
         monkeypatch.setenv("http_proxy", proxy)
-        assert admin_client.status_of("http://node.example.com:9180") == {"nodes": 1}
-        told = [run("status", "--url", f"http://{UNKNOWN}:9180") for _ in range(2)]
+        assert admin_client.fetch_status("http://node.example.com:9180") == {"nodes": 1}
+        results = [run("status", "--url", f"http://{UNKNOWN}:9180") for _ in range(2)]
     assert asked == [f"GET http://{host}:9180/status HTTP/1.1" for host in ("node.example.com", UNKNOWN, UNKNOWN)]
-    for each, words in zip(told, ("wants a user and a password", "gets no connection to n"), strict=True):
+    for each, words in zip(results, ("requires a user and password", "cannot connect to n"), strict=True):
         assert each.exit_code == Exit.UNREACHABLE
-        assert words in each.stderr and "; and without it: no node at" in each.stderr
+        assert words in each.stderr and "; without the proxy: cannot reach a node at" in each.stderr
 
 
-def test_a_node_to_which_the_proxy_does_not_connect_is_asked_directly(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_connects_directly_if_the_proxy_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
     with node(lambda _: reply(b'{"nodes": 1}')) as url, node(lambda _: reply(b"<html>", "403 x")) as proxy:
         monkeypatch.setenv("http_proxy", proxy)
-        assert admin_client.status_of(url.replace("127.0.0.1", "127.1")) == {"nodes": 1}
+        assert admin_client.fetch_status(url.replace("127.0.0.1", "127.1")) == {"nodes": 1}
 
 
 @pytest.mark.parametrize("url", ["ftp://x", "http://", "x", "http://x:y"])
-def test_what_is_no_url_is_a_wrong_command_line(url: str) -> None:
+def test_an_invalid_url_is_a_usage_error(url: str) -> None:
     result = run("status", "--url", url)
     assert result.exit_code == Exit.USAGE and "should be http://HOST:PORT" in result.stderr
 
@@ -117,11 +117,11 @@ def test_somebody_else_s_port_is_called_so(answer: bytes) -> None:
     assert url in result.stderr and result.stderr.count("\n") == 1
 
 
-def test_an_answer_of_another_version_gets_a_sentence_and_no_traceback() -> None:
+def test_an_unknown_response_format_gives_a_message() -> None:
     with node(lambda _: reply(b'{"nodes": [{"name": 5, "links": []}], "node": "a"}')) as url:
         result = run("status", "--url", url)
     assert result.exit_code == Exit.FAILED
-    assert "in a form that this version does not know" in result.stderr
+    assert "this version cannot read the node's response" in result.stderr
 
 
 def test_an_answer_that_is_too_long_is_not_one_of_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -130,11 +130,11 @@ def test_an_answer_that_is_too_long_is_not_one_of_a_node(monkeypatch: pytest.Mon
         assert run("status", "--url", url, "--json").exit_code == Exit.UNREACHABLE
 
 
-def test_a_node_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(admin_client, "ANSWER_S", 0.1)
+def test_an_unresponsive_node_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(admin_client, "TIMEOUT_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         result = run("status", "--url", f"http://127.0.0.1:{silent.getsockname()[1]}")
-    assert result.exit_code == Exit.TIMEOUT and "answers within 0.1 s" in result.stderr
+    assert result.exit_code == Exit.TIMEOUT and "no response within 0.1 s" in result.stderr
 
 
 @pytest.mark.parametrize("command", [["drain"], ["reload"], ["log-level", "debug"]])
@@ -144,7 +144,7 @@ def test_no_socket_gets_a_sentence_that_says_where_it_would_be(tmp_path: Path, c
     assert "no such file" in result.stderr and "node.run_dir" in result.stderr
 
 
-def test_what_a_node_is_told_is_a_post_and_its_answer_is_passed_on(tmp_path: Path) -> None:
+def test_admin_commands_post_and_print_the_response(tmp_path: Path) -> None:
     asked: list[str] = []
 
     def answer(line: str) -> bytes:
@@ -162,7 +162,7 @@ def test_what_a_node_is_told_is_a_post_and_its_answer_is_passed_on(tmp_path: Pat
 
 
 @pytest.mark.parametrize("content", ["realms: []\n", "node: {run_dir: 5}\n", "- 1\n"])
-def test_a_configuration_without_a_run_dir_gets_a_sentence(tmp_path: Path, content: str) -> None:
+def test_a_configuration_without_run_dir_is_an_error(tmp_path: Path, content: str) -> None:
     (tmp_path / "config.yaml").write_text(content)
     result = run("drain", "-c", str(tmp_path / "config.yaml"))
     assert result.exit_code == Exit.FAILED and "node.run_dir is not set" in result.stderr
@@ -177,9 +177,7 @@ def test_a_relative_run_dir_is_found_beside_the_configuration(tmp_path: Path, mo
         assert run("reload", "-c", "../config.yaml").exit_code == Exit.DONE
 
 
-def test_who_waits_for_a_drained_node_sees_how_many_sessions_have_gone(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_drain_wait_shows_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     left = iter([4, 3, 3, 1])
     asked = []
 
@@ -190,13 +188,13 @@ def test_who_waits_for_a_drained_node_sees_how_many_sessions_have_gone(
         nodes = [{"name": "b", "sessions": 70}, {"name": "a", "sessions": next(left)}]
         return reply(msgspec.json.encode({"node": "a", "nodes": nodes}))
 
-    shown = io.StringIO()
-    monkeypatch.setattr(shown, "isatty", lambda: True)
-    monkeypatch.setattr(sys, "stderr", shown)
+    terminal = io.StringIO()
+    monkeypatch.setattr(terminal, "isatty", lambda: True)
+    monkeypatch.setattr(sys, "stderr", terminal)
     listens = iter([True, True, True, False])
     monkeypatch.setattr(admin, "_listens", lambda path: next(listens))
     path = tmp_path / "admin.sock"
     with answering(answer, socket.AF_UNIX, str(path)):
         main(["drain", "--wait", "--socket", str(path)], standalone_mode=False)
     assert asked == ["/status", "/drain", "/status", "/status", "/status"]
-    assert "It stops." in shown.getvalue() and " 25%" in shown.getvalue() and "100%" in shown.getvalue()
+    assert "It stops." in terminal.getvalue() and " 25%" in terminal.getvalue() and "100%" in terminal.getvalue()

@@ -1,4 +1,4 @@
-"""The client's side of each method, held against the router's."""
+"""The client side of each authentication method, tested against the router's side."""
 
 from __future__ import annotations
 
@@ -14,41 +14,41 @@ from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 from wampha.auth.scram import Scram, Verifier
 from wampha.auth.steps import Authenticate, LoginRequest, RandomSource
-from wampha.cli.authentication import Proof, ProofError
+from wampha.cli.authentication import Login, LoginError
 from wampha.cli.target import Credentials
 
 KEY = Ed25519PrivateKey.from_private_bytes(b"1" * 32)
 SALT = base64.b64encode(b"0123456789abcdef").decode()
 
 
-def test_who_is_anonymous_offers_nothing_but_a_name() -> None:
-    assert Proof(Credentials("anonymous")).offer() == {}
-    assert Proof(Credentials("anonymous", "joe")).offer() == {"authid": "joe"}
+def test_an_anonymous_client_offers_only_its_authid() -> None:
+    assert Login(Credentials("anonymous")).offer() == {}
+    assert Login(Credentials("anonymous", "joe")).offer() == {"authid": "joe"}
 
 
-def test_a_ticket_is_said() -> None:
-    assert Proof(Credentials("ticket", "joe", ticket="t")).answer("ticket", {}) == ("t", {})
+def test_a_ticket_is_sent_unchanged() -> None:
+    assert Login(Credentials("ticket", "joe", ticket="t")).answer("ticket", {}) == ("t", {})
 
 
-def test_a_challenge_is_signed_by_the_secret_or_what_is_derived_from_it() -> None:
-    proof = Proof(Credentials("wampcra", "joe", secret="password"))
-    plain, _ = proof.answer("wampcra", {"challenge": "c"})
+def test_wampcra_signs_with_the_plain_or_derived_secret() -> None:
+    login = Login(Credentials("wampcra", "joe", secret="password"))
+    plain, _ = login.answer("wampcra", {"challenge": "c"})
     assert plain == base64.b64encode(hmac.digest(b"password", b"c", "sha256")).decode()
-    salted, _ = proof.answer("wampcra", {"challenge": "c", "salt": "s", "iterations": 10, "keylen": 16})
+    salted, _ = login.answer("wampcra", {"challenge": "c", "salt": "s", "iterations": 10, "keylen": 16})
     key = base64.b64encode(hashlib.pbkdf2_hmac("sha256", b"password", b"s", 10, 16))
     assert salted == base64.b64encode(hmac.digest(key, b"c", "sha256")).decode()
 
 
 def test_a_challenge_is_signed_by_the_key() -> None:
-    proof = Proof(Credentials("cryptosign", key=b"1" * 32))
-    assert proof.offer()["authextra"]["pubkey"] == KEY.public_key().public_bytes_raw().hex()
-    signed, _ = proof.answer("cryptosign", {"challenge": "ab" * 32})
+    login = Login(Credentials("cryptosign", key=b"1" * 32))
+    assert login.offer()["authextra"]["pubkey"] == KEY.public_key().public_bytes_raw().hex()
+    signed, _ = login.answer("cryptosign", {"challenge": "ab" * 32})
     KEY.public_key().verify(bytes.fromhex(signed[:128]), b"\xab" * 32)
     assert signed[128:] == "ab" * 32
 
 
 class Known:
-    """Knows one user."""
+    """A principal source with a single user."""
 
     provider = "static"
 
@@ -67,7 +67,7 @@ class Known:
 @pytest.mark.parametrize("kdf", ["pbkdf2", "argon2id-13"])
 @pytest.mark.parametrize("name", ["joe", "jo=e,"])
 def test_both_sides_of_scram_prove_that_they_know_the_password(kdf: str, name: str, older: bool) -> None:
-    """`older`: the router is one that knows Autobahn's word for argon2id only."""
+    """With `older`, the router uses Autobahn's name for Argon2id."""
     salt = base64.b64decode(SALT)
     if kdf == "pbkdf2":
         salted = hashlib.pbkdf2_hmac("sha256", b"pencil", salt, 4)
@@ -76,23 +76,23 @@ def test_both_sides_of_scram_prove_that_they_know_the_password(kdf: str, name: s
     client, server = hmac.digest(salted, b"Client Key", "sha256"), hmac.digest(salted, b"Server Key", "sha256")
     memory = None if kdf == "pbkdf2" else 64
     verifier = Verifier("role", kdf, SALT, 4, hashlib.sha256(client).digest(), server, memory=memory)
-    proof = Proof(Credentials("wamp-scram", name, secret="pencil"))
-    claim = LoginRequest(realm="realm1", authid=name, extra=proof.offer()["authextra"], session=1, peer="somewhere")
+    login = Login(Credentials("wamp-scram", name, secret="pencil"))
+    claim = LoginRequest(realm="realm1", authid=name, extra=login.offer()["authextra"], session=1, peer="somewhere")
     steps = Scram(Known(verifier), "wamp-scram").steps(claim, RandomSource(lambda length: b"n" * length, str))
     challenge = next(steps)
-    signature, extra = proof.answer("wamp-scram", {**challenge.extra, **({"kdf": kdf} if older else {})})
+    signature, extra = login.answer("wamp-scram", {**challenge.extra, **({"kdf": kdf} if older else {})})
     with pytest.raises(StopIteration) as ended:
         steps.send(Authenticate(signature, extra))
-    proof.check(ended.value.value.authextra)
-    with pytest.raises(ProofError, match="somebody else"):
-        proof.check({"scram_server_signature": "AAAA"})
-    with pytest.raises(ProofError, match="somebody else"):
-        proof.check(None)
+    login.check(ended.value.value.authextra)
+    with pytest.raises(LoginError, match="impostor"):
+        login.check({"scram_server_signature": "AAAA"})
+    with pytest.raises(LoginError, match="impostor"):
+        login.check(None)
 
 
-def test_a_router_that_skips_the_proofs_of_scram_is_not_trusted() -> None:
-    with pytest.raises(ProofError, match="somebody else"):
-        Proof(Credentials("wamp-scram", "joe", secret="pencil")).check({})
+def test_a_router_that_skips_the_scram_challenge_is_rejected() -> None:
+    with pytest.raises(LoginError, match="impostor"):
+        Login(Credentials("wamp-scram", "joe", secret="pencil")).check({})
 
 
 @pytest.mark.parametrize(
@@ -109,12 +109,12 @@ def test_a_router_that_skips_the_proofs_of_scram_is_not_trusted() -> None:
 def test_a_challenge_that_makes_no_sense_or_costs_too_much_is_not_answered(
     credentials: Credentials, method: str, extra: dict[str, Any]
 ) -> None:
-    with pytest.raises(ProofError):
-        Proof(credentials).answer(method, extra)
+    with pytest.raises(LoginError):
+        Login(credentials).answer(method, extra)
 
 
 def test_a_huge_cost_in_memory_is_refused() -> None:
-    proof = Proof(Credentials("wamp-scram", "joe", secret="s"), nonce="n")
+    login = Login(Credentials("wamp-scram", "joe", secret="s"), nonce="n")
     extra = {"nonce": "nn", "salt": SALT, "iterations": 1, "kdf": "argon2id-13", "memory": 2**40}
-    with pytest.raises(ProofError, match="is not from 1"):
-        proof.answer("wamp-scram", extra)
+    with pytest.raises(LoginError, match="is not between 1"):
+        login.answer("wamp-scram", extra)

@@ -1,4 +1,4 @@
-"""Which proxy a command asks, by the variables of its environment."""
+"""Choosing a proxy from environment variables."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from wampha.cli.forward_proxy import ProxyFailed, proxy_for
 
 
 @pytest.fixture(autouse=True)
-def _no_others(monkeypatch: pytest.MonkeyPatch) -> None:
+def _clear_proxy_variables(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in list(os.environ):
         if name.lower().endswith("_proxy"):
             monkeypatch.delenv(name)
@@ -59,7 +59,7 @@ def test_each_scheme_has_its_variables(
         ("2001:db8::1", "[2001:db8::1]", True),
     ],
 )
-def test_this_machine_and_what_no_proxy_names_is_reached_without(
+def test_loopback_and_no_proxy_hosts_bypass_the_proxy(
     monkeypatch: pytest.MonkeyPatch, host: str, exceptions: str, direct: bool
 ) -> None:
     monkeypatch.setenv("HTTPS_PROXY", "http://a:1")
@@ -75,7 +75,9 @@ def test_this_machine_and_what_no_proxy_names_is_reached_without(
         ("http://joe:geheim@a:b", "be"),
     ],
 )
-def test_a_wrong_variable_is_told_without_its_password(monkeypatch: pytest.MonkeyPatch, value: str, words: str) -> None:
+def test_an_invalid_variable_is_reported_without_its_password(
+    monkeypatch: pytest.MonkeyPatch, value: str, words: str
+) -> None:
     monkeypatch.setenv("HTTPS_PROXY", value)
     with pytest.raises(ProxyFailed, match=f"HTTPS_PROXY .*{re.escape(words)}") as failed:
         proxy_for("wss", "router.example.com", 443)

@@ -1,4 +1,4 @@
-"""What `wampha hash` prints is taken by the configuration, and lets in who knows the password."""
+"""The output of `wampha hash` is valid configuration, and admits a client that knows the password."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.commands import WAMPHA
 from tests.unit.auth.steps import Talk, chance, claim
 from wampha.auth.listener_methods import listener_auth
 from wampha.cli import main
-from wampha.cli.authentication import Proof
+from wampha.cli.authentication import Login
 from wampha.cli.target import Credentials
 from wampha.config.authentication import Auth
 from wampha.errors import SessionRefused
@@ -26,19 +26,19 @@ from wampha.errors import SessionRefused
 PASSWORD: Final = "geheim"
 Client = tuple[
     Mapping[str, Any], Callable[[Mapping[str, Any]], tuple[str, Mapping[str, Any]]]
-]  # HELLO's extra; a proof
+]  # HELLO's authextra, and a function that answers the challenge
 LISTED: Final = {"ticket": "principals", "wampcra": "users", "scram": "principals"}
 
 
 def printed(method: str, *more: str) -> Auth:
-    """A listener that lets joe in by what the command prints for the password."""
+    """Return auth settings for joe, built from the output of `wampha hash`."""
     done = CliRunner().invoke(main, ["hash", "--method", method, *more], input=PASSWORD + "\n")
     assert done.exit_code == 0 and PASSWORD not in done.output
     return Auth.model_validate({method: {LISTED[method]: {"joe": {"role": "user", **yaml.safe_load(done.output)}}}})
 
 
 def role(auth: Auth, method: str, client: Client) -> str:
-    """What joe gets by what the client answers; raises SessionRefused."""
+    """Log in as joe and return the granted role. Raises SessionRefused."""
     extra, answer = client
     talk = Talk(listener_auth(auth, b"k" * 32).choose([method]).steps(claim(**extra), chance()))
     signature, more = answer(talk.challenge().extra)
@@ -46,26 +46,26 @@ def role(auth: Auth, method: str, client: Client) -> str:
 
 
 def ours(method: str, password: str) -> Client:
-    """The client of the command line."""
-    proof = Proof(Credentials(method, "joe", ticket=password, secret=password))
-    return proof.offer()["authextra"] or {}, lambda extra: proof.answer(method, extra)
+    """Return the command line's own client."""
+    login = Login(Credentials(method, "joe", ticket=password, secret=password))
+    return login.offer()["authextra"] or {}, lambda extra: login.answer(method, extra)
 
 
 def autobahn(password: str) -> Client:
-    """Autobahn|Python."""
+    """Return an Autobahn|Python client."""
     scram = AuthScram(authid="joe", password=password)
     return scram.authextra, lambda extra: (scram.on_challenge(None, Challenge("scram", extra)).decode(), {})
 
 
 @pytest.mark.parametrize(("method", "asked"), [("ticket", "ticket"), ("wampcra", "wampcra"), ("scram", "wamp-scram")])
-def test_who_knows_the_password_is_let_in_by_what_is_printed(method: str, asked: str) -> None:
+def test_the_hash_admits_only_the_right_password(method: str, asked: str) -> None:
     auth = printed(method)
     assert role(auth, asked, ours(asked, PASSWORD)) == "user"
     with pytest.raises(SessionRefused):
         role(auth, asked, ours(asked, "another"))
 
 
-def test_autobahn_calculates_scram_otherwise() -> None:
+def test_autobahn_clients_need_the_autobahn_option() -> None:
     auth = printed("scram", "--autobahn")
     assert role(auth, "scram", autobahn(PASSWORD)) == "user"
     with pytest.raises(SessionRefused):
@@ -74,17 +74,17 @@ def test_autobahn_calculates_scram_otherwise() -> None:
         role(printed("scram"), "scram", autobahn(PASSWORD))
 
 
-def test_what_is_printed_is_understood_by_nodes_of_the_first_release() -> None:
+def test_the_kdf_name_works_with_the_first_release() -> None:
     done = CliRunner().invoke(main, ["hash", "--method", "scram"], input=PASSWORD + "\n")
     assert "kdf: argon2id-13\n" in done.output
 
 
-def test_which_is_nothing_for_other_methods() -> None:
+def test_the_autobahn_option_requires_scram() -> None:
     done = CliRunner().invoke(main, ["hash", "--autobahn"], input=PASSWORD + "\n")
     assert done.exit_code == 2 and "--method scram" in done.stderr
 
 
-def test_a_ticket_s_hash_is_printed() -> None:
+def test_the_default_output_is_a_ticket_hash() -> None:
     done = CliRunner().invoke(main, ["hash"], input="geheim\n")
     assert done.exit_code == 0
     assert done.output.startswith("ticket_hash: $argon2id$v=19$m=19456,t=2,p=1$") and done.output.count("\n") == 1
@@ -98,7 +98,7 @@ def test_at_a_terminal_a_ticket_is_asked_for_twice() -> None:
         assert command.stdout is not None and command.stderr is not None
         for prompt in (b"password: ", b"confirmation: "):
             asked = b""
-            while not asked.endswith(prompt):  # what is typed before is thrown away
+            while not asked.endswith(prompt):  # input typed before the prompt is discarded
                 asked += command.stderr.read(1) or b"(ended)" + prompt
             os.write(terminal, b"geheim\n")
         printed = command.stdout.read()
@@ -108,11 +108,11 @@ def test_at_a_terminal_a_ticket_is_asked_for_twice() -> None:
 
 
 @pytest.mark.parametrize(("options", "given"), [((), b"caf\xe9\n"), (("--ticket", "caf\udce9"), b"")])
-def test_a_ticket_that_is_no_text_is_refused(options: tuple[str, ...], given: bytes) -> None:
+def test_a_ticket_must_be_utf8(options: tuple[str, ...], given: bytes) -> None:
     done = CliRunner().invoke(main, ["hash", *options], input=given)
     assert done.exit_code == 2 and "the ticket is not UTF-8" in done.stderr
 
 
-def test_no_ticket_is_no_hash() -> None:
+def test_an_empty_ticket_is_a_usage_error() -> None:
     done = CliRunner().invoke(main, ["hash"], input="\n")
     assert done.exit_code == 2 and "no ticket on standard input" in done.stderr

@@ -1,4 +1,4 @@
-"""Standard input by lines, as it comes out of a pipe."""
+"""Reading standard input from a pipe, line by line."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from wampha.cli.lines import Lines
 
 
 class Pipe:
-    """A reactor without one: what comes from the thread is called by who waits for a line."""
+    """A pipe and a fake reactor. `next` runs the reader thread's callbacks until a line is ready."""
 
     def __init__(self, file: int | None = None) -> None:
         self.read, self.write = os.pipe() if file is None else (file, -1)
@@ -28,15 +28,15 @@ class Pipe:
         self._calls.put((call, args))
 
     def next(self) -> str | None:
-        told: list[Any] = []
+        results: list[Any] = []
         waiting = defer.ensureDeferred(self.lines.next())
-        waiting.addBoth(told.append)
-        while not told:
+        waiting.addBoth(results.append)
+        while not results:
             call, args = self._calls.get(timeout=10)
             call(*args)
-        if isinstance(told[0], str | None):
-            return told[0]
-        raise told[0].value
+        if isinstance(results[0], str | None):
+            return results[0]
+        raise results[0].value
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def pipe() -> Iterator[Pipe]:
     os.close(made.read)
 
 
-def test_a_line_is_there_when_its_end_has_come(pipe: Pipe) -> None:
+def test_a_line_is_returned_once_it_is_complete(pipe: Pipe) -> None:
     os.write(pipe.write, b"one\ntw")
     assert pipe.next() == "one"
     os.write(pipe.write, b"o\r\n\nlast")
@@ -54,16 +54,16 @@ def test_a_line_is_there_when_its_end_has_come(pipe: Pipe) -> None:
     assert [pipe.next() for _ in range(5)] == ["two", "", "last", None, None]
 
 
-def test_what_is_no_text_is_refused(pipe: Pipe) -> None:
+def test_input_must_be_utf8(pipe: Pipe) -> None:
     os.write(pipe.write, b"\xff\n")
     os.close(pipe.write)
     with pytest.raises(CommandFailed, match="not UTF-8"):
         pipe.next()
 
 
-def test_what_cannot_be_read_ends_with_a_sentence(tmp_path: Path) -> None:
+def test_a_read_error_fails_the_command(tmp_path: Path) -> None:
     folder = os.open(tmp_path, os.O_RDONLY)
-    with pytest.raises(CommandFailed, match="standard input cannot be read: Is a directory"):
+    with pytest.raises(CommandFailed, match="cannot read standard input: Is a directory"):
         Pipe(folder).next()
     os.close(folder)
 

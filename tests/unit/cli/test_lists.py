@@ -1,4 +1,4 @@
-"""What `wampha sessions`, `topics` and `procedures` print of what a node answers."""
+"""The output of `wampha sessions`, `topics` and `procedures`, and the argument of `wampha kill`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from wampha.cli import lists
+from wampha.cli import lists, main
 from wampha.cli.table import cells, table
 
 SESSION = {
@@ -24,14 +24,14 @@ SESSION = {
 
 
 def run(monkeypatch: pytest.MonkeyPatch, answer: dict[str, Any], *arguments: str) -> tuple[Result, str]:
-    """The command's end, and what it has asked."""
+    """Run a list command against a fake node. Return its result and its request."""
     asked: list[str] = []
 
-    def listed(path: Path, request: str) -> dict[str, Any]:
+    def fetch_list(path: Path, request: str) -> dict[str, Any]:
         asked.append(request)
         return answer
 
-    monkeypatch.setattr(lists, "listed", listed)
+    monkeypatch.setattr(lists, "fetch_list", fetch_list)
     command, *rest = arguments
     done = CliRunner().invoke(lists.COMMANDS[command], rest)
     return done, asked[0]
@@ -50,10 +50,10 @@ def test_sessions_have_a_line_each(monkeypatch: pytest.MonkeyPatch) -> None:
     assert head.split() == ["SESSION", "AUTHID", "ROLE", "REALM", "FROM", "SINCE", "WAITS", "NODE"]
     assert alice.split() == ["7", "alice", "user", "realm1", "192.0.2.1:5", "2", "min", "2", "KiB", "b"]
     assert other.split() == ["7", "\\u001b[2J<script>", "user", "realm1", "(away)", "?", "?", "b"]
-    assert "There are 4998 more" in done.stderr and "what only c can tell is missing" in done.stderr
+    assert "4998 more not shown" in done.stderr and "no response from c." in done.stderr
 
 
-def test_topics_and_procedures_name_who_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_topics_and_procedures_list_their_sessions(monkeypatch: pytest.MonkeyPatch) -> None:
     who = [{"session": 7, "authid": "alice", "node": "a"}, {"session": 8, "authid": "", "node": "b"}]
     row = {"uri": "com.example", "match": "exact", "realm": "realm1", "policy": "first", "count": 5}
     done, _ = run(monkeypatch, {"topics": [{**row, "subscribers": who}], "count": 1, "missing": []}, "topics")
@@ -64,16 +64,21 @@ def test_topics_and_procedures_name_who_is_there(monkeypatch: pytest.MonkeyPatch
     assert done.stderr == ""
 
 
-def test_none_are_none_and_json_is_what_the_node_says(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_empty_outdated_json_and_unknown_responses(monkeypatch: pytest.MonkeyPatch) -> None:
     answer: dict[str, Any] = {"topics": [], "count": 0, "missing": []}
     done, _ = run(monkeypatch, answer, "topics")
-    assert (done.stdout, done.stderr) == ("", "There are no such topics.\n")
+    assert (done.stdout, done.stderr) == ("", "No topics found.\n")
     done, _ = run(monkeypatch, {**answer, "apart": True}, "topics")
     assert "This node has no contact with the cluster" in done.stderr
     done, _ = run(monkeypatch, answer, "topics", "--json")
     assert done.stdout == '{"topics": [], "count": 0, "missing": []}\n'
     done, _ = run(monkeypatch, {"topics": [{}], "count": 1, "missing": []}, "topics")
-    assert done.exit_code == 1 and "--json shows it as it is" in done.stderr
+    assert done.exit_code == 1 and "use --json to see it" in done.stderr
+
+
+def test_kill_with_a_name_explains_how_to_find_the_session_id() -> None:
+    done = CliRunner().invoke(main, ["kill", "door-7"])
+    assert done.exit_code == 2 and "'door-7' is not a valid session ID; `wampha sessions AUTHID`" in done.stderr
 
 
 def test_a_table_fits_the_terminal_in_any_script() -> None:
@@ -86,6 +91,6 @@ def test_a_table_fits_the_terminal_in_any_script() -> None:
     assert lines[1].endswith("x") and "…" in lines[1]
 
 
-def test_what_one_copies_is_whole_on_a_narrow_terminal() -> None:
+def test_the_first_column_is_never_truncated() -> None:
     _, row = table(("SESSION", "AUTHID", "NODE"), [["8223569416494977", "a" * 40, "b"]], 40)
     assert row.split() == ["8223569416494977", "a" * 15 + "…", "b"] and cells(row) <= 40

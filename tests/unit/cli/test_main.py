@@ -29,7 +29,7 @@ def run(*arguments: str, **environment: str) -> Result:
 @pytest.mark.parametrize(
     ("file", "words"),
     [
-        ("single.yaml", "OK, node wampha on its own; realms: realm1; listeners: tcp:8080:interface=127.0.0.1"),
+        ("single.yaml", "OK, standalone node wampha; realms: realm1; listeners: tcp:8080:interface=127.0.0.1"),
         ("node-1.yaml", "OK, node node-1, voter 2 of 3 in cluster demo;"),
     ],
 )
@@ -43,7 +43,7 @@ def test_a_good_file_gives_one_line_and_exit_status_0(file: str, words: str) -> 
 def test_the_file_may_be_named_without_an_option(tmp_path: Path) -> None:
     file = str(CONFIG / "single.yaml")
     assert run("check", file).output == run("check", "-c", file).output
-    assert "two files are given" in run("check", file, "-c", "other.yaml").output
+    assert "give only one configuration file" in run("check", file, "-c", "other.yaml").output
     assert "as in: wampha check config.yaml" in run("check").output
 
 
@@ -52,17 +52,17 @@ def test_the_file_may_be_a_pipe() -> None:
     with open(reader), open(writer, "wb") as pipe:
         pipe.write((CONFIG / "single.yaml").read_bytes())
         pipe.close()
-        assert "OK, node wampha on its own" in run("check", f"/dev/fd/{reader}").output
+        assert "OK, standalone node wampha" in run("check", f"/dev/fd/{reader}").output
 
 
-def test_help_and_version_are_words_too() -> None:
+def test_help_and_version_also_work_as_commands() -> None:
     assert run("help").output == run("--help").output
     assert run("help", "pub").output == run("pub", "--help").output
     assert run("version").output == run("--version").output
     assert "Did you mean 'sub'?" in run("subscribe", "com.example.x").output
 
 
-def test_as_a_link_of_that_name_it_is_the_command_that_programs_for_crossbar_start(tmp_path: Path) -> None:
+def test_a_link_named_crossbar_accepts_crossbar_commands(tmp_path: Path) -> None:
     def crossbar(*arguments: str) -> Result:
         return CliRunner().invoke(main, arguments, prog_name="crossbar")
 
@@ -71,7 +71,10 @@ def test_as_a_link_of_that_name_it_is_the_command_that_programs_for_crossbar_sta
     assert crossbar("status", *node).output == "Status is STOPPED\n"
     assert crossbar("status", *node, "--assert=running").exit_code == Exit.FAILED
     assert crossbar("start", "--help").output.startswith("Usage: crossbar start ")
-    for options in (("--logformat=nocolor",), ("--logformat", "color")):  # no configuration: it gets no further
+    for options in (
+        ("--logformat=nocolor",),
+        ("--logformat", "color"),
+    ):  # it then fails because there is no configuration
         for given in (("start", *node, *options), ("--reactor", "select", "start", *node, *options)):
             assert crossbar(*given).exit_code == Exit.FAILED
     for unknown in ((), ("init",), ("--help",), ("init", "start")):
@@ -79,7 +82,7 @@ def test_as_a_link_of_that_name_it_is_the_command_that_programs_for_crossbar_sta
         assert (result.exit_code, "start, stop, status" in result.stderr) == (Exit.USAGE, True)
 
 
-def test_an_observer_is_called_so(tmp_path: Path) -> None:
+def test_check_identifies_an_observer(tmp_path: Path) -> None:
     text = (CONFIG / "node-0.yaml").read_text().replace("name: node-0\n", "name: node-3\n")
     text = text.replace("advertise: 127.0.0.1:8071", "advertise: 127.0.0.1:8074")
     (tmp_path / "config.yaml").write_text(text)
@@ -113,7 +116,7 @@ def test_warnings_are_printed_and_are_no_failure(tmp_path: Path) -> None:
     assert ok.startswith(f"{path}: OK, ")
 
 
-def test_a_missing_file_gives_a_sentence_and_exit_status_1(tmp_path: Path) -> None:
+def test_a_missing_file_gives_a_message_and_exit_status_1(tmp_path: Path) -> None:
     result = run("check", "-c", str(tmp_path / "none.yaml"))
     assert result.exit_code == 1
     assert "cannot be read: No such file or directory" in result.stdout
@@ -155,21 +158,22 @@ def test_each_command_is_in_the_overview_and_teaches_by_example(name: str) -> No
     assert re.search(rf"^    .*wampha {name}\b", described.output, re.M), "no example"
 
 
-def test_an_unknown_command_is_a_wrong_command_line() -> None:
+def test_an_unknown_command_is_a_usage_error() -> None:
     result = run("publish")
     assert result.exit_code == 2
     assert "No such command 'publish'" in result.output
 
 
-def test_who_begins_as_with_crossbar_is_told_what_takes_its_place() -> None:
+def test_crossbar_init_suggests_wampha_run() -> None:
     result = run("init", "--template", "hello:python")
     assert (
-        result.exit_code == 2 and "No such command 'init': `wampha run` is a node that needs no files" in result.output
+        result.exit_code == 2
+        and "No such command 'init': `wampha run` starts a node without any files" in result.output
     )
 
 
 @pytest.mark.parametrize(("mistyped", "meant"), [("subb", "sub"), ("staus", "status")])
-def test_who_mistypes_a_command_is_told_what_was_meant(mistyped: str, meant: str) -> None:
+def test_a_mistyped_command_gets_a_suggestion(mistyped: str, meant: str) -> None:
     result = run(mistyped)
     assert result.exit_code == 2 and f"Did you mean '{meant}'?" in result.stderr
 
@@ -179,14 +183,14 @@ def test_ctrl_c_at_any_time_has_its_exit_status(monkeypatch: pytest.MonkeyPatch,
     def interrupted() -> str:
         raise how
 
-    monkeypatch.setattr(hash, "_asked", interrupted)
+    monkeypatch.setattr(hash, "_read_secret", interrupted)
     assert run("hash").exit_code == Exit.INTERRUPTED == 130
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["schema", "keygen cluster", "completion bash"])
 @pytest.mark.parametrize(("to", "status"), [("> /dev/full", 1), (">&-", 0), ("| true", None)])
-def test_what_cannot_be_printed_is_no_traceback(command: str, to: str, status: int | None) -> None:
+def test_an_output_error_gives_no_traceback(command: str, to: str, status: int | None) -> None:
     done = subprocess.run(
         ["/bin/sh", "-c", f"{sys.executable} -m wampha {command} {to}"], capture_output=True, text=True, check=False
     )
@@ -194,7 +198,7 @@ def test_what_cannot_be_printed_is_no_traceback(command: str, to: str, status: i
     assert "Traceback" not in done.stderr and done.stderr.count("\n") == (status == 1)
 
 
-def test_help_imports_nothing_that_takes_long() -> None:
+def test_help_avoids_slow_imports() -> None:
     heavy = ("twisted", "autobahn", "pydantic", "yaml", "cryptography", "wampha.config", "wampha.auth")
     script = (
         "import sys\nfrom wampha.cli import main\n"
@@ -215,7 +219,7 @@ def test_help_imports_nothing_that_takes_long() -> None:
         (("wampha", "keygen", "cl"), ["cluster"]),
     ],
 )
-def test_bash_itself_completes_what_is_typed(typed: tuple[str, ...], offered: list[str]) -> None:
+def test_completion_works_in_bash(typed: tuple[str, ...], offered: list[str]) -> None:
     words = " ".join(f"'{word}'" for word in typed)
     script = f"""
         set -eu
@@ -248,7 +252,7 @@ def test_commands_and_options_are_completed() -> None:
     assert completed("wampha sub --ma", 2) == ["--match"]
 
 
-def test_a_key_pair_fits_together_and_its_file_is_its_owner_s(tmp_path: Path) -> None:
+def test_keygen_writes_a_private_file_and_prints_the_matching_public_key(tmp_path: Path) -> None:
     result = run("keygen", "cryptosign", str(tmp_path / "key"))
     assert result.exit_code == 0
     private = bytes.fromhex((tmp_path / "key").read_text())
@@ -256,12 +260,12 @@ def test_a_key_pair_fits_together_and_its_file_is_its_owner_s(tmp_path: Path) ->
     assert result.output == public + "\n"
     assert stat.S_IMODE((tmp_path / "key").stat().st_mode) == 0o600
     again = run("keygen", "cryptosign", str(tmp_path / "key"))
-    assert again.exit_code == 1 and "is there already" in again.stderr
-    assert again.stdout == ""  # a script must not take the public key of nothing
+    assert again.exit_code == 1 and "already exists" in again.stderr
+    assert again.stdout == ""  # a script must not get the public key of an unsaved private key
     assert bytes.fromhex((tmp_path / "key").read_text()) == private
 
 
-def test_without_a_file_what_is_made_is_printed(tmp_path: Path) -> None:
+def test_keygen_without_a_file_prints_the_secret(tmp_path: Path) -> None:
     lines = run("keygen", "cryptosign").output.splitlines()
     assert [line.split(": ")[0] for line in lines] == ["private", "public"]
     assert len(bytes.fromhex(run("keygen", "cluster").output)) == 32
@@ -271,13 +275,13 @@ def test_without_a_file_what_is_made_is_printed(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("folder", "name", "status", "words"),
     [
-        ("tls", "a/b", 2, '"a/b" cannot be the name of a file'),
-        ("tls", "..", 2, '".." cannot be the name of a file'),
-        ("file", "node-0", 1, "file is there already"),
-        ("file/tls", "node-0", 1, "file/tls cannot be used: Not a directory"),
+        ("tls", "a/b", 2, '"a/b" is not a valid name'),
+        ("tls", "..", 2, '".." is not a valid name'),
+        ("file", "node-0", 1, "file already exists"),
+        ("file/tls", "node-0", 1, "file/tls: Not a directory"),
     ],
 )
-def test_certificates_that_cannot_be_written_get_a_sentence(
+def test_certs_reports_invalid_names_and_write_errors(
     tmp_path: Path, folder: str, name: str, status: int, words: str
 ) -> None:
     (tmp_path / "file").touch()

@@ -1,4 +1,4 @@
-"""`wampha may`: the answer, the line that gives it, and the exit status."""
+"""`wampha may`: its answer, the deciding line, and its exit status."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
-def asked(file: Path, *arguments: str) -> tuple[int, list[str]]:
+def may(file: Path, *arguments: str) -> tuple[int, list[str]]:
     result = CliRunner().invoke(main, ["may", *arguments, "-c", str(file)])
     return result.exit_code, result.output.replace(f"{file}:", "").splitlines()
 
@@ -57,7 +57,7 @@ def asked(file: Path, *arguments: str) -> tuple[int, list[str]]:
             [
                 "yes: guest may call com.x in realm shop",
                 '  6: "*" allows it',
-                "  callees are told who does it",
+                "  callees see the caller's identity",
                 "  trustlevel 3",
             ],
         ),
@@ -77,7 +77,7 @@ def asked(file: Path, *arguments: str) -> tuple[int, list[str]]:
             [
                 "no: guest may not subscribe to com.* in realm shop",
                 '  7: "com.*.admin" refuses it',
-                "  and that holds for some of these names",
+                "  this applies to some of the URIs that match the pattern",
             ],
         ),
         (
@@ -90,7 +90,7 @@ def asked(file: Path, *arguments: str) -> tuple[int, list[str]]:
             1,
             [
                 "no: guest may not register wamp.x in realm shop",
-                "  names that begin with wamp. or wampha. are the router's",
+                "  URIs that start with wamp. or wampha. are reserved for the router",
             ],
         ),
         (
@@ -110,22 +110,20 @@ def asked(file: Path, *arguments: str) -> tuple[int, list[str]]:
         ),
     ],
 )
-def test_it_says_whether_the_role_may_and_by_which_line(
-    file: Path, question: str, status: int, answer: list[str]
-) -> None:
+def test_the_answer_names_the_deciding_line(file: Path, question: str, status: int, answer: list[str]) -> None:
     question = question if "--realm" in question else f"{question} --realm shop"
-    assert asked(file, *question.split()) == (status, answer)
+    assert may(file, *question.split()) == (status, answer)
 
 
-def test_a_pattern_may_be_subscribed_to_without_a_part_of_it(file: Path) -> None:
+def test_a_filtered_pattern_subscription_is_allowed(file: Path) -> None:
     file.write_text(FILE.replace("- name: shop\n", "- name: shop\n    pattern_subscriptions: filtered\n"))
-    assert asked(file, "guest", "subscribe", "com.*", "--realm", "shop") == (
+    assert may(file, "guest", "subscribe", "com.*", "--realm", "shop") == (
         0,
         [
             "yes: guest may subscribe to com.* in realm shop",
             '  7: "*" allows it',
             '  8: "com.*.admin" refuses it',
-            "  so events on some of these topics do not come",
+            "  so the router filters out events on the denied topics",
         ],
     )
 
@@ -140,49 +138,49 @@ def test_permissions_of_crossbar_are_judged_as_converted(tmp_path: Path) -> None
     router["transports"][0]["auth"] = {"anonymous": {"type": "static", "role": "guest"}}  # type: ignore[index]
     path = tmp_path / "config.json"
     path.write_text(json.dumps({"version": 2, "workers": [router]}))
-    assert asked(path, "guest", "call", "com.b") == (
+    assert may(path, "guest", "call", "com.b") == (
         0,
         ["yes: guest may call com.b in realm realm1", '  "*" allows it'],
     )
-    assert asked(path, "guest", "call", "com.ab") == (
+    assert may(path, "guest", "call", "com.ab") == (
         1,
         ["no: guest may not call com.ab in realm realm1", '  "com.a*" refuses it'],
     )
 
 
 def test_procedures_that_change_something_need_more_than_a_permission_for_everything(file: Path) -> None:
-    status, answer = asked(file, *["guest", "call", "wamp.registration.remove_callee", "--realm", "shop"])
+    status, answer = may(file, *["guest", "call", "wamp.registration.remove_callee", "--realm", "shop"])
     assert status == 1
-    assert "but it changes something" in answer[2]
+    assert "but this procedure changes state" in answer[2]
 
 
-def test_it_knows_the_procedures_that_change_something() -> None:
+def test_the_list_of_changing_procedures_matches_the_router() -> None:
     node = Node()
     (realm, *_) = node.router._realms.values()
     assert {name for name, each in realm.procedures._procedures.items() if each.changes} == CHANGING
 
 
 @pytest.mark.parametrize(
-    ("question", "sentence"),
+    ("question", "message"),
     [
         ("judged call x", "the authorizer com.example.authorize decides"),
         ("gest call x --realm shop", 'Did you mean "guest"?'),
-        ("nobody call x", "there are: guest, judged, tenant"),
-        ("guest call x", "say which by --realm: realm shop, realm template tenants.*"),
+        ("nobody call x", "choose from: guest, judged, tenant"),
+        ("guest call x", "choose one with --realm: realm shop, realm template tenants.*"),
         ("guest call x --realm shopp", 'Did you mean "shop"?'),
         ("guest call x --realm wamp.x", 'there is no realm "wamp.x"'),
         ("guest call a..b --realm shop", "not a valid URI"),
     ],
 )
-def test_what_the_file_does_not_say_is_neither_yes_nor_no(file: Path, question: str, sentence: str) -> None:
-    status, answer = asked(file, *question.split())
+def test_what_the_file_does_not_say_is_neither_yes_nor_no(file: Path, question: str, message: str) -> None:
+    status, answer = may(file, *question.split())
     assert status == 2
-    assert sentence in answer[0]
+    assert message in answer[0]
 
 
 def test_a_file_with_a_mistake_gives_no_answer(file: Path) -> None:
     file.write_text(FILE.replace("allow:", "alow:"))
-    status, answer = asked(file, "guest", "call", "x")
+    status, answer = may(file, "guest", "call", "x")
     assert status == 2
     assert "alow" in answer[0]
 
@@ -193,5 +191,5 @@ def test_a_reserved_authorizer_is_refused_to_a_role_with_general_access(file: Pa
       - {name: judge, permissions: [{uri: com.example.authorize, allow: {register: true}}]}
 """
     file.write_text(FILE.replace("realm_templates:\n", f"{roles}realm_templates:\n"))
-    statuses = {role: asked(file, role, "register", "com.example.authorize")[0] for role in ("all", "judged", "judge")}
+    statuses = {role: may(file, role, "register", "com.example.authorize")[0] for role in ("all", "judged", "judge")}
     assert statuses == {"all": 1, "judged": 1, "judge": 0}

@@ -1,10 +1,10 @@
-"""What is said to those who write a pattern with stars where a name is expected."""
+"""Warnings about wildcard characters in a URI."""
 
 from __future__ import annotations
 
 import pytest
 
-from wampha.cli.patterns import advise
+from wampha.cli.patterns import warn_about_wildcards
 
 
 @pytest.mark.parametrize(
@@ -20,19 +20,19 @@ from wampha.cli.patterns import advise
     ],
 )
 @pytest.mark.parametrize("match", ["exact", "prefix", "wildcard"])
-def test_a_star_gets_the_option_that_does_it(
+def test_a_wildcard_gets_a_match_suggestion(
     capsys: pytest.CaptureFixture[str], typed: str, better: str, match: str
 ) -> None:
-    advise(typed, match)
-    assert capsys.readouterr().err.rstrip("\n").endswith(f"for a pattern: {better}")
+    warn_about_wildcards(typed, match)
+    assert capsys.readouterr().err.rstrip("\n").endswith(f"for a pattern, use: {better}")
 
 
-def test_an_event_goes_to_no_pattern(capsys: pytest.CaptureFixture[str]) -> None:
-    advise("com.example.*", None)
-    assert "is taken as one name" in capsys.readouterr().err
+def test_publishing_to_a_pattern_gets_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
+    warn_about_wildcards("com.example.*", None)
+    assert "cannot publish to a pattern" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("uri", "match"), [("com.example.hello", "exact"), ("com.", "prefix"), ("a*b", "exact")])
-def test_nothing_is_said_otherwise(capsys: pytest.CaptureFixture[str], uri: str, match: str) -> None:
-    advise(uri, match)
+def test_an_ordinary_uri_gets_no_warning(capsys: pytest.CaptureFixture[str], uri: str, match: str) -> None:
+    warn_about_wildcards(uri, match)
     assert capsys.readouterr().err == ""

@@ -1,4 +1,4 @@
-"""`wampha register --exec`: what runs, what waits, what is killed."""
+"""`wampha register --exec`: running, queueing and killing shell commands."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from twisted.internet import threads
 from twisted.internet.defer import Deferred, execute
 from twisted.internet.task import Clock
 
@@ -18,10 +19,15 @@ from wampha.cli.register import CALLS_WAITING_MAX, OUTPUT_BYTES_MAX, Job, JobFai
 from wampha.cli.session import wamp
 
 
+@pytest.fixture(autouse=True)
+def _without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(threads, "deferToThread", execute)
+
+
 def run(command: str, given: Any = None) -> str:
-    """What a command prints, run at once."""
+    """Run a shell command and return its output."""
     output: list[Any] = []
-    Job(Clock(), command, given, 60.0, execute).done.addBoth(output.append)
+    Job(Clock(), command, given, 60.0).done.addBoth(output.append)
     if not isinstance(output[0], str):
         output[0].raiseException()
     return str(output[0])
@@ -33,7 +39,7 @@ def test_a_command_reads_json_and_its_output_is_the_result() -> None:
 
 
 @pytest.mark.parametrize(
-    ("command", "words"), [("exit 3", "ended with status 3"), ("kill -9 $$", "was ended by signal 9")]
+    ("command", "words"), [("exit 3", "exited with status 3"), ("kill -9 $$", "was killed by signal 9")]
 )
 def test_a_command_that_fails_gives_an_error(command: str, words: str) -> None:
     with pytest.raises(JobFailed, match=words) as failed:
@@ -48,11 +54,11 @@ def test_what_a_command_prints_is_bounded() -> None:
 
 def test_a_command_that_cannot_be_run_gives_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "gone"))
-    with pytest.raises(JobFailed, match="cannot be run: No such file or directory"):
+    with pytest.raises(JobFailed, match="cannot run the command: No such file or directory"):
         run("true")
 
 
-def test_a_command_that_is_killed_before_it_starts_never_ends_well() -> None:
+def test_a_timeout_before_the_start_still_kills_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
     later: list[Callable[[], str]] = []
 
     def in_thread(work: Callable[..., str], *arguments: Any) -> Deferred[str]:
@@ -60,9 +66,10 @@ def test_a_command_that_is_killed_before_it_starts_never_ends_well() -> None:
         return Deferred()
 
     clock = Clock()
-    Job(clock, "sleep 60", None, 5.0, in_thread)
+    monkeypatch.setattr(threads, "deferToThread", in_thread)
+    Job(clock, "sleep 60", None, 5.0)
     clock.advance(5.0)
-    with pytest.raises(JobFailed, match="did not end within 5 s") as failed:
+    with pytest.raises(JobFailed, match="did not finish within 5 s") as failed:
         later[0]()
     assert failed.value.uri == "wamp.error.timeout"
 
@@ -77,8 +84,8 @@ class FakeJob:
         self.done: Deferred[str] = Deferred()
         self.made.append(self)
 
-    def kill(self, sentence: str, uri: str = "wamp.error.runtime_error") -> None:
-        self.done.errback(JobFailed(sentence, uri))
+    def kill(self, message: str, uri: str = "wamp.error.runtime_error") -> None:
+        self.done.errback(JobFailed(message, uri))
 
 
 @pytest.fixture
@@ -86,13 +93,13 @@ def jobs(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[FakeJob]]:
     FakeJob.made = []
     monkeypatch.setattr(register, "Job", FakeJob)
     yield FakeJob.made
-    for job in FakeJob.made:  # each that ends lets another one begin
+    for job in FakeJob.made:  # finishing a job may start and append another one
         if not job.done.called:
             job.done.callback("")
 
 
 class Caller:
-    """A session that invokes a callee, and what it was sent."""
+    """A fake session that invokes the callee and records its replies."""
 
     id = 1
 
@@ -104,7 +111,7 @@ class Caller:
         self.sent.append(message)
 
     def refuse(self, message: Any) -> None:
-        """As a session does with what it cannot write."""
+        """Fail for a YIELD, as a session does if it cannot serialize the message."""
         if isinstance(message, wamp.Yield):
             raise CommandFailed(Exit.FAILED, "the message cannot be sent")
         self.sent.append(message)
@@ -119,8 +126,7 @@ class Caller:
 
 
 def callee(concurrency: int = 2, command: str | None = "command") -> _Callee:
-    target: Any = None
-    return _Callee(target, "com.example.x", command, concurrency, 60.0)
+    return _Callee("com.example.x", command, concurrency, 60.0)
 
 
 def test_an_echo_answers_at_once() -> None:
@@ -137,7 +143,7 @@ def test_a_result_that_cannot_be_written_is_an_error(jobs: list[FakeJob]) -> Non
     assert [(message.request, message.error) for message in caller.sent] == [(7, "wamp.error.runtime_error")]
 
 
-def test_commands_run_in_the_order_of_their_calls_and_no_more_at_once_than_is_said(jobs: list[FakeJob]) -> None:
+def test_commands_start_in_call_order_within_the_concurrency_limit(jobs: list[FakeJob]) -> None:
     caller = Caller(callee())
     for number in range(1, 5):
         caller.invoke(number)
@@ -158,7 +164,7 @@ def test_calls_that_wait_for_a_command_are_bounded(jobs: list[FakeJob]) -> None:
     assert (refused.request, refused.error) == (CALLS_WAITING_MAX + 2, "wamp.error.unavailable")
 
 
-def test_who_cancels_a_call_that_waits_or_runs_is_told_so(jobs: list[FakeJob]) -> None:
+def test_queued_and_running_calls_can_be_cancelled(jobs: list[FakeJob]) -> None:
     caller = Caller(callee(1))
     for number in (1, 2, 3):
         caller.invoke(number)

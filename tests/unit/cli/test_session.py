@@ -1,4 +1,4 @@
-"""A client's session over a transport that records, and how it is kept."""
+"""The client session over a fake transport, and reconnecting."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from twisted.internet.task import Clock
 
 from wampha.cli import reconnect
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.reconnect import FIRST_PAUSE_S, LONGEST_PAUSE_S, Stay
-from wampha.cli.session import GOODBYE_S, Answered, Lost, Refused, Session, role, wamp
-from wampha.cli.target import Credentials, Target, Trust, Url
+from wampha.cli.reconnect import FIRST_DELAY_S, LONGEST_DELAY_S, ReconnectingSession
+from wampha.cli.session import GOODBYE_S, ErrorReply, JoinRefused, Session, SessionLost, role, wamp
+from wampha.cli.target import Credentials, Target, TlsOptions, Url
 
 ANYONE: Final = Credentials("anonymous")
 ROLES: Final = {"broker": role.RoleBrokerFeatures()}
 
 
 class Transport:
-    """Records what is sent; closes when it is told to."""
+    """Records sent messages, and how the connection was closed."""
 
     def __init__(self) -> None:
         self.sent: list[Any] = []
@@ -40,7 +40,7 @@ class Transport:
 
 def target(credentials: Credentials = ANYONE) -> Target:
     urls = tuple(Url.read(f"ws://{host}/") for host in "ab")
-    return Target(urls, "realm1", "json", credentials, Trust(False, None, None, None), 10.0)
+    return Target(urls, "realm1", "json", credentials, TlsOptions(False, None, None, None), 10.0)
 
 
 def opened(credentials: Credentials = ANYONE) -> tuple[Session, Transport]:
@@ -70,23 +70,23 @@ def test_a_session_says_hello_and_has_joined_with_welcome() -> None:
     assert session.joined.called
 
 
-def test_a_challenge_is_answered_and_one_that_makes_no_sense_ends_it() -> None:
+def test_a_challenge_is_answered_and_an_invalid_one_aborts() -> None:
     session, transport = opened(Credentials("ticket", "joe", ticket="t"))
     session.onMessage(wamp.Challenge("ticket", {}))
     assert transport.sent[-1].signature == "t"
     session.onMessage(wamp.Challenge("wampcra", {"challenge": "x"}))
-    assert isinstance(failure(session.joined), Refused)
+    assert isinstance(failure(session.joined), JoinRefused)
     assert type(transport.sent[-1]) is wamp.Abort and transport.closed
 
 
-def test_a_router_that_cannot_prove_itself_is_left() -> None:
+def test_a_wrong_scram_server_signature_aborts() -> None:
     credentials = Credentials("wamp-scram", "joe", secret="pencil")
     session, transport = opened(credentials)
     nonce = transport.sent[0].authextra["nonce"] + "more"
     extra = {"nonce": nonce, "salt": "c2FsdHNhbHQ=", "iterations": 2, "kdf": "pbkdf2"}
     session.onMessage(wamp.Challenge("wamp-scram", extra))
     session.onMessage(wamp.Welcome(7, ROLES, authextra={"scram_server_signature": "AAAA"}))
-    assert "somebody else" in str(failure(session.joined))
+    assert "impostor" in str(failure(session.joined))
     assert session.id == 0
 
 
@@ -98,6 +98,14 @@ def test_abort_is_a_refusal_with_its_reason() -> None:
     assert transport.closed
 
 
+def test_repr_shows_the_state_and_no_secret() -> None:
+    session, _ = opened(Credentials("ticket", "joe", ticket="geheim"))
+    assert repr(session) == "<Session 0 joining, 0 pending>"
+    session.onMessage(wamp.Welcome(7, ROLES))
+    session.request(wamp.Subscribe, "a.b")
+    assert repr(session) == "<Session 7 joined, 1 pending>"
+
+
 def test_answers_find_their_requests() -> None:
     session, _ = joined()
     first = session.request(wamp.Subscribe, "a.b")
@@ -105,10 +113,10 @@ def test_answers_find_their_requests() -> None:
     session.onMessage(wamp.Result(2, args=[3]))
     session.onMessage(wamp.Error(wamp.Subscribe.MESSAGE_TYPE, 1, "wamp.error.not_authorized", args=["no"]))
     assert second.result.args == [3]
-    answered = failure(first)
-    assert isinstance(answered, Answered)
-    assert answered.as_failure().status is Exit.REFUSED
-    session.onMessage(wamp.Result(2, args=[4]))  # nobody waits for it
+    reply = failure(first)
+    assert isinstance(reply, ErrorReply)
+    assert reply.as_failure().status is Exit.REFUSED
+    session.onMessage(wamp.Result(2, args=[4]))  # a reply without a pending request is ignored
 
 
 @pytest.mark.parametrize(
@@ -119,12 +127,12 @@ def test_answers_find_their_requests() -> None:
         ("wamp.error.timeout", Exit.TIMEOUT),
     ],
 )
-def test_an_error_has_its_exit_status_and_says_all_that_came(uri: str, status: Exit) -> None:
-    failed = Answered(uri, ["a", 1], {"b": None}).as_failure()
+def test_an_error_has_an_exit_status_and_shows_its_payload(uri: str, status: Exit) -> None:
+    failed = ErrorReply(uri, ["a", 1], {"b": None}).as_failure()
     assert (failed.status, failed.message) == (status, f'{uri}: "a"  1  b=null')
 
 
-def test_parts_of_a_result_come_before_it_and_a_cancelled_call_is_said_to_be() -> None:
+def test_progressive_results_arrive_until_the_call_is_cancelled() -> None:
     session, transport = joined()
     parts: list[Any] = []
     called = session.call("c.d", [], {}, parts.append)
@@ -139,13 +147,13 @@ def test_parts_of_a_result_come_before_it_and_a_cancelled_call_is_said_to_be() -
     assert len(parts) == 1
 
 
-def test_a_lost_connection_is_told_to_everyone_who_waits() -> None:
+def test_a_lost_connection_fails_pending_requests() -> None:
     session, _ = joined()
     asked, ended = session.request(wamp.Subscribe, "a.b"), session.until_ended()
     session.lost("broken")
     assert str(failure(asked)) == "broken"
     assert ended.result == session.until_ended().result == "broken"
-    with pytest.raises(Lost):
+    with pytest.raises(SessionLost):
         session.publish("a.b", [], {})
 
 
@@ -154,10 +162,10 @@ def test_goodbye_of_the_router_is_answered_and_says_why() -> None:
     session.onMessage(wamp.Goodbye("wamp.close.system_shutdown", "maintenance"))
     assert type(transport.sent[-1]) is wamp.Goodbye and transport.closed == "closed"
     session.lost("closed")
-    assert session.until_ended().result == "the router says goodbye: wamp.close.system_shutdown: maintenance"
+    assert session.until_ended().result == "the router ended the session: wamp.close.system_shutdown: maintenance"
 
 
-def test_who_leaves_waits_for_the_router_and_not_for_ever() -> None:
+def test_leave_waits_for_goodbye_with_a_timeout() -> None:
     clock = Clock()
     for answers in (True, False):
         session, transport = joined()
@@ -173,7 +181,7 @@ def test_who_leaves_waits_for_the_router_and_not_for_ever() -> None:
         assert len([message for message in transport.sent if type(message) is wamp.Goodbye]) == 1
 
 
-def test_work_that_fails_when_it_hears_something_ends_the_session_and_whoever_waits_is_told() -> None:
+def test_a_failing_event_handler_ends_the_session_and_fails_waiters() -> None:
     session, transport = joined()
 
     def fail(event: Any) -> None:
@@ -186,11 +194,11 @@ def test_work_that_fails_when_it_hears_something_ends_the_session_and_whoever_wa
     assert type(transport.sent[-1]) is wamp.Goodbye
 
 
-# ---- to be there for long
+# ---- reconnecting
 
 
 class Router:
-    """Gives sessions, or what is wrong instead."""
+    """Replaces `connect`: raises the queued failures first, then returns sessions."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.asked: list[str] = []
@@ -209,11 +217,10 @@ class Router:
 
 @pytest.fixture
 def router(monkeypatch: pytest.MonkeyPatch) -> Router:
-    """Stands in for all routers."""
     return Router(monkeypatch)
 
 
-async def settle(session: Session) -> None:
+async def set_up(session: Session) -> None:
     await succeed(None)
 
 
@@ -221,50 +228,52 @@ def unreachable() -> CommandFailed:
     return CommandFailed(Exit.UNREACHABLE, "nobody")
 
 
-def test_who_stays_joins_again_at_the_next_url_with_growing_pauses(router: Router) -> None:
+def test_reconnects_at_the_next_url_with_backoff(router: Router) -> None:
     clock = Clock()
-    stay = Stay(clock, target(), settle)
-    running = Deferred.fromCoroutine(stay.run())
+    connection = ReconnectingSession(clock, target(), set_up)
+    running = Deferred.fromCoroutine(connection.run())
     router.failures = [unreachable(), unreachable(), CommandFailed(Exit.FAILED, "registered already")]
     router.sessions[0].lost("broken")
-    pauses = []
+    delays = []
     while len(router.sessions) == 1:
-        pauses.append(clock.getDelayedCalls()[0].getTime() - clock.seconds())
-        clock.advance(pauses[-1])
+        delays.append(clock.getDelayedCalls()[0].getTime() - clock.seconds())
+        clock.advance(delays[-1])
     assert router.asked == ["a", "b", "a", "b", "a"]
-    assert len(pauses) == 4 and pauses[-1] > pauses[0] and max(pauses) <= LONGEST_PAUSE_S
+    assert len(delays) == 4 and delays[-1] > delays[0] and max(delays) <= LONGEST_DELAY_S
     router.sessions[1].lost("broken again")
-    assert clock.getDelayedCalls()[0].getTime() - clock.seconds() <= FIRST_PAUSE_S
-    clock.advance(FIRST_PAUSE_S)
-    stay.end()
+    assert clock.getDelayedCalls()[0].getTime() - clock.seconds() <= FIRST_DELAY_S
+    clock.advance(FIRST_DELAY_S)
+    connection.end()
     router.sessions[2].lost("left")
     assert running.called and running.result is None and not clock.getDelayedCalls()
 
 
 def test_the_first_attempt_fails_at_once(router: Router) -> None:
     router.failures = [unreachable()]
-    assert failure(Deferred.fromCoroutine(Stay(Clock(), target(), settle).run())).status is Exit.UNREACHABLE
+    assert (
+        failure(Deferred.fromCoroutine(ReconnectingSession(Clock(), target(), set_up).run())).status is Exit.UNREACHABLE
+    )
 
 
-def test_who_is_refused_later_does_not_try_again(router: Router) -> None:
+def test_a_denied_reconnect_is_not_retried(router: Router) -> None:
     clock = Clock()
-    running = Deferred.fromCoroutine(Stay(clock, target(), settle).run())
+    running = Deferred.fromCoroutine(ReconnectingSession(clock, target(), set_up).run())
     router.failures = [CommandFailed(Exit.REFUSED, "no")]
     router.sessions[0].lost("broken")
-    clock.advance(LONGEST_PAUSE_S)
+    clock.advance(LONGEST_DELAY_S)
     assert failure(running).status is Exit.REFUSED
 
 
-def test_who_does_not_want_to_reconnect_ends(router: Router) -> None:
-    running = Deferred.fromCoroutine(Stay(Clock(), target(), settle, reconnect=False).run())
+def test_no_reconnect_fails_on_a_lost_connection(router: Router) -> None:
+    running = Deferred.fromCoroutine(ReconnectingSession(Clock(), target(), set_up, reconnect=False).run())
     router.sessions[0].lost("broken")
     failed = failure(running)
     assert failed.status is Exit.UNREACHABLE and "broken" in failed.message
 
 
-def test_who_is_interrupted_leaves(router: Router) -> None:
+def test_cancelling_leaves_the_session(router: Router) -> None:
     clock = Clock()
-    running = Deferred.fromCoroutine(Stay(clock, target(), settle).run())
+    running = Deferred.fromCoroutine(ReconnectingSession(clock, target(), set_up).run())
     ended: list[Any] = []
     running.addErrback(lambda failure: ended.append(failure.type))
     running.cancel()

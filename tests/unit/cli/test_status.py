@@ -1,4 +1,4 @@
-"""What `wampha status` shows of a cluster, and what it takes for wrong."""
+"""The table and the problem messages of `wampha status`."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ def cluster(*nodes: dict[str, Any], **changes: Any) -> dict[str, Any]:
     return {**about, "nodes": given, **changes}
 
 
-def test_a_cluster_that_is_well_has_a_line_for_each_node_and_no_problem() -> None:
+def test_a_healthy_cluster_has_a_row_per_node_and_no_problem() -> None:
     assert problems(cluster()) == []
     head, _, columns, *nodes, _, verdict = lines(cluster(), None)
-    assert head == "cluster test, as a sees it, b leads in term 2"
+    assert head == "cluster test, as seen by a; leader: b (term 2)"
     assert columns.split()[:5] == ["NODE", "ROLE", "STAGE", "LAG", "SESSIONS"]
     assert nodes[1].split() == ["b", "(leads)", "voter", "serving", *"0345", "6", "7", "64", "MiB", "2", "h"]
     assert verdict == "All is well."
@@ -57,7 +57,7 @@ def test_on_a_narrow_terminal_no_row_takes_two_lines() -> None:
     assert lines(cluster(), None, len(columns)) == lines(cluster(), None)
 
 
-def test_components_are_there_with_their_places() -> None:
+def test_components_are_listed_with_their_nodes() -> None:
     def component(state: str, **about: Any) -> dict[str, Any]:
         return {"state": state, "restarts": 0, "last_end": None, **about}
 
@@ -73,10 +73,10 @@ def test_components_are_there_with_their_places() -> None:
         ["clock", "b", "0"],
         ["web", "a,", "b", "2"],
     ]
-    assert problem == "c: component bad ended with status 1, and will be started again; see the log"
+    assert problem == "c: component bad ended with status 1 and will be restarted; see the log"
 
 
-def test_rates_are_those_between_two_looks_at_the_same_life_of_a_node() -> None:
+def test_rates_need_two_samples_from_the_same_process() -> None:
     later = cluster(
         node("a", uptime_s=7202.0, received={"PUBLISH": 50, "CALL": 20}, counters={"events_delivered": 300}),
         node("b", uptime_s=7300.0, started_s=9.0),
@@ -91,24 +91,24 @@ def test_rates_are_those_between_two_looks_at_the_same_life_of_a_node() -> None:
 @pytest.mark.parametrize(
     ("status", "words"),
     [
-        (cluster(node("a"), node("b"), missing=["c"]), ["c: did not answer in time"]),
+        (cluster(node("a"), node("b"), missing=["c"]), ["c: did not respond in time"]),
         (
             cluster(node("a", links={}), node("b", links={})),
-            ["c: is a voter, and is not there; start it, or see its log if it runs"],
+            ["c: this voter is down or unreachable; start it, or check its log"],
         ),
         (
             cluster(node("a", links={}), leader=None),
             [
-                "b: is a voter, and is not there; start it, or see its log if it runs",
-                "c: is a voter, and is not there; start it, or see its log if it runs",
+                "b: this voter is down or unreachable; start it, or check its log",
+                "c: this voter is down or unreachable; start it, or check its log",
                 "2 of 3 voters are missing: nothing can be decided until a majority is back",
             ],
         ),
         (
             cluster(node("a", links={"b": {"up": True}, "c": {"up": False}}, waits_for="no link to c"), leader=None),
             [
-                "b: is a voter, and runs, but does not serve yet",
-                "c: is a voter, and is not there; start it, or see its log if it runs",
+                "b: this voter is running, but is not ready for clients yet",
+                "c: this voter is down or unreachable; start it, or check its log",
                 "nobody leads: nothing can be decided until somebody is elected, for which c may have to be back",
             ],
         ),
@@ -128,20 +128,20 @@ def test_rates_are_those_between_two_looks_at_the_same_life_of_a_node() -> None:
                 node("a", links={"b": {"up": True}, "c": {"up": False, "refusal": "refuses c: the secrets differ"}}),
                 node("b", links={}),
             ),
-            ["c: is a voter, and runs, but not together with these nodes", "a: refuses c: the secrets differ"],
+            ["c: this voter is running, but its link to the cluster was refused", "a: refuses c: the secrets differ"],
         ),
         (
             cluster(node("a", waits_for="no link to b, c", reasons=["no link to b, c"], links={"b": {}, "c": {}})),
             [
-                "b: is a voter, and is not there; start it, or see its log if it runs",
-                "c: is a voter, and is not there; start it, or see its log if it runs",
+                "b: this voter is down or unreachable; start it, or check its log",
+                "c: this voter is down or unreachable; start it, or check its log",
                 "2 of 3 voters are missing: nothing can be decided until a majority is back",
                 "a: no link to b, c",
             ],
         ),
         (
             cluster(node("a"), node("b"), node("c", lag=LAG_ENTRIES + 1)),
-            [f"c: is {LAG_ENTRIES + 1} entries of the log behind"],
+            [f"c: replication lags by {LAG_ENTRIES + 1} log entries"],
         ),
         (
             cluster(
@@ -150,37 +150,37 @@ def test_rates_are_those_between_two_looks_at_the_same_life_of_a_node() -> None:
                 node("c", late_s=0.213, late=True),
             ),
             [
-                f"{late}, for which all wait who subscribe or register; see its CPU and network"
-                for late in ("b: leads, and is late by 0.30 s", "c: gets the leader's answers after 0.21 s")
+                f"{late}, which delays subscribing and registering; check this node's CPU and network"
+                for late in ("b: the leader responds late, by 0.30 s", "c: the leader's responses arrive after 0.21 s")
             ],
         ),
         (
             cluster(node("a"), node("b", log_lines_lost=7), node("c", log_lines_lost=0)),
-            ["b: cannot write its log, and has lost 7 lines of it; see whether the disk is full"],
+            ["b: cannot write its log and has lost 7 lines; check if the disk is full"],
         ),
         (
             cluster(node("a", links={"b": {"up": False}, "c": {"up": True, "behind": True}}), node("b"), node("c")),
-            ["a: has no link to b", "a: c does not keep up with what it is sent"],
+            ["a: has no link to b", "a: c reads too slowly from its link to this node"],
         ),
         (
             cluster(node("a", slow={"clients": 2, "bytes": 9}), node("b"), node("c")),
-            ["a: 2 clients do not keep up; 9 bytes wait"],
+            ["a: 2 slow clients with 9 bytes queued"],
         ),
     ],
 )
-def test_each_thing_that_is_wrong_gets_a_sentence(status: dict[str, Any], words: list[str]) -> None:
+def test_each_problem_gets_a_message(status: dict[str, Any], words: list[str]) -> None:
     assert problems(status) == words
     assert lines(status, None)[-len(words) :] == words
 
 
-def test_a_node_that_is_missing_has_a_line_and_nobody_s_name_can_change_the_terminal() -> None:
+def test_a_missing_node_has_a_row_and_names_are_escaped() -> None:
     status = cluster(node("a"), node("b\x1b[2J"), missing=["c"])
     text = "\n".join(lines(status, status))
     assert "\x1b" not in text
     assert any(line.split() == ["c", "missing"] for line in text.splitlines())
 
 
-def test_a_node_on_its_own_has_neither_voters_nor_a_leader_worth_naming() -> None:
+def test_a_standalone_node_shows_no_voters_or_leader() -> None:
     alone = cluster(node("a", links={}), cluster=None, voters=[], leader=None, term=None)
     assert problems(alone) == []
-    assert lines(alone, None)[0] == "a node on its own, as a sees it"
+    assert lines(alone, None)[0] == "standalone node, as seen by a"

@@ -1,4 +1,4 @@
-"""Which router, and as whom: options, environment variables and files."""
+"""The connection options of the client commands, from options, environment variables and files."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from wampha.cli import connect as connecting
 from wampha.cli.exit_status import CommandFailed
-from wampha.cli.session import Lost, Session
-from wampha.cli.target import NAMES, SECRET_FILE_BYTES_MAX, Credentials, Target, Url, at_router
+from wampha.cli.session import Session, SessionLost
+from wampha.cli.target import NAMES, SECRET_FILE_BYTES_MAX, Credentials, Target, Url, router_options
 
 KEY = Ed25519PrivateKey.from_private_bytes(b"1" * 32)
 
 
 def run(*arguments: str, **environment: str) -> tuple[Target | None, Result]:
-    """The target that a command with these options gets, and how the command ends."""
+    """Run a command with these options. Return the Target that it received, if any, and its result."""
     got: list[Target] = []
 
     @click.command()
-    @at_router
+    @router_options
     def command(target: Target) -> None:
         got.append(target)
 
@@ -58,7 +58,7 @@ def test_options_and_environment_variables_say_the_same() -> None:
 
 
 def test_every_option_has_a_variable() -> None:
-    command = click.command()(at_router(lambda target: None))
+    command = click.command()(router_options(lambda target: None))
     assert len(command.params) == len(NAMES)
     for option in command.params:
         assert str(option.envvar).startswith("WAMPHA_"), option.name
@@ -73,7 +73,7 @@ def test_every_option_has_a_variable() -> None:
         ("rss://h:9", "h", 9, True, False),
     ],
 )
-def test_a_url_says_where_and_how(text: str, host: str, port: int, encrypted: bool, websocket: bool) -> None:
+def test_a_url_gives_host_port_and_transport(text: str, host: str, port: int, encrypted: bool, websocket: bool) -> None:
     url = Url.read(text)
     assert (url.host, url.port, url.encrypted, url.websocket) == (host, port, encrypted, websocket)
 
@@ -84,34 +84,34 @@ def test_a_unix_socket_has_a_path() -> None:
     assert Url.read("ws://unix/ws").path is None  # a host of that name
 
 
-def test_an_empty_ticket_is_taken_and_told() -> None:
+def test_an_empty_ticket_is_accepted_with_a_warning() -> None:
     got, result = run("--authid", "joe", "--ticket", "")
     assert got is not None and got.credentials.ticket == ""
     assert "--ticket is empty; is its variable set in this terminal?" in result.stderr
 
 
-def test_who_names_no_router_is_told_how(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failure_at_the_default_url_suggests_the_url_option(monkeypatch: pytest.MonkeyPatch) -> None:
     async def lost(*_: object) -> Session:
-        raise Lost("connection refused")
+        raise SessionLost("connection refused")
 
     monkeypatch.setattr(connecting, "_join", lost)
-    for given, told in ((target(), True), (target("--url", "ws://127.0.0.1:8081/ws"), False)):
+    for given, hinted in ((target(), True), (target("--url", "ws://127.0.0.1:8081/ws"), False)):
         with pytest.raises(CommandFailed) as failed:
             connecting.connect(None, given).send(None)
-        assert ("--url says where a router is" in failed.value.message) is told
+        assert ("or set --url" in failed.value.message) is hinted
 
 
 def test_several_urls_are_tried_in_turn() -> None:
     got = target("--url", "ws://a/,ws://b/, ws://c/")
     assert [url.host for url in got.urls] == ["a", "b", "c"]
-    assert [url.host for url in got.beginning_with(1).urls] == ["b", "c", "a"]
+    assert [url.host for url in got.rotated(1).urls] == ["b", "c", "a"]
 
 
 @pytest.mark.parametrize(
     "text",
     [*("http://h/", "ws://", "rs://h", "ws://h:x/", "ws://h:99999/", "h:8080", ""), "ws://unix:", "wss://unix:/x"],
 )
-def test_a_wrong_url_gets_a_sentence(text: str) -> None:
+def test_an_invalid_url_is_a_usage_error(text: str) -> None:
     assert "Error: --url: " in refusal("--url", text)
 
 
@@ -123,16 +123,18 @@ def test_secrets_come_from_files_too(tmp_path: Path) -> None:
     (tmp_path / "ticket").write_text("geheim\n")
     assert target("--authid", "a", "--ticket-file", str(tmp_path / "ticket")).credentials.ticket == "geheim"
     assert target("--authid", "a", WAMPHA_TICKET_FILE=str(tmp_path / "ticket")).credentials.ticket == "geheim"
-    assert "cannot be read" in refusal("--authid", "a", "--ticket-file", str(tmp_path / "none"))
-    assert "exclude each other" in refusal("--authid", "a", "--ticket", "t", "--ticket-file", str(tmp_path / "ticket"))
+    assert "cannot read" in refusal("--authid", "a", "--ticket-file", str(tmp_path / "none"))
+    assert "cannot be used together" in refusal(
+        "--authid", "a", "--ticket", "t", "--ticket-file", str(tmp_path / "ticket")
+    )
 
 
 def test_a_file_that_is_no_secret_is_not_read_to_its_end(tmp_path: Path) -> None:
     (tmp_path / "long").write_text("x" * (SECRET_FILE_BYTES_MAX + 1))
     assert "has more than" in refusal("--authid", "a", "--ticket-file", str(tmp_path / "long"))
-    assert "cannot be read" in refusal("--authid", "a", "--ticket-file", str(tmp_path))
+    assert "cannot read" in refusal("--authid", "a", "--ticket-file", str(tmp_path))
     (tmp_path / "binary").write_bytes(b"\xff\xfe")
-    assert "no text" in refusal("--authid", "a", "--ticket-file", str(tmp_path / "binary"))
+    assert "not UTF-8 text" in refusal("--authid", "a", "--ticket-file", str(tmp_path / "binary"))
 
 
 def test_a_private_key_is_hexadecimal_or_pem(tmp_path: Path) -> None:
@@ -145,9 +147,9 @@ def test_a_private_key_is_hexadecimal_or_pem(tmp_path: Path) -> None:
         assert target("--private-key-file", str(tmp_path / "key")).credentials.key == raw
 
 
-def test_what_is_no_ed25519_key_is_refused_without_showing_it() -> None:
-    said = refusal("--private-key", "5ec2e7")
-    assert "64 hexadecimal digits" in said and "5ec2e7" not in said
+def test_an_invalid_private_key_is_rejected_without_showing_it() -> None:
+    message = refusal("--private-key", "5ec2e7")
+    assert "64 hexadecimal digits" in message and "5ec2e7" not in message
     other = generate_private_key(SECP256R1()).private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
@@ -160,18 +162,18 @@ def test_what_is_no_ed25519_key_is_refused_without_showing_it() -> None:
         (["--authmethod", "ticket", "--authid", "a"], "needs --ticket"),
         (["--ticket", "t"], "needs --authid"),
         (["--authmethod", "tls"], "needs --cert"),
-        (["--authid", "a", "--ticket", "t", "--secret", "s"], "say which by --authmethod"),
-        (["--insecure", "--ca", __file__], "exclude each other"),
-        (["--insecure", "--server-cert", __file__], "--server-cert and --insecure exclude each other"),
-        (["--server-cert", "/nowhere"], "cannot be read"),
-        (["--ca", "/nowhere"], "cannot be read"),
+        (["--authid", "a", "--ticket", "t", "--secret", "s"], "choose one with --authmethod"),
+        (["--insecure", "--ca", __file__], "cannot be used together"),
+        (["--insecure", "--server-cert", __file__], "--server-cert and --insecure cannot be used together"),
+        (["--server-cert", "/nowhere"], "cannot read"),
+        (["--ca", "/nowhere"], "cannot read"),
         (["--serializer", "xml"], "'json', 'msgpack', 'cbor'"),
     ],
 )
-def test_credentials_that_do_not_fit_get_a_sentence(options: list[str], words: str) -> None:
+def test_inconsistent_options_are_usage_errors(options: list[str], words: str) -> None:
     assert words in " ".join(refusal(*options).split())
 
 
-def test_the_method_is_chosen_by_what_is_given_or_said() -> None:
+def test_the_method_follows_the_credentials_unless_it_is_given() -> None:
     assert target("--authid", "a", "--secret", "s").credentials.method == "wampcra"
     assert target("--authid", "a", "--secret", "s", "--authmethod", "wamp-scram").credentials.method == "wamp-scram"

@@ -1,4 +1,4 @@
-"""Arguments on the command line, and how values are shown."""
+"""Parsing command-line arguments, and printing values."""
 
 from __future__ import annotations
 
@@ -11,7 +11,16 @@ from typing import Any
 import click
 import pytest
 
-from wampha.cli.values import Printer, argument, arguments, at_terminal, keywords, payload, say, shown
+from wampha.cli.values import (
+    Printer,
+    format_payload,
+    is_terminal,
+    parse_args,
+    parse_argument,
+    parse_kwargs,
+    print_note,
+    to_json,
+)
 
 
 @pytest.mark.parametrize(
@@ -32,67 +41,67 @@ from wampha.cli.values import Printer, argument, arguments, at_terminal, keyword
     ],
 )
 def test_an_argument_is_json_where_it_parses_and_else_text(text: str, value: Any) -> None:
-    assert argument(text) == value
-    assert type(argument(text)) is type(value)
+    assert parse_argument(text) == value
+    assert type(parse_argument(text)) is type(value)
 
 
-def test_what_is_not_utf_8_is_refused() -> None:
+def test_an_argument_must_be_utf8() -> None:
     with pytest.raises(click.UsageError, match="UTF-8"):
-        arguments(["\udc80"])
+        parse_args(["\udc80"])
 
 
 @pytest.mark.parametrize("typed", ["{a:1}", "[a, b]"])
-def test_json_whose_quotes_the_shell_has_taken_is_told(capsys: pytest.CaptureFixture[str], typed: str) -> None:
-    assert arguments([typed]) == [typed]
-    assert keywords([f"key={typed}"]) == {"key": typed}
-    assert capsys.readouterr().err.count(f"{typed} is taken as text") == 2
-    arguments(['{"a": 1}', "[1]", "a {b}", ""])
+def test_json_that_lost_its_quotes_gets_a_warning(capsys: pytest.CaptureFixture[str], typed: str) -> None:
+    assert parse_args([typed]) == [typed]
+    assert parse_kwargs([f"key={typed}"]) == {"key": typed}
+    assert capsys.readouterr().err.count(f"{typed} is not valid JSON") == 2
+    parse_args(['{"a": 1}', "[1]", "a {b}", ""])
     assert capsys.readouterr().err == ""
 
 
 def test_keyword_arguments_are_pairs() -> None:
-    assert keywords(["a=1", "b=x=y", "c="]) == {"a": 1, "b": "x=y", "c": ""}
+    assert parse_kwargs(["a=1", "b=x=y", "c="]) == {"a": 1, "b": "x=y", "c": ""}
 
 
 @pytest.mark.parametrize("pairs", [["a"], ["=1"], ["a=1", "a=2"]])
-def test_a_keyword_argument_that_is_no_pair_or_is_given_twice_is_refused(pairs: list[str]) -> None:
+def test_a_malformed_or_repeated_kwarg_is_rejected(pairs: list[str]) -> None:
     with pytest.raises(click.UsageError, match="--kwarg"):
-        keywords(pairs)
+        parse_kwargs(pairs)
 
 
 @pytest.mark.parametrize("value", ["\x1b[2J", "a\x7fb", "\x9b31m", "\u202etxt.exe", "line\nline", "\u2028"])
-def test_no_value_can_change_how_a_terminal_shows_the_rest(value: str) -> None:
-    text = shown([value])
+def test_control_characters_are_escaped(value: str) -> None:
+    text = to_json([value])
     assert json.loads(text) == [value]
     assert text.isprintable()
 
 
-def test_bytes_are_shown_as_wamp_has_them_in_json() -> None:
-    assert json.loads(shown(b"\1\2")) == "\0AQI="
+def test_bytes_use_the_wamp_json_encoding() -> None:
+    assert json.loads(to_json(b"\1\2")) == "\0AQI="
 
 
 def test_a_lone_surrogate_can_be_printed() -> None:
-    shown("\ud800").encode()
+    to_json("\ud800").encode()
 
 
-def test_a_payload_for_people_has_arguments_and_then_keyword_arguments() -> None:
-    assert payload([1, "a"], {"unit": "m"}) == '1  "a"  unit="m"'
+def test_a_formatted_payload_has_args_then_kwargs() -> None:
+    assert format_payload([1, "a"], {"unit": "m"}) == '1  "a"  unit="m"'
 
 
-def test_who_takes_ascii_only_gets_the_same_json(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ascii_output_gets_equivalent_json(monkeypatch: pytest.MonkeyPatch) -> None:
     out = io.TextIOWrapper(io.BytesIO(), "ascii")
     monkeypatch.setattr(sys, "stdout", out)
-    Printer().tell({"topic": "com.\u00e9.\U0001f600"}, "")
+    Printer().record({"topic": "com.\u00e9.\U0001f600"}, "")
     assert json.loads(out.buffer.getvalue()) == {"topic": "com.\u00e9.\U0001f600"}  # type: ignore[attr-defined]
 
 
-def test_who_cannot_read_how_things_go_stops_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_broken_stderr_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     class Gone(io.StringIO):
         def write(self, text: str) -> int:
             raise OSError(errno.EIO, "the terminal has gone")
 
     monkeypatch.setattr(sys, "stderr", Gone())
-    say("connection lost")
+    print_note("connection lost")
     monkeypatch.setattr(sys, "stderr", None)
-    say("connected again")
-    assert not at_terminal(sys.stderr)
+    print_note("connected again")
+    assert not is_terminal(sys.stderr)

@@ -854,7 +854,7 @@ def test_an_output_that_is_there_already_stays(tmp_path: Path) -> None:
     (tmp_path / "config.json").write_text(json.dumps(node(WEB)))
     (tmp_path / "out.yaml").write_text("mine")
     result = run(tmp_path / "config.json", "-o", tmp_path / "out.yaml")
-    assert result.exit_code == 1 and "is there already" in result.stderr
+    assert result.exit_code == 1 and "already exists" in result.stderr
     assert (tmp_path / "out.yaml").read_text() == "mine"
 
 

@@ -122,7 +122,7 @@ def test_commands_for_files_of_ours_name_the_way_for_such_a_file(tmp_path: Path)
         with pytest.raises(ConfigError, match=f"wampha start --cbdir {tmp_path}, or"):
             examine_ours(tmp_path / "config.json")
     done = CliRunner().invoke(main, ["check", "-c", str(tmp_path / "config.json")])
-    assert done.exit_code == 0 and "OK, node wampha on its own; realms: realm1; listeners: tcp:8080" in done.output
+    assert done.exit_code == 0 and "OK, standalone node wampha; realms: realm1; listeners: tcp:8080" in done.output
 
 
 def test_a_missing_comma_is_told_by_check_as_it_is_at_the_start(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""SECURITY.md points at what there is."""
+"""Check that SECURITY.md names tests and pages that exist."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ import pytest
 from tests.unit.test_packaging import ROOT
 
 SECURITY = (ROOT / "SECURITY.md").read_text()
-NAMED = re.findall(r"`((?:wampha|tests)/[^`]+)`", SECURITY) + re.findall(r"\]\(([^):]+)\)", SECURITY)
+NAMED = re.findall(r"`((?:wampha|tests)/[^`]+)`", SECURITY) + re.findall(r"\]\(([^):#]+)[)#]", SECURITY)
 
 
-def test_every_promise_names_what_holds_it() -> None:
+def test_every_guarantee_names_a_test() -> None:
     rows = [line for line in SECURITY.splitlines() if line.startswith("| ") and "---" not in line][1:]
     assert len(rows) >= 10
     assert all("`tests/" in row for row in rows)
 
 
 @pytest.mark.parametrize("path", sorted(set(NAMED)))
-def test_what_is_named_is_there(path: str) -> None:
+def test_a_named_file_exists(path: str) -> None:
     assert (ROOT / path).exists()

@@ -86,12 +86,12 @@ def status_address(config: Path) -> str | Path:
     monitoring = _read_config(config, ("monitoring", "endpoint")).get("monitoring", {})
     if monitoring is None:
         return socket_path(None, config)
-    from wampha.config.endpoints import place_of  # noqa: PLC0415 - slow
+    from wampha.config.endpoints import bind_address  # noqa: PLC0415 - slow
     from wampha.config.schema import MonitoringSettings  # noqa: PLC0415
 
     endpoint = monitoring.get("endpoint") if isinstance(monitoring, dict) else None
     try:
-        place = place_of(endpoint if isinstance(endpoint, str) else MonitoringSettings().endpoint)
+        place = bind_address(endpoint if isinstance(endpoint, str) else MonitoringSettings().endpoint)
     except ValueError as error:
         raise CommandFailed(Exit.FAILED, f"{config}: monitoring.endpoint {error}") from None
     if place is None or place.port is None:

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from pydantic import BaseModel, ValidationError
 
-from wampha.config.endpoints import Place, host_of, is_loopback, place_of
+from wampha.config.endpoints import BindAddress, bind_address, host_of, is_loopback
 from wampha.config.error_messages import did_you_mean
 from wampha.config.paths import canonical
 from wampha.config.proxies import covers_everybody
@@ -327,7 +327,7 @@ def _listeners(data: Any) -> Iterator[tuple[PathInFile, str]]:
 
 def _endpoints(data: Any) -> Iterator[tuple[PathInFile, str]]:
     """No two listeners bind the same port or path."""
-    taken: dict[Place, str] = {}
+    taken: dict[BindAddress, str] = {}
     for path, endpoint in [
         *_texts(data, "cluster", "listen"),
         *_texts(data, "listeners", EACH, "endpoint"),
@@ -377,9 +377,9 @@ def _bridges(data: Any) -> Iterator[tuple[PathInFile, str]]:
             )
 
 
-def _place(endpoint: str) -> Place | None:
+def _place(endpoint: str) -> BindAddress | None:
     try:
-        return place_of(endpoint)
+        return bind_address(endpoint)
     except ValueError:
         return None
 

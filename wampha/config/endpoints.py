@@ -25,7 +25,7 @@ _PATH_BYTES: Final = 107  # unix(7)
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class BindAddress:
     """What an endpoint string binds: a port of an interface ("" is all of them), or a path."""
 
     port: int | None = None
@@ -41,12 +41,12 @@ class Place:
 class _Recorder:
     """Stands in for the reactor, and notes what an endpoint would have bound."""
 
-    place: Place | None = None
+    place: BindAddress | None = None
 
     def listenTCP(  # noqa: N802 - Twisted's name
         self, port: int, factory: object, backlog: int = 50, interface: str = ""
     ) -> None:
-        self.place = Place(port=port, interface=interface)
+        self.place = BindAddress(port=port, interface=interface)
 
     def listenSSL(  # noqa: N802 - Twisted's name
         self,
@@ -57,13 +57,13 @@ class _Recorder:
         interface: str = "",
     ) -> None:
         contextFactory.getContext()
-        self.place = Place(port=port, interface=interface)
+        self.place = BindAddress(port=port, interface=interface)
 
     def listenUNIX(self, address: str, factory: object, **_options: Any) -> None:  # noqa: N802 - Twisted's name
-        self.place = Place(path=address)
+        self.place = BindAddress(path=address)
 
 
-def place_of(endpoint: str) -> Place | None:
+def bind_address(endpoint: str) -> BindAddress | None:
     """Return what a Twisted endpoint string binds (None: only its environment knows, as for `systemd:`).
 
     Nothing is bound; an `ssl:` endpoint has its certificate files read. Raises ValueError with a sentence that begins
@@ -139,7 +139,7 @@ def _words(error: Exception) -> str:
 
 def check_endpoint(endpoint: str) -> str:
     """Return a usable endpoint string unchanged; raises ValueError."""
-    place_of(endpoint)
+    bind_address(endpoint)
     return endpoint
 
 

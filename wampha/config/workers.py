@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from wampha.config.consistency import EACH, select
-from wampha.config.endpoints import PORT_MAX, place_of
+from wampha.config.endpoints import PORT_MAX, bind_address
 from wampha.config.yaml_document import Document, PathInFile
 
 KEY: Final = ("node", "workers")
@@ -62,7 +62,7 @@ def _cluster(data: Any, count: int) -> Iterator[tuple[PathInFile, str]]:
 def _port(endpoint: str) -> int | None:
     """The TCP port that an endpoint names; None if it is of another kind, or cannot be read."""
     try:
-        place = place_of(endpoint)
+        place = bind_address(endpoint)
     except ValueError:
         return PORT_MAX  # reported as no endpoint
     return None if place is None else place.port

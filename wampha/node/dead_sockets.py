@@ -8,13 +8,13 @@ import socket
 import stat
 from collections.abc import Iterable
 
-from wampha.config.endpoints import place_of
+from wampha.config.endpoints import bind_address
 
 
 def remove_dead_sockets(endpoints: Iterable[str]) -> None:
     """Remove the socket at the path of each endpoint if nobody listens there; anything else stays."""
     for endpoint in endpoints:
-        place = place_of(endpoint)
+        place = bind_address(endpoint)
         if place is not None and place.path is not None and _is_dead(place.path):
             with contextlib.suppress(OSError):  # then binding it says why
                 os.unlink(place.path)

@@ -7,7 +7,7 @@ import socket
 from typing import Final
 from urllib.parse import urlsplit
 
-from wampha.config.endpoints import host_of, is_loopback, place_of
+from wampha.config.endpoints import bind_address, host_of, is_loopback
 from wampha.config.schema import Settings
 from wampha.observe.hosts import ANY_HOST
 
@@ -20,7 +20,7 @@ def page_hosts(settings: Settings) -> tuple[str, ...]:
     monitoring, cluster = settings.monitoring, settings.cluster
     if monitoring is None:
         return ()
-    place = place_of(monitoring.endpoint)
+    place = bind_address(monitoring.endpoint)
     if not (monitoring.hosts or monitoring.show_clients or (place is not None and is_loopback(place.interface))):
         return ANY_HOST  # the port is open to the network and names no client
     addresses = (cluster.advertise, *(voter.address for voter in cluster.voters)) if cluster else ()
@@ -37,7 +37,7 @@ def page_address(settings: Settings) -> str | None:
         return None
     if monitoring.url is not None:
         return f"{monitoring.url}/"
-    place = place_of(monitoring.endpoint)
+    place = bind_address(monitoring.endpoint)
     if place is None or not place.port:
         return None
     host = place.interface

@@ -11,7 +11,7 @@ import pytest
 from wampha.certs import Authority, write
 from wampha.cli.check import schema_text
 from wampha.config import schema
-from wampha.config.endpoints import Place, check_address, is_loopback, place_of
+from wampha.config.endpoints import BindAddress, bind_address, check_address, is_loopback
 from wampha.config.load import load
 from wampha.config.schema import HistorySettings, Permission, Settings
 from wampha.config.section import Section
@@ -97,15 +97,15 @@ def test_who_leaves_a_component_out_is_told_of_the_star() -> None:
 @pytest.mark.parametrize(
     ("endpoint", "place"),
     [
-        ("tcp:8080", Place(port=8080)),
-        ("tcp:port=8080:interface=127.0.0.1", Place(port=8080, interface="127.0.0.1")),
-        ("tcp6:8080:interface=\\:\\:1", Place(port=8080, interface="::1")),
-        ("unix:/run/wampha.sock:mode=600", Place(path="/run/wampha.sock")),
+        ("tcp:8080", BindAddress(port=8080)),
+        ("tcp:port=8080:interface=127.0.0.1", BindAddress(port=8080, interface="127.0.0.1")),
+        ("tcp6:8080:interface=\\:\\:1", BindAddress(port=8080, interface="::1")),
+        ("unix:/run/wampha.sock:mode=600", BindAddress(path="/run/wampha.sock")),
         ("systemd:domain=INET:index=0", None),
     ],
 )
-def test_an_endpoint_tells_what_it_binds(endpoint: str, place: Place | None) -> None:
-    assert place_of(endpoint) == place
+def test_an_endpoint_tells_what_it_binds(endpoint: str, place: BindAddress | None) -> None:
+    assert bind_address(endpoint) == place
 
 
 @pytest.mark.parametrize(
@@ -130,7 +130,7 @@ def test_an_endpoint_tells_what_it_binds(endpoint: str, place: Place | None) -> 
 )
 def test_an_endpoint_that_is_none_says_why(endpoint: str, sentence: str) -> None:
     with pytest.raises(ValueError, match=r".") as raised:
-        place_of(endpoint)
+        bind_address(endpoint)
     assert sentence in str(raised.value)
 
 
@@ -140,13 +140,13 @@ def test_an_endpoint_with_tls_is_one_and_its_files_are_tried(tmp_path: Path) -> 
     for name in ("a", "b"):
         write(tmp_path, name, *authority.sign(name, [], 1))
     endpoint = f"ssl:443:interface=127.0.0.1:privateKey={tmp_path}/a.key:certKey={tmp_path}/a.pem"
-    place = place_of(endpoint)
+    place = bind_address(endpoint)
     assert place is not None and (place.port, place.interface) == (443, "127.0.0.1")
     with pytest.raises(ValueError, match="no usable endpoint: its key and certificate"):
-        place_of(endpoint.replace("a.pem", "b.pem"))
+        bind_address(endpoint.replace("a.pem", "b.pem"))
     (tmp_path / "a.pem").write_text("no certificate")
     with pytest.raises(ValueError, match="no usable endpoint: its key and certificate"):
-        place_of(endpoint)
+        bind_address(endpoint)
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ import pytest
 import twisted.logger
 
 from tests.support.ports import free_ports
-from wampha.config.endpoints import place_of
+from wampha.config.endpoints import bind_address
 from wampha.config.load import ConfigFile, Loaded, examine
 from wampha.config.paths import ProgramPath, ProxyPath
 from wampha.config.schema import Settings
@@ -269,7 +269,7 @@ def test_who_only_votes_begins_anew_where_its_former_process_was_killed(tmp_path
     third = WorkerProcess(dataclasses.replace(worker(3), folder=str(tmp_path)))
     settings = settings_of(third.worker, read(tmp_path))
     (listener,) = settings.listeners
-    place = place_of(listener.endpoint)
+    place = bind_address(listener.endpoint)
     assert place is not None and place.path is not None
     with socket.socket(socket.AF_UNIX) as left:
         left.bind(place.path)

@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass, field
 from itertools import count, islice
 from typing import Any, Final
 
-from wampha.config.endpoints import place_of
+from wampha.config.endpoints import bind_address
 from wampha.config.paths import LongPollPath, WebSocketPath
 from wampha.config.schema import ClusterSettings, ListenerSettings, Settings, Voter
 from wampha.names.workers import VOTERS, socket_address, worker_name
@@ -101,7 +101,7 @@ def _beside(worker: Worker, node: Settings, cluster: ClusterSettings) -> Cluster
     """In the cluster of the node, as an observer. Other observers find each worker at a port of its own."""
     if worker.number == 1:
         return cluster
-    place = place_of(cluster.listen)
+    place = bind_address(cluster.listen)
     assert place is not None and place.port is not None, "config/workers.py has seen to it"
     interface = f":interface={escaped(place.interface)}" if place.interface else ""
     return cluster.model_copy(
@@ -117,9 +117,9 @@ def _offset(node: Settings, number: int) -> int:
     endpoints = [listener.endpoint for listener in node.listeners]
     if node.monitoring is not None:
         endpoints.append(node.monitoring.endpoint)
-    own = place_of(node.cluster.listen) if node.cluster else None
+    own = bind_address(node.cluster.listen) if node.cluster else None
     first = (own and own.port) or 0
-    taken = {place.port for endpoint in endpoints if (place := place_of(endpoint)) is not None}
+    taken = {place.port for endpoint in endpoints if (place := bind_address(endpoint)) is not None}
     free = (offset for offset in count() if offset == 0 or first + offset not in taken)
     return next(islice(free, number - 1, None))
 

@@ -16,7 +16,7 @@ from typing import Any
 from twisted.internet import tcp, unix
 from twisted.internet.endpoints import serverFromString
 
-from wampha.config.endpoints import Place, place_of
+from wampha.config.endpoints import BindAddress, bind_address
 from wampha.errors import StartError
 from wampha.node.dead_sockets import remove_dead_sockets
 from wampha.sockets import cannot_listen
@@ -27,12 +27,12 @@ def share(reactor: Any, endpoints: Iterable[str], paths: Mapping[str, int]) -> N
 
     `paths`: the descriptor of the socket that the parent has bound at each.
     """
-    shared: Collection[Place | None] = {place_of(endpoint) for endpoint in endpoints}
+    shared: Collection[BindAddress | None] = {bind_address(endpoint) for endpoint in endpoints}
     listen_unix = reactor.listenUNIX
 
     def listen(port: int, factory: Any, backlog: int = 50, interface: str = "") -> tcp.Port:
         made: Any = tcp.Port(port, factory, backlog, interface, reactor)
-        made._reusePort = Place(port=port, interface=interface) in shared
+        made._reusePort = BindAddress(port=port, interface=interface) in shared
         made.startListening()
         return made  # type: ignore[no-any-return]
 
@@ -77,7 +77,7 @@ def bind(endpoints: Iterable[str]) -> dict[str, socket.socket]:
     """
     bound = {}
     for endpoint in endpoints:
-        place = place_of(endpoint)
+        place = bind_address(endpoint)
         try:
             if place is not None and place.port is not None:
                 _probe(place)
@@ -88,7 +88,7 @@ def bind(endpoints: Iterable[str]) -> dict[str, socket.socket]:
     return bound
 
 
-def _probe(place: Place) -> None:
+def _probe(place: BindAddress) -> None:
     with socket.socket(socket.AF_INET6 if ":" in place.interface else socket.AF_INET) as trial:
         trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         trial.bind((place.interface, place.port))

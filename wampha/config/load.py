@@ -318,7 +318,7 @@ class ConfigFile:
         self.private |= loaded.private
         return loaded
 
-    def seen_as(self, change: Callable[[Loaded], Loaded]) -> ConfigFile:
+    def transformed(self, change: Callable[[Loaded], Loaded]) -> ConfigFile:
         """The same file, of which `change` makes something else whenever it was read."""
         seen = ConfigFile(self._path, lambda path: change(self._read(path)))
         seen.files, seen.private = self.files, self.private

@@ -77,7 +77,7 @@ class WorkerProcess:
 
     def file(self, file: ConfigFile) -> ConfigFile:
         """The same file, read as this worker's."""
-        return file.seen_as(self.settings)
+        return file.transformed(self.settings)
 
     def share_ports(self, reactor: Any, settings: Settings) -> None:
         """Let the other workers have the same ports."""

@@ -16,7 +16,7 @@ from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.error_messages import did_you_mean
 from wampha.config.load import examine
 from wampha.config.schema import Realm, Role, Settings
-from wampha.config.section import starred, with_stars
+from wampha.config.section import parse_stars, with_stars
 from wampha.config.yaml_document import Document, PathInFile, read
 from wampha.errors import ConfigError, InvalidUri, NotAuthorized
 from wampha.limits import Limits
@@ -90,7 +90,7 @@ def may(*, role: str, action: str, uri: str, path: Path, realm: str | None, matc
     except ConfigError as error:
         raise CommandFailed(Exit.USAGE, "\n".join(map(str, error.problems))) from None
     entry = _find_role(settings, role, realm)
-    match, pattern = (match, uri) if match else starred(uri)
+    match, pattern = (match, uri) if match else parse_stars(uri)
     _check_uri(entry.realm, match, pattern)
     reserved = _reserved(settings, entry, realm, match, pattern) if action == "register" else None
     if entry.role.authorizer and not reserved:

@@ -16,7 +16,7 @@ from wampha.config.error_messages import did_you_mean
 from wampha.config.paths import canonical
 from wampha.config.proxies import covers_everybody
 from wampha.config.schema import SECRETS, Drain, HistorySettings, Settings
-from wampha.config.section import starred
+from wampha.config.section import parse_stars
 from wampha.config.yaml_document import Document, PathInFile, spell
 from wampha.limits import KIB, MIB, Limits
 from wampha.names.patterns import matcher
@@ -146,7 +146,7 @@ def _covering_the_same(found: list[Found]) -> Iterator[tuple[PathInFile, str]]:
     """Patterns that are spelt otherwise than an earlier one, and match the same."""
     seen: dict[tuple[str, str], str] = {}
     for path, pattern in found:
-        first = seen.setdefault(starred(pattern), pattern)
+        first = seen.setdefault(parse_stars(pattern), pattern)
         if first != pattern:
             yield path, f'matches the same as "{first}"; a star stands for a whole component'
 
@@ -169,7 +169,7 @@ def _roles(data: Any) -> Iterator[tuple[PathInFile, str]]:
         if role not in roles:
             yield path, f'no realm has a role "{role}"' + did_you_mean(role, roles, otherwise=_known("roles", roles))
     realms = [name for _, name in _texts(data, "realms", EACH, "name")]
-    templates = [matcher(*starred(name)) for _, name in _texts(data, "realm_templates", EACH, "name")]
+    templates = [matcher(*parse_stars(name)) for _, name in _texts(data, "realm_templates", EACH, "name")]
     for path, realm in _given_to(data, "realm"):
         if realm not in realms and not any(matches(realm) for matches in templates):
             yield path, f'there is no realm "{realm}"' + did_you_mean(realm, realms, otherwise=_known("realms", realms))
@@ -282,7 +282,7 @@ def _without_effect(document: Document) -> Iterator[tuple[PathInFile, str]]:
         seen: dict[tuple[str, str], PathInFile] = {}
         for path, uri in _texts(document.data, *role, EACH, "uri"):
             match = _one(document.data, *path[:-1], "match")
-            pattern = starred(uri) if match is None else (match, uri)
+            pattern = parse_stars(uri) if match is None else (match, uri)
             if pattern in seen:
                 line = document.line(path)
                 yield seen[pattern], f"has no effect: the permission in line {line} is for the same URIs"
@@ -360,7 +360,7 @@ def _bridges(data: Any) -> Iterator[tuple[PathInFile, str]]:
             continue
         named = [at for at, name in _texts(data, "realms", EACH, "name") if name == realm]
         fitting = named or [
-            at for at, name in _texts(data, "realm_templates", EACH, "name") if matcher(*starred(name))(realm)
+            at for at, name in _texts(data, "realm_templates", EACH, "name") if matcher(*parse_stars(name))(realm)
         ]
         if not fitting:
             realms = [name for _, name in _texts(data, "realms", EACH, "name")]
@@ -461,7 +461,7 @@ def _histories(data: Any) -> Iterator[tuple[PathInFile, str]]:
         room = HISTORIES_BYTES_MAX
         for path, _ in select(data, *realm, EACH):
             match, uri = _one(data, *path, "match"), _one(data, *path, "uri")
-            pattern = starred(uri) if match is None and isinstance(uri, str) else (match, uri)
+            pattern = parse_stars(uri) if match is None and isinstance(uri, str) else (match, uri)
             if pattern in seen:
                 yield (*path, "uri"), f'the realm has a history of "{pattern[1]}" already'
             seen.add(pattern)

@@ -37,7 +37,7 @@ from wampha.config.section import (
     Section,
     Uri,
     check_uri,
-    starred,
+    parse_stars,
 )
 from wampha.config.tls import ClusterTls, Tls
 from wampha.limits import KIB, MIB, ConnectionLimits, Limits, RoleLimits
@@ -179,7 +179,7 @@ def _read_stars(given: Any) -> Any:
     """The section with `match`, if its `uri` says by stars how it matches."""
     if not isinstance(given, Mapping) or "match" in given or not isinstance(given.get("uri"), str):
         return given
-    match, uri = starred(given["uri"])
+    match, uri = parse_stars(given["uri"])
     return given if match == EXACT else {**given, "match": match, "uri": uri}
 
 
@@ -361,7 +361,7 @@ class RealmTemplate(Realm):
     @property
     def pattern(self) -> tuple[str, str]:
         """Match policy, and the pattern without stars."""
-        return starred(self.name)
+        return parse_stars(self.name)
 
 
 class ListenerSettings(Section):

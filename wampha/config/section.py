@@ -35,7 +35,7 @@ def check_uri(uri: str, match: str = EXACT) -> str:
     return uri
 
 
-def starred(pattern: str) -> tuple[str, str]:
+def parse_stars(pattern: str) -> tuple[str, str]:
     """Match policy and pattern without stars, as in Crossbar: `a.*` is the prefix `a.`, `a.*.c` a wildcard."""
     if "*" not in pattern:
         return EXACT, pattern
@@ -45,14 +45,14 @@ def starred(pattern: str) -> tuple[str, str]:
 
 
 def with_stars(match: str, pattern: str) -> str:
-    """As people write a pattern; what `starred` understands, but for a wildcard whose one gap is at the end."""
+    """As people write a pattern; what `parse_stars` understands, but for a wildcard whose one gap is at the end."""
     if match == WILDCARD:
         return ".".join(component or "*" for component in pattern.split("."))
     return f"{pattern}*" if match == PREFIX else pattern
 
 
 def _check_pattern(pattern: str) -> str:
-    match, uri = starred(pattern)
+    match, uri = parse_stars(pattern)
     if match == EXACT:
         raise ValueError("should have a star, as in tenants.*; a realm of one name belongs to realms")
     check_uri(uri, match)

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from pydantic import ValidationError
 
 from wampha.config.schema import Permission as Stated
-from wampha.config.section import starred, with_stars
+from wampha.config.section import parse_stars, with_stars
 from wampha.names.patterns import common, matcher
 from wampha.names.uri import EXACT, PREFIX, WILDCARD
 from wampha.routing.access.permissions import ACTIONS, Permission, Permissions
@@ -73,7 +73,7 @@ class _Rules:
         self.plain: Final[dict[str, _Given]] = {}  # by their text, whatever the policy
         self.wild: Final[dict[str, _Given]] = {}  # those with a star between two dots, by the text before it
         for each in stated:
-            match, uri = (each["match"], each["uri"]) if "match" in each else starred(each["uri"])
+            match, uri = (each["match"], each["uri"]) if "match" in each else parse_stars(each["uri"])
             given = _Given(match, uri, each)
             if ".." in uri:
                 self.wild[uri.partition("..")[0]] = given

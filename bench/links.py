@@ -12,6 +12,7 @@ import tempfile
 import time
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import Clock
@@ -48,19 +49,13 @@ class End:
         self.reader = FrameReader(limits.link_frame_bytes_max)
         self.stream = Stream(
             peer=Owner("peer", 1),
-            draw_name=lambda: name,
+            new_id=lambda: name,
             frame_bytes_max=limits.link_frame_bytes_max,
             ring_bytes_max=limits.link_ring_bytes_max,
         )
+        node: Any = Mock(on_data=self._hear, on_chunk=lambda link: None, on_chunk_end=lambda: None)
         self.carrier = DataCarrier(
-            stream=self.stream,
-            incarnation=1,
-            counters=Counters(),
-            on_chunk=lambda: None,
-            on_data=self._hear,
-            on_chunk_end=lambda: None,
-            on_resumed=lambda ours, theirs: None,
-            on_missing=lambda loss: None,
+            stream=self.stream, incarnation=1, batches=True, counters=Counters(), link=node, receiver=node, events=node
         )
 
     def _hear(self, _source: Owner, _message: object) -> None:
@@ -112,7 +107,7 @@ class Tls:
         write(folder, name, *authority.sign(name, [], 1))
         files = ClusterTls(certificate=f"{folder}/{name}.pem", key=f"{folder}/{name}.key", ca=f"{folder}/{CA}.pem")
         factory = Factory.forProtocol(Protocol)
-        end = Encryption(files, name, Clock()).around(factory, dials=name == "b").buildProtocol(None)
+        end = Encryption(files, name, Clock()).wrap(factory, dials=name == "b").buildProtocol(None)
         end.makeConnection(self.wires[name == "a"])
         return end
 
@@ -127,7 +122,8 @@ def measure(sender: End, receiver: End, messages: int, tls: Tls | None = None) -
     receive = receiver.receive
     began = time.process_time()
     for _ in range(messages):
-        sender.stream.append(_EVENT)
+        sender.stream.gathered.append(_EVENT)
+        sender.stream.seal()
         chunks += sender.taken() if tls is None else map(tls.encrypt, sender.taken())
     sent = time.process_time()
     if tls is not None:
@@ -135,7 +131,7 @@ def measure(sender: End, receiver: End, messages: int, tls: Tls | None = None) -
     for chunk in chunks:
         receive(chunk)
     received = time.process_time()
-    receiver.carrier.beat()
+    receiver.carrier.keep_alive()
     for chunk in receiver.taken():
         sender.receive(chunk)
     return sent - began, received - sent

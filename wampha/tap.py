@@ -218,7 +218,7 @@ class NodeService(Service):
         # Before what takes long: the pid file is there, and who finds it may send a signal at once.
         self._heed_signals(reactor)
 
-        from wampha.cluster.resolver import bound_lookups  # noqa: PLC0415 - needs the reactor
+        from wampha.cluster.resolver import limit_lookups  # noqa: PLC0415 - needs the reactor
         from wampha.node.node import Node  # noqa: PLC0415 - imports protocols, which import the reactor
 
         self._logs.hold(globalLogPublisher)
@@ -250,7 +250,7 @@ class NodeService(Service):
             )
             self._node.newcomers.watch(reactor)
             self._node.reactor_lag.watch(reactor)
-            bound_lookups(reactor, self._node.counters)
+            limit_lookups(reactor, self._node.counters)
             if self._worker is not None:
                 self._worker.join(self._node, reactor, reload=self._reload_told, level=self._logs)
             self._admin = self._make_admin(reactor)

@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[2]
 LOOK_UP = """
 import socket, threading, time
 from twisted.internet import reactor
-from wampha.cluster.resolver import bound_lookups
+from wampha.cluster.resolver import limit_lookups
 from wampha.metrics import Counters
 
 def ask():
@@ -28,7 +28,7 @@ def ask():
     except OSError:
         print(time.monotonic() - began)
 
-bound_lookups(reactor, Counters())
+limit_lookups(reactor, Counters())
 asking = threading.Thread(target=ask)
 asking.start()
 asking.join()

@@ -42,7 +42,7 @@ GUIDES: Final = {  # targets that coverage of few modules guides: that of all wo
     },
     "proxy-header": {"wampha.transport.proxy_protocol", "wampha.transport.told_client"},
     "forwarded": {"wampha.transport.forwarded", "wampha.transport.told_client"},
-    "link-framing": {f"wampha.cluster.{name}" for name in ("carriers", "frames", "link", "stream")},
+    "link-framing": {f"wampha.cluster.{name}" for name in ("channels", "frames", "link", "stream")},
 }
 FORMER_MAX: Final = 100_000  # inputs before the one that does harm that are written down
 

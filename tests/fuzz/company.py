@@ -31,7 +31,7 @@ from wampha.auth.ticket import stranger as unknown_holder
 from wampha.auth.wampcra import SecretHolder, WampCra
 from wampha.auth.wampcra import stranger as unknown_secret
 from wampha.clock import ReactorClock
-from wampha.cluster.frames import written_message
+from wampha.cluster.frames import encode_message
 from wampha.limits import Limits, RoleLimits
 from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import Family
@@ -201,7 +201,7 @@ class Company:
 
     def _forward(self, owner: Owner, relayed: Any) -> bool:
         assert owner == _NEIGHBOUR
-        written_message(relayed, _FORWARDED_MAX)
+        encode_message(relayed, _FORWARDED_MAX)
         if type(relayed) is Invoke:
             self._invoked.append(relayed)
         return True

@@ -14,7 +14,7 @@ from tests.fuzz.framing import FITTING, HEAD, cut
 from tests.support.core import Cluster
 from tests.unit.cluster.harness import VOTERS, forward, member
 from wampha.cluster.channels import ControlCarrier, DataCarrier
-from wampha.cluster.frames import KEEP_ALIVE, Ack, Resume, batch, envelopes, framed, written
+from wampha.cluster.frames import KEEP_ALIVE, Ack, Resume, encode_batch, encode_envelopes, encode_frame, framed
 from wampha.cluster.handshake import Channel, Handshake, Membership, Refusal, refusal
 from wampha.cluster.link import Link, State
 from wampha.cluster.stream import Stream
@@ -54,22 +54,53 @@ class Events:
     def admit(self, link: Link) -> None:
         pass
 
-    def proven(self, link: Link) -> None:
+    def on_open(self, link: Link) -> None:
         self.told.append("proven")
-        link.carry(self._carry(link) if self._carry else ControlCarrier(lambda _: None))
+        link.carry(self._carry(link) if self._carry else ControlCarrier(link.peer.name, None))
 
-    def refused(self, link: Link, error: LinkRefused) -> None:
+    def on_refused(self, link: Link, error: LinkRefused) -> None:
         assert str(error)
         self.told.append("refused")
 
-    def broken(self, link: Link, sentence: str) -> None:
+    def on_broken(self, link: Link, sentence: str) -> None:
         self.told.append("broken")
 
-    def ended(self, link: Link) -> None:
+    def on_closed(self, link: Link) -> None:
         self.told.append("ended")
 
-    def eased(self, link: Link) -> None:
+    def on_drained(self, link: Link) -> None:
         pass
+
+
+class Reports:
+    """Passes the messages of a data carrier to `on_data`, and records its losses."""
+
+    def __init__(self, on_data: Any) -> None:
+        self.on_data = on_data
+        self.losses: list[Any] = []
+
+    def carrier(self, stream: Stream, link: Link) -> DataCarrier:
+        return DataCarrier(
+            stream=stream,
+            incarnation=_INCARNATION,
+            batches=True,
+            counters=_COUNTERS,
+            link=link,
+            receiver=self,
+            events=self,
+        )
+
+    def on_chunk(self, link: Any) -> None:
+        pass
+
+    def on_chunk_end(self) -> None:
+        pass
+
+    def on_resumed(self, peer: Any, outgoing: Any, incoming: Any) -> None:
+        self.losses.append((outgoing, incoming))
+
+    def on_missing(self, peer: Any, loss: Any) -> None:
+        self.losses.append(loss)
 
 
 def _own(**asked: Any) -> Handshake:
@@ -129,18 +160,9 @@ class Core:
 
         def carry(link: Link) -> DataCarrier:
             names = iter(range(1, 1000))
-            stream = Stream(peer=neighbour, draw_name=names.__next__, frame_bytes_max=2**20, ring_bytes_max=2**20)
-            return DataCarrier(
-                stream=stream,
-                incarnation=_INCARNATION,
-                batches=True,
-                counters=_COUNTERS,
-                on_chunk=lambda: None,
-                on_data=lambda owner, relayed: (told.append(relayed), node.router.relayed(owner, relayed))[0],
-                on_chunk_end=lambda: None,
-                on_resumed=lambda ours, theirs: None,
-                on_missing=lambda loss: None,
-            )
+            stream = Stream(peer=neighbour, new_id=names.__next__, frame_bytes_max=2**20, ring_bytes_max=2**20)
+            reports = Reports(lambda owner, relayed: (told.append(relayed), node.router.relayed(owner, relayed))[0])
+            return reports.carrier(stream, link)
 
         link = _proven(Events(carry))
         for chunk in chunks(data):
@@ -188,7 +210,7 @@ _DIALLED: Final[dict[str, Any]] = {"expects": "n1", "channel": Channel.DATA}
 _PROOF: Final = _proof(Channel.DATA)
 _CORE: Final = Core()
 _SHAKEN: Final = _proven(Events()).handshake
-_RESUMED: Final = written(Resume(4711, 0, 0, 1, 4711))
+_RESUMED: Final = encode_frame(Resume(4711, 0, 0, 1, 4711))
 
 
 def data_frames(data: bytes) -> bool:
@@ -208,25 +230,16 @@ class Told:
         link.transport = StringTransport()
         link._open()
 
-    def proven(self, link: Link) -> None:
-        link.carry(
-            DataCarrier(
-                stream=Stream(peer=link.peer, draw_name=lambda: 7, frame_bytes_max=2**20, ring_bytes_max=2**20),
-                incarnation=_INCARNATION,
-                batches=True,
-                counters=_COUNTERS,
-                on_chunk=lambda: None,
-                on_data=lambda owner, relayed: self.told.append(relayed),
-                on_chunk_end=lambda: None,
-                on_resumed=lambda ours, theirs: self.told.append((ours, theirs)),
-                on_missing=self.told.append,
-            )
-        )
+    def on_open(self, link: Link) -> None:
+        reports = Reports(lambda owner, relayed: self.told.append(relayed))
+        reports.losses = self.told
+        stream = Stream(peer=link.peer, new_id=lambda: 7, frame_bytes_max=2**20, ring_bytes_max=2**20)
+        link.carry(reports.carrier(stream, link))
 
-    def broken(self, link: Link, sentence: str) -> None:
+    def on_broken(self, link: Link, sentence: str) -> None:
         self.told.append(sentence)
 
-    def eased(self, link: Link) -> None:
+    def on_drained(self, link: Link) -> None:
         pass
 
     def hears(self, pieces: Iterable[bytes]) -> list[Any]:
@@ -267,7 +280,7 @@ def framing_seeds() -> list[bytes]:
     records = [bytes((len(each),)) + each for each in relayed if len(each) < 256]
     seeds = [bytes((FITTING, size, 5)) + each for each in records for size in (0, 9)]
     seeds += [bytes((FITTING, 0, 0)) + one + other for one, other in pairwise(records)]
-    return [*seeds, *(b"\0" * HEAD + written(Ack(number)) + KEEP_ALIVE for number in (0, 1))]
+    return [*seeds, *(b"\0" * HEAD + encode_frame(Ack(number)) + KEEP_ALIVE for number in (0, 1))]
 
 
 def handshake_seeds() -> list[bytes]:
@@ -301,9 +314,9 @@ _RELAYED: Final[list[Relayed]] = [
 
 
 def data_seeds() -> list[bytes]:
-    resume = written(Resume(4711, 0, 0, 1, 4711))
+    resume = encode_frame(Resume(4711, 0, 0, 1, 4711))
     seeds = []
     for each in _RELAYED:
-        seeds.append(b"\x00" + resume + envelopes(_INCARNATION, 1, [each]) + written(Ack(1)))
-    everything = [write(_INCARNATION, 1, _RELAYED) for write in (envelopes, batch)]
+        seeds.append(b"\x00" + resume + encode_envelopes(_INCARNATION, 1, [each]) + encode_frame(Ack(1)))
+    everything = [write(_INCARNATION, 1, _RELAYED) for write in (encode_envelopes, encode_batch)]
     return [*seeds, *(b"\x05" + resume + KEEP_ALIVE + each for each in everything)]

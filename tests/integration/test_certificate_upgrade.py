@@ -93,7 +93,7 @@ def test_the_documented_steps_replace_old_certificates_without_downtime(cluster:
     joe.settings["cluster"]["tls"]["ca"] = "nodes/node-ca.pem"
     joe.launch()
     for node in voters:
-        node.wait_for_log("the certificate of 'joe' is not signed by an authority in cluster.tls.ca")
+        node.wait_for_log("the certificate of 'joe' is not signed by a CA in cluster.tls.ca")
     joe.end()
 
     use_code(cluster, released)  # a rollback keeps the new certificates

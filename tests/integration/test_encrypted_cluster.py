@@ -151,7 +151,7 @@ def shows(cluster: Cluster, name: str | None) -> ssl.SSLContext:
     [
         (None, "peer did not return a certificate"),
         ("late", "the certificate of 'd' has expired"),
-        ("foreign", "the certificate of 'd' is not signed by an authority in cluster.tls.ca"),
+        ("foreign", "the certificate of 'd' is not signed by a CA in cluster.tls.ca"),
     ],
 )
 def test_a_peer_without_a_good_certificate_is_refused(
@@ -187,7 +187,7 @@ def test_a_node_with_the_certificate_of_another_one_is_refused_and_told_so(
     assert stranger.socket.version() == "TLSv1.3"
     stranger.socket.sendall(hello("d", channel))
     assert Refusal.CERTIFICATE.value.encode() in stranger.until_closed()
-    stranger.is_refused(r"the certificate is that of another node \(it is for b, localhost, and not for 'd'\)")
+    stranger.is_refused(r"the certificate belongs to a different node \(it is for b, localhost, not for 'd'\)")
 
 
 def hello(name: str, channel: Channel) -> bytes:
@@ -232,8 +232,8 @@ def test_a_tls_handshake_that_is_not_completed_is_ended_in_time(stranger: Strang
 @pytest.mark.parametrize(
     ("changes", "why"),
     [
-        ({"tls": tls_of("late")}, "TLS handshake failed there .*expired"),
-        ({"tls": tls_of("foreign")}, "TLS handshake failed there .*unknown ca"),
+        ({"tls": tls_of("late")}, "TLS handshake failed at the peer .*expired"),
+        ({"tls": tls_of("foreign")}, "TLS handshake failed at the peer .*unknown ca"),
         ({"secret": SECRET}, Refusal.ENCRYPTION.value),
         ({"tls": tls_of("d"), "secret": SECRET}, Refusal.PROOF.value),
     ],
@@ -267,7 +267,7 @@ def test_a_node_that_is_shown_the_certificate_of_another_one_than_it_dialled_say
     observer.log_path.unlink(missing_ok=True)
     try:
         observer.launch()
-        observer.wait_for_log(rf"peer a at .* is refused: {Refusal.CERTIFICATE.value} \(it is for b, .* not for 'a'\)")
+        observer.wait_for_log(rf"peer a at .* is refused: {Refusal.CERTIFICATE.value} \(it is for b, .*, not for 'a'\)")
     finally:
         observer.end()
         del cluster.nodes["d"]
@@ -366,7 +366,7 @@ def test_files_that_cannot_be_used_change_nothing(fresh: Callable[[], Cluster]) 
     folder, node = folder_of(cluster), cluster["a"]
     before = certificate_at(cluster, "a")
     node.expect_log("the configuration stays as it was")
-    node.expect_log('a.yaml:\\d+:\\d+: cluster.tls.certificate: .*a.pem is for b, localhost, and node.name is "a"')
+    node.expect_log('a.yaml:\\d+:\\d+: cluster.tls.certificate: .*a.pem is for b, localhost, but node.name is "a"')
     for suffix in ("pem", "key"):
         shutil.copy(folder / f"a.{suffix}", folder / f"kept.{suffix}")
         shutil.copy(folder / f"b.{suffix}", folder / f"a.{suffix}")

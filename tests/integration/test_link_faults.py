@@ -190,7 +190,7 @@ def test_a_node_that_stands_still_while_it_is_dialled_keeps_nobody_from_serving_
     try:
         late = cluster.observer("d").launch()
         late.wait_until_serving()
-        late.wait_for_log(rf"peer {still.name} at .* not completed in time")
+        late.wait_for_log(rf"peer {still.name} at .* handshake timed out")
     finally:
         still.resume()
     with late.session() as publisher:

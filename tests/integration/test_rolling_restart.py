@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.integration.rolling_restart import READY_S, restart, restart_all, use_code
 from tests.support.nodes import Cluster, eventually
 from wampha import __version__
-from wampha.cluster.handshake import VERSIONS
+from wampha.cluster.handshake import VERSIONS, Refusal
 
 ROOT = Path(__file__).parents[2]
 COMPILED = shutil.ignore_patterns("__pycache__", "dropin.cache*")  # others may write it meanwhile
@@ -76,9 +76,9 @@ def test_a_node_that_speaks_no_version_of_the_others_stays_outside_and_all_say_w
     before = len(third.log())
     use_code(cluster, newer)
     third.launch()
-    why = f"there is no protocol version that both nodes speak (this node speaks {VERSIONS}, the peer {theirs})"
+    why = f"{Refusal.VERSION.value} (this node supports {VERSIONS}, the peer {theirs})"
     eventually(lambda: why in first.log(), READY_S, "the refusal", first.log)
-    refused = "refuses this node: there is no protocol version that both nodes speak"
+    refused = f"refuses this node: {Refusal.VERSION.value}"
     eventually(lambda: refused in third.log(), READY_S, "the refusal", third.log)
     assert "c accepts" not in third.log()[before:]
     with first.session() as session:

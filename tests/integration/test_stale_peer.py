@@ -66,9 +66,9 @@ def test_a_dead_incarnation_is_refused_with_a_sentence_and_the_rest_goes_on(
         assert subscriber.next(EVENT)[4] == [0]
         losses = target.status()["counters"].get("link_losses", 0)
         for channel in Channel:
-            with pytest.raises(RefusedByPeer, match="holds this incarnation for dead"):
+            with pytest.raises(RefusedByPeer, match="declared this incarnation dead"):
                 dial(cluster, name, target.name, (7, old), channel)
-        target.wait_for_log(r"refused: the cluster holds this incarnation for dead")
+        target.wait_for_log(r"refused: the cluster declared this incarnation dead")
         publisher.publish("test.topic", [1], acknowledge=True)
         assert subscriber.next(EVENT)[4] == [1]
         counters = target.status()["counters"]

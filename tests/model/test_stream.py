@@ -30,7 +30,7 @@ class End:
         self.batches = batches
         self.stream = Stream(
             peer=Owner("peer", 1),
-            draw_name=lambda: next(_NAMES),
+            new_id=lambda: next(_NAMES),
             frame_bytes_max=100_000,
             ring_bytes_max=ring_bytes_max,
         )
@@ -62,25 +62,32 @@ class End:
             incarnation=1,
             batches=self.batches,
             counters=Counters(),
-            on_chunk=lambda: None,
-            on_data=lambda _, reply: self.hear(reply.call),
-            on_chunk_end=lambda: None,
-            on_resumed=self.resumed,
-            on_missing=self.lack,
+            link=None,
+            receiver=self,
+            events=self,
         )
+
+    def on_chunk(self, link: None) -> None:
+        pass
+
+    def on_data(self, peer: Owner, reply: Reply) -> None:
+        self.hear(reply.call)
+
+    def on_chunk_end(self) -> None:
+        pass
 
     def cut(self) -> None:
         if self.connection is not None:
             self.connection = None
-            self.stream.disconnected()
+            self.stream.disconnect()
 
-    def resumed(self, ours: Loss | None, theirs: Loss | None) -> None:
+    def on_resumed(self, peer: Owner, ours: Loss | None, theirs: Loss | None) -> None:
         if theirs is not None:
-            self.lack(theirs)
+            self.on_missing(peer, theirs)
         if ours is not None:
             self.declare(ours)
 
-    def lack(self, loss: Loss) -> None:
+    def on_missing(self, peer: Owner, loss: Loss) -> None:
         assert loss.frames is not None, "no end ever forgot the other"
         self.missing += loss.frames
         self.other_gave_up = True
@@ -163,7 +170,7 @@ class Network:
             "reconnect": self.reconnect,
             "attach": lambda: end.attach(self.connections[-1 - size % len(self.connections)]),
             "flow": lambda: self.flow(3),
-            "beat": lambda: end.connection is not None and end.carrier.beat(),
+            "beat": lambda: end.connection is not None and end.carrier.keep_alive(),
             "pump": lambda: [connection.pump(side, size) for connection in self.connections[-3:]],
             "deliver": lambda: [connection.deliver(side, size) for connection in self.connections[-3:]],
             "deliver some": lambda: [connection.deliver(side, 600, size) for connection in self.connections[-3:]],
@@ -193,13 +200,13 @@ class Network:
             end.attach(last)
         for _ in range(3):
             for side in (0, 1):
-                self.ends[side].carrier.beat()
+                self.ends[side].carrier.keep_alive()
                 self.ends[side].stream.seal()
                 while data := self.ends[side].carrier.take(10_000):
                     last.pipes[side].extend(data)
                 last.deliver(side, 1_000_000)
         assert [end.stream.state for end in self.ends] == [State.FLOWING] * 2
-        assert [end.stream.waiting for end in self.ends] == [0, 0]
+        assert [end.stream.queued_bytes for end in self.ends] == [0, 0]
 
 
 @settings(max_examples=300, deadline=None)
@@ -242,4 +249,4 @@ def test_what_is_kept_of_frames_sent_is_bounded(batches, operations) -> None:
             assert end.stream._ring_bytes <= 200 or len(end.stream._ring) == 1
     network.heal()
     for end in network.ends:
-        assert not end.stream._ring or end.stream._acked < end.stream._sent
+        assert not end.stream._ring or end.stream._acked < end.stream.sent

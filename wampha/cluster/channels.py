@@ -1,8 +1,9 @@
-"""The two channels of a link: control carries the ledger's frames, data a part of a stream."""
+"""Carries the content of an open link: ledger frames on the control channel, a stream on the data channel."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import chain
 from typing import Any, Final, Protocol, get_args
 
@@ -14,9 +15,9 @@ from wampha.cluster.frames import (
     EnvelopeBatch,
     FrameError,
     Resume,
-    length_of,
-    read_data,
-    written,
+    decode_data,
+    encode_frame,
+    length_prefix,
 )
 from wampha.cluster.stream import Loss, Stream
 from wampha.messages.relayed import Relayed
@@ -25,42 +26,47 @@ from wampha.state.commands import Owner
 
 
 class Carrier(Protocol):
-    """One open link's content, both ways."""
+    """Supplies the bytes that an open link sends, and handles the frames that it receives."""
 
     def take(self, bytes_max: int) -> bytes:
-        """The next bytes to send, at most so many; empty if there are none now."""
+        """Remove and return up to `bytes_max` bytes to send. The result is empty if nothing is ready."""
 
     def read(self, frames: Iterator[bytes]) -> Iterator[Any]:
-        """What is to be received, one by one, in these frames; an empty one is a keep-alive. It raises FrameError."""
+        """Decode frame bodies into items for `receive`. An empty body is a keep-alive. May raise FrameError."""
 
     def receive(self, content: Any) -> None:
-        """One of those, or a frame that has not been read. Raises FrameError."""
+        """Handle an item from `read`, or an undecoded frame body. May raise FrameError."""
 
     def chunk_ended(self) -> bool:
-        """No more is handed over in this turn; True if there is an answer to flush at once."""
+        """Finish a run of `receive` calls. Return True if the link must flush a reply at once."""
 
-    def beat(self) -> None:
-        """The link needs something to send."""
+    def keep_alive(self) -> None:
+        """Make sure that the peer gets at least a keep-alive for this tick."""
+
+
+class ControlReceiver(Protocol):
+    def on_control(self, name: str, data: bytes) -> None:
+        """Handle a ledger frame from the peer `name`."""
 
 
 class ControlCarrier:
-    """Frames of the ledger, as they are."""
+    """Passes the ledger's frames through a control link unchanged."""
 
-    def __init__(self, on_frame: Callable[[bytes], None]) -> None:
+    def __init__(self, name: str, receiver: ControlReceiver | None) -> None:
+        self._name: Final = name  # of the peer
+        self.receiver = receiver  # None discards received frames
         self._buffer: Final = bytearray()
-        self.on_frame = on_frame
-        self._spoke = False  # since the last beat
+        self._sent_recently = False  # a frame was queued since the last tick
 
     @property
-    def waiting(self) -> int:
-        """Bytes that wait to be taken."""
+    def queued_bytes(self) -> int:
         return len(self._buffer)
 
     def add(self, data: bytes) -> int:
-        """Queue one frame; returns how many bytes wait now."""
-        self._spoke = True
+        """Queue a frame, and return the new size of the queue in bytes."""
+        self._sent_recently = True
         buffer = self._buffer
-        buffer += length_of(len(data))
+        buffer += length_prefix(len(data))
         buffer += data
         return len(buffer)
 
@@ -75,21 +81,19 @@ class ControlCarrier:
         return piece
 
     def read(self, frames: Iterator[bytes]) -> Iterator[bytes]:
-        """The ledger reads them."""
         return frames
 
     def receive(self, content: bytes) -> None:
-        if content:
-            self.on_frame(content)
+        if content and self.receiver is not None:
+            self.receiver.on_control(self._name, content)
 
     def chunk_ended(self) -> bool:
-        """The ledger is told frame by frame."""
         return False
 
-    def beat(self) -> None:
-        if not self._spoke:
+    def keep_alive(self) -> None:
+        if not self._sent_recently:
             self._buffer.extend(KEEP_ALIVE)
-        self._spoke = False
+        self._sent_recently = False
 
 
 _MESSAGES: Final = frozenset(get_args(Relayed))
@@ -98,16 +102,45 @@ _Content = Relayed | Batch | Ack | Resume
 
 def _as_batch(frame: EnvelopeBatch) -> Batch:
     if not frame.envelopes:
-        raise FrameError("an empty batch")
+        raise FrameError("received an empty batch")
     first = frame.envelopes[0]
     return Batch(first.target, first.sequence, tuple(envelope.relayed for envelope in frame.envelopes))
 
 
-class DataCarrier:
-    """One connection's part of a stream: first the two `Resume`, then messages and acknowledgements.
+class StreamLink(Protocol):
+    """The part of `Link` that a stream and its receiver use. See `Link` for each method."""
 
-    Messages come in groups: those of one chunk, or of what the link handles of it in one turn.
-    """
+    def flush(self) -> None: ...
+    def reset(self, reason: str) -> None: ...
+    def stop_flow(self) -> None: ...
+    def resume(self) -> None: ...
+
+
+class DataReceiver(Protocol):
+    def on_chunk(self, link: StreamLink) -> None:
+        """Prepare for a run of `on_data` calls from `link`.
+
+        To postpone the rest of the run, call `link.stop_flow()`, and `link.resume()` in a later event-loop iteration.
+        """
+
+    @property
+    def on_data(self) -> Callable[[Owner, Relayed], None]:
+        """The function that handles each received message. A property, so that no extra call is made per message."""
+
+
+class StreamEvents(Protocol):
+    def on_chunk_end(self) -> None:
+        """Flush the output that a run of received messages caused."""
+
+    def on_resumed(self, peer: Owner, outgoing: Loss | None, incoming: Loss | None) -> None:
+        """Handle the peer's `Resume`. The arguments give the loss in each direction, or None if there was none."""
+
+    def on_missing(self, peer: Owner, loss: Loss) -> None:
+        """Report that messages from `peer` were lost."""
+
+
+class DataCarrier:
+    """Carries a stream over one connection: first a `Resume` each way, then messages and acknowledgements."""
 
     def __init__(
         self,
@@ -116,67 +149,61 @@ class DataCarrier:
         incarnation: int,
         batches: bool,
         counters: Counters,
-        on_chunk: Callable[[], None],
-        on_data: Callable[[Owner, Relayed], None],
-        on_chunk_end: Callable[[], None],
-        on_resumed: Callable[[Loss | None, Loss | None], None],
-        on_missing: Callable[[Loss], None],
+        link: StreamLink,
+        receiver: DataReceiver,
+        events: StreamEvents,
     ) -> None:
-        """`incarnation` is ours, as the peer knows it; `batches`: whether it reads them.
-
-        `on_resumed(ours, theirs)`: the stream flows, after losses.
-
-        `on_chunk` and `on_chunk_end` stand before the first and behind the last `on_data` of each group.
-        """
+        """`incarnation` is this node's, as sent in the handshake. `batches` is True if the peer can read `Batch`."""
         self._stream: Final = stream
         self._incarnation: Final = incarnation
         self._counters: Final = counters
-        self._on_chunk: Final = on_chunk
-        self._on_data: Final = on_data
-        self._on_chunk_end: Final = on_chunk_end
-        self._on_resumed: Final = on_resumed
-        self._on_missing: Final = on_missing
-        self._aside: bytes = written(stream.connected(batches=batches))  # goes out between two frames of the stream
-        self._delivered = 0  # messages of the present group
+        self._events: Final = events
+        self._on_chunk: Final = partial(receiver.on_chunk, link)
+        self._on_data: Final = receiver.on_data
+        self._on_chunk_end: Final = events.on_chunk_end
+        self._extra: bytes = encode_frame(stream.connect(batches=batches))  # a frame to send between two stream frames
+        self._delivered = 0  # messages since the last `chunk_ended`
 
     def take(self, bytes_max: int) -> bytes:
         stream = self._stream
-        if not stream.waiting and not self._aside and not stream.ack_due:  # it is asked again behind each write
+        if not stream.queued_bytes and not self._extra and not stream.ack_due:  # fast path: called after every write
             return b""
         if not stream.offset:
-            if self._aside:
-                aside, self._aside = self._aside, b""
-                return aside
+            if self._extra:
+                extra, self._extra = self._extra, b""
+                return extra
             if stream.ack_due:
                 return self._ack()
         return stream.take(bytes_max)
 
     def _ack(self) -> bytes:
         ack = self._stream.ack()
-        return written(ack) if ack is not None else b""
+        return encode_frame(ack) if ack is not None else b""
 
-    def beat(self) -> None:
-        """Acknowledge what came since the last time; the peer may forget it then."""
-        if not self._stream.offset and not self._aside:
-            self._aside = self._ack() or KEEP_ALIVE
+    def keep_alive(self) -> None:
+        """Queue an acknowledgement, so that the peer can discard what it sent, or else a keep-alive."""
+        if not self._stream.offset and not self._extra:
+            self._extra = self._ack() or KEEP_ALIVE
 
     def read(self, frames: Iterator[bytes]) -> Iterator[_Content]:
-        """Each batch, and behind it the messages of it that have not come before."""
+        """Yield each decoded frame. After a batch for this incarnation, also yield its messages, without duplicates."""
         return chain.from_iterable(map(self._read, frames))
 
     def _read(self, body: bytes) -> Iterable[_Content]:
         if not body:
             return ()
-        self._stream.came(len(body))
-        frame = read_data(body)
+        self._stream.count_received(len(body))
+        frame = decode_data(body)
         if isinstance(frame, Envelope):
             frame = Batch(frame.target, frame.sequence, (frame.relayed,))
         elif isinstance(frame, EnvelopeBatch):
             frame = _as_batch(frame)
         if not isinstance(frame, Batch) or frame.target != self._incarnation:
             return (frame,)
-        had = self._stream.received + 1 - frame.first  # more than none: the last connection ended amid this batch
-        return chain((frame,), frame.relayed[had:] if had > 0 else frame.relayed)
+        duplicates = (
+            self._stream.received + 1 - frame.first
+        )  # positive if the previous connection ended within this batch
+        return chain((frame,), frame.relayed[duplicates:] if duplicates > 0 else frame.relayed)
 
     def receive(self, content: _Content | bytes) -> None:
         if content.__class__ in _MESSAGES:
@@ -189,9 +216,9 @@ class DataCarrier:
         elif isinstance(content, Batch):
             self._accept(content)
         elif isinstance(content, Ack):
-            self._stream.acknowledged(content.received)
+            self._stream.acknowledge(content.received)
         elif isinstance(content, Resume):
-            self._on_resumed(*self._stream.resume(content))
+            self._events.on_resumed(self._stream.peer, *self._stream.resume(content))
         elif isinstance(content, bytes):
             for each in self._read(content):
                 self.receive(each)
@@ -199,7 +226,7 @@ class DataCarrier:
     def _accept(self, batch: Batch) -> None:
         count = len(batch.relayed)
         if (missing := self._stream.accept(batch.first, count)) is not None:
-            self._on_missing(missing)
+            self._events.on_missing(self._stream.peer, missing)
         if batch.target != self._incarnation:
             self._stream.received = batch.first + count - 1
             self._counters.add("forwards_misaddressed", count)  # rule 29

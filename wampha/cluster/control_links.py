@@ -1,101 +1,94 @@
-"""The control links of one node: frames of the ledger, by the peer's name."""
+"""Sends and receives the ledger's frames over a node's control links, addressed by peer name."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass, field
-from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
-from wampha.cluster.channels import ControlCarrier
+import attrs
+
+from wampha.cluster.channels import ControlCarrier, ControlReceiver
 from wampha.cluster.link import Link, State
 from wampha.limits import Limits
 from wampha.metrics import Counters
 
-_EARLY_MAX: Final = 100  # frames of a peer before its data link is up: some ten seconds of pings
+_EARLY_MAX: Final = 100  # frames to buffer until the peer's data link is up; about 10 s of pings
 
 
-@dataclass
-class _Line:
-    """The control link that counts, and what it carries."""
+class Flusher(Protocol):
+    def flush(self) -> None:
+        """Write the queued data of all links now."""
 
-    link: Link
-    carrier: ControlCarrier
-    early: list[bytes] = field(default_factory=list)  # what has come before the peer is up
+    def schedule_flush(self) -> None:
+        """Make sure that `flush` runs by the end of this event-loop iteration."""
 
 
+class _Peer:
+    """A peer's current control link. It buffers received frames until the peer is up."""
+
+    def __init__(self, name: str, link: Link) -> None:
+        self.link: Final = link
+        self.carrier: Final = ControlCarrier(name, self)
+        self.early: list[bytes] = []
+
+    def on_control(self, name: str, data: bytes) -> None:
+        self.early.append(data)
+        if len(self.early) > _EARLY_MAX:
+            self.link.reset("the peer's data link did not come up")
+
+
+@attrs.define(eq=False, repr=False)
 class ControlLinks:
-    """Sends frames, and hands over those of peers that are up: a peer may see that a moment before this node."""
+    """The control links of a node, one per peer.
 
-    def __init__(
-        self,
-        *,
-        limits: Limits,
-        counters: Counters,
-        on_frame: Callable[[str, bytes], None],
-        on_written: Callable[[], None],
-    ) -> None:
-        """`on_frame(name, data)` hands a frame over; `on_written`: there is something to flush."""
-        self._limits: Final = limits
-        self._counters: Final = counters
-        self._on_frame: Final = on_frame
-        self._on_written: Final = on_written
-        self._lines: Final[dict[str, _Line]] = {}  # peer -> its control link
-        self._unflushed: Final[dict[Link, None]] = {}
+    A peer may consider both links up slightly before this node does. Its frames are buffered until `on_up`.
+    """
 
-    def opened(self, name: str, link: Link) -> None:
-        """`link` is proven, and carries the frames between that peer and this node from now on."""
-        carrier = ControlCarrier(lambda data: self._keep(line, data))
-        line = self._lines[name] = _Line(link, carrier)
-        link.carry(carrier)
+    _limits: Limits
+    _counters: Counters
+    _receiver: ControlReceiver
+    _flusher: Flusher
+    _peers: dict[str, _Peer] = attrs.field(init=False, factory=dict)  # by name
+    _unflushed: dict[Link, None] = attrs.field(init=False, factory=dict)
 
-    def up(self, name: str) -> None:
-        """The peer is up: its frames are handed over, first those that came before."""
-        line = self._lines[name]
-        line.carrier.on_frame = partial(self._on_frame, name)
-        early, line.early = line.early, []
+    def on_open(self, name: str, link: Link) -> None:
+        """Use the authenticated `link` for all control frames to and from the peer `name`."""
+        peer = self._peers[name] = _Peer(name, link)
+        link.carry(peer.carrier)
+
+    def on_up(self, name: str) -> None:
+        """Deliver the peer's buffered frames, and all later ones, to the receiver. Call this when both links are up."""
+        peer = self._peers[name]
+        peer.carrier.receiver = self._receiver
+        early, peer.early = peer.early, []
         for data in early:
-            self._on_frame(name, data)
+            self._receiver.on_control(name, data)
 
-    def closed(self, name: str) -> None:
-        """The peer's control link is gone."""
-        self._lines.pop(
-            name
-        ).carrier.on_frame = _drop  # until the peer is up it knows the line: both would stay in memory
+    def on_closed(self, name: str) -> None:
+        self._peers.pop(name).carrier.receiver = None  # breaks the reference cycle of a peer that was never up
 
     def send(self, name: str, data: bytes) -> bool:
-        """Queue one frame; False if no link to that peer is there, or it is too long."""
-        line = self._lines.get(name)
-        if line is None or line.link.state is not State.OPEN or len(data) > self._limits.link_frame_bytes_max:
+        """Queue a frame. Return False if the peer has no open link, the frame is too large, or the queue overflows."""
+        peer = self._peers.get(name)
+        if peer is None or peer.link.state is not State.OPEN or len(data) > self._limits.link_frame_bytes_max:
             return False
-        waiting = line.carrier.add(data)
-        if waiting > self._limits.link_queue_bytes_max:
+        queued = peer.carrier.add(data)
+        if queued > self._limits.link_queue_bytes_max:
             self._counters.add("link_queue_resets")
-            line.link.break_off(f"it does not read: more than link_queue_bytes_max ({waiting} bytes) wait for it")
+            peer.link.reset(f"the peer reads too slowly: {queued} queued bytes exceed link_queue_bytes_max")
             return False
-        if line.link not in self._unflushed:
-            self._unflushed[line.link] = None
-            self._on_written()
+        if peer.link not in self._unflushed:
+            self._unflushed[peer.link] = None
+            self._flusher.schedule_flush()
         return True
 
-    def waiting(self, name: str) -> int:
-        """How many bytes wait to be sent to that peer."""
-        line = self._lines.get(name)
-        return 0 if line is None else line.carrier.waiting
+    def queued_bytes(self, name: str) -> int:
+        peer = self._peers.get(name)
+        return 0 if peer is None else peer.carrier.queued_bytes
 
     def flush(self) -> None:
-        """Write what was queued since the last flush."""
+        """Write all queued frames to their links."""
         if self._unflushed:
             links = tuple(self._unflushed)
             self._unflushed.clear()
             for link in links:
                 link.flush()
-
-    def _keep(self, line: _Line, data: bytes) -> None:
-        line.early.append(data)
-        if len(line.early) > _EARLY_MAX:
-            line.link.break_off("its data link does not come up")
-
-
-def _drop(data: bytes) -> None:
-    """The link is gone."""

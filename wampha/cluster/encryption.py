@@ -1,6 +1,6 @@
-"""Mutual TLS 1.3 between nodes: both sides show a certificate of the cluster's authority.
+"""Encrypts links with mutual TLS 1.3: both nodes present a certificate signed by a CA in `cluster.tls.ca`.
 
-`handshake.py` compares the names in it with the node that the peer says it is.
+`handshake.py` checks that the certificate contains the node name that the peer claims.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from wampha.errors import LinkRefused
 from wampha.names.workers import node_of
 from wampha.tls import CertificateError, TlsTransport, believe, common_name, context, digests, expires, read, why
 
-_RECORD_TYPES: Final = (21, 22)  # alert and handshake: what a peer that speaks TLS can say first
+_RECORD_TYPES: Final = (21, 22)  # a TLS connection starts with an alert record or a handshake record
 _Codes = SSL.X509VerificationCodes
-_UNSIGNED: Final = "is not signed by an authority in cluster.tls.ca"
-_WRONG: Final = {
+_UNSIGNED: Final = "is not signed by a CA in cluster.tls.ca"
+_VERIFY_ERRORS: Final = {
     _Codes.ERR_CERT_HAS_EXPIRED: "has expired",
-    _Codes.ERR_CERT_NOT_YET_VALID: "is not valid yet, by the clock of this node",
-    _Codes.ERR_INVALID_PURPOSE: "is not for both who dials and who accepts (extended key usage)",
+    _Codes.ERR_CERT_NOT_YET_VALID: "is not valid yet, according to this node's clock",
+    _Codes.ERR_INVALID_PURPOSE: "must allow both client and server authentication (extended key usage)",
     _Codes.ERR_CERT_SIGNATURE_FAILURE: _UNSIGNED,
     _Codes.ERR_DEPTH_ZERO_SELF_SIGNED_CERT: _UNSIGNED,
     _Codes.ERR_SELF_SIGNED_CERT_IN_CHAIN: _UNSIGNED,
@@ -38,20 +38,20 @@ _WRONG: Final = {
 
 @implementer(IOpenSSLClientConnectionCreator, IOpenSSLServerConnectionCreator)
 class Encryption:
-    """The TLS side of a node's links. Sessions are never resumed: so each peer is judged by the present files."""
+    """The TLS state of a node's links. TLS sessions are never resumed, so the current CAs verify every peer."""
 
     def __init__(self, tls: Any, name: str, reactor: Any, admission: Admission | None = None) -> None:
-        """`tls`: a `config.tls.ClusterTls`; `name`: this node's. Raises CertificateError."""
+        """Load the certificates that `tls`, a `ClusterTls`, gives for the node `name`. Raises CertificateError."""
         self._tls: Final = tls
         self._name: Final = name
         self._reactor: Final = reactor
         self._context = link_context(tls, name)
         self.admission = admission or Admission()
         self.expires = expires(tls)
-        self.digests = digests(tls)  # of the files that hold, by key
+        self.digests = digests(tls)  # of the files in use, by setting
 
     def prepare(self, admission: Admission) -> Callable[[], None]:
-        """Read the files again; raises CertificateError. What is returned makes them hold for links to come."""
+        """Reload the TLS files, and return a function that activates them for new links. Raises CertificateError."""
         fresh, end, content = link_context(self._tls, self._name), expires(self._tls), digests(self._tls)
 
         def use() -> None:
@@ -59,102 +59,101 @@ class Encryption:
 
         return use
 
-    def around(self, factory: Any, *, dials: bool) -> Any:
-        """The factory whose protocols are those of `factory`, encrypted."""
+    def wrap(self, factory: Any, *, dials: bool) -> Any:
+        """Wrap a protocol factory in TLS, as the client if `dials` is True and otherwise as the server."""
         return _EncryptedFactory(self, dials, factory, self._reactor)
 
     def clientConnectionForTLS(self, tlsProtocol: Any) -> SSL.Connection:  # noqa: N802, N803 - Twisted's names
-        """The TLS state of a dialled connection."""
         return SSL.Connection(self._context, None)
 
     serverConnectionForTLS = clientConnectionForTLS  # noqa: N815 - Twisted's name
 
 
 def link_context(tls: Any, name: str) -> SSL.Context:
-    """The context of the links of node `name`, for both sides; raises CertificateError."""
-    made = context(SSL.TLS_METHOD, SSL.TLS1_3_VERSION, tls)
-    believe(made, "ca", tls.ca)
+    """Build the TLS context with which node `name` dials and accepts links. Raises CertificateError."""
+    result = context(SSL.TLS_METHOD, SSL.TLS1_3_VERSION, tls)
+    believe(result, "ca", tls.ca)
     mode = SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT
     try:
-        made.set_verify(mode, _judge)
-    except MemoryError:  # a callback needs memory that can be written and executed, which systemd or SELinux may forbid
-        # OpenSSL judges alike; only what is wrong with a certificate is told in fewer words.
-        made.set_verify(mode, None)
+        result.set_verify(mode, _on_verify)
+    except MemoryError:  # a callback needs writable, executable memory, which systemd or SELinux may forbid
+        # OpenSSL verifies in the same way without the callback. Only the error message has less detail.
+        result.set_verify(mode, None)
     names = _dns_names(x509.load_pem_x509_certificate(read("certificate", tls.certificate)))
-    if not {name, node_of(name)}.intersection(names):  # a worker has that of its node
-        shown = ", ".join(sorted(names)) or "nobody"
-        raise CertificateError("certificate", f'{tls.certificate} is for {shown}, and node.name is "{name}"')
-    return made
+    if not {name, node_of(name)}.intersection(names):  # a worker uses its node's certificate
+        presented = ", ".join(sorted(names)) or "no DNS name"
+        raise CertificateError("certificate", f'{tls.certificate} is for {presented}, but node.name is "{name}"')
+    return result
 
 
 def _dns_names(certificate: x509.Certificate) -> frozenset[str]:
-    """The names for which a certificate stands. Wildcards are not interpreted: they are the name of no node."""
+    """Return the DNS names in a certificate. A wildcard is taken literally, so it matches no node."""
     try:
         extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
-    except (x509.ExtensionNotFound, ValueError):  # ValueError: an extension that cannot be read
+    except (x509.ExtensionNotFound, ValueError):  # ValueError: a malformed extension
         return frozenset()
     return frozenset(extension.value.get_values_for_type(x509.DNSName))
 
 
-def _judge(connection: SSL.Connection, certificate: crypto.X509, error: int, _depth: int, good: int) -> bool:
-    """Note why OpenSSL does not believe a certificate; its error says no more than that it does not."""
-    if not good:
-        wrong = _WRONG.get(error, f"is not valid (reason {error} of OpenSSL's X509_V_ERR)")
-        connection.get_app_data().complaint = f"the certificate of {common_name(certificate)!r} {wrong}"
-    return bool(good)
+def _on_verify(connection: SSL.Connection, certificate: crypto.X509, error: int, _depth: int, ok: int) -> bool:
+    """Record why OpenSSL rejects a certificate, because its own exception omits the reason. Keep its verdict."""
+    if not ok:
+        problem = _VERIFY_ERRORS.get(error, f"is not valid (OpenSSL X509_V_ERR code {error})")
+        connection.get_app_data().certificate_error = f"the certificate of {common_name(certificate)!r} {problem}"
+    return bool(ok)
 
 
 # ---- connections
 
 
 class Encrypted(Protocol):
-    """The protocol above TLS."""
+    """The protocol that runs on top of an `EncryptedTransport`."""
 
-    def spoken_to_plainly(self) -> bytes:
-        """The peer does not speak TLS; what is returned is its answer, as plain."""
+    def refuse_plaintext(self) -> bytes:
+        """Refuse a peer that does not use TLS, and return the unencrypted reply for it."""
 
 
 class EncryptedTransport(TlsTransport):
-    """TLS below one link. It buffers no more than what it is given at once: a link's writes come together already."""
+    """The TLS layer of one link. It does not combine small writes, because the link already batches them."""
 
-    complaint = ""  # what is wrong with the peer's certificate
-    _heard = False
+    certificate_error = ""  # why the peer's certificate was rejected
+    _received_data = False
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Decrypt; a peer that does not speak TLS is told so in a way that it can read."""
-        if not self._heard:
-            self._heard = True
+        """Decrypt received data. If the peer does not use TLS, send it an unencrypted refusal and disconnect."""
+        if not self._received_data:
+            self._received_data = True
             if data[0] not in _RECORD_TYPES:
                 transport = cast(Any, self.transport)
-                transport.write(cast(Encrypted, self.wrappedProtocol).spoken_to_plainly())
+                transport.write(cast(Encrypted, self.wrappedProtocol).refuse_plaintext())
                 transport.loseConnection()
                 return
         super().dataReceived(data)  # type: ignore[no-untyped-call]  # of Twisted
 
     def abortConnection(self) -> None:  # noqa: N802 - Twisted's name
-        """Close at once; a connection that is gone already stays so."""
+        """Close the connection at once, unless it is already closed."""
         if self.connected:
             super().abortConnection()  # type: ignore[no-untyped-call]  # of Twisted
 
     def peer_names(self) -> frozenset[str]:
         """Return the names in the peer's verified certificate. Raises HandshakeRefused if it is a client's."""
-        shown = self.getPeerCertificate()  # type: ignore[no-untyped-call]  # of Twisted
-        if shown is None:
+        presented = self.getPeerCertificate()  # type: ignore[no-untyped-call]  # of Twisted
+        if presented is None:
             return frozenset()
-        certificate = shown.to_cryptography()
+        certificate = presented.to_cryptography()
         names = _dns_names(certificate)
         if cast(_EncryptedFactory, self.factory).encryption.admission.is_client(certificate, names):
             raise HandshakeRefused(Refusal.CLIENT, f"{name_of(certificate)!r} is not a voter")
         return names
 
     def refusal(self, reason: Failure) -> LinkRefused | None:
-        """What TLS found wrong, if that has ended the connection for `reason`."""
+        """Convert the `reason` for a lost connection to a refusal. Return None if it is not a TLS error."""
         if not isinstance(reason.value, SSL.Error):
             return None
-        words = why(reason.value)
-        if "alert" in words:
-            return RefusedByPeer(f"{Refusal.TLS.value} there ({words})")
-        return HandshakeRefused(Refusal.TLS, self.complaint or words)
+        text = why(reason.value)
+        if "alert" in text:
+            return RefusedByPeer(f"{Refusal.TLS.value} at the peer ({text})")
+        return HandshakeRefused(Refusal.TLS, self.certificate_error or text)
 
 
 class _EncryptedFactory(TLSMemoryBIOFactory):
@@ -169,7 +168,7 @@ class _EncryptedFactory(TLSMemoryBIOFactory):
         return prefix
 
     def buildProtocol(self, addr: Any) -> Any:  # noqa: N802 - Twisted's name
-        """None if there shall be no connection, which Twisted's own does not know."""
+        """Return None if the wrapped factory declines the connection. Twisted's version cannot handle that case."""
         protocol = self.wrappedFactory.buildProtocol(addr)
         if protocol is None:
             return None

@@ -1,11 +1,11 @@
-"""The bytes between nodes: frames with a length in front, and what the frames of an open link hold.
+"""Encodes and decodes the frames that nodes exchange over an open link.
 
-    frame        length (4 bytes, big-endian) and so many bytes
+    frame        a length (4 bytes, big-endian), then a body of that length
     keep-alive   a frame of length 0, on either channel
-    control      the ledger's bytes as they are
+    control      the ledger's bytes, unchanged
     data         `Resume` first, then `Envelope`, `Batch` and `Ack`, in MessagePack
 
-The frames of the handshake stand in `handshake.py`.
+`handshake.py` defines the frames of the handshake.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ from wampha.messages.relayed import Relayed
 KEEP_ALIVE: Final = b"\0\0\0\0"
 _LENGTH: Final = struct.Struct(">I")
 LENGTH_BYTES: Final = _LENGTH.size
-_ENVELOPE_BYTES: Final = 32  # that a frame has at most besides a message
+_ENVELOPE_BYTES: Final = 32  # the most that a frame adds to a single message
 _Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class FrameError(WamphaError):
-    """A frame that cannot be read, is too large, or cannot be written; `length`: the one that was announced, if any."""
+    """A frame is malformed, too large, or cannot be encoded. `length` is the size in its header, if too large."""
 
-    def __init__(self, sentence: str, length: int = 0) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, length: int = 0) -> None:
+        super().__init__(message)
         self.length: Final = length
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """What is relayed, to which incarnation (protocol rule 29), as the how-manieth of its stream, from 1."""
+    """A single message for the incarnation `target` (rule 29). `sequence` is its number in the stream, from 1."""
 
     target: int
     sequence: int
@@ -43,13 +43,13 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """All envelopes up to a number have arrived."""
+    """Acknowledges all messages of a stream up to and including the number `received`."""
 
     received: int
 
 
 class Resume(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """Where each direction of a stream stands; see `stream.py`."""
+    """The first data frame on a connection: the stream's position in each direction. `stream.py` lists the fields."""
 
     stream: _Count
     heard: _Count
@@ -59,15 +59,15 @@ class Resume(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False):
 
 
 class EnvelopeBatch(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False):
-    """What nodes of version 4 send in place of `Batch`, which is read and not written."""
+    """The batch format of link protocol version 4. This release reads it, but never sends it."""
 
     envelopes: tuple[Envelope, ...]
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True, tag=5, gc=False):
-    """What is relayed to one incarnation, numbered from `first` on. Since version 5.
+    """Messages for the incarnation `target`, numbered consecutively from `first`. Needs link protocol version 5.
 
-    The first ones may have come before, if the connection is a new one.
+    After a reconnect, the batch may start with messages that the receiver already has.
     """
 
     target: int
@@ -79,89 +79,88 @@ DataFrame = Envelope | Ack | Resume | EnvelopeBatch | Batch
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(DataFrame).decode
 
-# What msgspec raises for content that it cannot write: numbers above 64 bits, lone surrogates, foreign types, depth.
-UNWRITABLE: Final = (OverflowError, TypeError, ValueError, RecursionError)
+# msgspec raises these for integers above 64 bits, lone surrogates, unsupported types and too deep nesting.
+ENCODE_ERRORS: Final = (OverflowError, TypeError, ValueError, RecursionError)
 
 
 _length_at: Final = _LENGTH.unpack_from
-length_of: Final = _LENGTH.pack
-"""What stands before a body of so many bytes, less than 4 GiB."""
+length_prefix: Final = _LENGTH.pack  # a body must be smaller than 4 GiB
 
 
 def framed(body: bytes) -> bytes:
-    """The frame that holds `body`."""
-    return length_of(len(body)) + body
+    """Return `body` with its length prefix."""
+    return length_prefix(len(body)) + body
 
 
-_BATCH_BEGINS: Final = b"\x94\x05"  # an array of four, the first of which is the tag
+_BATCH_PREFIX: Final = b"\x94\x05"  # MessagePack: an array of four items that starts with the tag of `Batch`
 
 
-def envelopes(target: int, first: int, messages: Sequence[Relayed]) -> bytes:
-    """The frames of these messages, each in an envelope of its own; raises as `batch`."""
+def encode_envelopes(target: int, first: int, messages: Sequence[Relayed]) -> bytes:
+    """Encode each message as its own `Envelope` frame, numbered from `first`. May raise `ENCODE_ERRORS`."""
     return b"".join([framed(_encode(Envelope(target, number, each))) for number, each in enumerate(messages, first)])
 
 
-def batch(target: int, first: int, messages: Sequence[Relayed]) -> bytes:
-    """The frame of a `Batch` of these messages; raises one of `UNWRITABLE` if one has no MessagePack form."""
+def encode_batch(target: int, first: int, messages: Sequence[Relayed]) -> bytes:
+    """Encode the messages as one `Batch` frame. Raise one of `ENCODE_ERRORS` if MessagePack cannot encode one."""
     return framed(_encode(Batch(target, first, messages)))
 
 
 def is_batch(data: bytes) -> bool:
-    """Whether the first frame of `data` is a batch."""
-    return data.startswith(_BATCH_BEGINS, LENGTH_BYTES)
+    """Return True if the first frame in `data` is a `Batch`."""
+    return data.startswith(_BATCH_PREFIX, LENGTH_BYTES)
 
 
 def frames_end(data: bytes, count: int) -> int:
-    """Where the first `count` frames of `data` end."""
+    """Return the offset at which the first `count` frames of `data` end."""
     end = 0
     for _ in range(count):
         end += LENGTH_BYTES + _length_at(data, end)[0]
     return end
 
 
-def written(frame: Ack | Resume) -> bytes:
-    """The frame of an acknowledgement or a resume."""
+def encode_frame(frame: Ack | Resume) -> bytes:
     return framed(_encode(frame))
 
 
-def written_message(relayed: Relayed, bytes_max: int) -> Any:
-    """The message in the form that it has in a frame, which takes its place in `batch`.
+def encode_message(relayed: Relayed, bytes_max: int) -> Any:
+    """Encode a message in advance. `encode_batch` and `encode_envelopes` accept the result in its place.
 
-    FrameError if it has none, or if a frame of it alone has more than `bytes_max` bytes.
+    Raise FrameError if the message cannot be encoded, or if a frame with only this message could exceed `bytes_max`.
     """
     try:
         body = _encode(relayed)
-    except UNWRITABLE as error:
-        raise FrameError(f"a message cannot be written for another node: {error}") from None
+    except ENCODE_ERRORS as error:
+        raise FrameError(f"cannot encode a message for another node: {error}") from None
     if len(body) + _ENVELOPE_BYTES > bytes_max:
-        raise FrameError(f"a message of {len(body)} bytes is too long for link_frame_bytes_max ({bytes_max})")
+        raise FrameError(f"a message of {len(body)} bytes exceeds link_frame_bytes_max ({bytes_max})")
     return msgspec.Raw(body)
 
 
-def read_data(body: bytes) -> DataFrame:
-    """The data frame in `body`; FrameError if it holds none, whatever the bytes are."""
+def decode_data(body: bytes) -> DataFrame:
+    """Decode the body of a data frame. Any malformed input raises FrameError, and no other exception."""
     try:
         frame: DataFrame = _decode(body)
     except (ValueError, RecursionError) as error:  # msgspec's errors are ValueErrors
-        raise FrameError(f"a data frame cannot be read: {error}") from None
+        raise FrameError(f"malformed data frame: {error}") from None
     return frame
 
 
 class FrameReader:
-    """Cuts a stream of chunks into frames, in time linear in the bytes, whatever the sizes of chunks and frames.
+    """Splits received chunks into frames, in linear time for all chunk and frame sizes.
 
-    `bytes_max` may be changed between two frames; a longer frame is refused as soon as its length is known.
+    The caller may change `bytes_max` between two frames. A longer frame is rejected as soon as its length prefix
+    arrives.
     """
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max
-        self._pending: Final = bytearray()  # the beginning of an unfinished frame, length included
-        self._needed = 0  # bytes that `_pending` must hold before it is worth looking again
+        self._pending: Final = bytearray()  # the start of an incomplete frame, with its length prefix
+        self._needed = 0  # the size that `_pending` must reach before it is parsed again
 
     def frames(self, chunk: bytes) -> Iterator[bytes]:
-        """The contents of the frames that `chunk` completes, in order; take all of them before the next chunk.
+        """Yield the body of each frame that `chunk` completes. Exhaust the iterator before passing the next chunk.
 
-        FrameError if a length exceeds `bytes_max`; the stream is lost then.
+        Raise FrameError if a frame exceeds `bytes_max`. The reader is unusable after that.
         """
         if self._pending:
             self._pending.extend(chunk)
@@ -173,8 +172,8 @@ class FrameReader:
         needed = LENGTH_BYTES
         while (body := start + LENGTH_BYTES) <= end:
             (length,) = _length_at(chunk, start)
-            if length > self.bytes_max:  # it may have changed since the last one
-                raise FrameError(f"a frame of {length} bytes is announced, {self.bytes_max} are allowed", length)
+            if length > self.bytes_max:  # the limit may have changed since the previous frame
+                raise FrameError(f"a frame of {length} bytes exceeds the limit of {self.bytes_max}", length)
             stop = body + length
             if stop > end:
                 needed = stop - start

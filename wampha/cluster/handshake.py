@@ -1,17 +1,17 @@
-"""The handshake between two nodes: versions, cluster, and proof of membership, before anything else passes.
+"""Checks versions, cluster settings and membership when two nodes connect, before they exchange anything else.
 
     dialer                                     acceptor
-    Hello: who I am, whom I want, channel  ->  checks it
-    checks it                              <-  Hello: who I am
-    Proof(dialer)                          ->  checks it: the dialer is a member
-    checks it: the acceptor is a member    <-  Proof(acceptor)
+    Hello: own name, wanted peer, channel  ->  checks the hello
+    checks the hello                       <-  Hello: own name
+    Proof(dialer)                          ->  verifies that the dialer is a member
+    verifies that the acceptor is a member <-  Proof(acceptor)
 
-A proof is an HMAC-SHA256 with the cluster's secret over both hellos as they crossed the wire. Each side's nonce makes
-the hellos new every time (no replay), and the side's name stands in front (no reflection). Whoever finds something
-wrong answers Refused with a sentence and closes; before the proof that sentence gives nothing away.
+A proof is an HMAC-SHA256 over the exact bytes of both hellos, keyed with the cluster secret. A nonce in each hello
+prevents replay, and a prefix for each role prevents reflection. A node that finds a problem sends `Refused` and closes
+the connection. Its text is fixed, so it reveals nothing to an unauthenticated peer.
 
-The proof tells who opened the connection. It does not protect what follows on it: that takes TLS (`encryption.py`) or
-a trusted network. With TLS the peer's certificate must name the node that its hello says it is.
+The proof authenticates the peer, but does not protect later traffic. That needs TLS (`encryption.py`) or a trusted
+network. With TLS, the peer's certificate must contain the node name in its hello.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from wampha.cluster.frames import framed
 from wampha.errors import LinkRefused
 from wampha.names.workers import node_of
 
-VERSIONS: Final = (3, 5)  # of this protocol: the oldest and the newest that this code speaks
-BATCHES_SINCE: Final = 5  # the version with `frames.Batch`
+VERSIONS: Final = (3, 5)  # the oldest and newest link protocol versions that this release supports
+BATCHES_SINCE: Final = 5  # the first version with `frames.Batch`
 HANDSHAKE_FRAME_BYTES_MAX: Final = 4096  # a hello takes less than 1 KiB
 NONCE_BYTES: Final = 32
 _TERMS_CHARACTERS_MAX: Final = 255
@@ -43,43 +43,43 @@ _Digest = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
 
 
 class Channel(enum.Enum):
-    """What a connection carries; each pair of nodes has one of either, so that a payload never delays a heartbeat."""
+    """The purpose of a connection. Each pair of nodes has one of each, so payloads never delay heartbeats."""
 
     CONTROL = "control"
     DATA = "data"
 
 
 class Role(enum.Enum):
-    """Which end of the connection; the value separates the proofs of both."""
+    """A node's side of the handshake. The value prefixes the HMAC input, so the two proofs differ."""
 
     DIALER = b"wampha link 1, proof of the dialer"
     ACCEPTOR = b"wampha link 1, proof of the acceptor"
 
 
 class Refusal(enum.Enum):
-    """Why a peer is refused, as the peer is told."""
+    """The reason for refusing a peer. The peer receives the value as text and logs it."""
 
-    GARBAGE = "what arrived is not the handshake of a wampha node"
-    VERSION = "there is no protocol version that both nodes speak"
-    CLUSTER = "the nodes belong to clusters of different names"
-    CONFIGURATION = "the nodes disagree on cluster.voters, their names and order, or on cluster.election_timeout_s"
-    OWN_NAME = "the peer has the name of this node"
-    EXPECTED = "another node answers at this address than the one that was dialled"
-    DIRECTION = "of these two nodes it is the other one that dials"
-    CHANNEL = "the channel is unknown or not the one that was asked for"
-    ENCRYPTION = "one of the two nodes has cluster.tls and the other one has not"
+    GARBAGE = "the received data is not a wampha handshake"
+    VERSION = "the nodes have no protocol version in common; upgrade the older node"
+    CLUSTER = "the nodes have different values for cluster.name"
+    CONFIGURATION = "the nodes disagree on cluster.voters (names or order) or on cluster.election_timeout_s"
+    OWN_NAME = "both ends of the connection have the same node.name"
+    EXPECTED = "the dialled address belongs to a different node; check the addresses in the configuration"
+    DIRECTION = "the wrong node opened the connection; the other node must dial"
+    CHANNEL = "the channel is unknown or differs from the requested one"
+    ENCRYPTION = "only one of the two nodes has cluster.tls; set it on both or on neither"
     TLS = "the TLS handshake failed"
-    CERTIFICATE = "the certificate is that of another node"
+    CERTIFICATE = "the certificate belongs to a different node"
     CLIENT = "the certificate is from the CA for clients; an observer needs one from: wampha certs --node"
-    PROOF = "the proof of membership is wrong: the secrets differ"
-    TWIN = "another process of that name is linked: two nodes have the same node.name"
-    DEAD = "the cluster holds this incarnation for dead, and another one of its name is linked"
-    TIMEOUT = "the handshake was not completed in time"
-    CROWD = "too many connections are shaking hands at once"
+    PROOF = "authentication failed: the secrets differ; use the same cluster.secret on all nodes"
+    TWIN = "another process with this name is already connected: two nodes have the same node.name"
+    DEAD = "the cluster declared this incarnation dead, and another one with its name is connected"
+    TIMEOUT = "the handshake timed out"
+    CROWD = "too many handshakes are in progress"
 
 
 class HandshakeRefused(LinkRefused):
-    """The peer is refused; `reason` is what it may know, the sentence adds what our own log should say."""
+    """This node refuses the peer. The peer gets only `reason`; `detail` is for this node's log."""
 
     def __init__(self, reason: Refusal, detail: str = "") -> None:
         super().__init__(f"{reason.value} ({detail})" if detail else reason.value)
@@ -87,7 +87,7 @@ class HandshakeRefused(LinkRefused):
 
 
 class DialRequested(HandshakeRefused):
-    """The peer, as its certificate proves, has connected only to be dialled: its address may have changed."""
+    """A peer with a valid certificate connected only to ask this node to dial it. Its address may have changed."""
 
     def __init__(self, name: str) -> None:
         super().__init__(Refusal.DIRECTION, f"{name!r} asks to be dialled")
@@ -95,34 +95,34 @@ class DialRequested(HandshakeRefused):
 
 
 class RefusedByPeer(LinkRefused):
-    """The peer refused us; the sentence is the peer's."""
+    """The peer refused this node. The message gives the peer's reason."""
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, tag="wampha-hello"):
-    """Who speaks, and to whom. Later versions may only append fields."""
+    """The first handshake frame, which identifies the sender. Later versions may only append fields."""
 
     oldest_version: _Number
     newest_version: _Number
     cluster: _Text
     name: _Name
-    expects: _Text  # the node that the dialer wants; empty from the acceptor
+    expects: _Text  # the name of the dialled node; empty in the acceptor's hello
     channel: _Text
-    life: _Number
+    life: _Number  # a random id of the sender's Raft state (protocol section 1)
     incarnation: _Number
-    configuration: _Digest
-    address: _Text  # host:port at which the node's peer listener can be reached, or empty
+    configuration: _Digest  # see `configuration_hash`
+    address: _Text  # the host:port of the sender's peer listener, or empty
     nonce: _Digest
-    terms: _Text = ""  # what `configuration` stands for, in words; only a refusal in the log shows it
+    terms: _Text = ""  # the settings behind `configuration` as readable text, only used to log a refusal
 
 
 class Proof(msgspec.Struct, frozen=True, array_like=True, tag="wampha-proof"):
-    """That the sender knows the secret."""
+    """The handshake frame that proves that the sender knows the cluster secret."""
 
     mac: _Digest
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag="wampha-refused"):
-    """The last frame before the close."""
+    """The last frame of a failed handshake. `sentence` explains the reason to the operator."""
 
     sentence: _Text
 
@@ -133,29 +133,29 @@ _decode: Final = msgspec.msgpack.Decoder(_Frame).decode
 
 
 def configuration_hash(cluster: str, voters: Sequence[str], constants: Mapping[str, float]) -> bytes:
-    """32 bytes that differ when two nodes may not share a ledger.
+    """Hash the settings that all nodes must share. Nodes with different hashes refuse each other.
 
-    `voters` are the voters' names in order of the configuration, `constants` those of the protocol that all nodes must
-    share (protocol section 2). Nothing that may change in a running cluster belongs in it.
+    `voters` lists the voters' names in configured order. `constants` holds the shared timing (protocol section 2).
+    Never add a value that may change in a running cluster.
     """
     text = json.dumps([cluster, list(voters), sorted(constants.items())], ensure_ascii=True, separators=(",", ":"))
     return hashlib.sha256(text.encode("ascii")).digest()
 
 
 def configuration_terms(voters: Sequence[str], election_timeout_s: float) -> str:
-    """What a `configuration_hash` stands for, for whoever has to find out why two differ; at most 255 characters."""
+    """Describe the hashed settings in at most 255 characters, so that an operator can find a mismatch."""
     terms = f"election_timeout_s {election_timeout_s:g} and {len(voters)} voter(s): {', '.join(voters)}"
     return terms if len(terms) <= _TERMS_CHARACTERS_MAX else terms[: _TERMS_CHARACTERS_MAX - 3] + "..."
 
 
 def refusal(reason: Refusal) -> bytes:
-    """The frame that tells the peer why it is refused."""
+    """Encode the frame that explains to the peer why it is refused."""
     return framed(_encode(Refused(reason.value)))
 
 
 @dataclass(frozen=True, kw_only=True)
 class Membership:
-    """What a node's configuration says about its cluster; `secret` is empty only on loopback or with TLS."""
+    """A node's cluster settings for the handshake. `secret` may be empty only on loopback or with TLS."""
 
     cluster: str
     name: str
@@ -167,14 +167,14 @@ class Membership:
     versions: tuple[int, int] = VERSIONS
 
     def dials(self, dialer: str, acceptor: str) -> bool:
-        """Whether `dialer` is the one of the two that dials: observers dial voters, else the larger name dials."""
+        """Return True if `dialer` must dial `acceptor`. Observers dial voters; otherwise the greater name dials."""
         if (dialer in self.voters) != (acceptor in self.voters):
             return acceptor in self.voters
         return dialer > acceptor
 
 
 class Stage(enum.Enum):
-    """What a handshake waits for."""
+    """The frame that a handshake expects next."""
 
     HELLO = "the peer's hello"
     PROOF = "the peer's proof"
@@ -182,7 +182,7 @@ class Stage(enum.Enum):
 
 
 class Handshake:
-    """One end of one handshake: frames in, bytes out; no socket and no time."""
+    """One side of a handshake. It takes frames and returns the bytes to send, without sockets or timers."""
 
     def __init__(
         self,
@@ -193,14 +193,14 @@ class Handshake:
         expects: str = "",
         channel: Channel | None = None,
     ) -> None:
-        """`identity` is this node's (life, incarnation); only a dialer gives `expects` and `channel`."""
+        """`identity` is this node's (life, incarnation). Only a dialer passes `expects` and `channel`."""
         self.role: Final = Role.ACCEPTOR if channel is None else Role.DIALER
         self.stage = Stage.HELLO
         self.channel = channel
-        self.peer: Hello | None = None  # what the peer says of itself; the truth once `stage` is DONE
-        self.claimed = expects  # the name that the peer has, or says to have
-        self.version = 0  # the one both speak
-        self.incarnation: Final = identity[1]  # ours, as the peer knows it
+        self.peer: Hello | None = None  # unverified until `stage` is DONE
+        self.claimed = expects  # the name that was dialled, or else the unverified name in the hello
+        self.version = 0  # the newest protocol version that both nodes support
+        self.incarnation: Final = identity[1]  # this node's, as sent in the hello
         self.expects: Final = expects
         self._membership: Final = membership
         self._life: Final = identity[0]
@@ -210,33 +210,33 @@ class Handshake:
         self._certified: Collection[str] | None = None  # names in the peer's certificate; None without TLS
 
     def certify(self, names: Collection[str]) -> None:
-        """The peer has shown a certificate for these names: it is one of them; HandshakeRefused if none was dialled."""
+        """Record the names in the peer's certificate. Raise HandshakeRefused if they omit the dialled node."""
         self._certified = names
         if self.role is Role.DIALER:
             self._check_certificate(self.expects)
 
     def _check_certificate(self, name: str) -> None:
-        # A worker has the certificate of its node.
+        # A worker uses its node's certificate.
         if self._certified is not None and not {name, node_of(name)}.intersection(self._certified):
-            shown = ", ".join(sorted(self._certified)) or "nobody"
-            raise HandshakeRefused(Refusal.CERTIFICATE, f"it is for {shown}, and not for {name!r}")
+            names = ", ".join(sorted(self._certified)) or "no DNS name"
+            raise HandshakeRefused(Refusal.CERTIFICATE, f"it is for {names}, not for {name!r}")
 
     def begin(self) -> bytes:
-        """The first bytes to send: a dialer's hello; an acceptor waits."""
+        """Return the first bytes to send: the hello for a dialer, and nothing for an acceptor."""
         return self._hello() if self.role is Role.DIALER else b""
 
     def receive(self, body: bytes) -> bytes:
-        """Take one frame and return the bytes of the answer.
+        """Handle a handshake frame, and return the bytes to send in reply.
 
-        HandshakeRefused if the peer must not become a member, RefusedByPeer if it refuses us.
+        Raise HandshakeRefused if this node refuses the peer, and RefusedByPeer if the peer refuses this node.
         """
         frame = self._read(body)
         if isinstance(frame, Refused):
             raise RefusedByPeer(frame.sentence)
         if isinstance(frame, Hello) and self.stage is Stage.HELLO:
-            return self._take_hello(frame, body)
+            return self._on_hello(frame, body)
         if isinstance(frame, Proof) and self.stage is Stage.PROOF:
-            return self._take_proof(frame)
+            return self._on_proof(frame)
         raise HandshakeRefused(Refusal.GARBAGE, f"{type(frame).__name__} while waiting for {self.stage.value}")
 
     def _read(self, body: bytes) -> _Frame:
@@ -246,13 +246,11 @@ class Handshake:
             raise HandshakeRefused(Refusal.GARBAGE, str(error)) from None
         return frame
 
-    # ---- hello
-
-    def _take_hello(self, hello: Hello, body: bytes) -> bytes:
+    def _on_hello(self, hello: Hello, body: bytes) -> bytes:
         self.claimed = self.claimed or hello.name
         self._check_certificate(hello.name)
-        self._check_kinship(hello)
-        self._check_place(hello)
+        self._check_cluster(hello)
+        self._check_connection(hello)
         self.peer = hello
         self.stage = Stage.PROOF
         if self.role is Role.DIALER:
@@ -263,32 +261,32 @@ class Handshake:
         self._transcript = framed(body) + answer
         return answer
 
-    def _check_kinship(self, hello: Hello) -> None:
-        """Whether the peer can be a member of this cluster at all."""
+    def _check_cluster(self, hello: Hello) -> None:
+        """Raise HandshakeRefused if the peer's protocol versions, cluster name or shared settings do not match."""
         own = self._membership
         self.version = min(own.versions[1], hello.newest_version)
         if self.version < max(own.versions[0], hello.oldest_version):
             theirs = (hello.oldest_version, hello.newest_version)
-            raise HandshakeRefused(Refusal.VERSION, f"this node speaks {own.versions}, the peer {theirs}")
+            raise HandshakeRefused(Refusal.VERSION, f"this node supports {own.versions}, the peer {theirs}")
         if hello.cluster != own.cluster:
-            raise HandshakeRefused(Refusal.CLUSTER, f"this one {own.cluster!r}, the peer's {hello.cluster!r}")
+            raise HandshakeRefused(Refusal.CLUSTER, f"this node has {own.cluster!r}, the peer {hello.cluster!r}")
         if hello.configuration != own.configuration:
-            there = f"{hello.name!r} has {hello.terms or 'not said what'}"
-            raise HandshakeRefused(Refusal.CONFIGURATION, f"{there}; this node has {own.terms}")
+            peer_terms = f"{hello.name!r} has {hello.terms or 'unknown settings'}"
+            raise HandshakeRefused(Refusal.CONFIGURATION, f"{peer_terms}; this node has {own.terms}")
 
-    def _check_place(self, hello: Hello) -> None:
-        """Whether this connection between the two is one that should exist."""
+    def _check_connection(self, hello: Hello) -> None:
+        """Raise HandshakeRefused if the names, the channel or the direction of this connection are wrong."""
         own = self._membership.name
         if hello.name == own:
-            raise HandshakeRefused(Refusal.OWN_NAME, f"{own!r}: a second process of that name, or it dialled itself")
+            raise HandshakeRefused(Refusal.OWN_NAME, f"{own!r}: two processes share it, or the node dialled itself")
         if self.role is Role.DIALER:
             if hello.name != self.expects:
-                raise HandshakeRefused(Refusal.EXPECTED, f"{self.expects!r} was dialled, {hello.name!r} answers")
+                raise HandshakeRefused(Refusal.EXPECTED, f"{self.expects!r} was dialled, but {hello.name!r} answered")
             if self.channel is None or hello.channel != self.channel.value:
                 raise HandshakeRefused(Refusal.CHANNEL, f"{hello.channel!r}")
             return
         if hello.expects != own:
-            raise HandshakeRefused(Refusal.EXPECTED, f"{hello.name!r} wants {hello.expects!r}, this is {own!r}")
+            raise HandshakeRefused(Refusal.EXPECTED, f"{hello.name!r} dialled {hello.expects!r}, but this is {own!r}")
         if not self._membership.dials(hello.name, own):
             if self._certified is not None:
                 raise DialRequested(hello.name)
@@ -298,7 +296,7 @@ class Handshake:
 
     def _hello(self) -> bytes:
         own = self._membership
-        assert self.channel is not None, "an acceptor speaks only when it knows the channel"
+        assert self.channel is not None, "an acceptor learns the channel before it sends its hello"
         hello = Hello(
             oldest_version=own.versions[0],
             newest_version=own.versions[1],
@@ -316,13 +314,11 @@ class Handshake:
         self._own_hello = framed(_encode(hello))
         return self._own_hello
 
-    # ---- proof
-
-    def _take_proof(self, proof: Proof) -> bytes:
+    def _on_proof(self, proof: Proof) -> bytes:
         theirs = Role.ACCEPTOR if self.role is Role.DIALER else Role.DIALER
         if not hmac.compare_digest(proof.mac, self._mac(theirs)):
-            assert self.peer is not None, "the stage says that a hello was taken"
-            raise HandshakeRefused(Refusal.PROOF, f"the peer says it is {self.peer.name!r}")
+            assert self.peer is not None, "the hello comes before the proof"
+            raise HandshakeRefused(Refusal.PROOF, f"the peer claims to be {self.peer.name!r}")
         self.stage = Stage.DONE
         return b"" if self.role is Role.DIALER else self._proof(Role.ACCEPTOR)
 
@@ -330,5 +326,5 @@ class Handshake:
         return framed(_encode(Proof(self._mac(role))))
 
     def _mac(self, role: Role) -> bytes:
-        # No label begins another, and the hellos carry their lengths: what is proven can be read in one way only.
+        # The input is unambiguous: neither role label is a prefix of the other, and each hello includes its length.
         return hmac.digest(self._membership.secret, role.value + self._transcript, "sha256")

@@ -1,4 +1,4 @@
-"""One connection to another node, for one channel: from the handshake to the close, at the speed of the peer."""
+"""Runs one connection to another node, from the handshake to the close, with flow control in both directions."""
 
 from __future__ import annotations
 
@@ -33,35 +33,26 @@ from wampha.metrics import Counters
 from wampha.sockets import is_direct, write_direct
 from wampha.state.commands import Owner
 
-# Twisted joins what it is given once more, so a long queue goes over in pieces: no turn copies more than two of them.
+# Twisted copies its write buffer, so a long queue is written in pieces. An event-loop iteration copies at most two.
 _PIECE_BYTES: Final = 1024 * 1024
-
-
-class ByteSource(typing.Protocol):
-    """Where bytes come from."""
-
-    def take(self, bytes_max: int) -> bytes:
-        """The next bytes, at most so many; empty if there are none now."""
 
 
 @implementer(IPushProducer)
 class PacedWriter:
-    """Hands a source's bytes to a transport that would itself take bytes without limit."""
+    """Writes a carrier's bytes only as fast as the peer reads, because a transport would buffer without limit."""
 
-    def __init__(self, transport: Any, source: ByteSource, resumed: Callable[[], None]) -> None:
-        """`transport` is a Twisted transport of any kind that takes a producer.
-
-        `resumed` is called when it has taken everything and got more.
-        """
+    def __init__(self, link: Link, source: Carrier, events: LinkEvents) -> None:
+        transport = link.transport
         self._transport: Final[Any] = transport
         self._write: Final = partial(write_direct, transport) if is_direct(transport) else transport.write
         self._source: Final = source
-        self._resumed: Final = resumed
-        self._paused = False  # the transport holds more than it can send
+        self._link: Final = link
+        self._events: Final = events
+        self._paused = False  # the transport's buffer is full
         transport.registerProducer(self, True)
 
     def flush(self) -> None:
-        """Hand over what there is, unless the transport is behind: then it waits at the source."""
+        """Write the carrier's bytes until it has none left or the transport's buffer is full."""
         while not self._paused:
             piece = self._source.take(_PIECE_BYTES)
             if not piece:
@@ -69,7 +60,7 @@ class PacedWriter:
             self._write(piece)
 
     def finish(self) -> None:
-        """Hand over everything and close the connection once it is sent."""
+        """Write all remaining bytes, and close the connection after they are sent."""
         while piece := self._source.take(_PIECE_BYTES):
             self._transport.write(piece)
         self._transport.unregisterProducer()
@@ -78,120 +69,112 @@ class PacedWriter:
     # ---- IPushProducer, called by the transport
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """The transport's buffer is full."""
         self._paused = True
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """The transport's buffer is empty."""
         self._paused = False
         self.flush()
-        self._resumed()
+        self._events.on_drained(self._link)
 
     def stopProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """The connection is gone."""
         self._paused = True
 
 
-# ---- the link
-
-# protocol.md, section 2: keep-alive 0.5 s, time-out 2 s. Silence is counted in ticks of our own, not in seconds: when
-# this process was stopped, its peers' bytes lie in the socket, and the first tick must not condemn them.
+# Protocol section 2 sets the keep-alive to 0.5 s and the timeout to 2 s. The timeout counts ticks instead of seconds:
+# after this process was paused, data from its peers is still unread, and the first tick must not disconnect them.
 TICK_S: Final = 0.5
 _SILENT_TICKS_MAX: Final = 4
-_TALKING_TICKS_MAX: Final = 2  # who lives says something in each
-_CLOSING_TICKS_MAX: Final = 2  # for a peer to read our last words
+_TALKING_TICKS_MAX: Final = 2  # a live peer sends something in every tick
+_CLOSING_TICKS_MAX: Final = 2  # time for the peer to read the last frames
 
 
 class State(enum.Enum):
-    """The life of a link; it only ever goes downwards."""
+    """The state of a link. It only moves forward in this order."""
 
-    SHAKING = 0
+    HANDSHAKING = 0
     OPEN = 1
     CLOSED = 2
 
 
 _TLS_HANDSHAKE: Final = 0x16  # the first byte of a connection that begins with TLS (RFC 8446, section 5.1)
-_IS_OPEN: Final = State.OPEN  # asked for each chunk and flush
+_IS_OPEN: Final = State.OPEN  # module names are faster than enum members on the hot path
 _IS_CLOSED: Final = State.CLOSED
 
 
 class LinkEvents(typing.Protocol):
-    """What a link tells. None of it is told from inside `flush`, except `broken`."""
+    """The owner of a link. Only `on_broken` may be called during a flush."""
 
     def admit(self, link: Link) -> None:
-        """The peer is a member; HandshakeRefused if it may not be linked now. One that has dialled is told so."""
+        """Raise HandshakeRefused to reject an authenticated peer. A peer that dialled receives the reason."""
 
-    def proven(self, link: Link) -> None:
-        """The peer is a member: the link is open, and must be told now what to `carry`."""
+    def on_open(self, link: Link) -> None:
+        """Handle a completed handshake. The handler must call `link.carry` before it returns."""
 
-    def refused(self, link: Link, error: LinkRefused) -> None:
-        """The handshake failed, on either side; the link is closing."""
+    def on_refused(self, link: Link, error: LinkRefused) -> None:
+        """Handle a handshake that either side refused. The link is closing."""
 
-    def broken(self, link: Link, sentence: str) -> None:
-        """A proven peer did something impossible, or nothing for too long; the link is closing."""
+    def on_broken(self, link: Link, reason: str) -> None:
+        """Handle a protocol violation or timeout of an authenticated peer. The link is closing."""
 
-    def ended(self, link: Link) -> None:
-        """The connection is gone. The last event of each link."""
+    def on_closed(self, link: Link) -> None:
+        """Handle the loss of the connection. This is the last event of every link."""
 
-    def eased(self, link: Link) -> None:
-        """The transport has taken everything that waited, and got more."""
+    def on_drained(self, link: Link) -> None:
+        """Handle a transport whose full write buffer has drained and was refilled from the link's queue."""
 
 
 @implementer(IHandshakeListener)
 class Link(Protocol):
-    """Shakes hands, then carries frames both ways in order until either side closes; a closed link delivers nothing."""
+    """A connection to a peer. After the handshake it carries frames in order. It delivers nothing once closed."""
 
-    transport: Any  # Twisted's interfaces say nothing to a type checker
+    transport: Any  # mypy cannot check Twisted's interfaces
     _log = Logger(namespace="wampha.cluster")
 
-    def __init__(
-        self,
-        *,
-        handshake: Handshake,
-        events: LinkEvents,
-        limits: Limits,
-        counters: Counters,
-    ) -> None:
-        self.state = State.SHAKING
+    def __init__(self, *, handshake: Handshake, events: LinkEvents, limits: Limits, counters: Counters) -> None:
+        self.state = State.HANDSHAKING
         self.handshake: Final = handshake
         self.age_ticks = 0
         self.address = "?"
-        self.peer = Owner("", 0)  # who it is, once proven
-        self.life = 0  # the peer's, once proven
+        self.peer = Owner("", 0)  # set after the handshake
+        self.life = 0  # the peer's life id, set after the handshake
         self._events: Final = events
         self._limits: Final = limits
         self._counters: Final = counters
         self._reader: Final = FrameReader(HANDSHAKE_FRAME_BYTES_MAX)
-        self._receive: Callable[[Any], None] = self._shake
-        self._read: Callable[[Iterator[bytes]], Iterator[Any]] = iter  # what a chunk of frames has for `_receive`
-        self._speaks = False  # what is written goes out: with TLS, once that has shaken hands
+        self._receive: Callable[[Any], None] = self._on_handshake_frame
+        self._read: Callable[[Iterator[bytes]], Iterator[Any]] = iter  # decodes frames into items for `_receive`
+        self._can_write = False  # connected, and the TLS handshake, if any, is complete
         self._flowing = True
-        self._kept: Iterator[Any] | None = None  # what has come, but is for a later turn
-        self._behind_kept: Final = bytearray()  # what came behind them, though reading is paused
+        self._postponed: Iterator[Any] | None = None  # received items that wait for `resume`
+        self._postponed_bytes: Final = bytearray()  # data that still arrived after reading was paused
         self._carrier: Carrier | None = None  # once open
         self._outgoing: PacedWriter | None = None
         self._silent_ticks = 0
         self._closing_ticks = 0
-        self.hung_up = False  # the peer has ended the connection, or its process has ended
+        self.hung_up = False  # the peer closed the open link, or its process exited
+
+    def __repr__(self) -> str:
+        channel = self.handshake.channel.value if self.handshake.channel else "?"
+        return f"<Link {channel} to {self.handshake.claimed!r} at {self.address} {self.state.name}>"
 
     @property
     def channel(self) -> Channel:
-        """The channel; only once it is known."""
+        """The link's channel. An accepted link knows it only after the peer's hello."""
         channel = self.handshake.channel
         assert channel is not None, "no hello was accepted yet"
         return channel
 
     @property
-    def talks(self) -> bool:
-        """Whether the peer has said something lately."""
+    def is_responsive(self) -> bool:
+        """True if the peer sent data within the last two ticks."""
         return self._silent_ticks <= _TALKING_TICKS_MAX
 
     # ---- from Twisted
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
-        """Begin the handshake, unless TLS comes first."""
+        """Start the node handshake. With TLS, `handshakeCompleted` starts it later."""
         transport = self.transport
-        set_no_delay = getattr(transport, "setTcpNoDelay", None)  # TLS hides which interfaces the one below provides
+        set_no_delay = getattr(transport, "setTcpNoDelay", None)  # TLS hides the TCP transport's interfaces
         if set_no_delay is not None:
             set_no_delay(True)
         self.address = _describe(transport.getPeer())
@@ -199,10 +182,10 @@ class Link(Protocol):
             self._begin()
 
     def handshakeCompleted(self) -> None:  # noqa: N802 - Twisted's name
-        """TLS is there, and the peer's certificate: begin, unless it is that of another node than was dialled."""
+        """Check the peer's certificate and start the node handshake. Called after the TLS handshake."""
         if self.state is State.CLOSED:
             return
-        self._speaks = True
+        self._can_write = True
         try:
             self.handshake.certify(self.transport.peer_names())
         except LinkRefused as error:
@@ -211,38 +194,38 @@ class Link(Protocol):
             self._begin()
 
     def _begin(self) -> None:
-        self._speaks = True
+        self._can_write = True
         hello = self.handshake.begin()
         if hello:
             self.transport.write(hello)
 
-    def spoken_to_plainly(self) -> bytes:
-        """The peer does not speak TLS; what is returned tells it so, in plain."""
-        self._events.refused(self, HandshakeRefused(Refusal.ENCRYPTION))
-        self._shut()
+    def refuse_plaintext(self) -> bytes:
+        """Refuse a peer that does not use TLS, and return the unencrypted reply for it."""
+        self._events.on_refused(self, HandshakeRefused(Refusal.ENCRYPTION))
+        self._mark_closed()
         return refusal(Refusal.ENCRYPTION)
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Handle every frame that `data` completes, unless `stop_flow` puts the rest off."""
+        """Handle each frame that `data` completes. After `stop_flow`, buffer the data instead."""
         self._silent_ticks = 0
-        if self._kept is not None:
-            self._behind_kept.extend(data)
+        if self._postponed is not None:
+            self._postponed_bytes.extend(data)
         elif self.state is not _IS_CLOSED:
             self._handle(self._read(self._reader.frames(data)))
 
     def connectionLost(self, reason: Failure) -> None:  # type: ignore[override]  # noqa: N802 - Twisted's name and default
-        """Tell that the link has ended, and if TLS has ended it, why."""
+        """Report the end of the link, preceded by a refusal if a TLS error ended the handshake."""
         error = None
-        if self.state is State.SHAKING and isinstance(self.transport, EncryptedTransport):
+        if self.state is State.HANDSHAKING and isinstance(self.transport, EncryptedTransport):
             error = self.transport.refusal(reason)
         self.hung_up = self.state is State.OPEN
-        self._shut()
+        self._mark_closed()
         if error is not None:
-            self._events.refused(self, error)
-        self._events.ended(self)
-        if isinstance(self.transport, EncryptedTransport):  # it keeps its producer, as others do not
+            self._events.on_refused(self, error)
+        self._events.on_closed(self)
+        if isinstance(self.transport, EncryptedTransport):  # unlike other transports, it keeps its producer
             self.transport.unregisterProducer()  # type: ignore[no-untyped-call]  # of Twisted
-        self._carrier = self._outgoing = None  # both know the link, and all would stay in memory
+        self._carrier = self._outgoing = None  # breaks the reference cycles
 
     # ---- receiving
 
@@ -252,49 +235,49 @@ class Link(Protocol):
             for content in contents:
                 self._receive(content)
                 if not self._flowing:
-                    self._keep(contents)
+                    self._postpone(contents)
                     break
         except LinkRefused as error:
             self._refuse(error)
         except FrameError as error:
-            self._cannot_read(error)
+            self._on_frame_error(error)
         finally:
             if self._carrier is not None and self._carrier.chunk_ended():
                 self.flush()
 
     def stop_flow(self) -> None:
-        """Enough for this turn: what is behind the message in hand waits for `resume`, and nothing more is read.
+        """Stop reading and delivering after the current message, until `resume` is called.
 
-        They have not been received, as far as the peer is told; if the link ends meanwhile they come again.
+        The postponed messages are not acknowledged, so the peer sends them again if the link closes meanwhile.
         """
         self._flowing = False
 
-    def _keep(self, contents: Iterator[Any]) -> None:
+    def _postpone(self, contents: Iterator[Any]) -> None:
         if self.state is State.OPEN:
-            self._kept = contents
+            self._postponed = contents
             self.transport.pauseProducing()
 
     def resume(self) -> None:
-        """Go on where `stop_flow` has stopped; nothing happens if the link has ended. Raises nothing."""
+        """Deliver the messages that `stop_flow` postponed, and read again. Never raises; a closed link ignores it."""
         try:
-            self._go_on()
-        except Exception:  # as Twisted does with an error in `dataReceived`
-            self._log.failure("frames of {name} could not be handled", name=self.peer.name)
+            self._resume()
+        except Exception:  # Twisted handles an error in `dataReceived` in the same way
+            self._log.failure("internal error while handling frames from {name}; closing the link", name=self.peer.name)
             self.abort()
 
-    def _go_on(self) -> None:
-        contents, self._kept = self._kept, None
+    def _resume(self) -> None:
+        contents, self._postponed = self._postponed, None
         if contents is None:
             return
         self._handle(contents)
-        while self._behind_kept and self._kept is None:
-            data = bytes(self._behind_kept)
-            self._behind_kept.clear()
+        while self._postponed_bytes and self._postponed is None:
+            data = bytes(self._postponed_bytes)
+            self._postponed_bytes.clear()
             self._handle(self._read(self._reader.frames(data)))
-        if self._kept is None and self.state is State.OPEN:
+        if self._postponed is None and self.state is State.OPEN:
             self.transport.resumeProducing()
 
-    def _shake(self, body: bytes) -> None:
+    def _on_handshake_frame(self, body: bytes) -> None:
         answer = self.handshake.receive(body)
         if self.handshake.stage is Stage.DONE:
             self._events.admit(self)
@@ -309,103 +292,103 @@ class Link(Protocol):
         hello = self.handshake.peer
         assert hello is not None, "the handshake is done"
         self.peer, self.life = Owner(hello.name, hello.incarnation), hello.life
-        self._events.proven(self)
+        self._events.on_open(self)
 
     def carry(self, carrier: Carrier) -> None:
-        """Say what this open link is for; once."""
+        """Attach the carrier that sends and receives on this open link. Call this once."""
         self._carrier = carrier
-        self._outgoing = PacedWriter(self.transport, carrier, lambda: self._events.eased(self))
+        self._outgoing = PacedWriter(self, carrier, self._events)
         self._receive, self._read = carrier.receive, carrier.read
         self._outgoing.flush()
 
-    def _cannot_read(self, error: FrameError) -> None:
-        if self.state is State.SHAKING:
+    def _on_frame_error(self, error: FrameError) -> None:
+        if self.state is State.HANDSHAKING:
             encrypted = error.length >> 24 == _TLS_HANDSHAKE
             reason = Refusal.ENCRYPTION if encrypted else Refusal.GARBAGE
             self._refuse(HandshakeRefused(reason, "" if encrypted else str(error)))
             return
         self._counters.add("link_frames_refused")
-        self.break_off(str(error))
+        self.reset(str(error))
 
     # ---- sending
 
     def flush(self) -> None:
-        """Hand what the carrier has to the transport, as one write."""
+        """Write the carrier's queued bytes, as far as the transport's buffer allows."""
         if self.state is _IS_OPEN and self._outgoing is not None:
             self._outgoing.flush()
 
-    # ---- time and the end
+    # ---- timeouts and closing
 
     def tick(self) -> None:
-        """To be called every `TICK_S` seconds: keep-alive, and the time limits."""
+        """Send a keep-alive and enforce the timeouts. Call this every `TICK_S` seconds."""
         self.age_ticks += 1
-        if self._kept is None:  # else we do not listen
+        if self._postponed is None:  # a peer does not count as silent while reading is paused
             self._silent_ticks += 1
         if self.state is State.CLOSED:
             self._closing_ticks += 1
             if self._closing_ticks > _CLOSING_TICKS_MAX:
                 self.transport.abortConnection()
-        elif self.state is State.SHAKING:
+        elif self.state is State.HANDSHAKING:
             if self.age_ticks * TICK_S > self._limits.link_handshake_timeout_s:
                 self._refuse(HandshakeRefused(Refusal.TIMEOUT))
         elif self._silent_ticks > _SILENT_TICKS_MAX:
-            self.break_off(f"nothing came from it for {_SILENT_TICKS_MAX * TICK_S:g} s")
+            self.reset(f"the peer sent nothing for {_SILENT_TICKS_MAX * TICK_S:g} s")
         elif self._carrier is not None:
-            self._carrier.beat()
+            self._carrier.keep_alive()
             self.flush()
 
     def close(self) -> None:
-        """Send what is queued, then close; a peer that does not read is cut off by the ticks."""
+        """Send the queued data, then close. `tick` aborts the connection if the peer does not read."""
         if self.state is State.CLOSED:
             return
         outgoing = self._outgoing
-        self._shut()
+        self._mark_closed()
         if outgoing is None:
             self.transport.loseConnection()
         else:
             outgoing.finish()
 
     def abort(self) -> None:
-        """Close at once; what is queued is lost."""
-        self._shut()
+        """Close at once, and discard the queued data."""
+        self._mark_closed()
         self.transport.abortConnection()
 
-    def break_off(self, sentence: str) -> None:
-        """Close at once because of what the peer did; nothing happens if it is closed already."""
+    def reset(self, reason: str) -> None:
+        """Report that the peer misbehaved or timed out, and abort the link. Do nothing if it is already closed."""
         if self.state is State.CLOSED:
             return
-        self._events.broken(self, sentence)
+        self._events.on_broken(self, reason)
         self.abort()
 
     def refuse(self, reason: Refusal) -> None:
-        """End a handshake for a reason that the peer is told."""
+        """End the handshake, and send `reason` to the peer."""
         self._refuse(HandshakeRefused(reason))
 
     def _refuse(self, error: LinkRefused) -> None:
-        self._shut()
-        if self._speaks and isinstance(error, HandshakeRefused):
+        self._mark_closed()
+        if self._can_write and isinstance(error, HandshakeRefused):
             self.transport.write(refusal(error.reason))
-        self._events.refused(self, error)
-        if self._speaks:
+        self._events.on_refused(self, error)
+        if self._can_write:
             self.transport.loseConnection()
         else:
             self.transport.abortConnection()
 
-    def _shut(self) -> None:
+    def _mark_closed(self) -> None:
         self.state = State.CLOSED
         self._receive, self._read = _ignore, iter
-        self._behind_kept.clear()
-        if self._kept is not None:
-            self._kept = None
-            self.transport.resumeProducing()  # what is not read would reset the connection, and cut off our last words
+        self._postponed_bytes.clear()
+        if self._postponed is not None:
+            self._postponed = None
+            self.transport.resumeProducing()  # closing with unread data sends a TCP reset, which loses the last frames
 
 
 def _ignore(body: bytes) -> None:
-    """Frames of a closed link are dropped, those of the same chunk included."""
+    """Discard a frame of a closed link, even if it arrived in the same chunk as earlier frames."""
 
 
 def _describe(address: object) -> str:
     host, port = getattr(address, "host", None), getattr(address, "port", None)
     if host is None:
-        return "a socket of this machine" if isinstance(address, UNIXAddress) else str(address)
+        return "a Unix socket" if isinstance(address, UNIXAddress) else str(address)
     return f"{host}:{port}"

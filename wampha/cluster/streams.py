@@ -1,10 +1,10 @@
-"""All data streams of one node: who gets what, what is behind, what is given up, and who hears of it.
+"""Manages a node's data streams: forwards messages, detects slow peers, and reports lost messages.
 
-A stream outlives its connections, by at most `WAIT_MAX_S`: then it is given up, and calls over it end. It dies with
-either incarnation (protocol rule 29). It begins when the ledger names the peer, or with the first link.
+A stream starts when the ledger lists the peer, or with the first link. Without a link it waits for `WAIT_MAX_S`. Then
+it is given up, and the calls that use it fail. It ends when either incarnation ends (rule 29).
 
-Of a stream that was given up, or whose peer is dead, the numbers stay: the peer may come back and would say again what
-was received. Who is forgotten for good knows it by our next `Resume`, and says nothing twice either.
+The message numbers outlive a stream, because the peer may reconnect and resend messages that already arrived. If this
+node forgets the numbers too, the peer sees that in the next `Resume` and resends nothing.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from functools import partial
 from typing import Final, Protocol
 
-from wampha.cluster.channels import DataCarrier
-from wampha.cluster.frames import FrameError, written_message
+from wampha.cluster.channels import DataCarrier, DataReceiver, StreamLink
+from wampha.cluster.control_links import Flusher
+from wampha.cluster.frames import FrameError, encode_message
 from wampha.cluster.stream import Loss, State, Stream
 from wampha.limits import Limits
 from wampha.logger import Logger
@@ -26,46 +26,19 @@ from wampha.routing.ports import Clock
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Owner
 
-# Calls over a link that does not come back are to be answered within 3 s; the rest is for a reactor that is late.
-# Below 2.5 s a dial that began in the cut (2 s until it times out) could not be followed by another one.
+# Calls over a lost link must be answered within 3 s; the margin allows for a late reactor. Below 2.5 s, a dial that
+# started during the outage (2 s timeout) would leave no time for a second one.
 WAIT_MAX_S: Final = 2.75
-_BROKEN: Final = State.BROKEN  # asked for each message
+_BROKEN: Final = State.BROKEN  # a module name is faster than an enum member on the hot path
 
-
-class Window:
-    """The time from the loss of a link until `over` is called, unless the window is shut before."""
-
-    def __init__(self, clock: Clock, over: Callable[[], None]) -> None:
-        self._clock: Final = clock
-        self._over: Final = over
-        self._stall_tolerant_timer: StallTolerantTimer | None = None
-
-    def open(self) -> None:
-        """Begin to wait; nothing happens if that has begun."""
-        if self._stall_tolerant_timer is None:
-            self._stall_tolerant_timer = StallTolerantTimer(self._clock, WAIT_MAX_S, self._passed)
-
-    def shut(self) -> None:
-        """Wait no longer."""
-        if self._stall_tolerant_timer is not None:
-            self._stall_tolerant_timer.cancel()
-            self._stall_tolerant_timer = None
-
-    def _passed(self) -> None:
-        self._stall_tolerant_timer = None
-        self._over()
-
-
-# ---- all streams of one node
-
-GONE_MAX: Final = 200  # streams without link or frames that are kept; so many dead incarnations the ledger remembers
+GONE_MAX: Final = 200  # abandoned streams whose numbers are kept; the ledger remembers as many dead incarnations
 
 
 @dataclass(frozen=True)
 class Gap:
-    """Frames between two nodes are lost though both live; how many, None if that is not known.
+    """A loss of messages between two live nodes. `frames` is their number, or None if it is unknown.
 
-    The sender counts what the peer has not acknowledged, and so perhaps too many; the receiver knows.
+    The receiver knows the exact number. The sender counts all unacknowledged messages, which may be too many.
     """
 
     source: str
@@ -73,69 +46,49 @@ class Gap:
     frames: int | None
 
 
-class StreamLink(Protocol):
-    """What is asked of the link that carries a stream."""
-
-    def flush(self) -> None:
-        """Send what the stream has."""
-
-    def break_off(self, sentence: str) -> None:
-        """Close at once because of what the peer did."""
-
-    def stop_flow(self) -> None:
-        """Hand over no more messages than the one in hand, and read no more."""
-
-    def resume(self) -> None:
-        """Go on."""
-
-
-class MessageReceiver(Protocol):
-    """The node that the messages are for. None of this is called from inside `Streams.forward`."""
-
-    def on_chunk(self, link: StreamLink) -> None:
-        """Messages follow. Who finds in between that this is enough for one turn calls `link.stop_flow()`, and
-        `link.resume()` in a later turn: the others wait till then.
-        """
-
-    @property
-    def on_data(self) -> Callable[[Owner, Relayed], None]:
-        """Takes a message for this incarnation."""
+class MessageReceiver(DataReceiver, Protocol):
+    """The node that receives the messages. `Streams.forward` never calls these methods directly."""
 
     def on_chunk_end(self) -> None:
-        """That was all for now."""
+        """Flush the output for clients, after a run of `on_data` calls."""
 
     def on_gap(self, gap: Gap) -> None:
-        """Frames between two living nodes are lost."""
+        """Report that messages between two live nodes were lost."""
 
     def on_owner_lost(self, owner: Owner) -> None:
-        """What was on its way to or from that incarnation will not come; behind `on_gap`."""
+        """Stop waiting for messages in flight to or from `owner`. If there is a gap, `on_gap` comes first."""
 
     def on_relieved(self, owner: Owner) -> None:
-        """It is in `Links.behind` no longer."""
+        """Resume the senders that were paused for `owner`, which has caught up and left `Links.behind`."""
 
 
 @dataclass
 class _Entry:
-    """A stream and what becomes of it."""
+    """A stream with its link, its reconnect timer, and the peer's status."""
 
     stream: Stream
-    window: Window  # open while it has no link, or one that does not say what it resumes
+    timer: StallTolerantTimer | None = None  # runs until a link is up and the peer's `Resume` has arrived
     link: StreamLink | None = None
-    member = False  # the ledger has named the peer
-    doomed = False  # the peer's incarnation is dead, though it may still talk
-    replaced = False  # another incarnation of its name was linked since
+    member = False  # the ledger lists the peer
+    dead = False  # the ledger declared the peer dead, although its link may still be open
+    replaced = False  # another incarnation with the peer's name has connected
     flowed = False
-    told = False  # that frames are lost, since it flowed
-    counted = False  # the gap likewise: what is refused until there is a link belongs to it
+    loss_reported = False  # a loss was reported since the last resume
+    gap_counted = False  # a gap was counted since the last resume; later dropped messages belong to it
 
     @property
-    def over(self) -> bool:
-        """Nobody waits for its link to come back."""
-        return self.doomed or self.replaced
+    def ended(self) -> bool:
+        """True if the peer is dead or replaced, so that this node no longer waits for a reconnect."""
+        return self.dead or self.replaced
+
+    def cancel_timer(self) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
+            self.timer = None
 
 
 class Streams:
-    """Streams by the peer's incarnation."""
+    """The data streams of a node, one for each peer incarnation."""
 
     _log = Logger(namespace="wampha.cluster")
 
@@ -146,36 +99,36 @@ class Streams:
         limits: Limits,
         counters: Counters,
         clock: Clock,
-        chance: random.Random,
+        rng: random.Random,
         receiver: MessageReceiver,
-        flush: Callable[[], None],
-        on_written: Callable[[], None],
+        flusher: Flusher,
     ) -> None:
-        """`flush` sends what all links have; `on_written`: there is something to flush, told once until then."""
         self._name: Final = name
         self._limits: Final = limits
         self._counters: Final = counters
         self._counts: Final = counters.values
         self._clock: Final = clock
-        self._chance: Final = chance
+        self._rng: Final = rng
         self._receiver: Final = receiver
-        self._flush_all: Final = flush
-        self._on_written: Final = on_written
-        self._incarnation = 0  # of this node; all streams are of it
+        self._flush_all: Final = flusher.flush
+        self._schedule_flush: Final = flusher.schedule_flush
+        self._incarnation = 0  # this node's incarnation, which owns all streams
         self._stopped = False
-        self._mark_bytes: Final = limits.link_queue_bytes_max // 4
+        self._high_water_bytes: Final = limits.link_queue_bytes_max // 4
         self._streams: Final[dict[Owner, Stream]] = {}
         self._entries: Final[dict[Owner, _Entry]] = {}  # the same keys
-        self._gone: Final[dict[Owner, None]] = {}  # those without a link that keep no frame, oldest first
+        self._gone: Final[dict[Owner, None]] = {}  # streams without link or messages, oldest first
         self._unflushed: Final[dict[Stream, None]] = {}
-        self.behind: Final[dict[Owner, None]] = {}  # more than the mark waited for them, and still half of it does
+        # slow peers: added above the high-water mark, removed below half of it
+        self.behind: Final[dict[Owner, None]] = {}
 
     # ---- sending
 
     def forward(self, owner: Owner, relayed: Relayed) -> bool:
-        """Queue a message for that incarnation; False if there is no way to it, or the message cannot be sent.
+        """Queue a message for the incarnation `owner`. Return False if it is unreachable or the message unsendable.
 
-        Of an event only `flush` tells the latter, and only the log: nobody could answer for it.
+        While the data link is down, the message stays queued for up to `WAIT_MAX_S`. Events are only encoded in
+        `flush`, so an event that is too large or cannot be encoded returns True, and is logged and dropped later.
         """
         stream = self._streams.get(owner)
         if stream is None or stream.state is _BROKEN:
@@ -184,21 +137,20 @@ class Streams:
         message = relayed
         if relayed.__class__ is not Forward:
             try:
-                message = written_message(relayed, self._limits.link_frame_bytes_max)
+                message = encode_message(relayed, self._limits.link_frame_bytes_max)
             except FrameError as error:
                 self._log.warn("{error}", error=error)
                 self._counters.add("forwards_unsendable")
                 return False
         gathered = stream.gathered
         if not gathered:
-            self._note(stream)
+            self._mark_unflushed(stream)
         gathered.append(message)
         return True
 
-    def _note(self, stream: Stream) -> None:
-        """It has something to flush."""
+    def _mark_unflushed(self, stream: Stream) -> None:
         if not self._unflushed:
-            self._on_written()
+            self._schedule_flush()
         self._unflushed[stream] = None
 
     def _refuse(self, stream: Stream | None, relayed: Relayed) -> None:
@@ -206,51 +158,54 @@ class Streams:
         if stream is not None:
             stream.refuse(relayed)
             if stream.refused:
-                self._tell_refused(self._entries[stream.peer])
+                self._report_refused(self._entries[stream.peer])
 
-    def _tell_refused(self, entry: _Entry) -> None:
-        """Frames for a living peer are lost, and nobody has been told: it was given up while nothing was on its way."""
-        if not entry.told and not entry.over:
-            entry.told = True
-            self._clock.call_later(0, self._tell_given_up, entry, Loss(None), "there is no link to it")
+    def _report_refused(self, entry: _Entry) -> None:
+        """Schedule a gap report for a dropped message, unless one was made already or the peer has ended.
 
-    def _bear(self, stream: Stream) -> None:
-        """Clients wait with what is for a peer that is behind; one for which too much waits loses it."""
+        This covers a stream that was given up with nothing in flight, and therefore without a gap.
+        """
+        if not entry.loss_reported and not entry.ended:
+            entry.loss_reported = True
+            self._clock.call_later(0, self._report_given_up, entry, Loss(None), "there is no link to that node")
+
+    def _on_high_water(self, stream: Stream) -> None:
+        """Mark the peer as behind, which pauses its senders. If the queue exceeds its limit, discard it instead."""
         bytes_max = self._limits.link_queue_bytes_max
-        if stream.waiting <= bytes_max or stream.unsent() <= bytes_max:  # the ring has a bound of its own
+        if stream.queued_bytes <= bytes_max or stream.unsent_bytes() <= bytes_max:  # resent data has its own limit
             self.behind[stream.peer] = None
             return
         self._counters.add("link_queue_resets")
-        sentence = f"it does not read: more than link_queue_bytes_max ({stream.waiting} bytes) wait for it"
+        reason = f"the peer reads too slowly: {stream.queued_bytes} queued bytes exceed link_queue_bytes_max"
         entry = self._entries[stream.peer]
         loss = stream.give_up()
-        entry.window.shut()
-        entry.told = True  # in a moment
+        entry.cancel_timer()
+        entry.loss_reported = True  # by the call that is scheduled below
         if entry.link is not None:
-            entry.link.break_off(sentence)
-        self._clock.call_later(0, self._tell_given_up, entry, loss, sentence)
+            entry.link.reset(reason)
+        self._clock.call_later(0, self._report_given_up, entry, loss, reason)
 
-    def waiting(self) -> dict[str, int]:
-        """How many bytes wait to be sent, by the name of the node that they are for."""
-        waiting: dict[str, int] = {}
+    def queued_bytes(self) -> dict[str, int]:
+        """Return the size of the send queues in bytes, by node name."""
+        sizes: dict[str, int] = {}
         for owner, stream in self._streams.items():
-            waiting[owner.name] = waiting.get(owner.name, 0) + stream.waiting
-        return waiting
+            sizes[owner.name] = sizes.get(owner.name, 0) + stream.queued_bytes
+        return sizes
 
-    def settling(self) -> Callable[[], bool]:
-        """What tells from then on whether everybody has what was sent until now, as far as anybody waits for it."""
+    def delivery_check(self) -> Callable[[], bool]:
+        """Return a check that is True once each message sent so far is acknowledged, given up, or for a dead peer."""
         marks = [(entry, entry.stream.sent) for entry in self._entries.values()]
 
         def settled() -> bool:
             return all(
-                entry.over or entry.stream.settled(number) or self._entries.get(entry.stream.peer) is not entry
+                entry.ended or entry.stream.is_settled(number) or self._entries.get(entry.stream.peer) is not entry
                 for entry, number in marks
             )
 
         return settled
 
     def flush(self) -> None:
-        """Hand what was queued since the last flush to the links."""
+        """Encode the queued messages and write them to their links."""
         if self._unflushed:
             streams = tuple(self._unflushed)
             self._unflushed.clear()
@@ -261,31 +216,31 @@ class Streams:
                     if entry.link is not None:
                         entry.link.flush()
         if self.behind:
-            self.look_relieved()
+            self.update_behind()
 
     def _seal(self, stream: Stream) -> None:
-        """Write what was gathered, and see to what waits."""
+        """Encode the stream's gathered messages, then check the size of its queue."""
         count = len(stream.gathered)
-        left_out = stream.seal()
-        self._counts["forwards_sent"] += count - left_out
-        if left_out:
-            self._counters.add("forwards_unsendable", left_out)
-            self._log.warn("{count} event(s) cannot be written for another node, or are too long", count=left_out)
-        if stream.waiting > self._mark_bytes:
-            self._bear(stream)
+        dropped = stream.seal()
+        self._counts["forwards_sent"] += count - dropped
+        if dropped:
+            self._counters.add("forwards_unsendable", dropped)
+            self._log.warn("dropped {count} event(s) for another node: too large, or not encodable", count=dropped)
+        if stream.queued_bytes > self._high_water_bytes:
+            self._on_high_water(stream)
 
-    def look_relieved(self) -> None:
-        """Tell, in a later turn, which peers are no longer behind."""
+    def update_behind(self) -> None:
+        """Remove the peers that have caught up from `behind`, and schedule `on_relieved` for each."""
         for owner in tuple(self.behind):
             stream = self._streams.get(owner)
-            if stream is None or stream.waiting < self._mark_bytes // 2:
+            if stream is None or stream.queued_bytes < self._high_water_bytes // 2:
                 del self.behind[owner]
                 self._clock.call_later(0, self._receiver.on_relieved, owner)
 
     # ---- connections
 
     def expect(self, peer: Owner) -> None:
-        """`peer` is a member: what is for it waits for its first link as for any other, or is told as lost."""
+        """Create a stream for the cluster member `peer`, so that messages are queued until its first link is up."""
         self._entry(peer).member = True
 
     def _entry(self, peer: Owner) -> _Entry:
@@ -293,181 +248,185 @@ class Streams:
         if entry is None:
             stream = Stream(
                 peer=peer,
-                draw_name=lambda: 1 + self._chance.getrandbits(62),
+                new_id=lambda: 1 + self._rng.getrandbits(62),
                 frame_bytes_max=self._limits.link_frame_bytes_max,
                 ring_bytes_max=self._limits.link_ring_bytes_max,
             )
-            window = Window(self._clock, lambda: self._give_up(peer))
             self._streams[peer] = stream
-            entry = self._entries[peer] = _Entry(stream, window)
-            self._wait(entry)
+            entry = self._entries[peer] = _Entry(stream)
+            self._start_timer(entry)
         return entry
 
     def attach(self, peer: Owner, incarnation: int, link: StreamLink, *, batches: bool) -> DataCarrier:
-        """`link` to `peer` is proven, for our `incarnation`: what it shall carry. `batches`: whether the peer reads
-        them."""
-        self.become(incarnation)
+        """Connect the stream for `peer` to an authenticated link, and return the carrier for that link.
+
+        `incarnation` is this node's, as sent in the handshake. `batches` is True if the peer can read `Batch`.
+        """
+        self.set_incarnation(incarnation)
         entry = self._entry(peer)
         entry.link = link
         entry.replaced = False
-        self._wait(entry)
+        self._start_timer(entry)
         self._gone.pop(peer, None)
         return DataCarrier(
             stream=entry.stream,
             incarnation=incarnation,
             batches=batches,
             counters=self._counters,
-            on_chunk=partial(self._receiver.on_chunk, link),
-            on_data=self._receiver.on_data,
-            on_chunk_end=self._chunk_ended,
-            on_resumed=lambda ours, theirs: self._resumed(entry, ours, theirs),
-            on_missing=lambda loss: self._tell_theirs(entry, loss),
+            link=link,
+            receiver=self._receiver,
+            events=self,
         )
 
-    def _chunk_ended(self) -> None:
-        """Let the clients' outboxes write, and send what the messages caused."""
+    def on_chunk_end(self) -> None:
+        """Flush the output that a run of received messages caused, first for clients and then for other nodes."""
         self._receiver.on_chunk_end()
         self._flush_all()
 
-    def _tell_gap(self, gap: Gap) -> None:
+    def _report_gap(self, gap: Gap) -> None:
         if not self._stopped:
             self._receiver.on_gap(gap)
 
-    def _tell_lost(self, owner: Owner) -> None:
+    def _report_lost(self, owner: Owner) -> None:
         if not self._stopped:
             self._receiver.on_owner_lost(owner)
 
-    def _resumed(self, entry: _Entry, ours: Loss | None, theirs: Loss | None) -> None:
-        if entry.flowed and ours is None and theirs is None:
+    def on_resumed(self, peer: Owner, outgoing: Loss | None, incoming: Loss | None) -> None:
+        """Cancel the reconnect timer, report the loss in each direction, and start sending."""
+        entry = self._entries[peer]
+        if entry.flowed and outgoing is None and incoming is None:
             self._counters.add("link_resumes")
         entry.flowed = True
-        entry.told = False
-        entry.window.shut()
-        if theirs is not None:
-            self._tell_theirs(entry, theirs)
-        if ours is not None:
-            self._tell_ours(entry, ours, "the link broke, and it could not be resumed where it was cut")
-        entry.counted = False
+        entry.loss_reported = False
+        entry.cancel_timer()
+        if incoming is not None:
+            self.on_missing(peer, incoming)
+        if outgoing is not None:
+            self._report_outgoing_loss(entry, outgoing, "the link reconnected, but they could not be resent")
+        entry.gap_counted = False
         if entry.link is not None:
             entry.link.flush()
 
     def detach(self, peer: Owner) -> None:
-        """The link to `peer` is gone: the window for a resume begins."""
+        """Detach a closed link from its stream. Start the reconnect timer, unless the stream or its peer has ended."""
         entry = self._entries.get(peer)
         if entry is None:
             return
         entry.link = None
-        entry.stream.disconnected()
-        if entry.over:
-            self._remove_node(entry)
+        entry.stream.disconnect()
+        if entry.ended:
+            self._end_stream(entry)
         elif entry.stream.state is State.BROKEN:
             self._park(entry)
         else:
-            self._wait(entry)
+            self._start_timer(entry)
 
     # ---- the end of streams
 
-    def _wait(self, entry: _Entry) -> None:
-        if not self._stopped:
-            entry.window.open()
+    def _start_timer(self, entry: _Entry) -> None:
+        if not self._stopped and entry.timer is None:
+            entry.timer = StallTolerantTimer(self._clock, WAIT_MAX_S, self._give_up, entry.stream.peer)
 
     def stop(self) -> None:
-        """Wait for no link any more."""
+        """Cancel all reconnect timers, and stop reporting losses to the receiver."""
         self._stopped = True
         for entry in self._entries.values():
-            entry.window.shut()
+            entry.cancel_timer()
 
     def _give_up(self, peer: Owner) -> None:
         entry = self._entries[peer]
+        entry.timer = None
         loss = entry.stream.give_up()
         if entry.link is not None:
-            entry.link.break_off("it proved itself, but does not say what it resumes")
-        self._tell_given_up(entry, loss, "the link did not come back in time")
+            entry.link.reset("the peer completed the handshake, but sent no Resume frame")
+        self._report_given_up(entry, loss, "the link did not reconnect in time")
 
-    def _tell_given_up(self, entry: _Entry, loss: Loss, sentence: str) -> None:
-        self.look_relieved()
+    def _report_given_up(self, entry: _Entry, loss: Loss, reason: str) -> None:
+        self.update_behind()
         if self._entries.get(entry.stream.peer) is entry:
-            self._tell_ours(entry, loss, sentence)
+            self._report_outgoing_loss(entry, loss, reason)
             if entry.link is None:
                 self._park(entry)
 
-    def _tell_ours(self, entry: _Entry, loss: Loss, sentence: str) -> None:
+    def _report_outgoing_loss(self, entry: _Entry, loss: Loss, reason: str) -> None:
         peer = entry.stream.peer
         if loss.frames != 0:
-            entry.told = entry.stream.state is State.BROKEN
-            if not entry.counted:
+            entry.loss_reported = entry.stream.state is State.BROKEN
+            if not entry.gap_counted:
                 self._counters.add("link_gaps")
-            entry.counted = True
+            entry.gap_counted = True
             self._counters.add("link_frames_lost", loss.frames or 0)
-            self._log.warn("{frames} to {name} are lost: {why}", frames=_frames(loss), name=peer.name, why=sentence)
-            self._tell_gap(Gap(self._name, peer.name, loss.frames))
-        self._tell_lost(peer)
+            self._log.warn("{frames} to {name} are lost: {why}", frames=_frames(loss), name=peer.name, why=reason)
+            self._report_gap(Gap(self._name, peer.name, loss.frames))
+        self._report_lost(peer)
 
-    def _tell_theirs(self, entry: _Entry, loss: Loss) -> None:
-        peer = entry.stream.peer
+    def on_missing(self, peer: Owner, loss: Loss) -> None:
+        """Count, log and report messages that `peer` discarded before they reached this node."""
         if loss.frames != 0:
             self._counters.add("link_gaps")
             self._counters.add("link_frames_lost", loss.frames or 0)
-            self._log.warn("{frames} from {name} are lost: it gave them up", frames=_frames(loss), name=peer.name)
-            self._tell_gap(Gap(peer.name, self._name, loss.frames))
-        self._tell_lost(peer)
+            self._log.warn(
+                "{frames} from {name} are lost: the sender discarded them", frames=_frames(loss), name=peer.name
+            )
+            self._report_gap(Gap(peer.name, self._name, loss.frames))
+        self._report_lost(peer)
 
     def supersede(self, peer: Owner) -> None:
-        """`peer` is proven: other incarnations of its name are dead."""
+        """End the streams of all other incarnations with the name of `peer`, which has just connected."""
         for owner, entry in tuple(self._entries.items()):
-            if owner.name == peer.name and owner != peer and not entry.over:
+            if owner.name == peer.name and owner != peer and not entry.ended:
                 entry.replaced = True
-                self._remove_node(entry)
-                self._tell_lost(owner)
+                self._end_stream(entry)
+                self._report_lost(owner)
 
-    def dead(self, owner: Owner) -> None:
-        """The ledger says that this incarnation is dead; who waits for it is told by the ledger."""
+    def on_dead(self, owner: Owner) -> None:
+        """Mark `owner` as dead, and end its stream once it has no link. The ledger notifies everything else."""
         entry = self._entries.get(owner)
         if entry is None:
             return
-        entry.doomed = True
+        entry.dead = True
         if entry.link is None:
-            self._remove_node(entry)
+            self._end_stream(entry)
 
-    def members(self, up: Collection[Owner]) -> None:
-        """The ledger's table has been replaced: members that are not `up` any more are dead."""
+    def replace_members(self, up: Collection[Owner]) -> None:
+        """Replace the set of members after a snapshot. Former members that are missing from `up` are dead."""
         for owner, entry in tuple(self._entries.items()):
             if entry.member and owner not in up:
-                self.dead(owner)
+                self.on_dead(owner)
         for owner in up:
             self.expect(owner)
 
-    def _remove_node(self, entry: _Entry) -> None:
+    def _end_stream(self, entry: _Entry) -> None:
         entry.stream.give_up()
-        entry.window.shut()
-        self.look_relieved()
+        entry.cancel_timer()
+        self.update_behind()
         self._park(entry)
 
     def _park(self, entry: _Entry) -> None:
-        """Keep its numbers, and those of `GONE_MAX` in all: of the living rather than of the dead."""
+        """Keep the message numbers of an abandoned stream. Above `GONE_MAX`, drop the oldest, dead peers first."""
         self._gone.pop(entry.stream.peer, None)
         self._gone[entry.stream.peer] = None
         if len(self._gone) > GONE_MAX:
-            owner = next((each for each in self._gone if self._entries[each].over), next(iter(self._gone)))
+            owner = next((each for each in self._gone if self._entries[each].ended), next(iter(self._gone)))
             oldest = self._entries[owner]
             self._drop(owner)
-            if oldest.stream.refused and not oldest.over:
-                self._tell_ours(oldest, Loss(oldest.stream.refused), "the link did not come back")
+            if oldest.stream.refused and not oldest.ended:
+                self._report_outgoing_loss(oldest, Loss(oldest.stream.refused), "the link did not reconnect")
 
-    def become(self, incarnation: int) -> None:
-        """This node's incarnation: streams of another one are dropped, which is told in a later turn."""
+    def set_incarnation(self, incarnation: int) -> None:
+        """Set this node's incarnation. If it changed, drop all streams and schedule `on_owner_lost` for each."""
         if incarnation == self._incarnation:
             return
         self._incarnation = incarnation
         for owner in tuple(self._entries):
             self._drop(owner)
-            self._clock.call_later(0, self._tell_lost, owner)
+            self._clock.call_later(0, self._report_lost, owner)
 
     def _drop(self, owner: Owner) -> None:
-        self._entries.pop(owner).window.shut()
+        self._entries.pop(owner).cancel_timer()
         self._unflushed.pop(self._streams.pop(owner), None)
         self._gone.pop(owner, None)
-        self.look_relieved()
+        self.update_behind()
 
 
 def _frames(loss: Loss) -> str:

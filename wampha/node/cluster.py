@@ -11,10 +11,11 @@ from typing import Any, Final, Protocol
 
 from wampha import __version__
 from wampha.cluster.authorities import Admission
+from wampha.cluster.channels import StreamLink
 from wampha.cluster.dialer import TcpEndpoints
 from wampha.cluster.encryption import Encryption
 from wampha.cluster.links import LinkOwner, Links, configuration_hash, configuration_terms
-from wampha.cluster.streams import Gap, StreamLink
+from wampha.cluster.streams import Gap
 from wampha.config.schema import ClusterSettings, NodeSettings
 from wampha.ledger.base import NodeLedger
 from wampha.ledger.incarnation_lock import IncarnationLock
@@ -98,7 +99,7 @@ class LedgerEventDispatcher(LedgerEvents):
 
     def installed(self) -> None:
         if self._links:
-            self._links.members(self._others())
+            self._links.replace_members(self._others())
         for owner in self._tables().up:
             self._locate(owner.name)
         self._router().installed()
@@ -112,7 +113,7 @@ class LedgerEventDispatcher(LedgerEvents):
         tables = self._tables()
         if self._links and name != self._name:
             standing = [owner for owner in tables.up if owner.name == name]
-            self._links.node_address(name, tables.nodes[standing[-1]].address if standing else None)
+            self._links.set_address(name, tables.nodes[standing[-1]].address if standing else None)
 
     def safe_moved(self) -> None:
         self._router().safe_moved()
@@ -130,7 +131,7 @@ class LedgerEventDispatcher(LedgerEvents):
             self._router().ticked()
         finally:  # the ledger's heartbeats wait for that, whatever becomes of the rest
             if self._links:
-                self._links.awake()
+                self._links.on_ledger_tick()
 
 
 # ---- what links bring
@@ -287,7 +288,7 @@ class ClusterConnection:
             counters=self._counters,
             config_hash=configuration_hash(cluster.name, list(voters), _shared_times(cluster)),
             config_terms=configuration_terms(list(voters), cluster.election_timeout_s),
-            chance=self._chance,
+            rng=self._chance,
             encryption=self.encryption,
             endpoints=self._endpoints,
             flush_follows=self._flush_follows,

@@ -76,7 +76,7 @@ class RealPeer:
         return in_reactor(lambda: [self.links.forward(to.owner, message) for message in messages])
 
     def reaches(self, *others: RealPeer) -> bool:
-        return all((other.name, Channel.DATA) in self.links._proven for other in others)
+        return all((other.name, Channel.DATA) in self.links._current for other in others)
 
 
 def eventually(condition: Callable[[], Any], timeout_s: float = 30.0) -> None:
@@ -238,11 +238,11 @@ def test_a_node_at_a_new_address_is_dialled_there_though_its_name_leads_to_the_o
 def test_a_peer_that_stops_reading_is_cut_and_costs_a_bounded_queue(started):
     one, two = started("n1", limits=Limits(link_queue_bytes_max=8 * MIB)), started("n2")
     eventually(lambda: one.reaches(two) and two.reaches(one))
-    data = in_reactor(lambda: two.links._proven["n1", Channel.DATA])
+    data = in_reactor(lambda: two.links._current["n1", Channel.DATA])
     in_reactor(data.transport.pauseProducing)
 
     def press() -> tuple[int, int]:
-        transport, unsent, waiting = below_tls(one.links._proven["n2", Channel.DATA]), 0, 0
+        transport, unsent, waiting = below_tls(one.links._current["n2", Channel.DATA]), 0, 0
         while one.links.forward(two.owner, forward(0, bytes(MIB))):
             one.links.flush()
             unsent = max(unsent, unsent_bytes(transport))
@@ -281,7 +281,7 @@ def test_a_reset_in_the_middle_of_a_flood_costs_nothing(started):
         batch = [forward(number, bytes(5_000)) for number in range(sent, sent + 500)]
         assert all(one.forward(two, *batch)) and all(two.forward(one, *batch))
         sent += len(batch)
-        link = in_reactor(lambda: one.links._proven.get(("n2", Channel.DATA)))
+        link = in_reactor(lambda: one.links._current.get(("n2", Channel.DATA)))
         if link is not None:
             in_reactor(link.transport.abortConnection)
         time.sleep(0.15)
@@ -300,7 +300,7 @@ def test_a_link_that_cannot_come_back_in_time_is_a_gap_at_both_ends(started):
     _, _, port = started.voters["n1"].rpartition(":")
     listening = in_reactor(lambda: one.links._connections._port)
     in_reactor(listening.stopListening)
-    data = in_reactor(lambda: one.links._proven["n2", Channel.DATA])
+    data = in_reactor(lambda: one.links._current["n2", Channel.DATA])
     in_reactor(data.transport.abortConnection)
     eventually(lambda: not one.reaches(two) and not two.reaches(one))
     assert all(one.forward(two, *(forward(number) for number in range(5))))

@@ -32,6 +32,6 @@ def test_a_connection_has_a_round_trip_and_what_is_none_has_not() -> None:
 
 def test_each_look_counts() -> None:
     trips = RoundTrips()
-    trips.saw(0.04, 0.0003)
-    trips.saw(0.0015, 0.0002)
+    trips.update(0.04, 0.0003)
+    trips.update(0.0015, 0.0002)
     assert (sum(trips.counts), trips.sum, trips.shortest_s) == (2, 0.0415, 0.0002)

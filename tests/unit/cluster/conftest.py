@@ -1,4 +1,4 @@
-"""Fixtures of the link tests: a virtual clock, a network on it, and what was logged."""
+"""Fixtures for the link tests: a virtual clock, an in-memory network, and the log."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def network(clock: Clock) -> Network:
 
 @pytest.fixture
 def logged():
-    """The log lines of the links, as a list that grows."""
+    """Collect the log lines of the links in a list."""
     lines: list[str] = []
 
     def observe(event) -> None:

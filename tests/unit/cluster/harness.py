@@ -1,5 +1,5 @@
 # ruff: noqa: N802 - Twisted's names
-"""Links without sockets: a network of byte pipes on a virtual clock."""
+"""Runs links without sockets, over in-memory pipes on a virtual clock."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from wampha.cluster.frames import FrameReader, Resume, written
+from wampha.cluster.frames import FrameReader, Resume, encode_frame
 from wampha.cluster.handshake import Channel, Handshake, Membership, RefusedByPeer, Stage
 from wampha.cluster.links import Links, configuration_hash
 from wampha.limits import Limits
@@ -29,7 +29,7 @@ VOTERS = {"n1": "one:1", "n2": "two:1", "n3": "three:1"}
 
 @implementer(ITCPTransport)
 class Wire:
-    """One end of a pipe; bytes arrive at the other end in a later turn, in order, in pieces of at most 64 KiB."""
+    """One end of a pipe. Bytes arrive in order, in a later event-loop iteration, in pieces of at most 64 KiB."""
 
     HIGH_WATER = 65536
 
@@ -39,9 +39,9 @@ class Wire:
         self.other: Wire
         self.protocol = None
         self.nodelay = False
-        self.written: list[bytes] = []  # everything, call by call
+        self.written: list[bytes] = []  # the data of each `write` call
         self.blocked = False  # the peer does not read
-        self.reading = True  # what arrives is handed to the protocol
+        self.reading = True  # False while the protocol has paused reading
         self.gone = False
         self._producer = None
         self._producer_paused = False
@@ -137,7 +137,7 @@ def pipe(clock: Clock, dialler: str, acceptor: str) -> tuple[Wire, Wire]:
 
 
 class Network:
-    """Who listens where; stands in for `TcpEndpoints`."""
+    """Records which factory listens at which address. `of` returns a replacement for `TcpEndpoints`."""
 
     def __init__(self, clock: Clock) -> None:
         self.clock = clock
@@ -199,13 +199,13 @@ class _Client:
 
 
 class Peer:
-    """A node's links and what they told, as a list of tuples."""
+    """A node's links, with the events that they reported as a list of tuples."""
 
     def __init__(self, network: Network, name: str, **changes) -> None:
         self.name = name
         self.network = network
         self.counters = Counters()
-        self.told: list[tuple] = []
+        self.events: list[tuple] = []
         self.identity = (sum(name.encode()), 1000 + sum(name.encode()))
         settings = {
             "reactor": network.clock,
@@ -217,20 +217,20 @@ class Peer:
             "limits": Limits(),
             "counters": self.counters,
             "config_hash": configuration_hash("demo", tuple(VOTERS), {"F": 1.5}),
-            "chance": random.Random(name),
+            "rng": random.Random(name),
             "endpoints": network.of(name),
         }
         node = {
             "identity": lambda: self.identity,
             "is_dead": lambda owner: False,
-            "on_control": lambda name, data: self.told.append(("control", name, data)),
-            "on_data": lambda owner, relayed: self.told.append(("data", owner, relayed)),
-            "on_up": lambda name, life, incarnation: self.told.append(("up", name, life, incarnation)),
-            "on_down": lambda name, hung_up: self.told.append(("hung up" if hung_up else "down", name)),
-            "on_owner_lost": lambda owner: self.told.append(("lost", owner)),
-            "on_chunk_end": lambda: self.told.append(("chunk",)),
-            "on_gap": lambda gap: self.told.append(("gap", gap.source, gap.target, gap.frames)),
-            "on_relieved": lambda owner: self.told.append(("relieved", owner)),
+            "on_control": lambda name, data: self.events.append(("control", name, data)),
+            "on_data": lambda owner, relayed: self.events.append(("data", owner, relayed)),
+            "on_up": lambda name, life, incarnation: self.events.append(("up", name, life, incarnation)),
+            "on_down": lambda name, hung_up: self.events.append(("hung up" if hung_up else "down", name)),
+            "on_owner_lost": lambda owner: self.events.append(("lost", owner)),
+            "on_chunk_end": lambda: self.events.append(("chunk",)),
+            "on_gap": lambda gap: self.events.append(("gap", gap.source, gap.target, gap.frames)),
+            "on_relieved": lambda owner: self.events.append(("relieved", owner)),
             "on_chunk": lambda link: None,
         }
         node.update({asked: changes.pop(asked) for asked in tuple(changes) if asked in node})
@@ -248,15 +248,15 @@ class Peer:
         return self
 
     def take(self) -> list[tuple]:
-        told, self.told[:] = list(self.told), []
-        return told
+        events, self.events[:] = list(self.events), []
+        return events
 
     def of_kind(self, *kinds: str) -> list[tuple]:
-        return [told for told in self.told if told[0] in kinds]
+        return [events for events in self.events if events[0] in kinds]
 
 
 def settle(clock: Clock, seconds: float = 0.0) -> None:
-    """Let `seconds` pass in steps of 50 ms; then run what is due now."""
+    """Advance the clock by `seconds` in steps of 50 ms, and run all calls that are due."""
     for _ in range(round(seconds / 0.05)):
         clock.advance(0.05)
         _run_due(clock)
@@ -269,7 +269,7 @@ def _run_due(clock: Clock) -> None:
 
 
 def forward(number: int = 0, data: bytes = b"\x91\xa1x") -> Forward:
-    """A publication as it crosses links."""
+    """Build a forwarded event."""
     return Forward(
         "realm1",
         "com.example.topic",
@@ -281,7 +281,7 @@ def forward(number: int = 0, data: bytes = b"\x91\xa1x") -> Forward:
 
 
 class Puppet(Protocol):
-    """A peer that says what the test wants: raw bytes, or a proper handshake and then raw bytes."""
+    """A scripted peer. It sends raw bytes, after a real handshake if it is given one."""
 
     def __init__(self, handshake: Handshake | None = None) -> None:
         self.handshake = handshake
@@ -323,15 +323,15 @@ class Puppet(Protocol):
 
 
 def data_puppet(network: Network, name: str = "n2", **changes) -> Puppet:
-    """A puppet with a proven data link, on which it has said that its stream begins."""
+    """Connect a puppet on the data channel, and complete its handshake and its `Resume`."""
     puppet = Puppet(member(name, channel=Channel.DATA, **changes)).connect(network)
-    puppet.transport.write(written(Resume(4711, 0, 0, 1, 4711)))
+    puppet.transport.write(encode_frame(Resume(4711, 0, 0, 1, 4711)))
     settle(network.clock)
     return puppet
 
 
 def member(name: str = "n2", channel: Channel = Channel.CONTROL, expects: str = "n1", **changes) -> Handshake:
-    """The dialer's end of a handshake that a `Peer` accepts, unless `changes` make it wrong."""
+    """Build the dialer's side of a handshake. A `Peer` accepts it unless `changes` make it invalid."""
     settings = {
         "cluster": "demo",
         "name": name,

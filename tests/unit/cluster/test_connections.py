@@ -1,4 +1,4 @@
-"""The round trip of a connection, where there is none any more."""
+"""Reading the round-trip time of a transport that has no socket."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from wampha.cluster.connections import round_trip_s
 
 
 def test_a_connection_that_was_just_closed_tells_nothing() -> None:
-    """Its link is still there when all links are looked at in the same turn."""
+    """A tick in the same event-loop iteration still sees the link."""
     ours, theirs = socket.socketpair()
     with theirs:
         connection = Connection(ours, Protocol(), MemoryReactor())

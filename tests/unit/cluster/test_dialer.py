@@ -1,8 +1,9 @@
-"""Who dials whom, and where."""
+"""Which node dials which peer, and at which address."""
 
 from __future__ import annotations
 
 import random
+from types import SimpleNamespace
 
 import pytest
 from twisted.internet.defer import Deferred
@@ -11,6 +12,7 @@ from tests.unit.cluster.harness import VOTERS, Peer, settle
 from wampha.clock import ReactorClock
 from wampha.cluster.dialer import Contacts
 from wampha.cluster.handshake import Channel, Membership
+from wampha.cluster.refusal_log import RefusalLog
 from wampha.state.commands import Owner
 
 
@@ -24,9 +26,9 @@ def test_of_two_voters_the_larger_name_dials_control_then_data(network):
 def test_observers_dial_voters_and_each_other_at_the_address_of_the_table(network):
     voter, first, second = (Peer(network, name).start() for name in ("n1", "a", "b"))
     settle(network.clock)
-    first.links.node_address("b", "b:1")
-    second.links.node_address("a", "a:1")
-    voter.links.node_address("a", "a:1")
+    first.links.set_address("b", "b:1")
+    second.links.set_address("a", "a:1")
+    voter.links.set_address("a", "a:1")
     settle(network.clock)
     assert (first.links.connected(), second.links.connected()) == (["b", "n1"], ["a", "n1"])
     assert network.dials.count("a:1") == 2 and "b:1" not in network.dials
@@ -35,7 +37,7 @@ def test_observers_dial_voters_and_each_other_at_the_address_of_the_table(networ
 def test_the_configured_address_of_a_voter_is_not_changed_by_the_table(network):
     Peer(network, "n1").start()
     two = Peer(network, "n2")
-    two.links.node_address("n1", "elsewhere:1")
+    two.links.set_address("n1", "elsewhere:1")
     two.start()
     settle(network.clock)
     assert two.links.connected() == ["n1"]
@@ -45,7 +47,7 @@ def test_a_voter_is_dialled_at_once_where_another_configuration_says(network):
     three = Peer(network, "n3").start()
     Peer(network, "n1", advertise="elsewhere:1").start()
     Peer(network, "n2").start()
-    settle(network.clock, 5)  # by now the pauses are long
+    settle(network.clock, 5)  # the backoff has reached its maximum
     assert three.links.connected() == ["n2"]
     three.links.readdress({"n1": "elsewhere:1", "n2": "nowhere:1", "n3": "three:1"})
     settle(network.clock, 0.01)
@@ -55,18 +57,18 @@ def test_a_voter_is_dialled_at_once_where_another_configuration_says(network):
 
 def test_a_voter_that_came_up_is_dialled_without_another_pause(network):
     three = Peer(network, "n3").start()
-    settle(network.clock, 5)  # by now the pauses are long
+    settle(network.clock, 5)  # the backoff has reached its maximum
     Peer(network, "n1").start()
-    three.links.node_address("n1", "one:1")
+    three.links.set_address("n1", "one:1")
     settle(network.clock, 0.01)
     assert three.links.connected() == ["n1"]
 
 
 def test_an_observer_that_is_gone_is_dialled_no_more(network):
     second = Peer(network, "b").start()
-    second.links.node_address("a", "a:1")
+    second.links.set_address("a", "a:1")
     settle(network.clock, 1)
-    second.links.node_address("a", None)
+    second.links.set_address("a", None)
     dials = network.dials.count("a:1")
     settle(network.clock, 3)
     assert dials >= 3
@@ -75,23 +77,23 @@ def test_an_observer_that_is_gone_is_dialled_no_more(network):
 
 def test_who_is_not_in_a_new_table_of_members_is_dialled_no_more_unless_it_is_a_voter(network):
     second = Peer(network, "d").start()
-    second.links.node_address("a", "a:1")
-    second.links.node_address("c", "c:1")
+    second.links.set_address("a", "a:1")
+    second.links.set_address("c", "c:1")
     settle(network.clock, 1)
-    second.links.members([Owner("c", 1)])
+    second.links.replace_members([Owner("c", 1)])
     network.dials.clear()
     settle(network.clock, 3)
     assert set(network.dials) == {*VOTERS.values(), "c:1"}
 
 
-# ---- asking to be dialled
+# ---- dial requests
 
 
 @pytest.fixture
 def contacts(clock):
-    """Makes those of a node, with `attempts` that it makes: (address, outcome)."""
+    """Return a function that builds a node's `Contacts` and the list of its attempts as (address, Deferred)."""
 
-    def make(name, *, asks=True):
+    def make(name, *, request_dials=True):
         def connect(address, *_):
             attempts.append((address, Deferred()))
             return attempts[-1][1]
@@ -103,10 +105,10 @@ def contacts(clock):
             ),
             voters=VOTERS,
             clock=ReactorClock(clock),
-            chance=random.Random(1),
-            connect=connect,
-            failed=lambda *_: None,
-            asks=asks,
+            rng=random.Random(1),
+            connections=SimpleNamespace(dial=connect),
+            refusals=RefusalLog(),
+            request_dials=request_dials,
         )
         made.start()
         return made, attempts
@@ -125,7 +127,7 @@ def test_who_is_not_dialled_asks_for_it_after_2_4_8_seconds_and_so_on(contacts):
 
 
 def test_who_cannot_be_known_by_a_certificate_asks_nobody(contacts):
-    made, attempts = contacts("n1", asks=False)
+    made, attempts = contacts("n1", request_dials=False)
     for _ in range(40):
         made.tick(())
     assert attempts == []
@@ -134,9 +136,9 @@ def test_who_cannot_be_known_by_a_certificate_asks_nobody(contacts):
 def test_who_asks_is_dialled_where_it_is_and_by_its_name_again_when_that_fails(contacts, clock):
     made, attempts = contacts("n2")
     assert [address for address, _ in attempts] == ["one:1"]  # an old address, which does not answer
-    made.asked("n1", "10.0.0.7")
+    made.on_dial_request("n1", "10.0.0.7")
     assert [address for address, _ in attempts] == ["one:1", "[10.0.0.7]:1"]
-    made.keep("n1", Channel.DATA)
+    made.keep_connected("n1", Channel.DATA)
     assert attempts.pop()[0] == "[10.0.0.7]:1"
     attempts[1][1].errback(ConnectionRefusedError())
     clock.advance(1)
@@ -145,6 +147,6 @@ def test_who_asks_is_dialled_where_it_is_and_by_its_name_again_when_that_fails(c
 
 def test_who_is_not_this_nodes_to_dial_asks_in_vain(contacts):
     made, attempts = contacts("n1")
-    made.asked("n2", "10.0.0.7")
-    made.asked("stranger", "10.0.0.7")
+    made.on_dial_request("n2", "10.0.0.7")
+    made.on_dial_request("stranger", "10.0.0.7")
     assert attempts == []

@@ -1,4 +1,4 @@
-"""Frames: any cutting of the stream reads alike, and nothing that arrives can do more than be refused."""
+"""Frames decode the same however the bytes are split, and malformed input only raises FrameError."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from wampha.cluster.frames import (
     Envelope,
     FrameError,
     FrameReader,
-    batch,
-    envelopes,
+    decode_data,
+    encode_batch,
+    encode_envelopes,
+    encode_message,
     framed,
     is_batch,
-    read_data,
-    written_message,
 )
 from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import NOTHING, Family, Payload
@@ -38,19 +38,19 @@ RELAYED = (
 
 @pytest.mark.parametrize("relayed", RELAYED, ids=lambda relayed: type(relayed).__name__)
 def test_every_relayed_message_arrives_as_it_was_sent(relayed):
-    (body,) = FrameReader(MIB).frames(envelopes(2**64 - 1, 2**40, [relayed]))
-    assert read_data(body) == Envelope(2**64 - 1, 2**40, relayed)
-    (body,) = FrameReader(MIB).frames(batch(2**64 - 1, 2**40, [written_message(relayed, MIB)]))
-    assert read_data(body) == Batch(2**64 - 1, 2**40, [relayed])
+    (body,) = FrameReader(MIB).frames(encode_envelopes(2**64 - 1, 2**40, [relayed]))
+    assert decode_data(body) == Envelope(2**64 - 1, 2**40, relayed)
+    (body,) = FrameReader(MIB).frames(encode_batch(2**64 - 1, 2**40, [encode_message(relayed, MIB)]))
+    assert decode_data(body) == Batch(2**64 - 1, 2**40, [relayed])
 
 
 @pytest.mark.parametrize("count", [0, 1, 3, 70_000])
 def test_a_batch_arrives_as_it_was_gathered(count):
     messages = [RELAYED[number % len(RELAYED)] for number in range(count)]
-    assert is_batch(batch(7, 1, messages))
-    assert not is_batch(envelopes(7, 1, messages))
-    (body,) = FrameReader(10 * MIB).frames(batch(7, 1, messages))
-    assert read_data(body) == Batch(7, 1, messages)
+    assert is_batch(encode_batch(7, 1, messages))
+    assert not is_batch(encode_envelopes(7, 1, messages))
+    (body,) = FrameReader(10 * MIB).frames(encode_batch(7, 1, messages))
+    assert decode_data(body) == Batch(7, 1, messages)
 
 
 @given(st.lists(st.binary(max_size=40), max_size=12), st.data())
@@ -69,7 +69,7 @@ def test_a_long_frame_in_small_chunks_takes_linear_time():
     stream = framed(body) + framed(b"next")
     reader = FrameReader(17 * MIB)
     read = []
-    for start in range(0, len(stream), 1024):  # were each chunk to copy what came before, 130 GiB would be moved
+    for start in range(0, len(stream), 1024):  # copying the buffer for each chunk would move 130 GiB
         read += reader.frames(stream[start : start + 1024])
     assert read == [body, b"next"]
 
@@ -100,33 +100,33 @@ def test_a_keep_alive_is_an_empty_frame():
 )
 def test_what_cannot_be_written_is_refused(options):
     relayed = Reply(1, CallEnd.RESULT, "", options, NOTHING)
-    with pytest.raises(FrameError, match="cannot be written"):
-        written_message(relayed, MIB)
+    with pytest.raises(FrameError, match="cannot encode"):
+        encode_message(relayed, MIB)
 
 
 def test_a_frame_that_the_peer_would_refuse_is_not_written():
     with pytest.raises(FrameError, match="link_frame_bytes_max"):
-        written_message(forward(1, bytes(2 * MIB)), MIB)
+        encode_message(forward(1, bytes(2 * MIB)), MIB)
 
 
 @given(st.sampled_from(RELAYED), st.data())
 def test_mutated_frames_are_read_or_refused_and_nothing_else(relayed, data):
-    body = bytearray(envelopes(7, 1, [relayed])[4:])
+    body = bytearray(encode_envelopes(7, 1, [relayed])[4:])
     for _ in range(data.draw(st.integers(1, 4))):
         position = data.draw(st.integers(0, len(body) - 1))
         body[position : position + data.draw(st.integers(0, 3))] = data.draw(st.binary(max_size=4))
         body = body or bytearray(b"\x90")
     with contextlib.suppress(FrameError):
-        read_data(bytes(body))
+        decode_data(bytes(body))
 
 
 @given(st.binary(max_size=200))
 def test_random_bytes_are_read_or_refused_and_nothing_else(body):
     with contextlib.suppress(FrameError):
-        read_data(body)
+        decode_data(body)
 
 
 @pytest.mark.parametrize("body", [b"", b"\x90", b"\x91" * 100_000, b"\x81" * 100_000, b"\x94\x09\x01\x01\x90"])
 def test_hostile_frames_are_refused(body):
     with pytest.raises(FrameError):
-        read_data(body)
+        decode_data(body)

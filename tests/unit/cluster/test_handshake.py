@@ -1,4 +1,4 @@
-"""The handshake alone: who gets in, and what an attacker in the middle cannot do."""
+"""The handshake without sockets: which peers it admits, and how it resists a man in the middle."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def _body(frame: bytes) -> bytes:
 
 
 def _run(dialer: Handshake, acceptor: Handshake) -> None:
-    """Carry frames to and fro until nobody answers."""
+    """Pass frames between the two sides until neither replies."""
     frame, receiver, other = dialer.begin(), acceptor, dialer
     while frame:
         frame = receiver.receive(_body(frame))
@@ -233,7 +233,7 @@ def test_frames_out_of_turn_are_refused():
 def test_a_refusal_of_the_peer_ends_the_handshake_with_its_sentence():
     dialer = _dialer()
     dialer.begin()
-    with pytest.raises(RefusedByPeer, match="clusters of different names"):
+    with pytest.raises(RefusedByPeer, match=r"different values for cluster\.name"):
         dialer.receive(_body(refusal(Refusal.CLUSTER)))
 
 
@@ -276,7 +276,7 @@ def test_who_refuses_another_configuration_says_in_its_log_how_the_two_differ():
 
 def test_an_older_hello_says_nothing_of_its_terms():
     hello = msgspec.msgpack.decode(_body(_dialer(configuration=bytes(32)).begin()))
-    with pytest.raises(HandshakeRefused, match="'n2' has not said what"):
+    with pytest.raises(HandshakeRefused, match="'n2' has unknown settings"):
         _acceptor().receive(msgspec.msgpack.encode(hello[:-1]))
 
 
@@ -331,11 +331,11 @@ def test_a_worker_has_the_certificate_of_its_node_and_of_no_other():
 def test_an_acceptor_refuses_who_says_it_is_a_node_that_its_certificate_does_not_name(names):
     dialer, acceptor = _dialer(), _acceptor()
     acceptor.certify(names)
-    with pytest.raises(HandshakeRefused, match=r"certificate is that of another node .*not for 'n2'") as refused:
+    with pytest.raises(HandshakeRefused, match=r"certificate belongs to a different node .*not for 'n2'") as refused:
         acceptor.receive(_body(dialer.begin()))
     assert refused.value.reason is Refusal.CERTIFICATE
 
 
 def test_a_dialer_says_nothing_to_a_node_with_the_certificate_of_another_one():
-    with pytest.raises(HandshakeRefused, match=r"it is for n2, n3, and not for 'n1'"):
+    with pytest.raises(HandshakeRefused, match=r"it is for n2, n3, not for 'n1'"):
         _dialer().certify({"n3", "n2"})

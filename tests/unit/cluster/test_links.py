@@ -1,4 +1,4 @@
-"""Links between nodes: who dials, which connection counts, what is told and in which order."""
+"""Links between nodes: which connection is current, and which events are reported in which order."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from wampha.cluster.frames import (
     Ack,
     FrameError,
     FrameReader,
-    envelopes,
+    decode_data,
+    encode_envelopes,
     framed,
-    read_data,
 )
 from wampha.cluster.handshake import Channel, Refusal
 from wampha.cluster.streams import GONE_MAX, WAIT_MAX_S
@@ -28,7 +28,7 @@ MIB = 1024 * 1024
 
 
 def _pair(network: Network, **changes) -> tuple[Peer, Peer]:
-    """n1 accepts, n2 dials; `changes` are n1's."""
+    """Connect n2 to n1. `changes` overrides the settings of n1."""
     one, two = Peer(network, "n1", **changes).start(), Peer(network, "n2").start()
     settle(network.clock)
     one.take(), two.take()
@@ -36,7 +36,7 @@ def _pair(network: Network, **changes) -> tuple[Peer, Peer]:
 
 
 def _data_frame(owner: Owner, sequence: int, relayed=None) -> bytes:
-    return envelopes(owner.incarnation, sequence, [relayed or forward(sequence)])
+    return encode_envelopes(owner.incarnation, sequence, [relayed or forward(sequence)])
 
 
 # ---- coming up
@@ -49,6 +49,17 @@ def test_both_sides_hear_that_the_other_is_up_with_its_life_and_incarnation(netw
     assert two.take() == [("up", "n1", *one.identity)]
     assert one.counters["link_connects"] == two.counters["link_connects"] == 2
     assert sum("link to n2" in line and line.endswith("is up") for line in logged) == 2
+
+
+def test_repr_shows_the_state_of_links_and_streams(network):
+    one, two = _pair(network)
+    one.links.forward(two.owner, forward())
+    settle(network.clock)
+    assert repr(one.links) == "<Links of 'n1' up=['n2'] behind=0>"
+    assert repr(one.links._current["n2", Channel.DATA]) == "<Link data to 'n2' at n2:1 OPEN>"
+    stream = one.links._streams._streams[two.owner]
+    assert repr(stream) == "<Stream to 'n2' FLOWING sent=1 acked=0 received=0 queued_bytes=0>"
+    assert repr(Puppet().connect(network).accepted) == "<Link ? to '' at elsewhere:1 HANDSHAKING>"
 
 
 def test_nagle_is_off_at_both_ends(network):
@@ -107,7 +118,7 @@ def test_ten_thousand_messages_arrive_once_and_in_order(network):
     for number in range(10_000):
         assert one.links.forward(two.owner, forward(number))
     settle(network.clock)
-    assert [told[2].publication for told in two.of_kind("data")] == list(range(10_000))
+    assert [events[2].publication for events in two.of_kind("data")] == list(range(10_000))
 
 
 def test_a_turn_is_one_write_per_link(network):
@@ -153,7 +164,7 @@ def test_what_a_chunk_causes_is_written_at_its_end(network):
     written = data.accepted.transport.written
     before = len(written)
     data.accepted.dataReceived(_data_frame(one.owner, 1) + _data_frame(one.owner, 2))
-    assert len(written) == before + 1  # both answers, in this turn
+    assert len(written) == before + 1  # both replies, in this event-loop iteration
 
 
 def test_control_frames_are_opaque_and_keep_their_order(network):
@@ -170,9 +181,9 @@ def test_a_message_of_16_mib_arrives_while_control_goes_on(network):
     assert one.links.forward(two.owner, forward(1, bytes(16 * MIB - 1)))
     assert one.links.send_control("n2", b"beat")
     settle(network.clock)
-    kinds = [told[0] for told in two.told]
+    kinds = [events[0] for events in two.events]
     assert kinds == ["control", "data", "chunk"]
-    assert len(two.told[1][2].payload.data) == 16 * MIB - 1
+    assert len(two.events[1][2].payload.data) == 16 * MIB - 1
 
 
 def test_without_a_link_nothing_is_taken(network):
@@ -195,11 +206,11 @@ def test_nothing_waits_for_a_node_that_was_dead_before_it_was_linked(network, cl
 def test_a_message_that_cannot_be_written_is_refused_and_the_link_stays(network):
     one, two = _pair(network)
     assert not one.links.forward(two.owner, Reply(1, CallEnd.RESULT, "", {"n": 2**70}, NOTHING))
-    assert one.links.forward(two.owner, forward(1, bytes(18 * MIB)))  # an event: nobody asks
+    assert one.links.forward(two.owner, forward(1, bytes(18 * MIB)))  # an event is only encoded at the flush
     assert one.links.forward(two.owner, forward(2))
     assert not one.links.send_control("n2", bytes(18 * MIB))
     settle(network.clock)
-    assert [told[2] for told in two.of_kind("data")] == [forward(2)]
+    assert [events[2] for events in two.of_kind("data")] == [forward(2)]
     assert one.counters["forwards_unsendable"] == 2
 
 
@@ -209,7 +220,7 @@ def test_frames_for_another_incarnation_are_dropped_and_counted(network):
     data = data_puppet(network)
     data.transport.write(_data_frame(Owner("n1", 4711), 1) + _data_frame(one.owner, 2))
     settle(network.clock)
-    assert [told[2] for told in one.of_kind("data")] == [forward(2)]
+    assert [events[2] for events in one.of_kind("data")] == [forward(2)]
     assert one.counters["forwards_misaddressed"] == 1
 
 
@@ -285,7 +296,7 @@ def test_a_lost_data_connection_leaves_control_alone_and_what_is_sent_meanwhile_
     assert one.links.forward(two.owner, forward(3))
     settle(clock)
     assert one.take() == []
-    assert [told[2].publication for told in two.take() if told[0] == "data"] == [1, 2, 3]
+    assert [events[2].publication for events in two.take() if events[0] == "data"] == [1, 2, 3]
     assert one.counters["link_resumes"] == two.counters["link_resumes"] == 1
     assert one.counters["link_gaps"] == two.counters["link_gaps"] == 0
 
@@ -296,11 +307,11 @@ def test_what_was_written_to_a_connection_that_died_silently_is_sent_again_once(
     for number in range(1, 4):
         one.links.forward(two.owner, forward(number))
     settle(clock)
-    near.blocked = far.blocked = True  # from here on nothing arrives, and nobody is told
+    near.blocked = far.blocked = True  # from now on data is lost silently
     for number in range(4, 7):
         one.links.forward(two.owner, forward(number))
     settle(clock, 4)
-    assert [told[2].publication for told in two.of_kind("data")] == [1, 2, 3, 4, 5, 6]
+    assert [events[2].publication for events in two.of_kind("data")] == [1, 2, 3, 4, 5, 6]
     assert one.of_kind("lost", "gap") == two.of_kind("lost", "gap") == []
 
 
@@ -316,8 +327,8 @@ def test_an_end_that_notices_later_than_the_other_resumes_too(network, clock):
         two.links.forward(one.owner, forward(number))
     near.abortConnection()
     settle(clock, 1)
-    assert [told[2].publication for told in two.of_kind("data")] == [0, 1, 2]
-    assert [told[2].publication for told in one.of_kind("data")] == [0, 1, 2]
+    assert [events[2].publication for events in two.of_kind("data")] == [0, 1, 2]
+    assert [events[2].publication for events in one.of_kind("data")] == [0, 1, 2]
 
 
 def test_a_link_that_does_not_come_back_in_time_is_a_gap_that_everyone_is_told(network, clock, logged):
@@ -332,7 +343,7 @@ def test_a_link_that_does_not_come_back_in_time_is_a_gap_that_everyone_is_told(n
     assert one.of_kind("gap", "lost") == []
     settle(clock, 0.5)
     assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", 3), ("lost", two.owner)]
-    assert two.of_kind("gap", "lost") == [("lost", one.owner)]  # nothing of it was on its way
+    assert two.of_kind("gap", "lost") == [("lost", one.owner)]  # nothing was in flight in this direction
     assert sum("3 frame(s) at most to n2 are lost" in line for line in logged) == 1
     assert not one.links.forward(two.owner, forward(3))
     one.take(), two.take()
@@ -340,11 +351,11 @@ def test_a_link_that_does_not_come_back_in_time_is_a_gap_that_everyone_is_told(n
     settle(clock, 2)
     assert two.of_kind("gap", "lost") == [("gap", "n1", "n2", 4), ("lost", one.owner)]
     assert one.of_kind("gap", "lost") == [("lost", two.owner), ("gap", "n1", "n2", 1), ("lost", two.owner)]
-    assert (one.counters["link_gaps"], one.counters["link_frames_lost"]) == (1, 4)  # one cut is one gap
+    assert (one.counters["link_gaps"], one.counters["link_frames_lost"]) == (1, 4)  # one outage is one gap
     assert (two.counters["link_gaps"], two.counters["link_frames_lost"]) == (1, 4)
     assert one.links.forward(two.owner, forward(4))
     settle(clock)
-    assert [told[2].publication for told in two.of_kind("data")] == [4]
+    assert [events[2].publication for events in two.of_kind("data")] == [4]
 
 
 @pytest.mark.parametrize("phase_s", [0.0, 0.15, 0.3, 0.45])
@@ -394,7 +405,7 @@ def test_what_is_for_a_member_waits_for_its_first_link(network, clock):
     assert one.links.forward(two.owner, forward(1))
     two.start()
     settle(clock, 1)
-    assert [told[2].publication for told in two.of_kind("data")] == [1]
+    assert [events[2].publication for events in two.of_kind("data")] == [1]
     assert one.of_kind("gap", "lost") == two.of_kind("gap", "lost") == []
 
 
@@ -402,14 +413,15 @@ def test_that_a_member_without_a_link_gets_nothing_is_told_once(network, clock, 
     one, two = Peer(network, "n1").start(), Peer(network, "n2")
     one.links.owner_up(two.owner)
     settle(clock, 3.5)
-    assert one.of_kind("gap") == []  # nothing was for it
+    assert one.of_kind("gap") == []  # no message was sent to it
     for number in range(3):
         assert not one.links.forward(two.owner, forward(number))
     settle(clock)
     assert one.of_kind("gap") == [("gap", "n1", "n2", None)]
     two.start()
     settle(clock, 1)
-    assert one.of_kind("gap") == [("gap", "n1", "n2", None), ("gap", "n1", "n2", 3)]  # now it is known how many
+    # now the number of lost messages is known
+    assert one.of_kind("gap") == [("gap", "n1", "n2", None), ("gap", "n1", "n2", 3)]
     assert one.counters["link_frames_lost"] == 3
     assert one.counters["link_gaps"] == 1
 
@@ -428,7 +440,7 @@ def test_a_gap_is_told_before_anything_that_comes_behind_it(network, clock):
     settle(clock, 1.5)
     one.links.forward(two.owner, forward(60))
     settle(clock)
-    assert [told[:1] for told in two.told if told[0] in ("gap", "data")] == [("gap",), ("data",)]
+    assert [events[:1] for events in two.events if events[0] in ("gap", "data")] == [("gap",), ("data",)]
 
 
 def test_what_was_sent_beyond_the_ring_is_a_gap_if_the_link_is_cut(network, clock):
@@ -443,7 +455,7 @@ def test_what_was_sent_beyond_the_ring_is_a_gap_if_the_link_is_cut(network, cloc
     settle(clock, 1)
     assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", 2), ("lost", two.owner)]
     assert two.of_kind("gap", "lost") == [("gap", "n1", "n2", 2), ("lost", one.owner)]
-    assert [told[2].publication for told in two.of_kind("data")] == [2]
+    assert [events[2].publication for events in two.of_kind("data")] == [2]
     assert one.counters["link_gaps"] == two.counters["link_gaps"] == 1
 
 
@@ -478,7 +490,7 @@ def test_a_dead_incarnation_that_comes_back_says_nothing_twice(network, clock):
     for near, _far in list(network.pipes):
         near.abortConnection()
     settle(clock, 1)
-    assert [told[2].publication for told in one.of_kind("data")] == [1, 2]
+    assert [events[2].publication for events in one.of_kind("data")] == [1, 2]
 
 
 def test_a_death_that_a_snapshot_tells_is_no_gap(network, clock):
@@ -492,7 +504,7 @@ def test_a_death_that_a_snapshot_tells_is_no_gap(network, clock):
     settle(clock)
     assert one.links.forward(two.owner, forward(1))
     assert one.links.forward(three, forward(1))
-    one.links.members([three])
+    one.links.replace_members([three])
     assert not one.links.forward(two.owner, forward(2))
     assert one.links.forward(three, forward(2))
     settle(clock, 4)
@@ -501,13 +513,13 @@ def test_a_death_that_a_snapshot_tells_is_no_gap(network, clock):
 
 def test_a_peer_that_was_linked_before_the_ledger_named_it_is_not_dead_by_a_snapshot_without_it(network, clock):
     one, two = _pair(network)
-    one.links.members([])
+    one.links.replace_members([])
     for near, _far in list(network.pipes):
         near.abortConnection()
     settle(clock)
     assert one.links.forward(two.owner, forward(1))
     settle(clock, 1)
-    assert [told[2].publication for told in two.of_kind("data")] == [1]
+    assert [events[2].publication for events in two.of_kind("data")] == [1]
 
 
 def _lose_many(peer: Peer, count: int) -> None:
@@ -534,7 +546,7 @@ def test_memory_of_those_that_are_gone_is_bounded(network, clock):
     settle(clock, 4)
     assert len(streams._entries) == len(streams._gone) == GONE_MAX
     assert two.owner not in streams._entries
-    assert one.of_kind("gap") == [("gap", "n1", "n2", None), ("gap", "n1", "n2", 1)]  # not in silence
+    assert one.of_kind("gap") == [("gap", "n1", "n2", None), ("gap", "n1", "n2", 1)]  # the loss is reported
 
 
 def test_who_was_forgotten_says_nothing_twice_and_what_may_be_lost_is_told(network, clock):
@@ -551,7 +563,7 @@ def test_who_was_forgotten_says_nothing_twice_and_what_may_be_lost_is_told(netwo
     assert one.owner not in two.links._streams._entries
     network.down.clear()
     settle(clock, 1)
-    assert [told[2].publication for told in two.of_kind("data")] == [1, 2]
+    assert [events[2].publication for events in two.of_kind("data")] == [1, 2]
     assert one.of_kind("gap") == [("gap", "n1", "n2", 1)]  # it was not acknowledged
 
 
@@ -563,7 +575,7 @@ def test_a_member_that_never_says_what_it_resumes_is_cut_off(network, clock, log
         puppet.transport.write(KEEP_ALIVE)
         settle(clock, 0.5)
     assert puppet.closed
-    assert any("does not say what it resumes" in line for line in logged)
+    assert any("sent no Resume frame" in line for line in logged)
     assert one.counters["link_gaps"] == 0
 
 
@@ -574,7 +586,7 @@ def test_received_frames_are_acknowledged_with_the_next_keep_alive(network, cloc
     settle(clock)
     puppet.heard.clear()
     settle(clock, 1.1)
-    assert [read_data(body) for body in puppet.heard if body] == [Ack(2)]
+    assert [decode_data(body) for body in puppet.heard if body] == [Ack(2)]
     assert b"" in puppet.heard
 
 
@@ -584,7 +596,7 @@ def test_many_received_bytes_are_acknowledged_at_once(network, clock):
     puppet.heard.clear()
     puppet.transport.write(_data_frame(one.owner, 1, forward(1, bytes(2 * MIB))))
     settle(clock)
-    assert [read_data(body) for body in puppet.heard if body] == [Ack(1)]
+    assert [decode_data(body) for body in puppet.heard if body] == [Ack(1)]
 
 
 def test_the_older_of_two_connections_is_closed_before_the_younger_is_told(network):
@@ -623,9 +635,9 @@ def test_another_incarnation_ends_the_older_one_on_both_channels(network, channe
     Puppet(member(identity=(1, 2), channel=Channel.DATA)).connect(network)
     one.take()
     Puppet(member(identity=(1, 3), channel=channel)).connect(network)
-    told = one.take()
-    assert sorted(told[:2]) == [("down", "n2"), ("lost", Owner("n2", 2))]
-    assert told[2:] == []
+    events = one.take()
+    assert sorted(events[:2]) == [("down", "n2"), ("lost", Owner("n2", 2))]
+    assert events[2:] == []
     other = Channel.DATA if channel is Channel.CONTROL else Channel.CONTROL
     Puppet(member(identity=(1, 3), channel=other)).connect(network)
     assert one.take() == [("up", "n2", 1, 3)]
@@ -678,11 +690,11 @@ def test_a_changed_identity_shakes_hands_anew_and_ends_the_old_one_elsewhere(net
     old, two.identity = two.owner, (7, 8)
     two.links.identity_changed()
     assert not two.links.send_control("n1", b"x")
-    assert two.take() == []  # told in a later turn
+    assert two.take() == []  # reported in a later event-loop iteration
     settle(clock, 0.2)
-    told = one.take()
-    assert set(told[:2]) == {("hung up", "n2"), ("lost", old)}
-    assert told[2:] == [("up", "n2", 7, 8)]
+    events = one.take()
+    assert set(events[:2]) == {("hung up", "n2"), ("lost", old)}
+    assert events[2:] == [("up", "n2", 7, 8)]
     assert one.links.forward(Owner("n2", 8), forward())
 
 
@@ -694,7 +706,7 @@ def test_a_silent_peer_is_cut_after_two_seconds_on_both_channels(network, clock,
     assert one.take() == []
     settle(clock, 0.7)
     assert [kind for kind, *_ in one.take()] == ["down"]
-    assert sum("nothing came from it for 2 s" in line for line in logged) >= 2
+    assert sum("the peer sent nothing for 2 s" in line for line in logged) >= 2
     assert one.counters["link_losses"] == 2
 
 
@@ -712,11 +724,11 @@ def test_a_pause_of_this_process_is_not_held_against_its_peers(network, clock):
     assert one.take() == two.take() == []
 
 
-# ---- more than this node handles in a turn
+# ---- postponed messages
 
 
-class Sated:
-    """Whose links are stopped behind each `each`-th message; they go on when `go_on` is called."""
+class BusyReceiver:
+    """A receiver that stops its link after every `each` messages, until `resume` is called."""
 
     def __init__(self, network: Network, each: int = 3) -> None:
         self._each = each
@@ -739,7 +751,7 @@ class Sated:
     def _end(self) -> None:
         self._link = None
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         stopped, self.stopped = self.stopped, []
         for link in stopped:
             link.resume()
@@ -751,19 +763,19 @@ def _send(peer: Peer, to: Peer, numbers) -> None:
 
 
 def test_a_link_that_is_stopped_hands_over_no_more_and_goes_on_in_order(network):
-    sated = Sated(network)
+    sated = BusyReceiver(network)
     _send(sated.two, sated.one, range(10))
     settle(network.clock)
     assert sated.heard == [0, 1, 2]
     (wire,) = [link.transport for link in sated.stopped]
     assert not wire.reading
-    _send(sated.two, sated.one, range(10, 12))  # they wait in the network
+    _send(sated.two, sated.one, range(10, 12))  # the rest stays in the network
     settle(network.clock)
     for count in (6, 9, 12):
-        sated.go_on()
+        sated.resume()
         settle(network.clock)
         assert sated.heard == list(range(count))
-    sated.go_on()
+    sated.resume()
     _send(sated.two, sated.one, [12])
     settle(network.clock)
     assert sated.heard == list(range(13))
@@ -771,7 +783,7 @@ def test_a_link_that_is_stopped_hands_over_no_more_and_goes_on_in_order(network)
 
 
 def test_what_arrives_though_nothing_is_read_keeps_its_place(network):
-    sated = Sated(network)
+    sated = BusyReceiver(network)
     _send(sated.two, sated.one, range(5))
     settle(network.clock)
     (link,) = sated.stopped
@@ -779,14 +791,14 @@ def test_what_arrives_though_nothing_is_read_keeps_its_place(network):
     for piece in (late[:7], late[7:]):  # as a layer between the socket and the link may do
         link.dataReceived(piece)
     assert sated.heard == [0, 1, 2]
-    sated.go_on()
+    sated.resume()
     assert sated.heard == [0, 1, 2, 3, 4, 6]
-    sated.go_on()
+    sated.resume()
     assert sated.heard == [0, 1, 2, 3, 4, 6, 7]
 
 
 def test_what_a_stopped_link_holds_is_not_acknowledged_and_comes_again_once_if_it_is_cut(network, clock):
-    sated = Sated(network)
+    sated = BusyReceiver(network)
     _send(sated.two, sated.one, range(10))
     settle(clock, 0.6)  # keep-alives, with acknowledgements
     near, _far = network.pipes[1]
@@ -795,7 +807,7 @@ def test_what_a_stopped_link_holds_is_not_acknowledged_and_comes_again_once_if_i
     settle(clock, 1)
     assert sated.heard == list(range(6)), "the new link was stopped too"
     for _ in range(3):
-        sated.go_on()
+        sated.resume()
         settle(clock)
     assert sated.heard == list(range(10))
     assert sated.one.of_kind("gap", "lost") == sated.two.of_kind("gap", "lost") == []
@@ -806,7 +818,7 @@ def _acks(wires: tuple[Wire, Wire]) -> list[Ack]:
     for wire in wires:
         for body in FrameReader(17 * MIB).frames(b"".join(wire.written)):
             try:
-                frame = read_data(body)
+                frame = decode_data(body)
             except FrameError:
                 continue  # of the handshake, or a keep-alive
             if isinstance(frame, Ack):
@@ -815,14 +827,14 @@ def _acks(wires: tuple[Wire, Wire]) -> list[Ack]:
 
 
 def test_a_peer_is_not_silent_while_we_do_not_listen_and_control_goes_on(network, clock):
-    sated = Sated(network)
+    sated = BusyReceiver(network)
     _send(sated.two, sated.one, range(5))
     settle(clock, 10)
     assert sated.two.links.send_control("n1", b"still here")
     settle(clock)
     assert sated.one.take() == [("control", "n2", b"still here")]
     assert sated.two.of_kind("down", "hung up", "lost", "gap") == []
-    sated.go_on()
+    sated.resume()
     settle(clock, 3)
     assert sated.heard == [0, 1, 2, 3, 4]
     assert sated.one.counters["link_losses"] == sated.two.counters["link_losses"] == 0
@@ -833,7 +845,7 @@ def test_a_peer_is_not_silent_while_we_do_not_listen_and_control_goes_on(network
 
 
 def test_a_stopped_link_that_is_closed_hands_over_nothing_and_is_gone(network, clock):
-    sated = Sated(network)
+    sated = BusyReceiver(network)
     _send(sated.two, sated.one, range(5))
     settle(clock)
     (link,) = sated.stopped
@@ -842,21 +854,21 @@ def test_a_stopped_link_that_is_closed_hands_over_nothing_and_is_gone(network, c
     link.dataReceived(b"the middle of a frame whose beginning is gone")
     settle(clock)
     assert stopped.called
-    sated.go_on()
+    sated.resume()
     assert sated.heard == [0, 1, 2]
     assert sated.one.counters["link_frames_refused"] == 0
     assert not clock.getDelayedCalls()
 
 
 def test_an_error_behind_a_stop_ends_the_link_and_is_told(network, clock):
-    sated = Sated(network)
+    sated = BusyReceiver(network)
     puppet = data_puppet(network, "n3")
     frames = [_data_frame(sated.one.owner, number) for number in (1, 2, 3)] + [framed(b"nonsense")]
     puppet.transport.write(b"".join(frames))
     settle(clock)
     assert sated.heard == [1, 2, 3]
     assert not puppet.closed
-    sated.go_on()
+    sated.resume()
     settle(clock)
     assert puppet.closed
     assert sated.one.counters["link_frames_refused"] == 1
@@ -870,7 +882,7 @@ def _small(**changes) -> Limits:
 
 
 def _block(network: Network, name: str) -> None:
-    """Nothing more leaves the host of that name."""
+    """Block all writes from the named host."""
     host = VOTERS[name].partition(":")[0]
     for near, far in network.pipes:
         for wire, other in ((near, far), (far, near)):
@@ -890,7 +902,7 @@ def test_a_peer_that_does_not_read_is_reset_at_the_bound_and_counted(network, cl
     settle(clock)
     assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", sent), ("lost", two.owner)]
     assert one.counters["link_queue_resets"] == 1
-    assert sum("is reset: it does not read" in line for line in logged) == 1
+    assert sum("is reset: the peer reads too slowly" in line for line in logged) == 1
 
 
 def test_what_is_to_be_sent_again_after_a_cut_is_not_held_against_a_peer(network, clock):
@@ -908,7 +920,7 @@ def test_what_is_to_be_sent_again_after_a_cut_is_not_held_against_a_peer(network
         assert one.links.forward(two.owner, forward(number, bytes(100_000)))
     network.down.clear()
     settle(clock, 2)
-    assert [told[2].publication for told in two.of_kind("data")] == list(range(60))
+    assert [events[2].publication for events in two.of_kind("data")] == list(range(60))
     assert one.counters["link_queue_resets"] == one.counters["link_gaps"] == 0
 
 
@@ -926,7 +938,7 @@ def test_a_peer_is_behind_until_it_has_caught_up(network, clock):
     settle(clock)
     assert one.of_kind("relieved") == [("relieved", two.owner)]
     assert not one.links.behind
-    assert [told[2].publication for told in two.of_kind("data")] == list(range(20))
+    assert [events[2].publication for events in two.of_kind("data")] == list(range(20))
 
 
 def test_a_burst_that_is_written_at_once_relieves_too(network, clock):
@@ -947,7 +959,7 @@ def test_a_peer_that_is_lost_is_behind_no_longer(network, clock):
     one.identity = (one.identity[0], 4711)
     one.links.identity_changed()
     settle(clock)
-    assert [told for told in one.take() if told[0] != "down"] == [("relieved", two.owner), ("lost", two.owner)]
+    assert [events for events in one.take() if events[0] != "down"] == [("relieved", two.owner), ("lost", two.owner)]
 
 
 def test_a_peer_that_is_down_and_behind_relieves_when_it_is_given_up(network, clock):
@@ -968,7 +980,7 @@ def test_a_peer_that_is_down_and_behind_relieves_when_it_is_given_up(network, cl
     ]
 
 
-# ---- the end
+# ---- stopping
 
 
 def _confirmation(peer: Peer) -> list[bool]:
@@ -979,12 +991,12 @@ def _confirmation(peer: Peer) -> list[bool]:
 
 def test_what_was_sent_is_confirmed_when_the_peer_has_said_that_it_has_it(network, clock):
     one, two = _pair(network)
-    assert _confirmation(one) == [True]  # nothing was
+    assert _confirmation(one) == [True]  # nothing was sent yet
     one.links.forward(two.owner, forward(1))
     confirmed = _confirmation(one)
     settle(clock, 0.05)
     assert two.of_kind("data") and not confirmed
-    one.links.forward(two.owner, forward(2))  # what is sent later is not waited for
+    one.links.forward(two.owner, forward(2))  # later messages do not delay the confirmation
     for _ in range(11):
         settle(clock, 0.05)
         one.links.forward(two.owner, forward(3))
@@ -1035,7 +1047,7 @@ def test_stop_sends_what_is_queued_closes_everything_and_leaves_no_timer(network
     assert not stopped.called
     settle(clock)
     assert stopped.called
-    assert [told[2] for told in two.of_kind("data")] == [forward(1)]
+    assert [events[2] for events in two.of_kind("data")] == [forward(1)]
     assert "one:1" not in network.listening
     assert one.take() == []
     two.links.stop()

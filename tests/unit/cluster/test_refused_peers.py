@@ -1,4 +1,4 @@
-"""Peers that must not become members: what they hear, what the log says, and that nobody else notices."""
+"""Refused peers get the reason, the refusal is logged, and other peers are not affected."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import sys
 import pytest
 
 from tests.unit.cluster.harness import VOTERS, Network, Peer, Puppet, forward, member, settle
-from wampha.cluster.connections import RefusalLog
 from wampha.cluster.frames import framed
 from wampha.cluster.handshake import Channel, Refusal, configuration_hash
+from wampha.cluster.refusal_log import RefusalLog
 from wampha.limits import Limits
 from wampha.state.commands import Owner
 
@@ -50,12 +50,12 @@ def test_a_wrong_peer_is_told_why_and_closed_and_nothing_else_happens(pair, logg
 def test_a_stale_incarnation_has_the_link_only_until_the_living_one_has_dialled_again(network, pair):
     one, two = pair
     stale = Puppet(member("n2", identity=(160, 7))).connect(network)
-    assert not stale.closed  # which of two is dead only the ledger knows (rule 27)
+    assert not stale.closed  # only the ledger knows which of the two is dead (rule 27)
     assert one.links.connected() == []
     settle(network.clock, 2)
     assert stale.closed, "the living one has dialled again"
     assert one.links.connected() == ["n2"]
-    assert one.told[-1][:2] == ("up", "n2") and one.told[-1][3] == two.identity[1]
+    assert one.events[-1][:2] == ("up", "n2") and one.events[-1][3] == two.identity[1]
 
 
 @pytest.mark.parametrize("channel", Channel)
@@ -68,7 +68,7 @@ def test_an_incarnation_that_the_ledger_holds_for_dead_takes_no_link_from_the_li
     dead.append(7)
     stale = Puppet(member("n2", identity=(160, 7), channel=channel)).connect(network)
     assert stale.closed
-    assert sum("the cluster holds this incarnation for dead" in line for line in logged) == 1
+    assert sum("the cluster declared this incarnation dead" in line for line in logged) == 1
     assert one.counters["links_refused"] == 1
     assert one.links.forward(two.owner, forward(1))
     settle(network.clock, 2)
@@ -158,7 +158,7 @@ def test_a_crowd_of_strangers_does_not_keep_members_out(network, clock):
 def test_memory_of_strangers_is_bounded() -> None:
     log = RefusalLog()
     for number in range(1000):
-        log.stranger(f"host{number}:1", Refusal.GARBAGE, "it talks nonsense")
+        log.log_refused(f"host{number}:1", Refusal.GARBAGE, "it talks nonsense")
     assert len(log._strangers) <= 256
 
 
@@ -186,7 +186,7 @@ def test_both_sides_log_a_refusal_once_and_not_at_every_attempt(network, clock, 
 
 def test_both_sides_tell_their_operators_which_of_them_refuses_the_other(network, clock):
     one, two = Peer(network, "n1").start(), Peer(network, "n2", secret=b"another").start()
-    settle(clock, 60)  # it is told as long as it is so
+    settle(clock, 60)  # reported for as long as the refusals continue
     assert two.links.status()["n1"]["refusal"] == f"is refused by n1: {Refusal.PROOF.value}" == two.links.refusal()
     assert one.links.status()["n2"]["refusal"].startswith(f"refuses n2: {Refusal.PROOF.value}")
     two.links.stop()
@@ -224,12 +224,12 @@ def test_an_address_that_is_none_is_logged_and_disturbs_nothing(network, clock, 
 
     three = Peer(network, "b", endpoints=TcpEndpoints(clock), voters={}).links
     three.start()
-    three.node_address("a", "no port")
+    three.set_address("a", "no port")
     settle(clock, 2)
     assert sum("not of the form host:port" in line for line in logged) == 1
 
 
 def test_a_refusal_needs_no_file_descriptor() -> None:
-    """Python loads a codec when it is first used; a full node could not, and logged a traceback."""
+    """Python loads a codec on first use, which fails if no file descriptor is free."""
     script = "import sys, wampha.cluster.links; sys.exit('encodings.unicode_escape' not in sys.modules)"
     subprocess.run([sys.executable, "-c", script], check=True)

@@ -1,4 +1,4 @@
-"""A name service that keeps silent keeps nobody waiting."""
+"""DNS lookups time out when the resolver does not answer."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from wampha.metrics import Counters
 HERE: Final = IPv4Address("TCP", "192.0.2.1", 8071)
 
 
-class Mute:
-    """A resolver that answers when the test says so."""
+class ManualResolver:
+    """A resolver that answers only when the test makes it."""
 
     def __init__(self) -> None:
         self.receivers: list[Any] = []
@@ -29,8 +29,8 @@ class Mute:
         self.receivers[place].resolutionComplete()
 
 
-class Asker:
-    """Who wants an address."""
+class Receiver:
+    """Records the results of one lookup."""
 
     def __init__(self) -> None:
         self.heard: list[object] = []
@@ -46,14 +46,14 @@ class Asker:
 
 
 class World:
-    """Lookups before a mute resolver."""
+    """A `Lookups` that wraps a manual resolver."""
 
     def __init__(self) -> None:
-        self.clock, self.mute, self.counters = Clock(), Mute(), Counters()
-        self.lookups = Lookups(self.mute, reactor=self.clock, counters=self.counters)
+        self.clock, self.resolver, self.counters = Clock(), ManualResolver(), Counters()
+        self.lookups = Lookups(self.resolver, reactor=self.clock, counters=self.counters)
 
-    def ask(self, name: str = "node-1") -> Asker:
-        asker = Asker()
+    def ask(self, name: str = "node-1") -> Receiver:
+        asker = Receiver()
         self.lookups.resolveHostName(asker, name, portNumber=8071)
         return asker
 
@@ -61,7 +61,7 @@ class World:
 def test_an_answer_in_time_is_passed_on() -> None:
     world = World()
     asker = world.ask()
-    world.mute.answer(0)
+    world.resolver.answer(0)
     assert asker.heard == ["began", HERE, "complete"]
     assert world.clock.getDelayedCalls() == []
     assert world.counters["lookups_given_up"] == 0
@@ -73,7 +73,7 @@ def test_who_asks_is_told_in_time_that_there_is_no_answer_and_hears_nothing_late
     world.clock.advance(LOOKUP_TIMEOUT_S)
     assert asker.heard == ["began", "complete"]
     assert world.counters["lookups_given_up"] == 1
-    world.mute.answer(0)
+    world.resolver.answer(0)
     assert asker.heard == ["began", "complete"]
 
 
@@ -84,12 +84,12 @@ def test_lookups_that_the_system_still_has_are_bounded_for_each_name() -> None:
         world.clock.advance(LOOKUP_TIMEOUT_S)
     refused = world.ask()
     assert refused.heard == ["began", "complete"]
-    assert len(world.mute.receivers) == LOOKUPS_MAX
+    assert len(world.resolver.receivers) == LOOKUPS_MAX
     assert world.counters["lookups_given_up"] == LOOKUPS_MAX + 1
     other = world.ask("node-2")
-    world.mute.answer(-1)
+    world.resolver.answer(-1)
     assert other.heard == ["began", HERE, "complete"]
-    world.mute.answer(0)
+    world.resolver.answer(0)
     again = world.ask()
-    world.mute.answer(-1)
+    world.resolver.answer(-1)
     assert again.heard == ["began", HERE, "complete"]

@@ -1,15 +1,16 @@
-"""One stream: what is kept, what is acknowledged, and how much is said to be lost."""
+"""Which messages a stream keeps, acknowledges and reports as lost."""
 
 from __future__ import annotations
 
 from itertools import count, islice
+from unittest.mock import Mock
 
 import pytest
 from msgspec import msgpack, structs
 
 from tests.unit.cluster.harness import forward
 from wampha.cluster.channels import DataCarrier
-from wampha.cluster.frames import Ack, Batch, Envelope, EnvelopeBatch, FrameError, FrameReader, Resume, read_data
+from wampha.cluster.frames import Ack, Batch, Envelope, EnvelopeBatch, FrameError, FrameReader, Resume, decode_data
 from wampha.cluster.stream import ACK_BYTES, Loss, State, Stream
 from wampha.messages.relayed import Relayed
 from wampha.metrics import Counters
@@ -21,28 +22,28 @@ MIB = 1024 * 1024
 def new(ring_bytes_max: int = MIB) -> Stream:
     names = count(7)
     return Stream(
-        peer=Owner("n2", 2), draw_name=lambda: next(names), frame_bytes_max=2 * MIB, ring_bytes_max=ring_bytes_max
+        peer=Owner("n2", 2), new_id=lambda: next(names), frame_bytes_max=2 * MIB, ring_bytes_max=ring_bytes_max
     )
 
 
 def flowing(ring_bytes_max: int = MIB) -> Stream:
-    """One that has found a fresh peer."""
+    """Return a stream that is connected to a new peer."""
     stream = new(ring_bytes_max)
-    assert stream.connected() == Resume(7, 0, 0, 1, 7)
+    assert stream.connect() == Resume(7, 0, 0, 1, 7)
     assert stream.resume(Resume(100, 0, 0, 1, 100)) == (None, None)
     return stream
 
 
 def numbers(data: bytes) -> list[int]:
-    """The sequence numbers of whole frames."""
-    envelopes = [read_data(body) for body in FrameReader(2 * MIB).frames(data)]
+    """Return the sequence numbers of the envelopes in `data`."""
+    envelopes = [decode_data(body) for body in FrameReader(2 * MIB).frames(data)]
     assert all(isinstance(envelope, Envelope) for envelope in envelopes)
     return [envelope.sequence for envelope in envelopes]
 
 
 def batches(data: bytes) -> list[list[int]]:
-    """The sequence numbers of each batch."""
-    found = [read_data(body) for body in FrameReader(2 * MIB).frames(data)]
+    """Return the sequence numbers of each batch in `data`."""
+    found = [decode_data(body) for body in FrameReader(2 * MIB).frames(data)]
     assert all(isinstance(each, Batch) for each in found)
     return [list(range(each.first, each.first + len(each.relayed))) for each in found]
 
@@ -53,7 +54,7 @@ def taken(stream: Stream) -> list[int]:
 
 
 def append(stream: Stream, message: Relayed) -> None:
-    """As `Streams` does it, which has no broken stream gather anything."""
+    """Add a message as `Streams.forward` does: a broken stream refuses it."""
     if stream.state is State.BROKEN:
         stream.refuse(message)
     else:
@@ -61,7 +62,7 @@ def append(stream: Stream, message: Relayed) -> None:
 
 
 def send(stream: Stream, count: int, *, chunks: bool = False) -> None:
-    """Send messages, each as a chunk of its own if so wanted."""
+    """Send messages, optionally each in its own chunk."""
     for _ in range(count):
         append(stream, forward())
         if chunks:
@@ -69,7 +70,7 @@ def send(stream: Stream, count: int, *, chunks: bool = False) -> None:
 
 
 def accept(stream: Stream, number: int) -> Loss | None:
-    """Take a message, as the link's carrier does."""
+    """Receive a message as `DataCarrier` does."""
     missing = stream.accept(number, 1)
     stream.received += 1
     return missing
@@ -78,12 +79,12 @@ def accept(stream: Stream, number: int) -> Loss | None:
 def test_nothing_is_sent_before_the_peer_has_said_where_to_go_on():
     stream = new()
     send(stream, 2)
-    stream.connected()
+    stream.connect()
     send(stream, 1)
     assert stream.take(MIB) == b""
     stream.resume(Resume(100, 0, 0, 1, 100))
     assert taken(stream) == [1, 2, 3]
-    assert stream.waiting == 0
+    assert stream.queued_bytes == 0
 
 
 def test_after_a_cut_it_goes_on_in_the_middle_of_what_was_one_write():
@@ -91,9 +92,9 @@ def test_after_a_cut_it_goes_on_in_the_middle_of_what_was_one_write():
     send(stream, 5)
     assert taken(stream) == [1, 2, 3, 4, 5]
     send(stream, 1)
-    stream.disconnected()
+    stream.disconnect()
     send(stream, 1)
-    assert stream.connected() == Resume(7, 100, 0, 1, 7)
+    assert stream.connect() == Resume(7, 100, 0, 1, 7)
     assert stream.resume(Resume(100, 7, 3, 1, 100)) == (None, None)
     assert taken(stream) == [4, 5, 6, 7]
 
@@ -102,23 +103,23 @@ def test_a_peer_that_reads_batches_gets_one_frame_for_each_write():
     stream = new()
     send(stream, 1)
     stream.seal()
-    stream.connected(batches=True)
+    stream.connect(batches=True)
     stream.resume(Resume(100, 0, 0, 1, 100))
     assert numbers(stream.take(MIB)) == [1]
     send(stream, 4)
     stream.seal()
     assert batches(stream.take(MIB)) == [[2, 3, 4, 5]]
-    assert stream.waiting == 0
-    stream.connected(batches=True)
+    assert stream.queued_bytes == 0
+    stream.connect(batches=True)
     assert stream.resume(Resume(100, 7, 3, 1, 100)) == (None, None)
-    assert batches(stream.take(MIB)) == [[2, 3, 4, 5]]  # the peer knows what it has had
-    stream.acknowledged(5)
-    assert stream.connected().first == 6
+    assert batches(stream.take(MIB)) == [[2, 3, 4, 5]]  # the peer skips the duplicates
+    stream.acknowledge(5)
+    assert stream.connect().first == 6
 
 
 def test_a_batch_is_no_longer_than_what_is_read_at_once():
     stream = new()
-    stream.connected(batches=True)
+    stream.connect(batches=True)
     stream.resume(Resume(100, 0, 0, 1, 100))
     for _ in range(5):
         append(stream, forward(1, bytes(100_000)))
@@ -134,10 +135,10 @@ def test_a_batch_is_no_longer_than_what_is_read_at_once():
 def test_what_was_acknowledged_stays_so_while_older_frames_go_out_again():
     stream = flowing()
     send(stream, 2, chunks=True)
-    stream.connected()
-    stream.resume(Resume(100, 7, 0, 1, 100))  # said before the frames came
+    stream.connect()
+    stream.resume(Resume(100, 7, 0, 1, 100))  # sent before the frames arrived
     assert numbers(stream.take(100)) == [1]
-    stream.connected()
+    stream.connect()
     assert stream.resume(Resume(100, 7, 2, 1, 100)) == (None, None)
     assert taken(stream) == []
 
@@ -148,7 +149,7 @@ def test_a_half_sent_frame_is_sent_again_as_a_whole():
     stream.seal()
     stream.take(10)
     assert stream.offset
-    stream.connected()
+    stream.connect()
     assert not stream.offset
     stream.resume(Resume(100, 7, 0, 1, 100))
     assert taken(stream) == [1, 2]
@@ -157,9 +158,9 @@ def test_a_half_sent_frame_is_sent_again_as_a_whole():
 def test_what_was_acknowledged_is_not_kept():
     stream = flowing()
     send(stream, 3, chunks=True)
-    stream.acknowledged(2)
-    stream.disconnected()
-    assert stream.connected().first == 3
+    stream.acknowledge(2)
+    stream.disconnect()
+    assert stream.connect().first == 3
     assert stream.resume(Resume(100, 7, 2, 1, 100)) == (None, None)
     assert taken(stream) == [3]
 
@@ -169,7 +170,7 @@ def test_what_is_kept_is_not_copied():
     send(stream, 1)
     stream.seal()
     first = stream.take(MIB)
-    stream.connected()
+    stream.connect()
     stream.resume(Resume(100, 7, 0, 1, 100))
     assert stream.take(MIB) is first
 
@@ -177,14 +178,14 @@ def test_what_is_kept_is_not_copied():
 def test_what_the_ring_let_go_is_a_loss_of_known_size_at_both_ends():
     stream = flowing(ring_bytes_max=200)
     send(stream, 5, chunks=True)  # of about a hundred bytes each
-    resume = stream.connected()
+    resume = stream.connect()
     lost = resume.first - 1
     assert 2 <= lost <= 4
     assert stream.resume(Resume(100, 7, 0, 1, 100)) == (Loss(lost), None)
     assert taken(stream) == list(range(lost + 1, 6))
 
     other = flowing()
-    other.connected()
+    other.connect()
     assert other.resume(Resume(100, 7, 0, resume.first, 100)) == (None, Loss(lost))
     with pytest.raises(FrameError):
         accept(other, lost)
@@ -195,7 +196,7 @@ def test_the_newest_chunk_is_kept_even_if_it_is_larger_than_the_ring():
     stream = flowing(ring_bytes_max=200)
     append(stream, forward(1, bytes(1000)))
     assert taken(stream) == [1]
-    stream.connected()
+    stream.connect()
     assert stream.resume(Resume(100, 7, 0, 1, 100)) == (None, None)
     assert taken(stream) == [1]
 
@@ -203,14 +204,14 @@ def test_the_newest_chunk_is_kept_even_if_it_is_larger_than_the_ring():
 def test_giving_up_counts_what_the_peer_has_not_acknowledged_and_later_what_was_refused():
     stream = flowing()
     send(stream, 4, chunks=True)
-    stream.acknowledged(1)
-    stream.disconnected()
+    stream.acknowledge(1)
+    stream.disconnect()
     send(stream, 2)
     assert stream.give_up() == Loss(5)
-    assert (stream.state, stream.waiting) == (State.BROKEN, 0)
+    assert (stream.state, stream.queued_bytes) == (State.BROKEN, 0)
     append(stream, forward())
     append(stream, forward())
-    assert stream.connected() == Resume(8, 100, 0, 9, 7)  # another name: the peer's calls over it end too
+    assert stream.connect() == Resume(8, 100, 0, 9, 7)  # a new stream id, so the peer ends its calls too
     assert stream.resume(Resume(100, 7, 4, 1, 100)) == (Loss(2), None)
     send(stream, 1)
     assert taken(stream) == [9]
@@ -220,10 +221,10 @@ def test_what_was_refused_is_told_once_also_if_it_is_given_up_again():
     stream = flowing()
     stream.give_up()
     append(stream, forward())
-    stream.connected()
+    stream.connect()
     send(stream, 1)
     assert stream.give_up() == Loss(2)
-    stream.connected()
+    stream.connect()
     assert stream.resume(Resume(100, 7, 0, 1, 100)) == (None, None)
 
 
@@ -231,7 +232,7 @@ def test_a_loss_that_was_told_is_not_told_again():
     stream = flowing()
     stream.give_up()
     append(stream, forward())
-    stream.connected()
+    stream.connect()
     assert stream.resume(Resume(100, 7, 0, 1, 100)) == (Loss(1), None)
     assert stream.give_up() == Loss(0)
 
@@ -240,14 +241,14 @@ def test_what_was_refused_is_told_also_if_the_peer_knows_already():
     stream = flowing()
     stream.give_up()
     append(stream, forward())
-    assert stream.connected() == Resume(8, 100, 0, 2, 7)
-    assert stream.connected() == Resume(8, 100, 0, 2, 7)  # the peer read the first one, its answer never came
+    assert stream.connect() == Resume(8, 100, 0, 2, 7)
+    assert stream.connect() == Resume(8, 100, 0, 2, 7)  # the peer read the first one, its answer never came
     assert stream.resume(Resume(100, 8, 1, 1, 100)) == (Loss(1), None)
 
 
 def test_that_the_other_gave_up_is_told_though_it_lost_nothing():
     stream = flowing()
-    stream.connected()
+    stream.connect()
     assert stream.resume(Resume(101, 7, 0, 1, 100)) == (None, Loss(0))
 
 
@@ -255,7 +256,7 @@ def test_the_other_s_loss_is_exact():
     stream = flowing()
     for number in (1, 2, 3):
         assert accept(stream, number) is None
-    assert stream.connected().received == 3
+    assert stream.connect().received == 3
     assert stream.resume(Resume(101, 7, 0, 9, 100)) == (None, Loss(5))
     assert accept(stream, 9) is None
 
@@ -265,9 +266,9 @@ def test_a_peer_that_forgot_is_not_sent_what_it_may_have_had(acknowledged):
     stream = flowing()
     send(stream, 3, chunks=True)
     if acknowledged:
-        stream.acknowledged(acknowledged)
+        stream.acknowledge(acknowledged)
     accept(stream, 1)
-    stream.connected()
+    stream.connect()
     send(stream, 1)
     ours, theirs = stream.resume(Resume(200, 0, 0, 1, 200))
     assert (ours, theirs) == (Loss(3 - acknowledged), Loss(None))
@@ -278,7 +279,7 @@ def test_a_peer_that_forgot_is_not_sent_what_it_may_have_had(acknowledged):
 def test_a_peer_that_gave_up_before_it_heard_anything_has_not_forgotten():
     stream = flowing()
     send(stream, 3, chunks=True)
-    stream.connected()
+    stream.connect()
     assert stream.resume(Resume(101, 0, 0, 1, 100)) == (None, Loss(0))
     assert taken(stream) == [1, 2, 3]
 
@@ -286,19 +287,19 @@ def test_a_peer_that_gave_up_before_it_heard_anything_has_not_forgotten():
 def test_a_peer_that_forgot_before_it_acknowledged_anything_gets_nothing_twice():
     stream = flowing()
     send(stream, 3, chunks=True)
-    stream.disconnected()
+    stream.disconnect()
     send(stream, 1)
-    stream.connected()
+    stream.connect()
     assert stream.resume(Resume(200, 0, 0, 1, 200)) == (Loss(3), Loss(0))
     assert taken(stream) == [4]
-    assert stream.waiting == 0
+    assert stream.queued_bytes == 0
     assert stream.give_up() == Loss(1)
 
 
 def test_a_peer_that_never_heard_of_the_stream_gets_all_of_it():
     stream = flowing()
     send(stream, 2, chunks=True)  # into a connection that is cut before its first byte arrives
-    stream.connected()
+    stream.connect()
     assert stream.resume(Resume(100, 0, 0, 1, 100)) == (None, None)
     assert taken(stream) == [1, 2]
 
@@ -306,16 +307,16 @@ def test_a_peer_that_never_heard_of_the_stream_gets_all_of_it():
 def test_frames_that_were_never_sent_cannot_be_acknowledged():
     stream = flowing()
     send(stream, 2)
-    with pytest.raises(FrameError, match="frame 1 is acknowledged, 0 were sent"):
-        stream.acknowledged(1)
-    stream.connected()
+    with pytest.raises(FrameError, match="acknowledged message 1, but only 0 were sent"):
+        stream.acknowledge(1)
+    stream.connect()
     with pytest.raises(FrameError):
         stream.resume(Resume(100, 7, 2, 1, 100))
 
 
 def test_a_connection_resumes_once_and_before_anything_else():
     stream = new()
-    stream.connected()
+    stream.connect()
     with pytest.raises(FrameError, match="before"):
         accept(stream, 1)
     stream.resume(Resume(100, 0, 0, 1, 100))
@@ -338,7 +339,7 @@ def test_acknowledgements_are_few():
     assert stream.ack() == Ack(1)
     assert stream.ack() is None
     accept(stream, 2)
-    stream.came(ACK_BYTES)
+    stream.count_received(ACK_BYTES)
     assert stream.ack_due
     assert stream.ack() == Ack(2)
     assert not stream.ack_due
@@ -363,27 +364,20 @@ def test_waiting_is_what_the_connection_was_not_given():
     stream = flowing()
     append(stream, forward(1, bytes(MIB + 1)))
     stream.seal()
-    before = stream.waiting
+    before = stream.queued_bytes
     assert len(stream.take(1000)) == 1000
-    assert stream.waiting == before - 1000
-    stream.disconnected()
-    assert stream.waiting == before
+    assert stream.queued_bytes == before - 1000
+    stream.disconnect()
+    assert stream.queued_bytes == before
     stream.give_up()
-    assert stream.waiting == 0
+    assert stream.queued_bytes == 0
 
 
 def test_batches_of_nodes_of_version_4_are_taken_also_in_the_middle():
     stream, told = flowing(), []
+    node = Mock(on_data=lambda _, event: told.append(event.publication), on_missing=lambda _, loss: told.append(loss))
     carrier = DataCarrier(
-        stream=stream,
-        incarnation=1,
-        batches=False,
-        counters=Counters(),
-        on_chunk=lambda: None,
-        on_data=lambda _, event: told.append(event.publication),
-        on_chunk_end=lambda: None,
-        on_resumed=lambda ours, theirs: None,
-        on_missing=told.append,
+        stream=stream, incarnation=1, batches=False, counters=Counters(), link=None, receiver=node, events=node
     )
     older = EnvelopeBatch(tuple(Envelope(1, number, forward(number)) for number in range(1, 6)))
     for received in (2, 5):
@@ -391,4 +385,4 @@ def test_batches_of_nodes_of_version_4_are_taken_also_in_the_middle():
         for content in islice(carrier.read(iter([msgpack.encode(older)])), 1 + received):
             carrier.receive(content)
         assert told == list(range(1, received + 1))
-        stream.connected()
+        stream.connect()

@@ -642,7 +642,7 @@ def test_a_cluster_beyond_loopback_needs_no_secret_if_it_has_tls(files: Files) -
 @pytest.mark.parametrize(
     ("change", "key", "why"),
     [
-        (("tls/a.pem", "tls/b.pem"), "certificate", 'b.pem is for b, and node.name is "a"'),
+        (("tls/a.pem", "tls/b.pem"), "certificate", 'b.pem is for b, but node.name is "a"'),
         (("tls/a.pem", "tls/ca.pem"), "key", "a.key is no private key in PEM format that fits"),
         (("tls/a.key", "tls/b.key"), "key", "b.key is no private key in PEM format that fits"),
         (("tls/ca.pem", "tls/none"), "ca", "none cannot be read: No such file"),
@@ -663,7 +663,7 @@ def test_the_files_of_links_are_tried_and_must_fit_the_node(
 @pytest.mark.usefixtures("certificates")
 def test_a_certificate_without_names_is_that_of_nobody(files: Files) -> None:
     text = ENCRYPTED.replace("tls/a.pem", "tls/ca.pem").replace("tls/a.key", "tls/ca.key")
-    assert 'ca.pem is for nobody, and node.name is "a"' in files.problem(SMALLEST + text)
+    assert 'ca.pem is for no DNS name, but node.name is "a"' in files.problem(SMALLEST + text)
 
 
 def test_a_cluster_on_loopback_needs_no_secret(files: Files) -> None:

@@ -69,4 +69,4 @@ def test_what_the_ledger_has_to_send_leaves_although_the_router_fails() -> None:
     )
     with pytest.raises(RuntimeError):
         ledger_event_dispatcher.ticked()
-    assert parts.told == [("awake",)]
+    assert parts.told == [("on_ledger_tick",)]

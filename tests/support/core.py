@@ -34,7 +34,7 @@ from wampha.messages.payload import NOTHING, Payload
 from wampha.metrics import Counters
 from wampha.names.uri import Ids
 from wampha.routing.access.permissions import ACTIONS, Authorizer, Permission, Permissions
-from wampha.routing.ports import Ports
+from wampha.routing.ports import Differing, Ports
 from wampha.routing.realm_rules import RealmRules, ResumptionRules
 from wampha.routing.router import Router
 from wampha.routing.sessions.client_features import Undeclared
@@ -64,6 +64,23 @@ class RecordedAudit(list[tuple[str, dict[str, Any]]]):
 
     def record(self, kind: str, fields: Mapping[str, Any]) -> None:
         self.append((kind, dict(fields)))
+
+
+class FakeLocalNode:
+    """A serving node. It has links to all nodes except those in `unlinked`."""
+
+    def __init__(self) -> None:
+        self.unlinked: set[str] = set()
+        self.config_differences: list[Differing] = []
+
+    def status(self) -> dict[str, Any]:
+        return {"stage": "serving", "ready": True, "counters": {}}
+
+    def is_linked(self, name: str) -> bool:
+        return name not in self.unlinked
+
+    def report_config_differences(self, differing: Differing) -> None:
+        self.config_differences.append(differing)
 
 
 class FakeClock:
@@ -477,6 +494,7 @@ class Node:
         self.outbox = outbox or RecorderOutbox()
         self.limits = limits or Limits()
         self.audit = RecordedAudit()
+        self.local_node = FakeLocalNode()
         self.listener_auths: list[ListenerAuth] = [
             Trusting({})
         ]  # of its listeners, for sessions that come from other nodes
@@ -492,6 +510,7 @@ class Node:
                 limits=self.limits,
                 counters=self.counters,
                 audit=self.audit,
+                node=self.local_node,
             ),
             realms=[
                 RealmRules(
@@ -514,7 +533,6 @@ class Node:
             chance=RandomSource(random.Random(name).randbytes, lambda: "2026-01-01T00:00:00.000+00:00"),
             listener_auths=self.listener_auths,
             agent="wampha-test",
-            status=lambda: {"stage": "serving", "ready": True, "counters": {}},
         )
         self.ledger.events = self.router
         if not attends:  # no timer for a report is set, and nobody waits for one

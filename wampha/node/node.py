@@ -49,8 +49,7 @@ from wampha.observe.reactor_lag import ReactorLag
 from wampha.observe.recent_events import RecentEvents
 from wampha.observe.status import StatusReport, of_process, of_tables
 from wampha.routing.access.decoy_exchange import DecoyExchange
-from wampha.routing.config_check import Differing
-from wampha.routing.ports import Clock, Ports
+from wampha.routing.ports import Clock, Differing, Ports
 from wampha.routing.realm_rules import rules_of
 from wampha.routing.router import Router
 from wampha.state.commands import Owner
@@ -245,7 +244,10 @@ class Node:
         links = {f"cluster.tls.{key}": digest for key, digest in encryption.digests.items()} if encryption else {}
         return {**links, **self._entries.digests()}
 
-    def _tell_differing(self, differing: Differing) -> None:
+    def is_linked(self, name: str) -> bool:
+        return self.links is not None and name in self.links.connected()
+
+    def report_config_differences(self, differing: Differing) -> None:
         """Say which nodes run another configuration than this one, once, and when they agree again."""
         if not differing:
             self._log.info("all nodes run the same configuration again")
@@ -320,6 +322,7 @@ class Node:
                 limits=self._limits,
                 counters=self.counters,
                 audit=self._audit,
+                node=self,
             ),
             realms=realms,
             templates=templates,
@@ -327,9 +330,6 @@ class Node:
             chance=RandomSource(self._chance.randbytes, _utc),
             listener_auths=self._entries.listener_auths,
             agent=AGENT,
-            status=self.status,
-            linked=lambda name: self.links is not None and name in self.links.connected(),
-            differing=self._tell_differing,
         )
 
     def _make_reception(self) -> ClientListeners:

@@ -11,7 +11,7 @@ answer with that alone (`config/difference.py`). Two nodes agree in a part if ei
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -19,7 +19,7 @@ import msgspec
 
 from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.ports import Ports
+from wampha.routing.ports import Differing, Ports
 from wampha.state.commands import Owner
 
 DIFFERS_S: Final = 10.0  # for so long nodes may differ before somebody is told
@@ -28,8 +28,6 @@ _AGAIN_S: Final = (1.0, 60.0)  # between questions to a node that does not answe
 
 SECRETS: Final = "secrets"  # the part of a fingerprint that is compared, and shown nowhere
 _SHOWN_BYTES: Final = 8
-
-Differing = Mapping[str, Sequence[str]]  # node -> the parts of its configuration that are not as here
 
 
 class ConfigurationOf(Question, frozen=True, tag="ConfigurationOf"):
@@ -43,23 +41,12 @@ class ConfigurationOf(Question, frozen=True, tag="ConfigurationOf"):
 class ConfigurationCheck:
     """What one node knows of the configurations of all."""
 
-    def __init__(
-        self,
-        ports: Ports,
-        *,
-        cluster_queries: ClusterQueries,
-        linked: Callable[[str], bool],
-        told: Callable[[Differing], None],
-    ) -> None:
-        """`linked`: whether there is a link to a node; nobody is asked for whom a question would have to wait.
-
-        `told` is called when nodes have differed for DIFFERS_S, and with nothing when they agree again."""
+    def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries) -> None:
         self._ledger: Final = ports.ledger
         self._cluster_queries: Final = cluster_queries
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
-        self._linked: Final = linked
-        self._told: Final = told
+        self._node: Final = ports.node
         self._own: dict[str, str] = {}  # part of the configuration -> its digest; empty: nobody asks
         self._first: dict[str, str] = {}  # likewise, for nodes of the first release
         self._others: Final[dict[Owner, dict[str, str]]] = {}
@@ -107,7 +94,7 @@ class ConfigurationCheck:
         self._look_at = now + _LOOK_S
         self._keep_up(now)
         for owner, (at, wait_s) in list(self._waits.items()):
-            if at <= now and self._linked(owner.name):
+            if at <= now and self._node.is_linked(owner.name):
                 self._waits[owner] = (now + wait_s, min(2 * wait_s, _AGAIN_S[1]))
                 self._ask(owner)
         self._judge(now)
@@ -150,13 +137,13 @@ class ConfigurationCheck:
             self._differ_since = None
             if self._telling:
                 self._telling = False
-                self._told({})
+                self._node.report_config_differences({})
         elif self._differ_since is None:
             self._differ_since = now
         elif not self._telling and now - self._differ_since >= DIFFERS_S:
             self._telling = True
             self._counters.add("config_differences")
-            self._told(differing)
+            self._node.report_config_differences(differing)
 
 
 def shown(fingerprint: Mapping[str, str]) -> str | None:

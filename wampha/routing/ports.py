@@ -15,6 +15,8 @@ from wampha.names.uri import Ids
 from wampha.state.commands import Command, Outcome, Owner
 from wampha.state.tables import Tables
 
+Differing = Mapping[str, Sequence[str]]  # node name -> parts of its configuration that differ from this node's
+
 
 class Client(Protocol):
     """One connected client, or a session that has none at the moment (`resume/session_outbox.py`)."""
@@ -217,6 +219,33 @@ class LedgerEvents(Protocol):
         """Every 50 ms, or 100 ms of a node at rest, for reconciling (rule 33); behind all else that a tick does."""
 
 
+class LocalNode(Protocol):
+    """The node that runs this router."""
+
+    def status(self) -> Mapping[str, Any]:
+        """Return the status that the node shows to its operator."""
+
+    def is_linked(self, name: str) -> bool:
+        """Return True if the link to the named node is up."""
+
+    def report_config_differences(self, differing: Differing) -> None:
+        """Report nodes that have kept running another configuration. An empty mapping means that all agree again."""
+
+
+class _NoNode:
+    def status(self) -> Mapping[str, Any]:
+        return {}
+
+    def is_linked(self, name: str) -> bool:
+        return True
+
+    def report_config_differences(self, differing: Differing) -> None:
+        pass
+
+
+NO_NODE: Final[LocalNode] = _NoNode()
+
+
 @dataclass(frozen=True, kw_only=True)
 class Ports:
     """What each part of one node's core may turn to; each takes from it what it needs, and keeps that."""
@@ -228,3 +257,4 @@ class Ports:
     limits: Limits
     counters: Counters
     audit: Audit = NO_AUDIT
+    node: LocalNode = NO_NODE

@@ -34,8 +34,8 @@ class _Round:
 
     __slots__ = ("answered", "asked", "indexes", "missing", "readers", "stall_tolerant_timer")
 
-    def __init__(self, readers: list[Read]) -> None:
-        self.readers: Final = readers
+    def __init__(self) -> None:
+        self.readers: Final[list[Read]] = []
         self.asked: Final[set[Owner]] = set()
         self.answered = False  # by all who were asked, as far as they will
         self.indexes: Final[dict[Owner, int]] = {}
@@ -55,7 +55,7 @@ class ReadIndex:
         self._cluster_queries: Final = cluster_queries
         self._rows: Final = rows
         self._session_updates: Final = session_updates
-        self._waiting: list[Read] = []  # for the next round
+        self._next_round = _Round()
         self._round: _Round | None = None
         self._older: set[Owner] = set()  # nodes of a release that does not know the question
         cluster_queries.answer_later(StandsAt, self._asked, answers=int)
@@ -66,7 +66,7 @@ class ReadIndex:
         It follows within twice `gather_timeout_s`; never if this incarnation ends. A node of the first release is not
         waited for: what it has told within the last 70 ms may be lacking.
         """
-        self._waiting.append(do)
+        self._next_round.readers.append(do)
         if self._round is None:
             self._begin()
 
@@ -80,13 +80,12 @@ class ReadIndex:
         if self._round is not None and self._round.stall_tolerant_timer is not None:
             self._round.stall_tolerant_timer.cancel()
         self._round = None
-        self._waiting = []
+        self._next_round = _Round()
 
     # ---- one round
 
     def _begin(self) -> None:
-        self._round = _Round(self._waiting)
-        self._waiting = []
+        self._round, self._next_round = self._next_round, _Round()
         self._ask(self._round)
 
     def _ask(self, this: _Round) -> None:
@@ -135,7 +134,7 @@ class ReadIndex:
         missing = tuple(this.missing)
         for do in this.readers:
             do(missing)
-        if self._waiting and self._round is None:
+        if self._next_round.readers and self._round is None:
             self._begin()
 
     # ---- what other nodes are told

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from wampha.errors import Later, NodeBehind, NotAuthorized, ProtocolViolation, WampError
 from wampha.limits import SessionBounds
@@ -65,31 +65,32 @@ _CODES: Final[Mapping[type, int]] = {
 }
 
 
+class RealmServices(NamedTuple):
+    """The objects that all realms of a node share."""
+
+    rows: Rows
+    pending_requests: PendingRequests
+    calls: Calls
+    event_store_writer: EventStoreWriter
+    session_updates: SessionUpdates
+    holders: Holders
+    read_index: ReadIndex
+
+
 class Realm:
     """Where the messages of a realm's sessions go."""
 
     def __init__(
-        self,
-        ports: Ports,
-        *,
-        rules: RealmRules,
-        rows: Rows,
-        pending_requests: PendingRequests,
-        calls: Calls,
-        event_store_writer: EventStoreWriter,
-        session_updates: SessionUpdates,
-        holders: Holders,
-        read_index: ReadIndex,
-        emptied: Callable[[Realm], None],
+        self, ports: Ports, services: RealmServices, *, rules: RealmRules, on_empty: Callable[[Realm], None]
     ) -> None:
-        """`emptied` is called when the last session has left."""
+        """`on_empty` is called when the last session has left."""
         self.name: Final = rules.name
         self.rules = rules
         self.open = True  # else it is there no longer, once its sessions have ended
         self.sessions: Final[dict[Session, None]] = {}  # of this node, those that are on their way here included
-        self.event_store_writer: Final = event_store_writer
+        self.event_store_writer: Final = services.event_store_writer
         self._audit: Final = ports.audit
-        self._emptied: Final = emptied
+        self._on_empty: Final = on_empty
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
         self._outbox: Final = ports.outbox
@@ -105,11 +106,11 @@ class Realm:
             ports,
             realm=rules.name,
             uris=uris,
-            rows=rows,
-            pending_requests=pending_requests,
+            rows=services.rows,
+            pending_requests=services.pending_requests,
             retention=self.retention,
             subscription_events=SubscriptionEvents(
-                realm=rules.name, ledger=ports.ledger, session_updates=session_updates
+                realm=rules.name, ledger=ports.ledger, session_updates=services.session_updates
             ),
             filtered=rules.filtered,
         )
@@ -118,27 +119,46 @@ class Realm:
             realm=rules.name,
             uris=uris,
             subscriptions=self.subscriptions,
-            event_store_writer=event_store_writer,
+            event_store_writer=services.event_store_writer,
             retention=self.retention,
         )
         self.offers: Final = Offers(
-            ports, realm=rules.name, uris=uris, rows=rows, pending_requests=pending_requests, holders=holders
+            ports,
+            realm=rules.name,
+            uris=uris,
+            rows=services.rows,
+            pending_requests=services.pending_requests,
+            holders=services.holders,
         )
         self.offers.reserve(rules.auth_procedures)
-        self.procedures: Final = Procedures(ports, calls=calls, read_index=read_index)
+        self.procedures: Final = Procedures(ports, calls=services.calls, read_index=services.read_index)
         self.dealer: Final = Dealer(
             ports,
             realm=rules.name,
             uris=uris,
             offers=self.offers,
-            calls=calls,
+            calls=services.calls,
             procedures=self.procedures,
             timeout_unit_s=rules.timeout_unit_s,
             queue_max=rules.call_queue_max,
         )
-        self._uncarried: Final = UncarriedCalls(dealer=self.dealer, calls=calls)
+        self._uncarried: Final = UncarriedCalls(dealer=self.dealer, calls=services.calls)
         self._others: Final[dict[type, int]] = {}  # messages of types that are counted here, or were refused
-        self._handlers: Final[Mapping[type, Callable[[Session, Any], None]]] = {
+        self._handlers: Final = self._make_handlers()
+        self._behind: Final[Collection[Owner]] = ports.outbox.behind
+        # The nodes that a message with a payload would be sent to; the others are small.
+        self._destinations: Final[Mapping[type, Callable[[Session, Any], Iterable[Owner]]]] = {
+            Publish: self.broker.destinations,
+            Call: self.dealer.callee_nodes,
+            Yield: self.dealer.callees.caller_nodes,
+            Error: self.dealer.callees.caller_nodes,
+        }
+
+    def __repr__(self) -> str:
+        return f"<Realm {self.name!r} {'open' if self.open else 'closed'} sessions={len(self.sessions)}>"
+
+    def _make_handlers(self) -> Mapping[type, Callable[[Session, Any], None]]:
+        return {
             Publish: self.broker.publish,
             Subscribe: self._counted(Subscribe, self.subscriptions.subscribe),
             Unsubscribe: self._counted(Unsubscribe, self.subscriptions.unsubscribe),
@@ -149,14 +169,6 @@ class Realm:
             Unregister: self._counted(Unregister, self.offers.unregister),
             Cancel: self._counted(Cancel, self.dealer.cancel),
             Uncarried: self._refuse_payload,
-        }
-        self._behind: Final[Collection[Owner]] = ports.outbox.behind
-        # The nodes that a message with a payload would be sent to; the others are small.
-        self._destinations: Final[Mapping[type, Callable[[Session, Any], Iterable[Owner]]]] = {
-            Publish: self.broker.destinations,
-            Call: self.dealer.callee_nodes,
-            Yield: self.dealer.callees.caller_nodes,
-            Error: self.dealer.callees.caller_nodes,
         }
 
     @property
@@ -350,7 +362,7 @@ class Realm:
         self.dealer.leave(session)
         self.sessions.pop(session, None)
         if not self.sessions:
-            self._emptied(self)
+            self._on_empty(self)
 
     def _refuse(self, session: Session, message: Any, error: WampError) -> None:
         if isinstance(error, NotAuthorized):

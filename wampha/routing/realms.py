@@ -7,10 +7,11 @@ say so. An object for it has only who needs it: a node whose client joins, comes
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, Protocol
 
 from wampha.errors import InvalidUri, SessionRefused, SessionUnavailable, Unavailable
+from wampha.messages.payload import Payload
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT, UriRules, is_reserved
 from wampha.routing.access.permissions import Authorizer
@@ -24,11 +25,24 @@ _LOOK_S: Final = 1.0  # between two looks for realms that are empty
 _COUNTED_S: Final = 1.0  # for so long a count of all realms holds, but for those that this node opens
 
 
+class RealmHost(Protocol):
+    """The router, as `Realms` sees it."""
+
+    def create_realm(self, rules: RealmRules) -> Realm: ...
+
+    def realm_opened(self, realm: Realm) -> None: ...
+
+    def realm_dropped(self, name: str) -> None: ...
+
+    def has_internal_calls(self, name: str) -> bool:
+        """Return True if the router itself waits for the result of a call in the named realm."""
+
+
 class Realms:
     """Those that are open, and those that are closed until nothing of them is left."""
 
-    def __init__(self, ports: Ports, *, make: Callable[[RealmRules], Realm]) -> None:
-        self._make: Final = make
+    def __init__(self, ports: Ports, *, host: RealmHost) -> None:
+        self._host: Final = host
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
@@ -44,18 +58,26 @@ class Realms:
         self._counted: set[str] = set()  # the names of those of templates: all by the last count, and later ones here
         self._count_at = ports.clock.now()
         self._received: Final[dict[str, int]] = {}  # type of message -> how many came in realms that are gone
-        self._born: Callable[[Realm], None]
-        self._gone: Callable[[str], None]
-        self._asks: Callable[[str], bool]
 
-    def attach(
-        self, *, born: Callable[[Realm], None], gone: Callable[[str], None], asks: Callable[[str], bool]
+    def announce(
+        self,
+        topic: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any] | None = None,
+        *,
+        realm: str | None = None,
+        everywhere: bool = False,
     ) -> None:
-        """Once, before anything else: whom to tell of a new realm, and of the name of one that is there no longer.
+        """Publish an event of the router's own under a reserved URI, in one realm or (None) in every one.
 
-        `asks`: whether the router waits for an answer of a procedure in the realm of this name.
+        It goes to the subscribers of this node, with `everywhere` also to those of the other nodes. It asks no lease:
+        what happens to a node is told to its own clients in any state. Values as `Payload.of` takes them.
         """
-        self._born, self._gone, self._asks = born, gone, asks
+        assert topic.startswith(("wamp.", "wampha.")), f"{topic!r} belongs to the users"
+        payload = Payload.of(args, kwargs)
+        for each in self.by_name.values():
+            if realm is None or each.name == realm:
+                each.broker.announce(topic, payload, everywhere)
 
     # ---- who comes
 
@@ -97,12 +119,12 @@ class Realms:
         return len(self._count())
 
     def _open(self, rules: RealmRules) -> Realm:
-        realm = self.by_name[rules.name] = self._make(rules)
+        realm = self.by_name[rules.name] = self._host.create_realm(rules)
         if rules.linger_s is not None:
             self._counters.add("dynamic_realms_opened")
             self._counted.add(rules.name)
             self._empty[realm] = self._clock.now() + rules.linger_s
-        self._born(realm)
+        self._host.realm_opened(realm)
         return realm
 
     def _template(self, name: str) -> RealmTemplate | None:
@@ -206,7 +228,7 @@ class Realms:
         for realm, at in list(self._empty.items()):
             if realm.sessions and realm.open:
                 del self._empty[realm]  # it is told of again when they have left
-            elif at <= now and realm.idle and not self._asks(realm.name):
+            elif at <= now and realm.idle and not self._host.has_internal_calls(realm.name):
                 self._drop(realm)
 
     def _drop(self, realm: Realm) -> None:
@@ -215,7 +237,7 @@ class Realms:
         if realm.open:
             self._counters.add("dynamic_realms_closed")
         self._received.update(self.received(realm))
-        self._gone(realm.name)
+        self._host.realm_dropped(realm.name)
 
     def received(self, *realms: Realm) -> dict[str, int]:
         """How many messages of each type have come in these realms, and in those that are gone."""

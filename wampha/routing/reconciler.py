@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, Protocol
 import msgspec
 
 from wampha.metrics import Counters
-from wampha.routing.ports import Clock, Ledger
+from wampha.routing.ports import NO_NODE, Clock, Ledger, LocalNode
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.changes import RegistrationAdded, RegistrationRemoved, RouteAdded, RouteRemoved
 from wampha.state.commands import AddRegistration, AddRoute, Command, Outcome, Owner, RemoveRegistration, RemoveRoute
@@ -189,16 +189,8 @@ class _Row:
 class Rows:
     """All rows of this incarnation that are wanted, standing, in flight or in doubt."""
 
-    def __init__(
-        self,
-        *,
-        ledger: Ledger,
-        counters: Counters,
-        clock: Clock,
-        linked: Callable[[str], bool] = lambda name: True,
-    ) -> None:
-        """`linked` returns True if a link to the named node is up."""
-        self._linked: Final = linked
+    def __init__(self, *, ledger: Ledger, counters: Counters, clock: Clock, node: LocalNode = NO_NODE) -> None:
+        self._node: Final = node
         self._ledger: Final = ledger
         self._clock: Final = clock
         self._counters: Final = counters
@@ -496,7 +488,7 @@ class Rows:
 
     def _may_be_dead(self, owner: Owner) -> bool:
         up = self._ledger.tables.up
-        return owner in up and owner != self._ledger.owner and not self._linked(owner.name)
+        return owner in up and owner != self._ledger.owner and not self._node.is_linked(owner.name)
 
     def _refused(self, row: _Row, outcome: Outcome) -> None:
         if row.told:

@@ -18,6 +18,7 @@ from wampha.messages.relayed import (
     SessionsReported,
 )
 from wampha.routing.cluster_queries import ClusterQueries
+from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.ports import Ports
 from wampha.routing.realm import Realm
 from wampha.routing.rpc.calls import Calls
@@ -36,23 +37,22 @@ class Relay:
         realms: Mapping[str, Realm],
         calls: Calls,
         cluster_queries: ClusterQueries,
-        marked: Callable[[Owner, int], None],
+        meta: MetaApis,
     ) -> None:
-        """`marked` takes the marks that other nodes send behind their events."""
         self._realms: Final = realms
         self._calls: Final = calls
         self._cluster_queries: Final = cluster_queries
         self._ledger: Final = ports.ledger
         self._outbox: Final = ports.outbox
         self._counters: Final = ports.counters
-        self._marked: Final = marked
+        self._meta: Final = meta
         self._relayed: Final[Mapping[type, Callable[[Owner, Any], None]]] = {
             Invoke: self._invoked,
             InvokeMore: self._invoked_more,
             Reply: self._replied,
             CancelInvoke: self._canceled,
-            Query: self._queried,
-            QueryReply: self._query_replied,
+            Query: cluster_queries.asked,
+            QueryReply: cluster_queries.answered,
             SessionsReported: self._reported,
         }
 
@@ -97,11 +97,5 @@ class Relay:
     def _canceled(self, source: Owner, cancel: CancelInvoke) -> None:
         self._calls.canceled_there(source, cancel)
 
-    def _queried(self, source: Owner, query: Query) -> None:
-        self._cluster_queries.asked(source, query)
-
-    def _query_replied(self, source: Owner, reply: QueryReply) -> None:
-        self._cluster_queries.answered(source, reply)
-
     def _reported(self, source: Owner, mark: SessionsReported) -> None:
-        self._marked(source, mark.number)
+        self._meta.marked(source, mark.number)

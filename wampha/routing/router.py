@@ -7,17 +7,16 @@ from typing import Any, Final
 
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import RandomSource
-from wampha.messages.payload import Payload
 from wampha.messages.relayed import Relayed
 from wampha.routing.access.internal_session import InternalSessions
 from wampha.routing.cluster_queries import ClusterQueries
-from wampha.routing.config_check import ConfigurationCheck, Differing
+from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.pending_requests import PendingRequests
 from wampha.routing.ports import Client, Ports, Workers
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.readindex import ReadIndex
-from wampha.routing.realm import Realm
+from wampha.routing.realm import Realm, RealmServices
 from wampha.routing.realm_rules import RealmRules, RealmTemplate
 from wampha.routing.realms import Realms
 from wampha.routing.reconciler import Rows
@@ -48,31 +47,23 @@ class Router:
         chance: RandomSource,
         listener_auths: Sequence[ListenerAuth],
         agent: str,
-        status: Callable[[], Mapping[str, Any]] = dict,
-        linked: Callable[[str], bool] = lambda name: True,
-        differing: Callable[[Differing], None] = lambda differing: None,
     ) -> None:
-        """`listener_auths`: how each listener of the node lets clients in; more may follow, and each may become
-        another.
+        """Create the router.
 
-        `agent` names the software in WELCOME; `status` is what clients may ask of (`wampha.cluster.status`).
-
-        `linked`: whether there is a link to the node of a name. `differing`, which is told of nodes that run another
-        configuration: see `ConfigurationCheck`.
+        `listener_auths` has the login settings of each listener. The list may grow, and an entry may change in place.
+        `agent` names the software in WELCOME.
         """
         self._ports: Final = ports
         self._counters: Final = ports.counters
         self._ledger: Final = ports.ledger
         self._calls: Final = Calls(ports)
         self._pending_requests: Final = PendingRequests(ports)
-        self._rows: Final = Rows(ledger=ports.ledger, counters=ports.counters, clock=ports.clock, linked=linked)
+        self._rows: Final = Rows(ledger=ports.ledger, counters=ports.counters, clock=ports.clock, node=ports.node)
         self.singletons: Final = Singletons(ports, rows=self._rows)
         self._event_store_writer: Final = EventStoreWriter(ports)
         self.cluster_queries: Final = ClusterQueries(ports)
-        self.configuration_check: Final = ConfigurationCheck(
-            ports, cluster_queries=self.cluster_queries, linked=linked, told=differing
-        )
-        self._all_realms: Final = Realms(ports, make=self._make_realm)
+        self.configuration_check: Final = ConfigurationCheck(ports, cluster_queries=self.cluster_queries)
+        self._all_realms: Final = Realms(ports, host=self)
         self._realms: Final = self._all_realms.by_name
         self._internal_sessions: Final = InternalSessions(
             realms=self._all_realms, ids=ports.ids, calls=self._calls, timeout_s=ports.limits.authenticator_timeout_s
@@ -98,13 +89,11 @@ class Router:
         self._session_updates: Final = self._session_registry.session_updates
         self._meta: Final = MetaApis(
             ports,
-            realms=self._realms,
+            realms=self._all_realms,
             cluster_queries=self.cluster_queries,
             session_updates=self._session_updates,
-            announce=self.announce,
-            status=status,
             configuration_check=self.configuration_check,
-            ask_again=self.session_manager.policy_reload.ask_again,
+            policy_reload=self.session_manager.policy_reload,
         )
         self._read_index: Final = ReadIndex(
             ports, cluster_queries=self.cluster_queries, rows=self._rows, session_updates=self._session_updates
@@ -114,17 +103,9 @@ class Router:
             realms=self._realms,
             calls=self._calls,
             cluster_queries=self.cluster_queries,
-            marked=self._meta.marked,
+            meta=self._meta,
         )
-        self._all_realms.attach(
-            born=self._meta.offer, gone=self._internal_sessions.forget, asks=self._internal_sessions.waits
-        )
-        self._all_realms.adapt(realms, templates)
-
-    def _make_realm(self, rules: RealmRules) -> Realm:
-        return Realm(
-            self._ports,
-            rules=rules,
+        self._realm_services: Final = RealmServices(
             rows=self._rows,
             pending_requests=self._pending_requests,
             calls=self._calls,
@@ -132,8 +113,25 @@ class Router:
             session_updates=self._session_updates,
             holders=self._holders,
             read_index=self._read_index,
-            emptied=self._all_realms.emptied,
         )
+        self._all_realms.adapt(realms, templates)
+
+    def __repr__(self) -> str:
+        return f"<Router node={self._ledger.owner.name!r} realms={len(self._realms)} sessions={len(self._sessions)}>"
+
+    # ---- realms
+
+    def create_realm(self, rules: RealmRules) -> Realm:
+        return Realm(self._ports, self._realm_services, rules=rules, on_empty=self._all_realms.emptied)
+
+    def realm_opened(self, realm: Realm) -> None:
+        self._meta.offer(realm)
+
+    def realm_dropped(self, name: str) -> None:
+        self._internal_sessions.forget(name)
+
+    def has_internal_calls(self, name: str) -> bool:
+        return self._internal_sessions.waits(name)
 
     def reconfigure(self, realms: Iterable[RealmRules], templates: Iterable[RealmTemplate] = ()) -> None:
         """These are the realms from now on, and the templates of others.
@@ -209,16 +207,8 @@ class Router:
         realm: str | None = None,
         everywhere: bool = False,
     ) -> None:
-        """Publish an event of the router's own under a reserved URI, in one realm or (None) in every one.
-
-        It goes to the subscribers of this node, with `everywhere` also to those of the other nodes. It asks no lease:
-        what happens to a node is told to its own clients in any state. Values as `Payload.of` takes them.
-        """
-        assert topic.startswith(("wamp.", "wampha.")), f"{topic!r} belongs to the users"
-        payload = Payload.of(args, kwargs)
-        for each in self._realms.values():
-            if realm is None or each.name == realm:
-                each.broker.announce(topic, payload, everywhere)
+        """Publish one of the router's own events; see `Realms.announce`."""
+        self._all_realms.announce(topic, args, kwargs, realm=realm, everywhere=everywhere)
 
     # ---- other nodes
 

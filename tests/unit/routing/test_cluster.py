@@ -654,7 +654,7 @@ def test_a_fenced_node_answers_nobody_and_its_calls_are_forgotten(cluster: Clust
 def returned(cluster: Cluster) -> Peer:
     """Has offered `p` at node b, to which there is no link any more, and offers it again at node a."""
     registered(cluster, "b", "p")
-    cluster["a"].router._rows._linked = lambda name: name != "b"  # type: ignore[misc]
+    cluster["a"].local_node.unlinked.add("b")
     callee = cluster["a"].join()
     callee.register("p")
     cluster.commit()
@@ -674,7 +674,7 @@ def test_a_callee_of_a_dead_node_is_registered_again_as_soon_as_that_is_decided(
 
 
 def test_it_is_refused_if_the_node_lives(cluster: Cluster, returned: Peer) -> None:
-    cluster["a"].router._rows._linked = lambda name: True  # type: ignore[misc]
+    cluster["a"].local_node.unlinked.clear()
     cluster["a"].tick()
     cluster.settle()
     assert returned.one().error == "wamp.error.procedure_already_exists"

@@ -25,7 +25,7 @@ class Nodes(Cluster):
         super().__init__(*names, **options)
         self.told: dict[str, list[Mapping[str, object]]] = {name: [] for name in names}
         for name in names:
-            self[name].router.configuration_check._told = self.told[name].append  # type: ignore[misc]
+            self[name].local_node.config_differences = self.told[name]
 
     def hold(  # type: ignore[override]
         self, name: str, fingerprint: Mapping[str, str] = FIRST, first: Mapping[str, str] | None = None
@@ -98,7 +98,7 @@ def test_a_node_that_does_not_answer_is_asked_again_less_and_less_often() -> Non
 def test_nobody_is_asked_without_a_link_since_the_question_would_wait_and_count_as_lost() -> None:
     nodes = cluster(FIRST, FIRST)
     linked: set[str] = set()
-    nodes["a"].router.configuration_check._linked = linked.__contains__  # type: ignore[misc]
+    nodes["a"].local_node.is_linked = linked.__contains__  # type: ignore[method-assign]
     nodes.hold("a", OTHER)
     before = nodes["a"].counters["gathers"]
     nodes.pass_s(30)
@@ -153,7 +153,7 @@ def test_the_same_file_is_the_same_to_a_node_of_the_first_release_and_another_is
         nodes.hold(name, FIRST, as_it_was)
     nodes.hold("b", as_it_was)
     for name in "abc":
-        nodes[name].router.configuration_check._linked = lambda _, name=name: name == asks  # type: ignore[misc]
+        nodes[name].local_node.is_linked = lambda _, name=name: name == asks  # type: ignore[method-assign]
     nodes.pass_s(DIFFERS_S + 20)
     assert [nodes.differing(name) for name in "abc"] == [{}, {}, {}]
     assert nodes.told == {"a": [], "b": [], "c": []}

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from wampha.routing.access.authorizer import Authorization
+from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.meta.procedures import MetaCall
 from wampha.routing.realm import Realm
-from wampha.routing.sessions.session import Session
 
 PURGE: Final = "wampha.authorizer.purge"
-
-AskAgain = Callable[[Realm, Iterable[Session]], None]  # `PolicyReload.ask_again`
 
 
 class Forget(Question, frozen=True, tag="Forget"):
@@ -27,8 +25,10 @@ class Forget(Question, frozen=True, tag="Forget"):
 class AuthorizerApi:
     """The decisions that are remembered, of all nodes."""
 
-    def __init__(self, *, realms: Mapping[str, Realm], cluster_queries: ClusterQueries, ask_again: AskAgain) -> None:
-        self._ask_again: Final = ask_again
+    def __init__(
+        self, *, realms: Mapping[str, Realm], cluster_queries: ClusterQueries, policy_reload: PolicyReload
+    ) -> None:
+        self._policy_reload: Final = policy_reload
         self._realms: Final = realms
         self._cluster_queries: Final = cluster_queries
         cluster_queries.answer(Forget, self._forget, answers=int)
@@ -55,5 +55,5 @@ class AuthorizerApi:
                 session.permissions.purge()
                 purged.append(session)
         if realm is not None and ask.revoke:
-            self._ask_again(realm, purged)
+            self._policy_reload.ask_again(realm, purged)
         return len(purged)

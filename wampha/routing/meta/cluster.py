@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from wampha.names.workers import node_of, shown_address
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.config_check import ConfigurationCheck, shown
 from wampha.routing.meta.procedures import MetaCall, Procedures
-from wampha.routing.ports import Ledger
+from wampha.routing.ports import Ports
+from wampha.routing.realms import Realms
 from wampha.state.changes import NodeGone, NodeUp
 from wampha.state.commands import Owner
 from wampha.state.tables import NodeRow
@@ -50,19 +51,12 @@ class ClusterApi:
     """The nodes and their states, the same in every realm."""
 
     def __init__(
-        self,
-        *,
-        ledger: Ledger,
-        cluster_queries: ClusterQueries,
-        announce: Announce,
-        status: Callable[[], Mapping[str, Any]],
-        configuration_check: ConfigurationCheck,
+        self, ports: Ports, *, realms: Realms, cluster_queries: ClusterQueries, configuration_check: ConfigurationCheck
     ) -> None:
-        """`status` is what this node says of itself to its operator."""
-        self._ledger: Final = ledger
+        self._ledger: Final = ports.ledger
         self._cluster_queries: Final = cluster_queries
-        self._announce: Final = announce
-        self._status: Final = status
+        self._realms: Final = realms
+        self._node: Final = ports.node
         self._configuration_check: Final = configuration_check
         cluster_queries.answer(StatusOf, self._own_status, answers=dict[str, Any])
 
@@ -105,7 +99,7 @@ class ClusterApi:
         self._cluster_queries.ask(StatusOf(), query_result)
 
     def _own_status(self, _: StatusOf) -> dict[str, Any]:
-        status = self._status()
+        status = self._node.status()
         return {name: status[name] for name in _SHOWN if name in status}
 
     # ---- events: every node tells its own clients when it applies the entry
@@ -115,7 +109,9 @@ class ClusterApi:
         tables = self._ledger.tables
         node = tables.nodes.get(change.owner)
         if node is not None and not change.beside:  # without a row it has gone in the same batch
-            self._announce(ON_NODE_UP, [node_of(change.owner.name)], _described(change.owner, node, tables.leader))
+            self._realms.announce(
+                ON_NODE_UP, [node_of(change.owner.name)], _described(change.owner, node, tables.leader)
+            )
 
     def node_gone(self, change: NodeGone) -> None:
         """A node is dead (`reason` "down"), has left ("left"), or was replaced by its next life ("succeeded").
@@ -124,7 +120,7 @@ class ClusterApi:
         """
         if not change.beside:
             about = {"incarnation": _hex(change.owner), "reason": change.reason}
-            self._announce(ON_NODE_DOWN, [node_of(change.owner.name)], about)
+            self._realms.announce(ON_NODE_DOWN, [node_of(change.owner.name)], about)
 
 
 def _described(owner: Owner, node: NodeRow, leader: str) -> dict[str, Any]:

@@ -7,8 +7,7 @@ most, or a node whose link is down would keep all others from hearing of anythin
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
@@ -18,15 +17,19 @@ from wampha.state.commands import Owner
 PATIENCE_S: Final = 1.0
 
 
+class MetaEventPublisher(Protocol):
+    def publish_pending(self) -> None:
+        """Publish the queued meta events. The fence calls this when it may have stopped holding one."""
+
+
 class EventFence:
     """How far the events of each node have come."""
 
-    def __init__(self, ports: Ports, *, go_on: Callable[[], None]) -> None:
-        """`go_on` is called when what was held may be told."""
+    def __init__(self, ports: Ports, *, publisher: MetaEventPublisher) -> None:
         self._ledger: Final = ports.ledger
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
-        self._go_on: Final = go_on
+        self._publisher: Final = publisher
         self._event_fence: Final[
             dict[Owner, int]
         ] = {}  # incarnation -> the report before which all its events are here
@@ -51,7 +54,7 @@ class EventFence:
         self._event_fence[owner] = max(number, self._event_fence.get(owner, 0))
         if owner == self._awaited:
             self._forget_timer()
-        self._go_on()
+        self._publisher.publish_pending()
 
     def gone(self, owner: Owner) -> None:
         """The incarnation is dead: what it sent has come, or never will."""

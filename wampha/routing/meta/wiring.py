@@ -7,11 +7,12 @@ from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from typing import Any, Final
 
+from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.meta import registrations, subscriptions
-from wampha.routing.meta.authorizers import AskAgain, AuthorizerApi
-from wampha.routing.meta.cluster import Announce, ClusterApi
+from wampha.routing.meta.authorizers import AuthorizerApi
+from wampha.routing.meta.cluster import ClusterApi
 from wampha.routing.meta.event_fence import EventFence
 from wampha.routing.meta.events import GET_EVENTS, HistoryApi, RetainedApi
 from wampha.routing.meta.registrations import RegistrationApi
@@ -21,6 +22,7 @@ from wampha.routing.meta.testaments import TestamentApi
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
 from wampha.routing.realm import Realm
+from wampha.routing.realms import Realms
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.state.changes import (
     NodeGone,
@@ -56,32 +58,26 @@ class MetaApis:
         self,
         ports: Ports,
         *,
-        realms: Mapping[str, Realm],
+        realms: Realms,
         cluster_queries: ClusterQueries,
         session_updates: SessionUpdates,
-        announce: Announce,
-        status: Callable[[], Mapping[str, Any]],
         configuration_check: ConfigurationCheck,
-        ask_again: AskAgain,
+        policy_reload: PolicyReload,
     ) -> None:
-        """`announce` is `Router.announce`, `status` what the node tells its operator."""
         self._realms: Final = realms
         self._ports: Final = ports
         self._clock: Final = ports.clock
-        self._announce: Final = announce
         self._cluster: Final = ClusterApi(
-            ledger=ports.ledger,
-            cluster_queries=cluster_queries,
-            announce=announce,
-            status=status,
-            configuration_check=configuration_check,
+            ports, realms=realms, cluster_queries=cluster_queries, configuration_check=configuration_check
         )
-        self._subscriptions: Final = SubscriptionApi(ports, realms=realms, cluster_queries=cluster_queries)
-        self._registrations: Final = RegistrationApi(ports, realms=realms, cluster_queries=cluster_queries)
-        self._sessions: Final = SessionApi(ports, realms=realms, session_updates=session_updates)
-        self._authorizers: Final = AuthorizerApi(realms=realms, cluster_queries=cluster_queries, ask_again=ask_again)
-        self._testaments: Final = TestamentApi(ports, realms=realms, session_updates=session_updates)
-        self._event_fence: Final = EventFence(ports, go_on=self._tell_unless_later)
+        self._subscriptions: Final = SubscriptionApi(ports, realms=realms.by_name, cluster_queries=cluster_queries)
+        self._registrations: Final = RegistrationApi(ports, realms=realms.by_name, cluster_queries=cluster_queries)
+        self._sessions: Final = SessionApi(ports, realms=realms.by_name, session_updates=session_updates)
+        self._authorizers: Final = AuthorizerApi(
+            realms=realms.by_name, cluster_queries=cluster_queries, policy_reload=policy_reload
+        )
+        self._testaments: Final = TestamentApi(ports, realms=realms.by_name, session_updates=session_updates)
+        self._event_fence: Final = EventFence(ports, publisher=self)
         self._untold: Final[deque[Any]] = deque()  # changes, in the order of the log
         self._going_on = False  # in a later turn
         self._stopped = False
@@ -131,7 +127,7 @@ class MetaApis:
             elif kind in self._events:
                 self._untold.append(change)
         if self._untold:
-            self._tell_unless_later()
+            self.publish_pending()
 
     def marked(self, source: Owner, number: int) -> None:
         """The events of that node have come that belong before its report of this number."""
@@ -139,9 +135,9 @@ class MetaApis:
 
     def installed(self) -> None:
         """A snapshot replaced the tables: what came and went meanwhile is told nobody, but that it is so (P5)."""
-        for name, realm in self._realms.items():
+        for name, realm in self._realms.by_name.items():
             if any(realm.subscriptions.hears(*topics) for topics in _TOPICS.values()):
-                self._announce(ON_GAP, [], realm=name)
+                self._realms.announce(ON_GAP, [], realm=name)
 
     def reset(self) -> None:
         """Nobody is left to be told."""
@@ -154,10 +150,10 @@ class MetaApis:
         self.reset()
 
     def _heard(self, name: str, topics: Sequence[str]) -> bool:
-        realm = self._realms.get(name)
+        realm = self._realms.by_name.get(name)
         return realm is not None and realm.subscriptions.hears(*topics)
 
-    def _tell_unless_later(self) -> None:
+    def publish_pending(self) -> None:
         if not self._going_on:
             self._tell_some()
 

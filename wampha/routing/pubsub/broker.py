@@ -6,7 +6,7 @@ this node.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final
 
@@ -36,14 +36,8 @@ class LatePublications:
     """How publications of one realm come to leave that may have to wait."""
 
     def __init__(
-        self,
-        ports: Ports,
-        *,
-        event_store_writer: EventStoreWriter,
-        retention: Retention,
-        send: Callable[[Publication], None],
+        self, ports: Ports, *, broker: Broker, event_store_writer: EventStoreWriter, retention: Retention
     ) -> None:
-        """`send` gives an event to its subscribers."""
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._ids: Final = ports.ids
@@ -51,7 +45,7 @@ class LatePublications:
         self._ledger: Final = ports.ledger
         self._event_store_writer: Final = event_store_writer
         self._retention: Final = retention
-        self._send: Final = send
+        self._broker: Final = broker
         self.queues: Final[dict[Session, PublisherQueue]] = {}  # of publishers of whom an event is being kept
 
     def queue(
@@ -80,7 +74,7 @@ class LatePublications:
         self._counters.add("publications")
         if queue is None:
             if entrusted is None:
-                self._send(publication)
+                self._broker.send_late(publication)
                 return
             queue = self.queues[publisher] = PublisherQueue()
         queue.join(publication)
@@ -97,7 +91,7 @@ class LatePublications:
             if ready.refused:
                 self._refuse(ready)
             else:
-                self._send(ready)
+                self._broker.send_late(ready)
         if not queue:
             del self.queues[publication.publisher]
         if queue.relieved():
@@ -145,7 +139,7 @@ class Broker:
         self._ledger: Final = ports.ledger
         self._standing: Final = subscriptions.standing
         self._late: Final = LatePublications(
-            ports, event_store_writer=event_store_writer, retention=retention, send=self._send_late
+            ports, event_store_writer=event_store_writer, retention=retention, broker=self
         )
         self._queues: Final = self._late.queues
         self.keeps_some = retention.has_histories
@@ -179,7 +173,7 @@ class Broker:
             for owner in owners:
                 self._outbox.forward(owner, forward)
 
-    def _send_late(self, late: Publication) -> None:
+    def send_late(self, late: Publication) -> None:
         """Send an event that had to wait, as `publish` sends one that had not."""
         publisher, publish, details = late.publisher, late.publish, late.details
         topic, options, payload = publish.topic, publish.options, publish.payload

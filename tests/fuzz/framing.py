@@ -111,7 +111,7 @@ class Core:
     """The router's side of all connections."""
 
     memory: Memory | None = None  # of the one that was opened last
-    tells_of_connections = False
+    needs_connection_details = False
 
     def connected(self, client: Any, listener_auth: Any) -> Memory:
         self.memory = Memory(client)

@@ -109,7 +109,7 @@ class FakeRouter:
     ) -> None:
         self.conversations: list[FakeConversation] = []
         self.listener_auths: list[Any] = []
-        self.tells_of_connections = False
+        self.needs_connection_details = False
         self.slow_clients = SlowPolicy.DISCONNECT
         self.on_message = on_message
 

@@ -48,7 +48,7 @@ class Realms:
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
         self.by_name: Final[dict[str, Realm]] = {}  # always the same object
-        self.tells_of_connections = False  # to authorizers, or to all who ask about sessions
+        self.needs_connection_details = False  # to authorizers, or to all who ask about sessions
         self._templates: PatternIndex[RealmTemplate] = PatternIndex()
         self._names = UriRules(
             strict=False, bytes_max=ports.limits.uri_bytes_max, components_max=ports.limits.uri_components_max
@@ -182,7 +182,7 @@ class Realms:
         Returns those that were there already and have changed, each with the roles of which something else is said.
         """
         rules, templates = tuple(rules), tuple(templates)
-        self.tells_of_connections = any(
+        self.needs_connection_details = any(
             each.sessions_like_crossbar or any(isinstance(role, Authorizer) for role in each.roles.values())
             for each in (*rules, *(template.rules for template in templates))
         )

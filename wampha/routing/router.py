@@ -149,9 +149,9 @@ class Router:
         return client_handler
 
     @property
-    def tells_of_connections(self) -> bool:
+    def needs_connection_details(self) -> bool:
         """Whether some realm or template has an authorizer, or tells of sessions as Crossbar does."""
-        return self._all_realms.tells_of_connections
+        return self._all_realms.needs_connection_details
 
     def turn_away(self) -> None:
         """Refuse every client that has no session: this node may not serve for a while, and another one does."""

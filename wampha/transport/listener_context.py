@@ -65,7 +65,7 @@ class Router(Protocol):
     """What connections ask the core for."""
 
     @property
-    def tells_of_connections(self) -> bool:
+    def needs_connection_details(self) -> bool:
         """Whether somebody is told of sessions' connections: an authorizer, or who asks in a realm like Crossbar's."""
 
     def connected(self, client: Any, listener_auth: ListenerAuth) -> ClientHandler: ...
@@ -131,4 +131,4 @@ class Service:
     @property
     def tells_of_requests(self) -> bool:
         """Whether somebody may be told of the HTTP requests by which clients have come."""
-        return self.listener_auth.asks or self.router.tells_of_connections
+        return self.listener_auth.asks or self.router.needs_connection_details

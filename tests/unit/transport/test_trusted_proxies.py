@@ -37,7 +37,7 @@ def connect(bench: Bench, peer: Any, *headers: str) -> tuple[RecordingTransport,
 def test_the_client_of_a_trusted_proxy_is_itself_for_all_that_ask() -> None:
     cookies = BrowserCookies(CookieAuth(), encrypted=False, knows=lambda _: False, draw=bytes)
     bench = Bench(proxies=BY_X_FORWARDED, cookies=cookies)
-    bench.router.tells_of_connections = True
+    bench.router.needs_connection_details = True
     line, answer = connect(bench, PROXY, *TOLD, "X-Real-IP: 6.6.6.6", "Origin: https://example.com")
     assert answer.startswith(b"HTTP/1.1 101 ")
     assert b"; Secure\r\n" in answer
@@ -53,7 +53,7 @@ def test_the_client_of_a_trusted_proxy_is_itself_for_all_that_ask() -> None:
 
 def test_nobody_else_is_believed() -> None:
     bench = Bench(proxies=BY_X_FORWARDED)
-    bench.router.tells_of_connections = True
+    bench.router.needs_connection_details = True
     line, answer = connect(bench, STRANGER, *TOLD)
     assert answer.startswith(b"HTTP/1.1 101 ")
     details = line.protocol.connection_details()

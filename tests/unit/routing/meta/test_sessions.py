@@ -177,7 +177,7 @@ def test_what_a_client_said_by_http_is_told_where_crossbar_tells_it_but_no_secre
     headers |= {"x-api-key": "k", "x-forwarded-access-token": "t", "cf-access-jwt-assertion": "j"}
     monkeypatch.setattr(RecorderClient, "connection_details", lambda client: {"http_headers_received": headers})
     place = Place("b", realms=[RealmRules("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True)])
-    assert place.b.router.tells_of_connections  # or connections would not keep their headers
+    assert place.b.router.needs_connection_details  # or connections would not keep their headers
     peer, asker = (place.join(node, realm="like") for node in (place.b, place.a))
     (told,) = place.ask("get", peer.session, by=asker).payload.args()
     assert told["transport"] == {

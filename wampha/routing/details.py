@@ -9,14 +9,14 @@ from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.relayed import Originator
 from wampha.names.uri import EXACT
 from wampha.routing.access.permissions import Verdict
-from wampha.routing.replies import carried
+from wampha.routing.replies import payload_options
 from wampha.routing.rpc.registrations import Offer
 from wampha.routing.sessions.session import Session
 
 
 def event_details(options: Options, verdict: Verdict, publisher: Originator) -> Options:
     """EVENT.Details of a publication, but for what differs between its subscriptions."""
-    details = dict(carried(options))
+    details = dict(payload_options(options))
     if verdict.disclose or options.get("disclose_me") is True:
         details |= publisher_of(publisher)
     if verdict.trustlevel is not None:
@@ -44,7 +44,7 @@ def call_details(caller: Session, options: Options, verdict: Verdict) -> Options
         raise ProtocolViolation("CALL with progress by a caller that did not announce progressive_call_invocations.")
     if options.get("ppt_scheme") and not features.caller_passthru:
         raise ProtocolViolation("CALL with ppt_scheme by a caller that did not announce payload_passthru_mode.")
-    details = dict(carried(options))
+    details = dict(payload_options(options))
     if options.get("receive_progress") is True:
         details["receive_progress"] = True
     if streams:
@@ -56,7 +56,7 @@ def call_details(caller: Session, options: Options, verdict: Verdict) -> Options
     return details or NO_OPTIONS
 
 
-def fitted(details: Options, offer: Offer, caller: Originator, procedure: str) -> Options:
+def details_for_callee(details: Options, offer: Offer, caller: Originator, procedure: str) -> Options:
     """INVOCATION.Details of a call for the one callee that gets it.
 
     Raises FeatureNotSupported if this callee cannot take the call.

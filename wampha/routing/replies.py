@@ -24,10 +24,10 @@ _CARRIED: Final = ("ppt_", "enc_", "_")
 
 def refusal(code: int, request: int, error: WampError) -> Error:
     """The ERROR that answers a request: the sentence is its only positional argument."""
-    return Error(code, request, NO_OPTIONS, error.uri, sentence_of(error))
+    return Error(code, request, NO_OPTIONS, error.uri, error_payload(error))
 
 
-def sentence_of(error: WampError) -> Payload:
+def error_payload(error: WampError) -> Payload:
     """The payload of an ERROR."""
     return Payload.of([error.sentence], error.kwargs or None)
 
@@ -40,7 +40,7 @@ def revocation(kind: str, what: int, reason: str) -> Options:
     return {kind: what, "reason": reason} if _URI.fullmatch(reason) else {kind: what}
 
 
-def carried(options: Options) -> Options:
+def payload_options(options: Options) -> Options:
     """What belongs to the payload and goes with it: `ppt_*` and `enc_*` (passthru modes), custom `_*` attributes."""
     if not options:
         return NO_OPTIONS

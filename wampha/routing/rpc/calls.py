@@ -17,7 +17,7 @@ from wampha.messages.model import NO_OPTIONS, Call, Error, Interrupt, Options, R
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import CallEnd, CancelInvoke, Reply
 from wampha.routing.ports import Client, Ports
-from wampha.routing.replies import CALL, refusal, sentence_of
+from wampha.routing.replies import CALL, error_payload, refusal
 from wampha.routing.rpc.deferred_calls import HeldCalls
 from wampha.routing.rpc.timeouts import Timeouts
 from wampha.routing.sessions.session import PendingCall, Served, Session, Work
@@ -309,7 +309,7 @@ class Calls:
 
     def reply_error(self, source: Owner, number: int, error: WampError) -> None:
         """Tell the caller's home that its call ended with the router's own ERROR."""
-        self._outbox.forward(source, Reply(number, CallEnd.ERROR, error.uri, NO_OPTIONS, sentence_of(error)))
+        self._outbox.forward(source, Reply(number, CallEnd.ERROR, error.uri, NO_OPTIONS, error_payload(error)))
 
     def _drop(self, work: Work, mode: str, reason: str) -> None:
         callee = work.callee

@@ -18,10 +18,10 @@ from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMor
 from wampha.names.uri import EXACT, UriRules, is_reserved
 from wampha.routing.access.entitlement import may_serve
 from wampha.routing.access.permissions import PLAIN
-from wampha.routing.details import call_details, fitted
+from wampha.routing.details import call_details, details_for_callee
 from wampha.routing.meta.procedures import Procedures
 from wampha.routing.ports import Ports
-from wampha.routing.replies import carried
+from wampha.routing.replies import payload_options
 from wampha.routing.rpc.calls import KILLNOWAIT, Calls, canceled_by_caller
 from wampha.routing.rpc.invocation_policy import RoundRobin
 from wampha.routing.rpc.invocations import Callees
@@ -235,7 +235,7 @@ class Dealer:
         details, payload = pending.details, pending.call.payload
         if details or not offer.plain:
             try:
-                details = fitted(details, offer, pending.caller.originator, pending.call.procedure)
+                details = details_for_callee(details, offer, pending.caller.originator, pending.call.procedure)
             except FeatureNotSupported as error:
                 self._calls.refuse(pending, error)
                 return None
@@ -350,7 +350,7 @@ class Dealer:
         if options.get("ppt_scheme") and not _takes_passthru(pending):
             self._calls.refuse(pending, _caller_lacks_passthru())
         else:
-            details = carried(options)
+            details = payload_options(options)
             self._calls.result(pending, details, _readable(pending, details, payload) if details else payload)
 
     def progress(self, pending: PendingCall, options: Options, payload: Payload) -> None:
@@ -360,12 +360,12 @@ class Dealer:
             self._calls.abandon(pending, KILLNOWAIT, error.uri)
             self._calls.refuse(pending, error)
         else:
-            details = carried(options)
+            details = payload_options(options)
             self._calls.progress(pending, details, _readable(pending, details, payload) if details else payload)
 
     def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None:
         """The callee's ERROR."""
-        self._calls.error(pending, carried(details), error, _readable(pending, details, payload))
+        self._calls.error(pending, payload_options(details), error, _readable(pending, details, payload))
 
 
 def _not_delivered(why: str, patient: bool) -> NotTaken:

@@ -24,9 +24,9 @@ from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMore, Reply
 from wampha.names.uri import UriRules
 from wampha.routing import replies
-from wampha.routing.details import fitted
+from wampha.routing.details import details_for_callee
 from wampha.routing.ports import Ports
-from wampha.routing.replies import sentence_of
+from wampha.routing.replies import error_payload
 from wampha.routing.rpc.calls import KILLNOWAIT, Calls
 from wampha.routing.rpc.deferred_calls import not_delivered
 from wampha.routing.rpc.registrations import Offer, Offers
@@ -94,7 +94,7 @@ class Callees:
         details, payload = invoke.details, invoke.payload
         if details or not offer.plain:
             try:
-                details = fitted(details, offer, invoke.caller, invoke.procedure)
+                details = details_for_callee(details, offer, invoke.caller, invoke.procedure)
             except FeatureNotSupported as error:
                 self._calls.reply_error(source, invoke.call, error)
                 return
@@ -262,7 +262,7 @@ class Callees:
         try:
             self._uris.check_reason(uri)
         except InvalidUri as refused:
-            uri, payload = refused.uri, sentence_of(refused)
+            uri, payload = refused.uri, error_payload(refused)
         if isinstance(work, Served):
             self._reply(work, Reply(work.number, CallEnd.ERROR, uri, error.details, payload))
         else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from wampha.messages.model import NO_OPTIONS, Call, Error, Uncarried, Yield
-from wampha.routing.replies import CALL, INVOCATION, refusal, sentence_of
+from wampha.routing.replies import CALL, INVOCATION, error_payload, refusal
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.dealer import Dealer
 from wampha.routing.sessions.session import Session
@@ -31,7 +31,7 @@ class UncarriedCalls:
             self._dealer.callees.failed(session, refusal(INVOCATION, message.request, error))
             return True
         if isinstance(message, Error):
-            answer = Error(INVOCATION, message.request, NO_OPTIONS, message.error, sentence_of(error))
+            answer = Error(INVOCATION, message.request, NO_OPTIONS, message.error, error_payload(error))
             self._dealer.callees.failed(session, answer)
             return True
         return isinstance(message, Call) and self._end_part(session, message, refusal(CALL, message.request, error))

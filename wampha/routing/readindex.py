@@ -141,4 +141,4 @@ class ReadIndex:
 
     def _asked(self, _: StandsAt, answer: Callable[[int], None]) -> None:
         # First the reports: some removals of routes wait for them.
-        self._session_updates.after(partial(self._rows.once_gone, lambda: answer(self._ledger.applied)), soon=True)
+        self._session_updates.after(partial(self._rows.after_removals, lambda: answer(self._ledger.applied)), soon=True)

@@ -232,9 +232,9 @@ class Rows:
         """
         row = self._rows.get(key)
         if row is None:
-            self.left(key)
+            self.removal_done(key)
             return
-        self.leaves(key)
+        self.expect_removal(key)
         row.session = session
         if removed is not None:
             row.when_removed += ((row.want, removed),)
@@ -249,11 +249,11 @@ class Rows:
                 row.when_removed += ((row.want, removed),)
             self._let_go(row)
 
-    def leaves(self, what: Hashable) -> None:
+    def expect_removal(self, what: Hashable) -> None:
         """Some row will be withdrawn in a later turn: one with this key, or several for which `what` stands."""
         self._leaving[what] = None
 
-    def left(self, what: Hashable) -> None:
+    def removal_done(self, what: Hashable) -> None:
         """All that was told of by that has been withdrawn, or is wanted again."""
         self._leaving.pop(what, None)
         for going, _ in self._awaiting:
@@ -261,14 +261,14 @@ class Rows:
         while self._awaiting and not self._awaiting[0][0]:
             self._awaiting.pop(0)[1]()
 
-    def once_gone(self, do: Callable[[], None]) -> None:
+    def after_removals(self, do: Callable[[], None]) -> None:
         """Call `do` once the table shows nothing of what is wanted no more by now, perhaps at once."""
         if not self._leaving:
             do()
             return
         # Of that which stands for several rows, these are known when it has left.
         whole = all(isinstance(what, RowKey) for what in self._leaving)
-        self._awaiting.append((set(self._leaving), do if whole else partial(self.once_gone, do)))
+        self._awaiting.append((set(self._leaving), do if whole else partial(self.after_removals, do)))
 
     def standing(self, key: RowKey) -> int:
         """The row's id if it stands and this node serves (rules 22 and 23), else 0."""
@@ -403,7 +403,7 @@ class Rows:
         elif row.watcher is not None and row.watcher.waits():
             self._tell(row, row.watcher, standing)
         if self._leaving and not dirty and (standing is None or row.want != NOTHING):
-            self.left(row.key)
+            self.removal_done(row.key)
 
     def _revoke(self, row: _Row) -> None:
         """Somebody else's command has taken the row away; it is not for this node to bring it back."""

@@ -288,10 +288,10 @@ class Subscriptions:
             subscription.leaving -= 1
             self._left(subscription, session_id, moves)
         if left:
-            self._rows.leaves(session_id)
+            self._rows.expect_removal(session_id)
             self._clock.call_later(0, self._drop_some, left, session_id, moves)
         else:
-            self._rows.left(session_id)
+            self._rows.removal_done(session_id)
 
     def reset(self) -> None:
         """The incarnation is dead: nothing is told any more of the subscriptions that died with it (rule 4)."""
@@ -322,7 +322,7 @@ class Subscriptions:
             self._rows.withdraw(subscription.key, session=session_id)
             return
         self._withdrawing[subscription.key] += 1
-        self._rows.leaves(subscription.key)
+        self._rows.expect_removal(subscription.key)
         self._subscription_events.then(partial(self._withdraw, subscription.key, session_id))
 
     def _withdraw(self, key: RowKey, session_id: int) -> None:
@@ -331,7 +331,7 @@ class Subscriptions:
             return  # somebody has had it meanwhile, and that is still to be told
         del self._withdrawing[key]
         if key in self._subscriptions:
-            self._rows.left(key)  # somebody has subscribed meanwhile
+            self._rows.removal_done(key)  # somebody has subscribed meanwhile
         else:
             self._rows.withdraw(key, session=session_id)
 

@@ -127,7 +127,7 @@ class Holders:
                 if len(kept) == len(question.offers):
                     answer(kept)
                 else:
-                    self._rows.once_gone(partial(answer, kept))
+                    self._rows.after_removals(partial(answer, kept))
 
         for registration, session in question.offers:
             if self._keeps(registration, session):

@@ -322,10 +322,10 @@ class Offers:
         for _ in range(min(_WITHDRAWN_MAX, len(left))):
             self._rows.withdraw(left.popleft())
         if left:
-            self._rows.leaves(session)
+            self._rows.expect_removal(session)
             self._clock.call_later(0, self._withdraw_some, left, session)
         else:
-            self._rows.left(session)
+            self._rows.removal_done(session)
 
     def _of(self, session: Session) -> list[Offer]:
         return [self.standing[each, session.id] for each in session.registrations]

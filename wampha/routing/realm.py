@@ -346,7 +346,7 @@ class Realm:
             self.offers.adopt(session, offered, former, Adoption(session, partial(decided, offered.id)))
             yield
 
-    def part(self, session: Session, unsent: Iterable[int]) -> None:
+    def migrate_out(self, session: Session, unsent: Iterable[int]) -> None:
         """The session goes on at another node: here it ends, and what it was not sent may go elsewhere."""
         self.dealer.callees.give_back(session, unsent)
         self.leave(session, moves=True)

@@ -91,7 +91,7 @@ class Realms:
         realm = self.by_name.get(name)
         return self._template(name) is not None if realm is None else realm.open
 
-    def room(self, name: str, role: str) -> Realm:
+    def get_or_open(self, name: str, role: str) -> Realm:
         """The realm for a session with this role, which may come to be by that; raises SessionRefused."""
         realm = self.by_name.get(name)
         if realm is not None and realm.open:

@@ -230,7 +230,7 @@ class SessionManager:
             raise postponed("the configuration has changed meanwhile")
         if came_by_cookie(grant) and self._cookies.identity(claim.cookie, claim.realm, listener_auth) != claim.identity:
             raise postponed("the user of the cookie has logged out meanwhile")
-        realm = self._realms.room(name, grant.authrole)
+        realm = self._realms.get_or_open(name, grant.authrole)
         if claim.session in self.sessions:
             raise SessionUnavailable(Unavailable.uri, "The session's id is taken; try again.")
         resumes = hello.resumable and realm.resumption and listener_auth.resumes

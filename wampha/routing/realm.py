@@ -233,10 +233,10 @@ class Realm:
         self.sessions[session] = None
         self._limit(session)
 
-    def holdings(self, of: Session | None = None) -> Iterator[Entitlement]:
+    def entitlements(self, of: Session | None = None) -> Iterator[Entitlement]:
         """What one session, or (None) each of this node, has by a permission; of all, also what they have asked for."""
-        yield from self.subscriptions.holdings(of)
-        yield from self.offers.holdings(of)
+        yield from self.subscriptions.entitlements(of)
+        yield from self.offers.entitlements(of)
 
     def _bounds_of(self, rules: RealmRules) -> dict[str, SessionBounds]:
         """By role, and (empty name) of all whose role says nothing about it."""

@@ -81,7 +81,7 @@ class PolicyReload:
                 self._check_queues(session, end)
         for realm, roles in changed.items():
             if realm.open:
-                self._holdings.append(_of_roles(realm.holdings(), frozenset(roles)))
+                self._holdings.append(_of_roles(realm.entitlements(), frozenset(roles)))
         self._start()
 
     def arrive(self, realm: Realm, session: Session, resume: Callable[[], None]) -> None:
@@ -92,12 +92,12 @@ class PolicyReload:
         if end is not None:
             self._session_killer.expel([(session, end)])
         elif isinstance(session.permissions, Permissions):
-            self._holdings.append(realm.holdings(session))
+            self._holdings.append(realm.entitlements(session))
             self._start()
 
     def ask_again(self, realm: Realm, sessions: Iterable[Session]) -> None:
         """Ask the authorizer about the sessions' subscriptions and registrations, and revoke those that it denies."""
-        self._holdings.extend(realm.holdings(session) for session in sessions)
+        self._holdings.extend(realm.entitlements(session) for session in sessions)
         self._start()
 
     def _judge_principal(self, session: Session) -> Ending | None:

@@ -372,7 +372,7 @@ class Subscriptions:
         """Whether nobody has subscriptions here, and no route of former ones is to be removed."""
         return not self._subscriptions and not self._withdrawing
 
-    def holdings(self, of: Session | None = None) -> Iterator[Entitlement]:
+    def entitlements(self, of: Session | None = None) -> Iterator[Entitlement]:
         """What one session, or (None) each of this node, has subscribed to; of all, also what they have asked for.
 
         It may change while one looks through it.

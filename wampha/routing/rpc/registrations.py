@@ -267,7 +267,7 @@ class Offers:
         self._rows.withdraw(offer.key)
         return True
 
-    def holdings(self, of: Session | None = None) -> Iterator[Entitlement]:
+    def entitlements(self, of: Session | None = None) -> Iterator[Entitlement]:
         """What one session, or (None) each of this node, offers; of all, also what they have asked to.
 
         It may change while one looks through it.

@@ -233,7 +233,7 @@ class Node:
     def _compare(self, settings: Settings, fingerprints: tuple[Mapping[str, str], Mapping[str, str]]) -> None:
         """Let other nodes know by what this one can be compared with them, unless there are other settings by now."""
         if settings is self.settings:
-            self.router.configuration_check.hold(*fingerprints)
+            self.router.configuration_check.set_fingerprint(*fingerprints)
 
     def _expiries(self) -> Mapping[str, Expiry | None]:
         encryption = self.cluster_connection.encryption

@@ -56,20 +56,20 @@ class ConfigurationCheck:
         self._telling = False  # that they differ has been told
         cluster_queries.answer(ConfigurationOf, self._asked, answers=dict[str, str])
 
-    def hold(self, fingerprint: Mapping[str, str], first: Mapping[str, str]) -> None:
+    def set_fingerprint(self, fingerprint: Mapping[str, str], first: Mapping[str, str]) -> None:
         """These are the node's own from now on; `first` is for nodes of the first release."""
         self._own, self._first = dict(fingerprint), dict(first)
         self._waits.clear()
         self._waits.update(dict.fromkeys(self._other_nodes(), (self._clock.now(), _AGAIN_S[0])))
 
-    def of(self, owner: Owner) -> Mapping[str, str]:
+    def fingerprint_of(self, owner: Owner) -> Mapping[str, str]:
         """The fingerprint of a node, this one's if they agree; empty if it is not known."""
         theirs = self._own if owner == self._ledger.owner else self._others.get(owner, {})
         return self._own if theirs and not self._parts_that_differ(theirs) else theirs
 
     def status(self) -> dict[str, Any]:
         """For people: the digest of this node's configuration, and who runs another one."""
-        return {"digest": shown(self._own), "differing": self.differing()}
+        return {"digest": public_digest(self._own), "differing": self.differing()}
 
     def differing(self) -> Differing:
         """The nodes whose configuration is known and not as here."""
@@ -146,7 +146,7 @@ class ConfigurationCheck:
             self._node.report_config_differences(differing)
 
 
-def shown(fingerprint: Mapping[str, str]) -> str | None:
+def public_digest(fingerprint: Mapping[str, str]) -> str | None:
     """One digest of all that is no secret; None of nothing."""
     if not fingerprint:
         return None

@@ -11,7 +11,7 @@ from tests.unit.config.test_difference import BEFORE, changed
 from wampha.config import difference as module
 from wampha.config.difference import fingerprint
 from wampha.config.schema import Settings
-from wampha.routing.config_check import SECRETS, shown
+from wampha.routing.config_check import SECRETS, public_digest
 
 SETTINGS = Settings.model_validate(BEFORE)
 MINE = fingerprint(SETTINGS)
@@ -66,7 +66,7 @@ def test_the_order_of_entries_is_not_either() -> None:
 
 def test_nothing_that_is_shown_depends_on_a_secret_and_guesses_need_the_cluster_s() -> None:
     other_ticket = fingerprint(changed((*PRINCIPALS, "joe", "ticket"), "another"))
-    assert shown(MINE) == shown(other_ticket)
+    assert public_digest(MINE) == public_digest(other_ticket)
     other_cluster = fingerprint(changed(("cluster", "secret"), "the secret of another cluster"))
     assert other_cluster[SECRETS] != MINE[SECRETS]
     assert {**other_cluster, SECRETS: ""} == {**MINE, SECRETS: ""}

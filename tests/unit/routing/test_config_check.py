@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from tests.support.core import Cluster
 from wampha.messages.model import Result
 from wampha.messages.relayed import Query
-from wampha.routing.config_check import _AGAIN_S, DIFFERS_S, SECRETS, ConfigurationCheck, ConfigurationOf, shown
+from wampha.routing.config_check import _AGAIN_S, DIFFERS_S, SECRETS, ConfigurationCheck, ConfigurationOf, public_digest
 from wampha.state.commands import Owner, Up
 
 FIRST = {"realms": "1", "limits": "2", SECRETS: "3"}
@@ -27,10 +27,10 @@ class Nodes(Cluster):
         for name in names:
             self[name].local_node.config_differences = self.told[name]
 
-    def hold(  # type: ignore[override]
+    def set_fingerprint(  # type: ignore[override]
         self, name: str, fingerprint: Mapping[str, str] = FIRST, first: Mapping[str, str] | None = None
     ) -> None:
-        self[name].router.configuration_check.hold(fingerprint, first or fingerprint)
+        self[name].router.configuration_check.set_fingerprint(fingerprint, first or fingerprint)
 
     def pass_s(self, seconds: float) -> None:
         """So much time goes by, in steps of a second."""
@@ -48,7 +48,7 @@ def cluster(*fingerprints: Mapping[str, str]) -> Nodes:
     names = ("a", "b", "c")[: len(fingerprints)]
     made = Nodes(*names)
     for name, fingerprint in zip(names, fingerprints, strict=True):
-        made.hold(name, fingerprint)
+        made.set_fingerprint(name, fingerprint)
     made.pass_s(2)
     return made
 
@@ -70,7 +70,7 @@ def test_one_that_differs_for_long_is_told_once_and_then_that_they_agree_again()
     nodes.pass_s(DIFFERS_S + 20)
     assert nodes.told["a"] == [{"b": ["realms", SECRETS]}]
     assert nodes["a"].counters["config_differences"] == 1
-    nodes.hold("b", FIRST)
+    nodes.set_fingerprint("b", FIRST)
     nodes.pass_s(2)
     assert [nodes.differing(name) for name in "abc"] == [{}, {}, {}]
     assert nodes.told["a"] == [{"b": ["realms", SECRETS]}, {}]
@@ -79,7 +79,7 @@ def test_one_that_differs_for_long_is_told_once_and_then_that_they_agree_again()
 def test_a_change_on_one_after_the_other_is_no_news() -> None:
     nodes = cluster(FIRST, FIRST, FIRST)
     for name in "abc":
-        nodes.hold(name, OTHER)
+        nodes.set_fingerprint(name, OTHER)
         nodes.pass_s(3)
     nodes.pass_s(20)
     assert nodes.told == {"a": [], "b": [], "c": []}
@@ -89,7 +89,7 @@ def test_a_change_on_one_after_the_other_is_no_news() -> None:
 def test_a_node_that_does_not_answer_is_asked_again_less_and_less_often() -> None:
     nodes = cluster(FIRST, FIRST)
     nodes["a"].outbox.network = lambda owner, relayed: False
-    nodes.hold("a", OTHER)
+    nodes.set_fingerprint("a", OTHER)
     before = nodes["a"].counters["gathers"]
     nodes.pass_s(10 * _AGAIN_S[1])
     assert 10 < nodes["a"].counters["gathers"] - before < 20
@@ -99,7 +99,7 @@ def test_nobody_is_asked_without_a_link_since_the_question_would_wait_and_count_
     nodes = cluster(FIRST, FIRST)
     linked: set[str] = set()
     nodes["a"].local_node.is_linked = linked.__contains__  # type: ignore[method-assign]
-    nodes.hold("a", OTHER)
+    nodes.set_fingerprint("a", OTHER)
     before = nodes["a"].counters["gathers"]
     nodes.pass_s(30)
     assert nodes["a"].counters["gathers"] == before
@@ -110,7 +110,7 @@ def test_nobody_is_asked_without_a_link_since_the_question_would_wait_and_count_
 
 def test_a_question_that_was_lost_is_put_again() -> None:
     nodes = cluster(FIRST, FIRST)
-    nodes.hold("a", OTHER)
+    nodes.set_fingerprint("a", OTHER)
     nodes["a"].tick(1.0)
     lost = nodes.wires["a", "b"].pop()
     assert isinstance(lost[2], Query)
@@ -123,7 +123,7 @@ def test_who_is_dead_differs_from_nobody_and_who_comes_is_asked() -> None:
     nodes.die("b")
     nodes.pass_s(1)
     assert nodes.differing("a") == {}
-    nodes.add("d").router.configuration_check.hold(OTHER, OTHER)
+    nodes.add("d").router.configuration_check.set_fingerprint(OTHER, OTHER)
     nodes.settle()
     nodes["d"].ledger.propose(Up(nodes["d"].owner, (), "127.0.0.1:1", "0"), lambda outcome: None)
     nodes.pass_s(3)
@@ -150,32 +150,32 @@ def test_the_same_file_is_the_same_to_a_node_of_the_first_release_and_another_is
     older.__class__ = OfTheFirstRelease
     kinds[ConfigurationOf] = kinds[ConfigurationOf]._replace(answerer=lambda asked, say: say(older._asked(asked)))
     for name in "ac":
-        nodes.hold(name, FIRST, as_it_was)
-    nodes.hold("b", as_it_was)
+        nodes.set_fingerprint(name, FIRST, as_it_was)
+    nodes.set_fingerprint("b", as_it_was)
     for name in "abc":
         nodes[name].local_node.is_linked = lambda _, name=name: name == asks  # type: ignore[method-assign]
     nodes.pass_s(DIFFERS_S + 20)
     assert [nodes.differing(name) for name in "abc"] == [{}, {}, {}]
     assert nodes.told == {"a": [], "b": [], "c": []}
-    assert nodes["a"].router.configuration_check.of(nodes["b"].owner) == FIRST, "it is shown as the same"
+    assert nodes["a"].router.configuration_check.fingerprint_of(nodes["b"].owner) == FIRST, "it is shown as the same"
     changed = {**as_it_was, "realms": "x", SECRETS: "y"}
-    nodes.hold(asks, changed if asks == "b" else OTHER, changed)
+    nodes.set_fingerprint(asks, changed if asks == "b" else OTHER, changed)
     nodes.pass_s(2)
     assert nodes.differing("a")["b"] == nodes.differing("b")["a"] == ["realms", SECRETS]
 
 
 def test_later_releases_see_a_difference_that_the_first_cannot_express() -> None:
     nodes = Nodes("a", "b")
-    nodes.hold("a", FIRST, {"realms": "the same then"})
-    nodes.hold("b", OTHER, {"realms": "the same then"})
+    nodes.set_fingerprint("a", FIRST, {"realms": "the same then"})
+    nodes.set_fingerprint("b", OTHER, {"realms": "the same then"})
     nodes.pass_s(2)
     assert nodes.differing("a") == {"b": ["realms", SECRETS]}
     assert nodes.differing("b") == {"a": ["realms", SECRETS]}
 
 
 def test_the_digest_that_is_shown_tells_nothing_of_secrets() -> None:
-    assert shown(FIRST) == shown({**FIRST, SECRETS: "another"}) != shown(OTHER)
-    assert shown({}) is None
+    assert public_digest(FIRST) == public_digest({**FIRST, SECRETS: "another"}) != public_digest(OTHER)
+    assert public_digest({}) is None
 
 
 def test_clients_may_ask_for_it() -> None:
@@ -185,4 +185,7 @@ def test_clients_may_ask_for_it() -> None:
     answer = client.one()
     assert isinstance(answer, Result)
     (described,) = answer.payload.args()
-    assert {each["name"]: each["config"] for each in described} == {"a": shown(FIRST), "b": shown(OTHER)}
+    assert {each["name"]: each["config"] for each in described} == {
+        "a": public_digest(FIRST),
+        "b": public_digest(OTHER),
+    }

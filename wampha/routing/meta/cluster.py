@@ -7,7 +7,7 @@ from typing import Any, Final, Protocol
 
 from wampha.names.workers import node_of, shown_address
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.config_check import ConfigurationCheck, shown
+from wampha.routing.config_check import ConfigurationCheck, public_digest
 from wampha.routing.meta.procedures import MetaCall, Procedures
 from wampha.routing.ports import Ports
 from wampha.routing.realms import Realms
@@ -81,7 +81,7 @@ class ClusterApi:
             [
                 {
                     **_described(owner, tables.nodes[owner], tables.leader),
-                    "config": shown(self._configuration_check.of(owner)),
+                    "config": public_digest(self._configuration_check.fingerprint_of(owner)),
                 }
                 for owner in nodes.values()
             ]

@@ -363,7 +363,7 @@ class Node:
             lease_gate=self.lease_gate,
             listeners=self.listeners,
             sessions=self.router.sessions,
-            turn_away=self.router.turn_away,
+            turn_away=self.router.refuse_new_clients,
             dismiss=self.components.fenced,
             recent_events=self._recent_events,
             counters=self.counters,

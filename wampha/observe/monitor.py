@@ -218,7 +218,7 @@ class Monitor:
             "incarnation_of_cluster": None if cluster is None else f"{cluster:016x}",  # more bits than JavaScript has
             "reasons": concerns(status),
             "page": self._page,
-            "received": dict(self._router.figures()["received"]),
+            "received": dict(self._router.message_counts()["received"]),
             "events": self._recent_events.events(),
             **({"workers": self.workers} if self.workers != 1 else {}),
         }
@@ -298,7 +298,7 @@ class Monitor:
             reactor_lag=self._reactor_lag.distribution(),
             round_trips=self._round_trips(),
             sessions=sessions,
-            figures=self._router.figures(),
+            figures=self._router.message_counts(),
             cpu_s=time.process_time(),
         )
 

@@ -153,7 +153,7 @@ class Router:
         """Whether some realm or template has an authorizer, or tells of sessions as Crossbar does."""
         return self._all_realms.needs_connection_details
 
-    def turn_away(self) -> None:
+    def refuse_new_clients(self) -> None:
         """Refuse every client that has no session: this node may not serve for a while, and another one does."""
         self.session_manager.refuse_newcomers(SUSPENDED)
 
@@ -165,7 +165,7 @@ class Router:
         """How many realms this node has open, and how many of templates there are on all nodes."""
         return {"open": len(self._realms), "dynamic": self._all_realms.dynamic()}
 
-    def figures(self) -> dict[str, dict[str, int]]:
+    def message_counts(self) -> dict[str, dict[str, int]]:
         """How many messages of each type came from sessions, and failed authentications by the kind of method."""
         received = self._all_realms.received(*self._realms.values())
         for kind, counter in (("PUBLISH", "publications"), ("CALL", "calls"), ("YIELD", "yields")):

@@ -352,7 +352,7 @@ def test_who_has_no_session_when_the_node_is_suspended_for_long_is_sent_elsewher
     kept = node.join()
     node.ledger.serve(False)
     assert client.take() == [], "the lease may be back in a moment"
-    node.router.turn_away()
+    node.router.refuse_new_clients()
     assert client.take() == [SentBack(SUSPENDED.message or "", False)]
     client_handler.receive(hello())
     assert client.sent == [] and kept.take() == []

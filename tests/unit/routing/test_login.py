@@ -233,7 +233,7 @@ def test_who_waits_for_that_in_vain_is_sent_elsewhere(node: Node) -> None:
     guest.one()
     node.ledger.serve(False)
     guest.say("secret!!!")
-    node.router.turn_away()
+    node.router.refuse_new_clients()
     assert guest.sent_back()
     node.ledger.serve(True)
     assert guest.client.sent == []

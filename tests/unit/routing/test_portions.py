@@ -124,7 +124,7 @@ def test_a_crowd_without_sessions_is_sent_away_over_several_turns() -> None:
     node = Node()
     clients = [connect(node)[0] for _ in range(1200)]
     node.ledger.serve(False)
-    node.router.turn_away()
+    node.router.refuse_new_clients()
     assert sum(client.finished for client in clients) == 500
     node.clock.advance(0)
     assert all(client.finished for client in clients)

@@ -239,10 +239,10 @@ def test_messages_of_a_realm_that_is_gone_stay_counted() -> None:
     one = node.join(realm="tenants.a")
     one.publish("com.x")
     one.client_leaves()
-    before = node.router.figures()["received"]["PUBLISH"]
+    before = node.router.message_counts()["received"]["PUBLISH"]
     pass_s(node, LINGER_S + 3)
     assert there(node) == set()
-    assert node.router.figures()["received"]["PUBLISH"] == before == 1
+    assert node.router.message_counts()["received"]["PUBLISH"] == before == 1
 
 
 def test_what_is_kept_in_a_realm_keeps_it() -> None:

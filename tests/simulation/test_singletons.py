@@ -5,6 +5,7 @@ So two instances of a run-once component never act at once: one on a node that d
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -27,7 +28,9 @@ class Owned(World):
 
     def start(self, name: str, **options: Any) -> Host:
         host = super().start(name, **options)
-        host.node.router.singletons.want("it", won=lambda: self.win(host), lost=lambda: self.lose(host))
+        host.node.router.singletons.want(
+            "it", SimpleNamespace(won=lambda: self.win(host), lost=lambda: self.lose(host))
+        )
         return host
 
     def win(self, host: Host) -> None:

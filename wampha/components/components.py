@@ -85,8 +85,14 @@ class Component:
             self._begin()
         elif not self._wants and self._again is None:
             self._wants = True
-            self._singletons.want(self.settings.name, won=self._begin, lost=self._lose)
+            self._singletons.want(self.settings.name, self)
             self._changed()
+
+    def won(self) -> None:
+        self._begin()
+
+    def lost(self) -> None:
+        self._lose()
 
     def fenced(self) -> None:
         """The node's incarnation has ended; of a name that it had `_lose` is told."""

@@ -8,8 +8,7 @@ as the holder of a name reaches nobody.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
@@ -20,16 +19,24 @@ REALM: Final = "wampha.singletons"  # travels between releases, as do the names 
 _SINGLE: Final = RegistrationTerms()
 
 
+class Candidate(Protocol):
+    """The object on this node that competes for a name."""
+
+    def won(self) -> None:
+        """Start the work: this node now holds the name."""
+
+    def lost(self) -> None:
+        """Stop the work: this node no longer holds the name. It may win the name again later."""
+
+
 class Singleton:
     """A name that this node wants to have; the `Watcher` of its row."""
 
-    def __init__(self, name: str, won: Callable[[], None], lost: Callable[[], None]) -> None:
-        """See `Singletons.want`."""
+    def __init__(self, name: str, candidate: Candidate) -> None:
         self.name: Final = name
         self.key: RowKey | None = None  # under which it is proposed, or stands
         self.held = False  # whether this node has it
-        self._won: Final = won
-        self._lost: Final = lost
+        self._candidate: Final = candidate
 
     def waits(self) -> bool:
         return not self.held
@@ -37,7 +44,7 @@ class Singleton:
     def stands(self, row_id: int) -> None:
         """No other node has it, and none that may serve takes another one for its holder."""
         self.held = True
-        self._won()
+        self._candidate.won()
 
     def refused(self, outcome: Outcome) -> None:
         """Another node was first."""
@@ -52,7 +59,7 @@ class Singleton:
         self.key = None
         if self.held:
             self.held = False
-            self._lost()
+            self._candidate.lost()
 
 
 class Singletons:
@@ -64,14 +71,14 @@ class Singletons:
         self._rows: Final = rows
         self._wanted: Final[dict[str, Singleton]] = {}
 
-    def want(self, name: str, *, won: Callable[[], None], lost: Callable[[], None]) -> None:
+    def want(self, name: str, candidate: Candidate) -> None:
         """Have the name as soon as no other node has it, until `give_up`.
 
         `won` is called when this node has it, and `lost` when its incarnation has ended, by which others may have it;
         after that it may be won again.
         """
         assert name not in self._wanted, f"{name!r} is wanted already"
-        self._wanted[name] = Singleton(name, won, lost)
+        self._wanted[name] = Singleton(name, candidate)
 
     def give_up(self, name: str) -> None:
         """Let others have it at once; neither `won` nor `lost` is called any more."""

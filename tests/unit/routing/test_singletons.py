@@ -16,7 +16,7 @@ class Holder:
     def __init__(self, node: Node, name: str = "it") -> None:
         self.node, self.name = node, name
         self.has = False
-        self.node.router.singletons.want(name, won=self.won, lost=self.lost)
+        self.node.router.singletons.want(name, self)
 
     def won(self) -> None:
         assert not self.has

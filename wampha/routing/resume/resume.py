@@ -290,4 +290,4 @@ class Resumes:
         self._cookies.left(session)
         self._calls.caller_dismissed(session)
         unsent = self._resumptions.by_session[session].session_outbox.unsent_invocations()
-        self._realms[session.realm].part(session, sorted(unsent))
+        self._realms[session.realm].migrate_out(session, sorted(unsent))

@@ -147,7 +147,7 @@ class Router(Protocol):
     def subscribers(self, realm: str, subscription: int) -> Collection[Session]:
         """This node's, of one subscription."""
 
-    def figures(self) -> Mapping[str, Mapping[str, int]]:
+    def message_counts(self) -> Mapping[str, Mapping[str, int]]:
         """Messages received by type, and failed authentications by method."""
 
 

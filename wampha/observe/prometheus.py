@@ -83,7 +83,7 @@ class Reading(NamedTuple):
     reactor_lag: Distribution
     round_trips: Mapping[str, Distribution]  # by peer
     sessions: Mapping[Kind, int]
-    figures: Mapping[str, Mapping[str, int]]  # `Router.figures`
+    figures: Mapping[str, Mapping[str, int]]  # `Router.message_counts`
     cpu_s: float
 
 

@@ -18,6 +18,7 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.components.components import Components
 from wampha.config.components import ComponentSettings
 from wampha.metrics import Counters
+from wampha.routing.singletons import Candidate
 from wampha.threads import Threads
 
 DEAF = ("sh", "-c", "trap '' TERM; while :; do sleep 0.05; done")  # to SIGTERM
@@ -51,7 +52,8 @@ class Names:
     def __init__(self) -> None:
         self.wanted: dict[str, tuple[Callable[[], None], Callable[[], None]]] = {}
 
-    def want(self, name: str, *, won: Callable[[], None], lost: Callable[[], None]) -> None:
+    def want(self, name: str, candidate: Candidate) -> None:
+        won, lost = candidate.won, candidate.lost
         self.wanted[name] = (won, lost)
 
     def give_up(self, name: str) -> None:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from examples.nodes import CLIENT_PORTS, Nodes, page
+from examples.nodes import CLIENT_PORTS, Nodes, dashboard_url
 from tests.support.browser import browser
 from tests.support.wampclient import CALL, EVENT, PUBLISH, ConnectionEndedError, Session
 
@@ -71,7 +71,7 @@ def main() -> int:
         nodes.wait_until_serving()
         traffic = Traffic()
         with browser(Path(folder)) as tab, tab() as shown:
-            shown.show(page("node1"), WIDTH, HEIGHT)
+            shown.show(dashboard_url("node1"), WIDTH, HEIGHT)
             end = time.monotonic() + WATCHED_S
             while time.monotonic() < end:
                 shown.value("1")  # take what it tells

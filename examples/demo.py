@@ -1,9 +1,9 @@
-"""Three nodes and four clients on different nodes: what crosses, and what the loss of a node does. `make run`
+"""Show routing between nodes and failover, with three nodes and four clients: `make run`.
 
     publisher @ node1   ->   subscriber @ node2
     caller    @ node1   ->   callee     @ node3, which is killed
 
-The clients are ordinary Autobahn components. Each has a home node and knows the other two as a way out.
+The clients are ordinary Autobahn components. Each connects to one node and can fail over to the other two.
 """
 
 from __future__ import annotations
@@ -26,49 +26,48 @@ from autobahn.wamp.exception import ApplicationError, TransportLost  # noqa: E40
 from autobahn.wamp.types import PublishOptions  # noqa: E402
 from twisted.internet import defer, reactor, task  # noqa: E402
 
-from examples.nodes import CLIENT_PORTS, REALM, Nodes, NotStartedError, PortTakenError, page  # noqa: E402
+from examples.nodes import CLIENT_PORTS, REALM, Nodes, NotStartedError, PortTakenError, dashboard_url  # noqa: E402
 
 TOPIC: Final = "com.example.counter"
 PROCEDURE: Final = "com.example.square"
 PUBLISH_EVERY_S: Final = 1.0
 CALL_EVERY_S: Final = 1.0
-KILL_AFTER_S: Final = 5.0  # from the first session of all clients
+KILL_AFTER_S: Final = 5.0  # counted from when all clients have joined
 VICTIM: Final = "node3"
 LEAVE_S: Final = 2.0
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 
 NODE_COLOURS: Final = {"node1": "36", "node2": "33", "node3": "35"}
 GREY, RED, GREEN, BOLD = "90", "31;1", "32", "1"
 
 
 class Screen:
-    """Lines of one shape: time, who, where, what. Colours only where somebody looks."""
+    """Prints the demo's output, in colour on a terminal."""
 
     def __init__(self) -> None:
         self._began: Final = time.monotonic()
         self._colours: Final = sys.stdout.isatty() and "NO_COLOR" not in os.environ
 
     def paint(self, text: str, code: str) -> str:
-        """`text` in a colour, or as it is."""
+        """Wrap the text in an ANSI colour code, if colours are on."""
         return f"\033[{code}m{text}\033[0m" if self._colours else text
 
-    def say(self, text: str = "") -> None:
-        """A line of its own."""
+    def line(self, text: str = "") -> None:
         print(text, flush=True)
 
-    def tell(self, role: str, node: str, what: str, detail: str, code: str = "0") -> None:
-        """What one client did or saw."""
+    def report(self, role: str, node: str, action: str, detail: str, code: str = "0") -> None:
+        """Print one client's action as a line: time, client, node, action and detail."""
         seconds = self.paint(f"{time.monotonic() - self._began:6.1f} s", GREY)
         place = self.paint(f"{role:<10} @ {node}", NODE_COLOURS.get(node, "0"))
-        self.say(f"  {seconds}   {place}   {self.paint(f'{what:<10} {detail}', code)}")
+        self.line(f"  {seconds}   {place}   {self.paint(f'{action:<10} {detail}', code)}")
 
     def headline(self, text: str, code: str = BOLD) -> None:
-        """Something that changes the scene."""
-        self.say(f"\n  {self.paint(text, code)}\n")
+        """Print a highlighted line between blank lines."""
+        self.line(f"\n  {self.paint(text, code)}\n")
 
 
 class Client:
-    """A client with a home node; when that is gone it goes to another."""
+    """A client that connects to its home node first, and fails over to the other nodes."""
 
     role = "client"
 
@@ -96,26 +95,25 @@ class Client:
         self.component.on("leave", self._left)
 
     def start(self) -> None:
-        """Connect, and stay connected."""
-        self.component.start(reactor).addErrback(lambda failure: None)  # told by the screen already
+        """Connect, and reconnect whenever the connection is lost."""
+        self.component.start(reactor).addErrback(lambda failure: None)  # already shown on the screen
 
-    def tell(self, what: str, detail: str, code: str = "0") -> None:
-        """A line about this client."""
-        self.screen.tell(self.role, self.node, what, detail, code)
+    def report(self, action: str, detail: str, code: str = "0") -> None:
+        self.screen.report(self.role, self.node, action, detail, code)
 
     async def work(self, session: Any) -> None:
-        """What the client does in a new session."""
+        """Start this client's activity in a new session."""
         raise NotImplementedError
 
     def pause(self) -> None:
-        """The session is gone."""
+        """Stop this client's activity. Called when the session ends."""
 
     def _connected(self, session: Any, transport: Any) -> None:
         ports = {port: name for name, port in CLIENT_PORTS.items()}
         self.node = ports[transport.transport.getPeer().port]
 
     async def _joined(self, session: Any, details: Any) -> None:
-        self.tell("joined", "", GREEN)
+        self.report("joined", "", GREEN)
         try:
             await self.work(session)
         except TransportLost:
@@ -126,30 +124,30 @@ class Client:
     def _left(self, session: Any, details: Any) -> None:
         self.pause()
         if details.reason == "wamp.close.transport_lost":
-            self.tell("lost", "the connection; going to another node", RED)
+            self.report("lost", "its connection; failing over to another node", RED)
 
 
 class Subscriber(Client):
-    """Hears the counter, and notices what is missing or comes twice."""
+    """Records the counter's events, so that the summary can report missing and duplicate ones."""
 
     role = "subscriber"
 
     def __init__(self, home: str, screen: Screen) -> None:
         super().__init__(home, screen)
-        self.heard: Final[list[int]] = []
+        self.received: Final[list[int]] = []
         self.delays_ms: Final[list[float]] = []
 
     async def work(self, session: Any) -> None:
         await session.subscribe(self._event, TOPIC)
 
     def _event(self, number: int, sent: float, source: str) -> None:
-        self.heard.append(number)
+        self.received.append(number)
         self.delays_ms.append((time.monotonic() - sent) * 1000)
-        self.tell("event", f"{number}, published at {source} {self.delays_ms[-1]:.1f} ms ago")
+        self.report("event", f"{number}, published at {source} {self.delays_ms[-1]:.1f} ms ago")
 
 
 class Worker(Client):
-    """Does one thing again and again while it has a session."""
+    """A client that repeats `step` while it has a session."""
 
     def __init__(self, home: str, screen: Screen, every_s: float) -> None:
         super().__init__(home, screen)
@@ -165,12 +163,12 @@ class Worker(Client):
             self._loop.stop()
 
     async def step(self, session: Any) -> None:
-        """The one thing."""
+        """Do one unit of work."""
         raise NotImplementedError
 
 
 class Publisher(Worker):
-    """Counts."""
+    """Publishes an increasing counter."""
 
     role = "publisher"
 
@@ -181,27 +179,27 @@ class Publisher(Worker):
 
     async def step(self, session: Any) -> None:
         self.sent = number = next(self._numbers)
-        self.tell("publish", str(number))
+        self.report("publish", str(number))
         await session.publish(TOPIC, number, time.monotonic(), self.node, options=PublishOptions(acknowledge=True))
         self.published += 1
 
 
 class Callee(Client):
-    """Offers the procedure, and takes it along when it has to go to another node."""
+    """Registers the procedure, and registers it again after a failover."""
 
     role = "callee"
 
     async def work(self, session: Any) -> None:
         await session.register(self._square, PROCEDURE)
-        self.tell("registered", PROCEDURE, GREEN)
+        self.report("registered", PROCEDURE, GREEN)
 
     def _square(self, number: int) -> list[Any]:
-        self.tell("invocation", f"{number}")
+        self.report("invocation", f"{number}")
         return [number * number, self.node]
 
 
 class Caller(Worker):
-    """Calls, and tells who answered."""
+    """Calls the procedure and shows which node answered."""
 
     role = "caller"
 
@@ -217,15 +215,15 @@ class Caller(Worker):
             square, node = await session.call(PROCEDURE, number)
         except ApplicationError as error:
             self.errors += 1
-            self.tell("error", error.error, RED)
+            self.report("error", error.error, RED)
             return
         self.results += 1
         milliseconds = (time.monotonic() - began) * 1000
-        self.tell("result", f"{number} * {number} = {square}, by the callee at {node} in {milliseconds:.1f} ms")
+        self.report("result", f"{number} * {number} = {square}, by the callee at {node} in {milliseconds:.1f} ms")
 
 
 class Demo:
-    """The play: everybody comes, a node dies, the rest go on."""
+    """The scenario: all clients join, one node is killed, and the clients continue."""
 
     def __init__(self, nodes: Nodes, screen: Screen) -> None:
         self._nodes: Final = nodes
@@ -237,18 +235,18 @@ class Demo:
         self._clients: Final[list[Client]] = [self._subscriber, self._callee, self._publisher, self._caller]
 
     def start(self) -> None:
-        """Let the clients in, and plan the rest."""
+        """Connect the clients, and schedule the kill for when all have joined."""
         for client in self._clients:
             client.start()
         together = defer.gatherResults([client.joined for client in self._clients])
         together.addCallback(lambda _: reactor.callLater(KILL_AFTER_S, self._kill))
 
     def _kill(self) -> None:
-        self._screen.headline(f"kill -9 {self._nodes.pid(VICTIM)}   {VICTIM} is dead", RED)
+        self._screen.headline(f"kill -9 {self._nodes.pid(VICTIM)}   {VICTIM} was killed", RED)
         self._nodes.kill(VICTIM)
 
     def stop(self) -> Any:
-        """Let the clients leave when all has been heard; fires when they have, or after LEAVE_S."""
+        """Wait for outstanding events, then close the sessions. The Deferred fires after LEAVE_S at the latest."""
         for client in self._clients:
             client.pause()
         leaving = defer.ensureDeferred(self._leave())
@@ -257,65 +255,66 @@ class Demo:
 
     async def _leave(self) -> None:
         publisher = self._publisher
-        while publisher.published < publisher.sent or len(self._subscriber.heard) < publisher.published:
-            await task.deferLater(reactor, LOOK_S)
+        while publisher.published < publisher.sent or len(self._subscriber.received) < publisher.published:
+            await task.deferLater(reactor, POLL_S)
         await defer.DeferredList(
             [defer.maybeDeferred(client.component.stop) for client in self._clients], consumeErrors=True
         )
 
-    def sum_up(self) -> None:
-        """What the play has shown."""
-        heard, published = self._subscriber.heard, self._publisher.published
-        missing = published - len(set(heard))
-        doubled = len(heard) - len(set(heard))
+    def print_summary(self) -> None:
+        """Print the totals for events and calls."""
+        received, published = self._subscriber.received, self._publisher.published
+        missing = published - len(set(received))
+        extra = len(received) - len(set(received))
         self._screen.headline(
-            f"{published} published, {len(heard)} heard at the other node: {missing} missing, {doubled} doubled"
-            f"\n  {self._caller.results} calls with a result, {self._caller.errors} with an error:"
-            f" those between the death of {VICTIM} and the callee's return"
+            f"{published} published, {len(received)} received on another node: {missing} missing, {extra} duplicated"
+            f"\n  {self._caller.results} calls succeeded, {self._caller.errors} failed"
+            f" (calls fail from the kill of {VICTIM} until the callee has failed over)"
         )
         if self._subscriber.delays_ms:
-            self._screen.say(f"  node to node: {statistics.median(self._subscriber.delays_ms):.1f} ms (median)\n")
+            median_ms = statistics.median(self._subscriber.delays_ms)
+            self._screen.line(f"  latency between nodes: {median_ms:.1f} ms (median)\n")
 
 
 def main() -> int:
-    """Run the play until Ctrl-C; gives the exit status."""
+    """Run the demo until Ctrl-C, and return the exit status."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seconds", type=float, help="end by itself after so many seconds")
+    parser.add_argument("--seconds", type=float, help="stop after this many seconds")
     seconds = parser.parse_args().seconds
     try:
         with Nodes() as nodes:
             screen = Screen()
-            introduce(nodes, screen)
+            print_overview(nodes, screen)
             nodes.wait_until_serving()
-            play(Demo(nodes, screen), seconds)
+            run_demo(Demo(nodes, screen), seconds)
     except (PortTakenError, NotStartedError) as error:
         print(f"wampha: {error}", file=sys.stderr)
         return 1
-    except KeyboardInterrupt:  # before the play began; afterwards the reactor hears it
+    except KeyboardInterrupt:  # during startup; later the reactor handles Ctrl-C
         return 130
     return 0
 
 
-def introduce(nodes: Nodes, screen: Screen) -> None:
-    """Say what runs and where."""
-    screen.headline("wampha: three nodes, one router")
+def print_overview(nodes: Nodes, screen: Screen) -> None:
+    """Print the nodes' addresses and process ids."""
+    screen.headline("wampha: failover in a three-node cluster")
     for name, port in CLIENT_PORTS.items():
         where = f"ws://127.0.0.1:{port}/ws   pid {nodes.pid(name)}"
-        screen.say(f"  {screen.paint(name, NODE_COLOURS[name])}   {where}")
-    screen.say(f"\n  the cluster in your browser: {page('node1')}")
-    screen.say(f"  logs in {nodes.folder}; Ctrl-C ends all")
-    screen.say("\n  they start, and find each other ...\n")
+        screen.line(f"  {screen.paint(name, NODE_COLOURS[name])}   {where}")
+    screen.line(f"\n  dashboard: {dashboard_url('node1')}")
+    screen.line(f"  logs in {nodes.directory}; Ctrl-C stops the demo")
+    screen.line("\n  starting the nodes ...\n")
 
 
-def play(demo: Demo, seconds: float | None) -> None:
-    """Run the reactor until Ctrl-C or for so many seconds."""
+def run_demo(demo: Demo, seconds: float | None) -> None:
+    """Run the reactor until Ctrl-C or until `seconds` have passed, then print the summary."""
     stop: Callable[[], None] = reactor.stop
     reactor.callWhenRunning(demo.start)
     reactor.addSystemEventTrigger("before", "shutdown", demo.stop)
     if seconds is not None:
         reactor.callLater(seconds, stop)
     reactor.run()
-    demo.sum_up()
+    demo.print_summary()
 
 
 if __name__ == "__main__":

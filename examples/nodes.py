@@ -1,4 +1,4 @@
-"""Three wampha nodes as three `twistd` processes on loopback, for the demo and for `make cluster`."""
+"""Run three wampha nodes as `twistd` processes on loopback, for `make run` and `make cluster`."""
 
 from __future__ import annotations
 
@@ -20,29 +20,29 @@ CLIENT_PORTS: Final = {"node1": 8081, "node2": 8082, "node3": 8083}
 MONITORING_PORTS: Final = {"node1": 9181, "node2": 9182, "node3": 9183}
 PEER_PORTS: Final = {"node1": 8071, "node2": 8072, "node3": 8073}
 REALM: Final = "realm1"
-START_S: Final = 60.0  # a second on a quiet machine; a node that has ended is noticed at once
-LOOK_S: Final = 0.05
-FREE_S: Final = 3.0  # nodes that were ended a moment ago may still have their ports
-STOP_S: Final = 10.0  # a node that may not ask the others any more gives up after two seconds
-_RUN_DIR_MAX: Final = 90  # characters: the name of a Unix socket may have 107, on some systems 103
+START_S: Final = 60.0  # timeout; a start takes a second on an idle machine
+POLL_S: Final = 0.05
+FREE_S: Final = 3.0  # wait this long for ports, which nodes that have just stopped may still hold
+STOP_S: Final = 10.0  # timeout; a stopping node waits up to two seconds for the others
+_RUN_DIR_MAX: Final = 90  # characters; a Unix socket's path may have 107, or 103 on some systems
 _PR_SET_PDEATHSIG: Final = 1  # prctl(2)
 
 
 class PortTakenError(Exception):
-    """A port that the nodes need is in use; `str()` is a sentence for the user."""
+    """A port that the nodes need is in use."""
 
 
 class NotStartedError(Exception):
-    """A node ended, or did not serve in time; `str()` is a sentence for the user."""
+    """A node exited or did not become ready in time."""
 
 
 class Nodes:
-    """The three processes; a context manager that leaves none behind."""
+    """A context manager that starts the three node processes and always stops them."""
 
     def __init__(self) -> None:
         """Raises PortTakenError."""
         check_ports()
-        self.folder: Final = Path(tempfile.mkdtemp(prefix="wampha-"))
+        self.directory: Final = Path(tempfile.mkdtemp(prefix="wampha-"))
         self._processes: Final[dict[str, subprocess.Popen[bytes]]] = {}
 
     def __enter__(self) -> Nodes:
@@ -55,10 +55,9 @@ class Nodes:
         self.stop()
 
     def wait_until_serving(self) -> None:
-        """Return when every node says that clients should be sent to it.
+        """Wait until every node's /readyz succeeds. Raises NotStartedError.
 
-        That its port accepts a connection says less: at its start a node binds every address for a moment, to see that
-        it can. Raises NotStartedError.
+        An open client port proves less: a starting node briefly binds each address to check that it is free.
         """
         deadline = time.monotonic() + START_S
         for name, port in MONITORING_PORTS.items():
@@ -66,33 +65,32 @@ class Nodes:
                 if ended := self.ended():
                     raise NotStartedError(self.why_ended(ended[0]))
                 if time.monotonic() > deadline:
-                    raise NotStartedError(f"{name} does not serve; its log is {self.folder / name}.log")
-                time.sleep(LOOK_S)
+                    raise NotStartedError(f"{name} did not become ready; see {self.directory / name}.log")
+                time.sleep(POLL_S)
 
     def pid(self, name: str) -> int:
-        """The process id of a node."""
         return self._processes[name].pid
 
     def kill(self, name: str) -> None:
-        """SIGKILL: the node can say nothing to anybody."""
+        """Kill a node with SIGKILL, so that it cannot notify its clients or the other nodes."""
         self._processes[name].kill()
         self._processes[name].wait()
 
     def ended(self) -> list[str]:
-        """The nodes that do not run."""
+        """Return the names of the nodes that have exited."""
         return [name for name, process in self._processes.items() if process.poll() is not None]
 
     def why_ended(self, name: str) -> str:
-        """A sentence with the last that a node has said, or the signal that has ended it."""
-        log = self.folder / f"{name}.log"
+        """Explain why a node exited, using the signal or its last relevant log line."""
+        log = self.directory / f"{name}.log"
         if (status := self._processes[name].returncode) < 0:
-            return f"{name} was ended by {signal.Signals(-status).name} (its log: {log})"
+            return f"{name} was killed by {signal.Signals(-status).name} (its log: {log})"
         lines = [_message(line) for line in log.read_text(errors="replace").splitlines() if line.strip()]
-        told = [line for line in lines if "cannot start" in line] or lines or ["it said nothing"]
-        return f"{name} has ended: {told[-1]} (its log: {log})"
+        relevant = [line for line in lines if "cannot start" in line] or lines or ["its log is empty"]
+        return f"{name} exited: {relevant[-1]} (its log: {log})"
 
     def stop(self) -> None:
-        """End all nodes in an orderly way, and whatever does not end by itself."""
+        """Stop all nodes gracefully, and kill any that do not exit in time."""
         for process in self._processes.values():
             process.terminate()
         for process in self._processes.values():
@@ -102,25 +100,25 @@ class Nodes:
             process.wait()
 
     def _start(self, name: str, secret: str) -> None:
-        config = self.folder / f"{name}.yaml"
-        config.write_text(json.dumps(settings(name, secret, self.folder), indent=2))  # JSON is YAML
+        config = self.directory / f"{name}.yaml"
+        config.write_text(json.dumps(settings(name, secret, self.directory), indent=2))  # JSON is YAML
         config.chmod(0o600)
         twistd = Path(sys.executable).with_name("twistd")
-        with (self.folder / f"{name}.log").open("ab") as log:
+        with (self.directory / f"{name}.log").open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 [str(twistd), "-n", "--pidfile=", "wampha", "-c", str(config)],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
-                start_new_session=True,  # Ctrl-C is for us; we end them
+                start_new_session=True,  # so that Ctrl-C reaches only this process, which then stops the nodes
                 preexec_fn=_end_with_parent,  # noqa: PLW1509 - there are no threads here
             )
 
 
-def settings(name: str, secret: str, folder: Path) -> dict[str, Any]:
-    """The configuration of one node: a voter among three, anonymous clients with all rights."""
+def settings(name: str, secret: str, directory: Path) -> dict[str, Any]:
+    """Return one node's configuration: a voter among three, where anonymous clients have all permissions."""
     everything = {"call": True, "register": True, "publish": True, "subscribe": True}
-    run_dir = str(folder / f"{name}.run")
+    run_dir = str(directory / f"{name}.run")
     return {
         "node": {"name": name, "run_dir": run_dir if len(run_dir) <= _RUN_DIR_MAX else None},
         "cluster": {
@@ -143,13 +141,12 @@ def settings(name: str, secret: str, folder: Path) -> dict[str, Any]:
     }
 
 
-def page(name: str) -> str:
-    """Where the status page is, as that node sees the cluster."""
+def dashboard_url(name: str) -> str:
     return f"http://127.0.0.1:{MONITORING_PORTS[name]}/"
 
 
 def _message(line: str) -> str:
-    """What a line of a log says, without what stands around it in JSON."""
+    """Return the message of a JSON log line, or any other line unchanged."""
     try:
         return str(json.loads(line)["message"])
     except (ValueError, TypeError, KeyError):
@@ -157,20 +154,18 @@ def _message(line: str) -> str:
 
 
 def check_ports() -> None:
-    """Raise PortTakenError if somebody else listens where the nodes want to, and goes on doing so."""
+    """Raise PortTakenError if a port that the nodes need is still in use after FREE_S."""
     deadline = time.monotonic() + FREE_S
     for port in (*CLIENT_PORTS.values(), *PEER_PORTS.values(), *MONITORING_PORTS.values()):
         while not _is_free(port):
             if time.monotonic() > deadline:
-                raise PortTakenError(
-                    f"port {port} of 127.0.0.1 is in use; end what listens there (another `make cluster`?)"
-                )
-            time.sleep(LOOK_S)
+                raise PortTakenError(f"port {port} of 127.0.0.1 is in use; is another `make cluster` running?")
+            time.sleep(POLL_S)
 
 
 def _is_free(port: int) -> bool:
     with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # what the nodes do: TIME_WAIT is no obstacle
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # like the nodes, ignore TIME_WAIT
         try:
             probe.bind(("127.0.0.1", port))
         except OSError:
@@ -188,6 +183,6 @@ def _is_ready(monitoring_port: int) -> bool:
 
 
 def _end_with_parent() -> None:
-    # Also if we are killed and can end nobody: Linux then sends the nodes SIGTERM.
+    # Ask Linux to send the node SIGTERM when this process dies, even from SIGKILL.
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)

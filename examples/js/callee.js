@@ -13,7 +13,7 @@ const connection = new autobahn.Connection({ url: process.argv[2] ?? "ws://127.0
 
 function divide([a, b]) {
   if (b === 0) {
-    throw new autobahn.Error("com.example.division_by_zero", [`${a} divided by nothing`], { dividend: a });
+    throw new autobahn.Error("com.example.division_by_zero", [`${a} divided by zero`], { dividend: a });
   }
   return a / b;
 }

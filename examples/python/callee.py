@@ -1,4 +1,4 @@
-"""Offers a procedure.    python callee.py [ws://127.0.0.1:8083/ws]"""
+"""Register a procedure.    python callee.py [ws://127.0.0.1:8083/ws]"""
 
 import sys
 
@@ -10,7 +10,7 @@ component = Component(transports=sys.argv[1] if sys.argv[1:] else "ws://127.0.0.
 
 def divide(a, b):
     if b == 0:
-        raise ApplicationError("com.example.division_by_zero", f"{a} divided by nothing", dividend=a)
+        raise ApplicationError("com.example.division_by_zero", f"{a} divided by zero", dividend=a)
     return a / b
 
 

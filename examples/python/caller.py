@@ -1,4 +1,4 @@
-"""Calls a procedure, in vain and in earnest.    python caller.py [ws://127.0.0.1:8081/ws]"""
+"""Call a procedure twice: one call fails, one succeeds.    python caller.py [ws://127.0.0.1:8081/ws]"""
 
 import sys
 
@@ -15,8 +15,8 @@ async def joined(session, details):
         await session.call("com.example.divide", 1, 0)
     except ApplicationError as error:
         print("error:", error.error, error.args, error.kwargs, flush=True)
-    patient = CallOptions(timeout=10)  # seconds, with this library
-    print("result:", await session.call("com.example.divide", 1, 4, options=patient), flush=True)
+    options = CallOptions(timeout=10)  # Autobahn|Python takes seconds
+    print("result:", await session.call("com.example.divide", 1, 4, options=options), flush=True)
     session.leave()
 
 

@@ -1,4 +1,4 @@
-"""Publishes one event and leaves.    python publisher.py [ws://127.0.0.1:8082/ws [text]]"""
+"""Publish one event and leave.    python publisher.py [ws://127.0.0.1:8082/ws [text]]"""
 
 import sys
 
@@ -11,7 +11,7 @@ component = Component(transports=url, realm="realm1")
 
 @component.on_join
 async def joined(session, details):
-    # Acknowledged: it returns when the event is on its way to every node that has a subscriber.
+    # With acknowledge, this returns once the event is being forwarded to every node that has a subscriber.
     publication = await session.publish("com.example.hello", text, options=PublishOptions(acknowledge=True))
     print("published:", publication.id, flush=True)
     session.leave()

@@ -1,4 +1,4 @@
-"""Prints every event of a topic.    python subscriber.py [ws://127.0.0.1:8081/ws]"""
+"""Print every event of a topic.    python subscriber.py [ws://127.0.0.1:8081/ws]"""
 
 import sys
 
@@ -9,10 +9,10 @@ component = Component(transports=sys.argv[1] if sys.argv[1:] else "ws://127.0.0.
 
 @component.on_join
 async def joined(session, details):
-    def heard(*args, **kwargs):
+    def on_event(*args, **kwargs):
         print("event:", args, kwargs, flush=True)
 
-    await session.subscribe(heard, "com.example.hello")
+    await session.subscribe(on_event, "com.example.hello")
     print("subscribed", flush=True)
 
 

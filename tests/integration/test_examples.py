@@ -81,7 +81,7 @@ def test_caller_and_callee(cluster: Cluster, tmp_path: Path, offers: str, calls:
     with running(command(offers, "callee", cluster["c"].url), output):
         wait_for(output, "registered")
         printed = run_to_end(command(calls, "caller", cluster["a"].url))
-    assert re.search(r"error: com\.example\.division_by_zero .*1 divided by nothing.*dividend", printed)
+    assert re.search(r"error: com\.example\.division_by_zero .*1 divided by zero.*dividend", printed)
     assert "result: 0.25" in printed
 
 
@@ -121,7 +121,7 @@ def test_cluster_serves_on_three_ports_which_a_second_one_names_until_it_is_inte
     module: Callable[..., tuple[subprocess.Popen[bytes], Path]],
 ) -> None:
     process, output = module("cluster")
-    pids = processes_of(wait_for(output, "Ctrl-C ends all"))
+    pids = processes_of(wait_for(output, "Ctrl-C stops all nodes"))
     assert len(pids) == 3
     with ExitStack() as stack:
         sessions = [stack.enter_context(Session(port)) for port in (8081, 8082, 8083)]
@@ -133,8 +133,8 @@ def test_cluster_serves_on_three_ports_which_a_second_one_names_until_it_is_inte
     assert done.returncode == 1
     assert done.stderr.startswith("wampha: port 8081 of 127.0.0.1 is in use")
     os.kill(pids[0], signal.SIGKILL)
-    wait_for(output, "node1 was ended by SIGKILL")
-    wait_for(output, r"to start it again: \.venv/bin/wampha run /\S+/node1.yaml")
+    wait_for(output, "node1 was killed by SIGKILL")
+    wait_for(output, r"to restart it: \.venv/bin/wampha run /\S+/node1.yaml")
     process.send_signal(signal.SIGINT)
     assert process.wait(LIMIT_S) == 0
     assert all(map(gone, pids)), "a node outlived `make cluster`"
@@ -150,7 +150,7 @@ def test_a_node_that_cannot_start_says_why_on_the_console(tmp_path: Path, monkey
     with (
         socket.create_server(("127.0.0.1", nodes.MONITORING_PORTS["node2"])),
         three,
-        pytest.raises(nodes.NotStartedError, match=r"node2 has ended: .*monitoring.endpoint: cannot listen on"),
+        pytest.raises(nodes.NotStartedError, match=r"node2 exited: .*monitoring.endpoint: cannot listen on"),
     ):
         three.wait_until_serving()
 
@@ -163,7 +163,7 @@ def test_a_port_that_accepts_is_not_yet_a_node_that_serves(monkeypatch: pytest.M
                 server = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
                 monkeypatch.setitem(kind, name, server.getsockname()[1])
         monkeypatch.setattr(nodes, "check_ports", lambda: None)
-        with pytest.raises(nodes.NotStartedError, match="node1 does not serve"):
+        with pytest.raises(nodes.NotStartedError, match="node1 did not become ready"):
             nodes.Nodes().wait_until_serving()
 
 
@@ -177,14 +177,14 @@ def test_demo_loses_a_node_and_no_event(module: Callable[..., tuple[subprocess.P
     assert "\033" not in printed, "colours where nobody looks"
     for client in (r"publisher +@ node1", r"subscriber +@ node2", r"caller +@ node1", r"callee +@ node3"):
         assert re.search(client, printed), client
-    assert "node3 is dead" in printed
+    assert "node3 was killed" in printed
     assert re.search(r"result +\d+ \* \d+ = \d+, by the callee at node3", printed)
     assert re.search(r"result +\d+ \* \d+ = \d+, by the callee at node[12]", printed), "the callee did not come back"
-    assert re.search(r"^ *(\d+) published, \1 heard at the other node: 0 missing, 0 doubled", printed, re.MULTILINE)
+    assert re.search(r"^ *(\d+) published, \1 received on another node: 0 missing, 0 duplicated", printed, re.MULTILINE)
 
 
 def test_killed_cluster_leaves_no_node_behind(module: Callable[..., tuple[subprocess.Popen[bytes], Path]]) -> None:
     process, output = module("cluster")
-    pids = processes_of(wait_for(output, "Ctrl-C ends all"))
+    pids = processes_of(wait_for(output, "Ctrl-C stops all nodes"))
     process.kill()
     eventually(lambda: all(map(gone, pids)), LIMIT_S, "all nodes have ended")

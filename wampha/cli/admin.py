@@ -14,6 +14,7 @@ import msgspec
 
 from wampha.cli.admin_client import TIMEOUT_S, admin_request, session_count
 from wampha.cli.exit_status import CommandFailed, Exit
+from wampha.cli.forward_proxy import host_and_port
 from wampha.cli.values import is_terminal, print_note
 
 DEFAULT_SOCKET: Final = Path("/run/wampha/admin.sock")
@@ -96,8 +97,7 @@ def status_address(config: Path) -> str | Path:
         raise CommandFailed(Exit.FAILED, f"{config}: monitoring.endpoint {error}") from None
     if place is None or place.port is None:
         return socket_path(None, config) if place is None or place.path is None else Path(place.path)
-    host = place.interface or "127.0.0.1"
-    return f"http://[{host}]:{place.port}" if ":" in host else f"http://{host}:{place.port}"
+    return f"http://{host_and_port(place.interface or '127.0.0.1', place.port)}"
 
 
 @click.command()

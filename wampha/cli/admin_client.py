@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.forward_proxy import ForwardProxy, ProxyFailed, proxy_for
+from wampha.cli.forward_proxy import ForwardProxy, ProxyFailed, host_and_port, proxy_for
 from wampha.names.urls import shown_url
 from wampha.observe.hosts import PROGRAM_HEADER
 
@@ -60,7 +60,7 @@ def _status_from_url(url: str) -> _Response:
     try:
         proxy = proxy_for("http", host, port)
         if proxy is not None:
-            return _status_through_proxy(proxy, url, f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
+            return _status_through_proxy(proxy, url, host_and_port(host, port))
         failed = None
     except (ProxyFailed, CommandFailed) as failure:
         failed = failure

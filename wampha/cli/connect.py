@@ -18,7 +18,7 @@ from twisted.internet.interfaces import IOpenSSLClientConnectionCreator
 from zope.interface import implementer
 
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.forward_proxy import ForwardProxy, ProxyFailed, ThroughProxy, proxy_for
+from wampha.cli.forward_proxy import ForwardProxy, ProxyFailed, ThroughProxy, host_and_port, proxy_for
 from wampha.cli.session import TEMPORARY_REASONS, JoinRefused, Session, SessionLost
 from wampha.cli.target import DEFAULT_URL, Target, TlsOptions, Url
 from wampha.cli.values import escape_controls
@@ -170,7 +170,7 @@ def _endpoint(reactor: Any, url: Url, target: Target, proxy: ForwardProxy | None
     if proxy is not None:
         if proxy.encrypted:
             endpoint = wrapClientTLS(ssl.optionsForClientTLS(proxy.host), endpoint)
-        endpoint = ThroughProxy(proxy, endpoint, url.host, url.port)
+        endpoint = ThroughProxy(proxy, endpoint, host_and_port(url.host, url.port))
     return wrapClientTLS(_tls_creator(url.host, target.tls), endpoint) if url.encrypted else endpoint
 
 
@@ -180,10 +180,8 @@ def _tls_creator(host: str, tls: TlsOptions) -> Any:
         own = own_certificate(tls.certificate, tls.key) if tls.certificate and tls.key else None
         if tls.insecure or tls.server:
             return _WithoutAuthority(host, own, certificates_in(tls.server)[0] if tls.server else None)
-        authority = None
-        if tls.authority is not None:
-            root: Any = ssl.trustRootFromCertificates
-            authority = root(certificates_in(tls.authority))
+        trust_root: Any = ssl.trustRootFromCertificates
+        authority = None if tls.authority is None else trust_root(certificates_in(tls.authority))
         return ssl.optionsForClientTLS(host, trustRoot=authority, clientCertificate=own)
     except (SSL.Error, ValueError) as failure:
         raise CommandFailed(Exit.USAGE, f"cannot load the TLS files: {_explain_openssl(failure)}") from None

@@ -10,6 +10,7 @@ import re
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
+import attrs
 from twisted.internet import defer
 from twisted.internet.interfaces import IStreamClientEndpoint
 from twisted.internet.protocol import Factory, Protocol, connectionDone
@@ -47,11 +48,10 @@ class ForwardProxy(NamedTuple):
     encrypted: bool
     host: str
     port: int
-    login: str  # NAME:PASSWORD, or empty
+    login: str  # USER:PASSWORD, or empty
 
     def __str__(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"the proxy {host}:{self.port} ({self.variable})"
+        return f"the proxy {host_and_port(self.host, self.port)} ({self.variable})"
 
     @property
     def headers(self) -> dict[str, str]:
@@ -76,6 +76,11 @@ class ForwardProxy(NamedTuple):
 
 
 _ADVICE: Final = "ask the proxy's administrator, or add the host to NO_PROXY if it is reachable directly"
+
+
+def host_and_port(host: str, port: int) -> str:
+    """Format an address as HOST:PORT, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def proxy_for(scheme: str, host: str, port: int) -> ForwardProxy | None:
@@ -129,14 +134,13 @@ def _parse(text: str, variable: str) -> ForwardProxy:
 
 
 @implementer(IStreamClientEndpoint)
+@attrs.frozen
 class ThroughProxy:
     """An endpoint that reaches a server through a proxy's CONNECT tunnel (RFC 9110, section 9.3.6)."""
 
-    def __init__(self, proxy: ForwardProxy, endpoint: Any, host: str, port: int) -> None:
-        """`endpoint` connects to the proxy; `host` and `port` name the server."""
-        self._proxy: Final = proxy
-        self._endpoint: Final = endpoint
-        self._target: Final = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    _proxy: ForwardProxy
+    _endpoint: Any  # connects to the proxy
+    _target: str  # the server, as HOST:PORT
 
     def connect(self, factory: Any) -> defer.Deferred[Any]:
         """Open the tunnel and fire with `factory`'s protocol. Fails with ProxyFailed or the endpoint's error."""

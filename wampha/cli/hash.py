@@ -30,12 +30,7 @@ def hash_cra_password(password: str, salt: bytes) -> dict[str, Any]:
     """Return the settings for a WAMP-CRA user. The derived secret hides the password, but is enough to log in."""
     text = salt.hex()
     secret = hashlib.pbkdf2_hmac("sha256", password.encode(), text.encode(), _CRA_ITERATIONS, 32)
-    return {
-        "secret": base64.b64encode(secret).decode(),
-        "salt": text,
-        "iterations": _CRA_ITERATIONS,
-        "keylen": len(secret),
-    }
+    return {"secret": base64.b64encode(secret).decode(), "salt": text, "iterations": _CRA_ITERATIONS, "keylen": 32}
 
 
 def hash_scram_password(password: str, salt: bytes, *, autobahn: bool = False) -> dict[str, Any]:

@@ -21,20 +21,11 @@ Json = Mapping[str, Any]
 
 def _options(*sorts: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Add the options that all lists share. The first of `sorts` is the default order."""
-    options = (
-        socket_options,
-        click.option("--realm", help="show only this realm"),
-        click.option("--sort", type=click.Choice(sorts), default=sorts[0], show_default=True, help="sort order"),
-        click.option("--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="maximum rows"),
-        click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON"),
-    )
-
-    def decorate(command: Callable[..., Any]) -> Callable[..., Any]:
-        for option in reversed(options):
-            command = option(command)
-        return command
-
-    return decorate
+    realm = click.option("--realm", help="show only this realm")
+    sort = click.option("--sort", type=click.Choice(sorts), default=sorts[0], show_default=True, help="sort order")
+    limit = click.option("--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="maximum rows")
+    as_json = click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
+    return lambda command: socket_options(realm(sort(limit(as_json(command)))))
 
 
 @click.command()

@@ -1,12 +1,22 @@
-"""Warn when a URI contains wildcard characters that WAMP treats literally."""
+"""URI patterns on the command line: the --match option, and a warning about wildcard characters."""
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable
+from typing import Any, Final
+
+import click
 
 from wampha.cli.values import print_note, to_json
 
 _WILDCARDS: Final = ("*", ">", "#", "+")  # as used in wampha's configuration, NATS and MQTT
+
+
+def match_option(argument: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Return the --match option for the URI in the named argument."""
+    meaning = f"how to match {argument}; with wildcard, an empty component matches anything, as in com..hello"
+    choices = click.Choice(["exact", "prefix", "wildcard"])
+    return click.option("--match", type=choices, default="exact", show_default=True, help=meaning)
 
 
 def warn_about_wildcards(uri: str, match: str | None) -> None:

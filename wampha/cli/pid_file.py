@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import IO, Any, Final, NamedTuple, Protocol
+from typing import IO, Any, Final, NamedTuple
 
 _NAME: Final = "node.pid"
 _RETRY_S: Final = 0.5
@@ -23,13 +23,7 @@ class RunningNode(NamedTuple):
     same_namespace: bool  # if False, it runs in another container, and `pid` is not valid in this one
 
 
-class Reactor(Protocol):
-    """The part of Twisted's reactor that this module needs."""
-
-    def callLater(self, delay: float, call: Callable[[], None]) -> Any: ...  # noqa: N802 - Twisted's name
-
-
-def claim(directory: Path, reactor: Reactor) -> Callable[[], None]:
+def claim(directory: Path, reactor: Any) -> Callable[[], None]:
     """Write and lock `node.pid` as soon as no other process holds it. Return a function that removes the file.
 
     A file left by a killed process is overwritten. Write errors are ignored, so a read-only directory works too.
@@ -38,7 +32,7 @@ def claim(directory: Path, reactor: Reactor) -> Callable[[], None]:
 
 
 class _Claim:
-    def __init__(self, file: Path, reactor: Reactor) -> None:
+    def __init__(self, file: Path, reactor: Any) -> None:
         self._file: Final = file
         self._reactor: Final = reactor
         self._handle: IO[str] | None = None  # kept open to hold the lock, which ends with the process

@@ -14,7 +14,7 @@ import click
 from twisted.internet import defer, threads
 
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.patterns import warn_about_wildcards
+from wampha.cli.patterns import match_option, warn_about_wildcards
 from wampha.cli.reactor import run
 from wampha.cli.reconnect import ReconnectingSession
 from wampha.cli.session import ErrorReply, Session, SessionLost, wamp
@@ -33,7 +33,7 @@ class JobFailed(Exception):
 
 
 class Job:
-    """One run of a shell command. `done` fires with its output, minus the final newline, or fails with JobFailed."""
+    """A running shell command. `done` fires with its output, minus the final newline, or fails with JobFailed."""
 
     def __init__(self, reactor: Any, command: str, stdin: Any, timeout_s: float) -> None:
         """Start the command in a thread, with `stdin` as JSON on its standard input."""
@@ -102,13 +102,7 @@ _POLICIES: Final = ["single", "first", "last", "random", "roundrobin"]
 @click.argument("procedure")
 @click.option("--echo", is_flag=True, help="answer each call with its own arguments")
 @click.option("--exec", "command", metavar="COMMAND", help="run this shell command for each call")
-@click.option(
-    "--match",
-    type=click.Choice(["exact", "prefix", "wildcard"]),
-    default="exact",
-    show_default=True,
-    help="how to match PROCEDURE; with wildcard, an empty component matches anything, as in com..add",
-)
+@match_option("PROCEDURE")
 @click.option(
     "--invoke", type=click.Choice(_POLICIES), default="single", show_default=True, help="how to choose among callees"
 )

@@ -104,7 +104,7 @@ class Session:
             wamp.Invocation: lambda invocation: self.on_invocation and self.on_invocation(invocation),
             wamp.Interrupt: lambda interrupt: self.on_interrupt and self.on_interrupt(interrupt),
             **dict.fromkeys(
-                (wamp.Published, wamp.Subscribed, wamp.Unsubscribed, wamp.Registered, wamp.Unregistered), self._answer
+                (wamp.Published, wamp.Subscribed, wamp.Unsubscribed, wamp.Registered, wamp.Unregistered), self._reply
             ),
         }
 
@@ -135,9 +135,9 @@ class Session:
         """Fail pending requests with SessionLost and fire `until_ended`. Called when the connection has closed."""
         self._transport = None
         self._end_reason = self._end_reason or reason
-        waiting, lost = list(self._pending.values()), SessionLost(self._end_reason)
+        pending, lost = list(self._pending.values()), SessionLost(self._end_reason)
         self._pending.clear()
-        for each in (*waiting, self.joined):
+        for each in (*pending, self.joined):
             if not each.called:
                 each.errback(lost)
         self._ended = True
@@ -147,9 +147,9 @@ class Session:
         self._end_waiters.clear()
 
     def _fail(self, failed: CommandFailed) -> None:
-        waiting = [*self._pending.values(), *self._end_waiters]
+        pending = [*self._pending.values(), *self._end_waiters]
         self._pending.clear()
-        for each in waiting:
+        for each in pending:
             if not each.called:
                 each.errback(failed)
         self.goodbye()
@@ -239,12 +239,12 @@ class Session:
 
     def until_ended(self) -> defer.Deferred[str]:
         """Return a Deferred that fires with the reason when the session ends, or fails with a handler's error."""
-        waiting: defer.Deferred[str] = defer.Deferred()
+        pending: defer.Deferred[str] = defer.Deferred()
         if self._ended:
-            waiting.callback(self._end_reason or "")
+            pending.callback(self._end_reason or "")
         else:
-            self._end_waiters.append(waiting)
-        return waiting
+            self._end_waiters.append(pending)
+        return pending
 
     def abandon(self) -> None:
         """Abort the connection without sending GOODBYE."""
@@ -289,9 +289,9 @@ class Session:
 
     def _error(self, error: Any) -> None:
         self._progress.pop(error.request, None)
-        waiting = self._pending.pop(error.request, None)
-        if waiting is not None:
-            waiting.errback(ErrorReply(error.error, error.args or [], error.kwargs or {}))
+        pending = self._pending.pop(error.request, None)
+        if pending is not None:
+            pending.errback(ErrorReply(error.error, error.args or [], error.kwargs or {}))
 
     def _result(self, result: Any) -> None:
         if result.progress:
@@ -299,9 +299,9 @@ class Session:
                 listener(result)
             return
         self._progress.pop(result.request, None)
-        self._answer(result)
+        self._reply(result)
 
-    def _answer(self, answer: Any) -> None:
-        waiting = self._pending.pop(answer.request, None)
-        if waiting is not None:
-            waiting.callback(answer)
+    def _reply(self, message: Any) -> None:
+        pending = self._pending.pop(message.request, None)
+        if pending is not None:
+            pending.callback(message)

@@ -14,15 +14,8 @@ from wampha.config.crossbar.file import find, has_transports, node_directory
 from wampha.errors import ConfigError
 from wampha.node.runner import run_twistd
 
-_LEVELS: Final = {
-    "none": "critical",
-    "critical": "critical",
-    "error": "error",
-    "warn": "warn",
-    "info": "info",
-    "debug": "debug",
-    "trace": "debug",
-}
+_SHARED_LEVELS: Final = ("critical", "error", "warn", "info", "debug")  # the same in Crossbar.io and wampha
+_LEVELS: Final = {"none": "critical", **{level: level for level in _SHARED_LEVELS}, "trace": "debug"}
 _FORMATS: Final = {**dict.fromkeys(("standard", "syslogd", "none", "color", "nocolor", "text"), "text"), "json": "json"}
 _LOG: Final = "node.log"  # in the directory given by --logdir
 

@@ -14,6 +14,7 @@ from wampha.cli.admin import status_address
 from wampha.cli.admin_client import fetch_status
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.pid_file import running_node
+from wampha.cli.table import table
 from wampha.cli.values import Printer, escaped, to_json
 from wampha.config.crossbar.file import node_directory
 from wampha.observe.quorum import absent, undecided, waiting
@@ -88,7 +89,7 @@ def format_duration(seconds: float) -> str:
 def _table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
     cells = [list(_COLUMNS), *([escaped(cell) for cell in row] + [""] * (len(_COLUMNS) - len(row)) for row in rows)]
     widths = [max(len(row[column]) for row in cells) for column in range(len(_COLUMNS))]
-    shown_columns = _fitting(widths, width)
+    shown_columns = _fitting_columns(widths, width)
     return [
         "  ".join(
             row[column].ljust(widths[column]) if column < _TEXT_COLUMNS else row[column].rjust(widths[column])
@@ -98,7 +99,7 @@ def _table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
     ]
 
 
-def _fitting(widths: Sequence[int], width: int | None) -> list[int]:
+def _fitting_columns(widths: Sequence[int], width: int | None) -> list[int]:
     """Return the indexes of the columns that fit into `width` characters."""
     columns = list(range(len(widths)))
     for name in _DROP_ORDER:
@@ -118,13 +119,8 @@ def _components(nodes: Iterable[Status]) -> list[str]:
             restarts.append(component.get("restarts", 0))
     if not found:
         return []
-    rows = [("COMPONENT", "RUNS ON", "RESTARTS")]
-    rows += [
-        (escaped(name), escaped(", ".join(on) or "no node"), str(sum(restarts)))
-        for name, (on, restarts) in sorted(found.items())
-    ]
-    widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
-    return [*("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows), ""]
+    rows = [(name, ", ".join(on) or "no node", str(sum(counts))) for name, (on, counts) in sorted(found.items())]
+    return [*table(("COMPONENT", "RUNS ON", "RESTARTS"), rows), ""]
 
 
 def problems(status: Status) -> list[str]:

@@ -8,7 +8,7 @@ from typing import Any, Final
 import click
 
 from wampha.cli.exit_status import Exit
-from wampha.cli.patterns import warn_about_wildcards
+from wampha.cli.patterns import match_option, warn_about_wildcards
 from wampha.cli.reactor import run
 from wampha.cli.reconnect import ReconnectingSession
 from wampha.cli.session import ErrorReply, Session, wamp
@@ -20,13 +20,7 @@ _DETAILS: Final = ("publisher", "publisher_authid", "publisher_authrole", "retai
 
 @click.command()
 @click.argument("topic")
-@click.option(
-    "--match",
-    type=click.Choice(["exact", "prefix", "wildcard"]),
-    default="exact",
-    show_default=True,
-    help="how to match TOPIC; with wildcard, an empty component matches anything, as in com..hello",
-)
+@match_option("TOPIC")
 @click.option("--count", type=click.IntRange(1), help="exit after this many events")
 @click.option("--retained", is_flag=True, help="first receive the topic's retained event, if it has one")
 @click.option("--reconnect/--no-reconnect", default=True, help="reconnect after a lost connection (default: yes)")
@@ -45,7 +39,7 @@ def sub(target: Target, *, topic: str, match: str, count: int | None, retained: 
         wampha sub com.example.reading | jq '.args[0]'
     """
     warn_about_wildcards(topic, match)
-    events = _Events(count)
+    events = _Events(topic, count)
 
     async def set_up(session: Session) -> None:
         session.on_event = events.on_event
@@ -57,7 +51,7 @@ def sub(target: Target, *, topic: str, match: str, count: int | None, retained: 
 
     async def work(reactor: Any) -> None:
         connection = ReconnectingSession(reactor, target, set_up, reconnect=reconnect)
-        events.topic, events.on_done = topic, connection.end
+        events.on_done = connection.end
         await connection.run()
 
     run(work, interrupted=Exit.DONE)
@@ -66,8 +60,8 @@ def sub(target: Target, *, topic: str, match: str, count: int | None, retained: 
 class _Events:
     """Prints events, and calls `on_done` after `count` of them."""
 
-    def __init__(self, count: int | None) -> None:
-        self.topic = ""
+    def __init__(self, topic: str, count: int | None) -> None:
+        self._topic: Final = topic
         self.on_done: Any = None
         self._left = count
         self._printer: Final = Printer()
@@ -75,7 +69,7 @@ class _Events:
     def on_event(self, event: Any) -> None:
         if self._left == 0:
             return
-        topic, args, kwargs = event.topic or self.topic, event.args or [], event.kwargs or {}
+        topic, args, kwargs = event.topic or self._topic, event.args or [], event.kwargs or {}
         details = {name: value for name in _DETAILS if (value := getattr(event, name)) is not None}
         fields = {"topic": topic, "publication": event.publication, "args": args, "kwargs": kwargs, **details}
         self._printer.record(fields, f"{time.strftime('%H:%M:%S')}  {escaped(topic)}  {format_payload(args, kwargs)}")

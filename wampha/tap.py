@@ -1,6 +1,6 @@
-"""`twistd wampha`: the options, and the service that runs one node."""
+"""The `twistd wampha` plugin: its options, and the Twisted service that runs a node."""
 
-# ruff: noqa: E402 - SIGTERM is heeded before the imports that take long
+# ruff: noqa: E402 - the SIGTERM handler is installed before the slow imports
 
 from __future__ import annotations
 
@@ -52,37 +52,37 @@ if TYPE_CHECKING:
 
 
 class Options(usage.Options):
-    """Command line of `twistd wampha`."""
+    """The command-line options of `twistd wampha`."""
 
     synopsis = "[-c config.yaml]"
-    longdesc = "Run one wampha node. Without a configuration: a single development node on 127.0.0.1:8080."
+    longdesc = "Run a wampha node. Without a configuration file, run a development node on 127.0.0.1:8080."
     optParameters: ClassVar = [  # noqa: N815 - Twisted's name
-        ["config", "c", None, "the configuration file (YAML); `wampha check -c FILE` tells what is wrong with it"],
-        # What `wampha start` passes on.
-        ["crossbar", None, None, "instead of it: the configuration of a Crossbar.io node"],
-        ["cbdir", None, None, "its node directory, at which relative paths start; else the folder of the file"],
-        ["loglevel", None, "info", "with --crossbar: log.level"],
-        ["logformat", None, "text", "with --crossbar: log.format"],
-        ["monitoring", None, None, "with --crossbar: monitoring.endpoint; else there is no monitoring"],
-        ["shutdownafter", None, None, "seconds after which the node stops", int],
+        ["config", "c", None, "the configuration file (YAML); check it with `wampha check FILE`"],
+        # `wampha start` passes the following options.
+        ["crossbar", None, None, "a Crossbar.io configuration file to use instead of --config"],
+        ["cbdir", None, None, "with --crossbar: the base for relative paths; default: the file's directory"],
+        ["loglevel", None, "info", "with --crossbar: the value of log.level"],
+        ["logformat", None, "text", "with --crossbar: the value of log.format"],
+        ["monitoring", None, None, "with --crossbar: the value of monitoring.endpoint; default: no monitoring"],
+        ["shutdownafter", None, None, "stop the node after this many seconds", int],
     ]
 
     def postOptions(self) -> None:  # noqa: N802 - Twisted's name
-        """`twistd --rundir` enters its folder behind the first look at the files, which are read again later."""
+        """Make paths absolute, so that a reload still finds them after `twistd --rundir` changes directory."""
         for name in ("config", "crossbar", "cbdir"):
             if self[name] and getattr(self, "parent", {}).get("rundir", ".") != ".":
                 self[name] = os.path.abspath(self[name])
 
 
 def makeService(options: Options) -> Service:  # noqa: N802 - the name that twistd calls
-    """Read the configuration and make the service; problems go to stderr, one a line, and end the process with 1."""
+    """Read the configuration and create the service. On errors, print them to stderr and exit with 1."""
     standard_files.complete()
     standard_files.take_all_letters()
     standard_files.write_at_the_end()
     log_file.use()
     system_log.use()
-    _check_places(getattr(options, "parent", {}))
-    file = _file(options)
+    _check_writable(getattr(options, "parent", {}))
+    file = _config_file(options)
     before = marks_of(file.files) if file else {}
     try:
         try_files(getattr(options, "parent", None) or {})
@@ -103,75 +103,70 @@ def makeService(options: Options) -> Service:  # noqa: N802 - the name that twis
         sys.stderr.write(f"wampha: the configuration cannot be used:\n{error}\n")
         raise SystemExit(1) from None
     if file is None:
-        _introduce_development()
+        _print_development_banner()
     if loaded.settings.node.workers != 1:
         from wampha.node.workers.service import WorkersService, count_of  # noqa: PLC0415 - most nodes are one process
 
         if (count := count_of(loaded.settings)) > 1:
             pass_to_workers(own_files)
-            return WorkersService(loaded, count, _again(options), stop_after_s=options["shutdownafter"])
+            return WorkersService(loaded, count, _worker_arguments(options), stop_after_s=options["shutdownafter"])
     return NodeService(loaded, file, before, stop_after_s=options["shutdownafter"])
 
 
-def _check_places(twistd: Mapping[str, Any]) -> None:
-    """Whether `twistd` can write its files, which are in the current folder unless it is told otherwise."""
+def _check_writable(twistd: Mapping[str, Any]) -> None:
+    """Exit with 1 if `twistd` cannot write its PID file or log file. Both default to the current directory."""
     files = {"pidfile": twistd.get("pidfile")}
     if not (twistd.get("nodaemon", True) or twistd.get("syslog")):
         files["logfile"] = twistd.get("logfile") or "twistd.log"
     for option, file in files.items():
         if file and not os.access(file if os.path.exists(file) else os.path.dirname(file) or ".", os.W_OK):
-            sys.stderr.write(
-                f"wampha: {os.path.abspath(file)} cannot be written; name another place, as in: "
-                f"twistd --{option}=FILE wampha ...\n"
-            )
+            advice = f"choose another path, as in: twistd --{option}=FILE wampha ..."
+            sys.stderr.write(f"wampha: cannot write {os.path.abspath(file)}; {advice}\n")
             raise SystemExit(1)
 
 
 def _worker() -> WorkerProcess | None:
-    """What this process is, if a node with several has started it."""
+    """Return this process's worker state if a multi-process node started it, otherwise None."""
     if "WAMPHA_WORKER" not in os.environ:
         return None
     from wampha.node.workers.plan import Worker  # noqa: PLC0415 - most nodes are one process
-    from wampha.node.workers.process import WorkerProcess  # noqa: PLC0415 - likewise
+    from wampha.node.workers.process import WorkerProcess  # noqa: PLC0415
 
     worker = Worker.of(os.environ)
     return WorkerProcess(worker) if worker else None
 
 
-def _again(options: Options) -> list[str]:
-    """The same options, for who reads the same configuration."""
+def _worker_arguments(options: Options) -> list[str]:
+    """Return the command-line options for the workers: all except --shutdownafter, which the parent handles."""
     return [f"--{name}={value}" for name, value in options.items() if value is not None and name != "shutdownafter"]
 
 
-def _file(options: Options) -> ConfigFile | None:
+def _config_file(options: Options) -> ConfigFile | None:
     if options["crossbar"] is None:
         return ConfigFile(options["config"]) if options["config"] else None
-    from wampha.config.crossbar.load import examine  # noqa: PLC0415 - only such a node needs it
+    from wampha.config.crossbar.load import examine  # noqa: PLC0415 - only needed for --crossbar
 
     monitoring = {"endpoint": options["monitoring"]} if options["monitoring"] else None
     read = partial(
         examine,
         folder=Path(options["cbdir"]) if options["cbdir"] else None,
-        given={
-            "log": {"level": options["loglevel"], "format": options["logformat"]},
-            "monitoring": monitoring,
-        },
+        given={"log": {"level": options["loglevel"], "format": options["logformat"]}, "monitoring": monitoring},
     )
     return ConfigFile(options["crossbar"], read)
 
 
-def _introduce_development() -> None:
+def _print_development_banner() -> None:
     sys.stdout.write(
-        f"wampha {__version__}: a WAMP router, one node, in DEVELOPMENT mode (no configuration was given)\n"
-        "  WebSocket ws://127.0.0.1:8080/ws and RawSocket on the same port 127.0.0.1:8080, realm `realm1`\n"
-        "  anyone on this machine may do anything; for more: wampha run -c config.yaml\n"
-        "  status page http://127.0.0.1:9180/; Ctrl-C ends it\n"
+        f"wampha {__version__}: running a single node in DEVELOPMENT mode, because no configuration was given\n"
+        "  WebSocket at ws://127.0.0.1:8080/ws, RawSocket at 127.0.0.1:8080, realm `realm1`\n"
+        "  Every client on this machine has all permissions. To use a configuration: wampha run config.yaml\n"
+        "  Dashboard at http://127.0.0.1:9180/ (press Ctrl-C to stop the node)\n"
     )
     sys.stdout.flush()
 
 
 class NodeService(Service):
-    """A node as a Twisted service: starts with the reactor, and drains before it stops."""
+    """Runs a node as a Twisted service. It drains the node's connections before it stops."""
 
     _log = Logger(namespace="wampha")
 
@@ -184,18 +179,18 @@ class NodeService(Service):
         stop_after_s: int | None = None,
         worker: WorkerProcess | None = None,
     ) -> None:
-        """`file` is what `loaded` was read from, and `before` what was there then.
+        """`loaded` was read from `file`, and `before` holds the file fingerprints taken before that read.
 
-        `worker`: what this process is, if it is one of several.
+        `worker` is set if this process is one of a node's several workers.
         """
         self._worker: Final = worker
         self._settings: Final = loaded.settings
         self._warnings: Final = loaded.warnings
         self._remarks: Final = loaded.remarks
         self._stop_after_s: Final = stop_after_s
-        self._file: Final = file
+        self._config_file: Final = file
         self._before: Final = before
-        self._threads: Threads | None = None  # for the watch
+        self._threads: Threads | None = None  # for the file watcher
         self._watch: FileWatch | None = None
         self._logs: Final = Logs(self._settings.log.level, self._settings.log.format, self._settings.node.name)
         if worker is not None:
@@ -208,15 +203,15 @@ class NodeService(Service):
         self._terminal: Terminal | None = None
 
     def startService(self) -> None:  # noqa: N802 - Twisted's name
-        """Start the node; what is in the way is said in one line and ends the process with 1."""
-        txaio.use_twisted()  # type: ignore[no-untyped-call]  # Autobahn's serializers ask for it when imported
-        # Importing the reactor installs one, and twistd may have been told to choose another than the default.
+        """Start the node. If it cannot start, log the reason and exit with 1."""
+        txaio.use_twisted()  # type: ignore[no-untyped-call]  # must precede the import of Autobahn's serializers
+        # Import late: the import installs the default reactor, but twistd's options may select another.
         from twisted.internet import reactor  # noqa: PLC0415
 
-        super().startService()  # type: ignore[no-untyped-call]  # of Twisted
+        super().startService()  # type: ignore[no-untyped-call]  # untyped in Twisted
         steady(reactor)
-        # Before what takes long: the pid file is there, and who finds it may send a signal at once.
-        self._heed_signals(reactor)
+        # Do this before the slow steps: the PID file already exists, so a signal may arrive at any time.
+        self._install_signal_handlers(reactor)
 
         from wampha.cluster.resolver import limit_lookups  # noqa: PLC0415 - needs the reactor
         from wampha.node.node import Node  # noqa: PLC0415 - imports protocols, which import the reactor
@@ -243,8 +238,8 @@ class NodeService(Service):
                 endpoints=self._worker.endpoints(reactor) if self._worker else None,
                 fresh_ids=self._worker is not None and self._worker.worker.fresh_ids,
                 compared=self._worker.as_node if self._worker else lambda settings: settings,
-                read=self._file.read if self._file else None,
-                files=lambda: self._file.private if self._file else PrivateFiles(),
+                read=self._config_file.read if self._config_file else None,
+                files=lambda: self._config_file.private if self._config_file else PrivateFiles(),
                 show=self._logs.configure,
                 log_lines_lost=self._log_lines_lost,
             )
@@ -252,9 +247,9 @@ class NodeService(Service):
             self._node.reactor_lag.watch(reactor)
             limit_lookups(reactor, self._node.counters)
             if self._worker is not None:
-                self._worker.join(self._node, reactor, reload=self._reload_told, level=self._logs)
+                self._worker.join(self._node, reactor, reload=self._reload_with_result, level=self._logs)
             self._admin = self._make_admin(reactor)
-            if self._worker is None:  # else the parent has made them
+            if self._worker is None:  # for workers, the parent process creates the sockets
                 remove_dead_sockets(listener.endpoint for listener in self._settings.listeners)
             self._node.start(tries_ports=self._worker is None)
             self._watch_files(reactor)
@@ -274,24 +269,24 @@ class NodeService(Service):
             self._reports.start()
 
     def _log_lines_lost(self) -> int:
-        """What a worker writes passes through the parent, which may not be able to write it."""
+        """Count lost log lines. For a worker, include those that the parent process could not write."""
         return self._logs.lost + (self._worker.worker.log_lines_lost if self._worker else 0)
 
-    def _heed_signals(self, reactor: Any) -> None:
-        """Do what signals ask for as soon as the node runs."""
-        if signal.getsignal(signal.SIGUSR1) is signal.SIG_DFL:  # with --logfile it rotates the file
+    def _install_signal_handlers(self, reactor: Any) -> None:
+        """Install the handlers for SIGUSR1, SIGUSR2 and SIGHUP. They take effect once the reactor runs."""
+        if signal.getsignal(signal.SIGUSR1) is signal.SIG_DFL:  # with --logfile, twistd uses SIGUSR1 to rotate the log
             signal.signal(signal.SIGUSR1, lambda *_: reactor.callFromThread(self._toggle_debug))
-        signal.signal(signal.SIGUSR2, lambda *_: reactor.callFromThread(self._tell_status))
+        signal.signal(signal.SIGUSR2, lambda *_: reactor.callFromThread(self._log_status))
         self._terminal = own_terminal(ReactorClock(reactor))
-        signal.signal(signal.SIGHUP, lambda *_: reactor.callFromThread(self._hang_up))
+        signal.signal(signal.SIGHUP, lambda *_: reactor.callFromThread(self._on_sighup))
         let_through()
 
-    def _hang_up(self) -> None:
-        """SIGHUP: the window of the terminal was closed, or somebody wants the configuration to be read again."""
+    def _on_sighup(self) -> None:
+        """Handle SIGHUP: stop the node if its terminal has just closed, otherwise reload the configuration."""
         if self._terminal is None or not self._terminal.has_just_gone():
             self._reload()
             return
-        self._log.warn("the terminal has gone, so this node ends; `nohup` before its command keeps one running")
+        self._log.warn("terminal closed; stopping this node. Start it with `nohup` to keep it running")
         os.kill(os.getpid(), signal.SIGTERM)
 
     def _reload(self) -> defer.Deferred[Any]:
@@ -300,30 +295,30 @@ class NodeService(Service):
         )
         return reloaded
 
-    def _reload_changed(self) -> None:
-        """Reload since files have changed; nobody else would ask again a node that is too busy to read them."""
+    def _on_files_changed(self) -> None:
+        """Reload after the watched files changed. If they could not be read, make the watcher report them again."""
 
-        def judge(reloaded: Reloaded) -> None:
+        def retry_if_unread(reloaded: Reloaded) -> None:
             if not reloaded.was_read and self._watch is not None:
                 self._watch.tell_again()
 
-        self._reload().addCallback(judge)
+        self._reload().addCallback(retry_if_unread)
 
-    def _reload_told(self) -> defer.Deferred[dict[str, Any]]:
-        """Reload, and tell what came of it."""
+    def _reload_with_result(self) -> defer.Deferred[dict[str, Any]]:
+        """Reload, and return the result as a dict for the admin socket or the parent process."""
         return self._reload().addCallback(lambda reloaded: reloaded.as_dict())
 
     def _watch_files(self, reactor: Any) -> None:
-        """Read the configuration again when it has changed, if that is wished."""
+        """Poll the configuration's files and reload on a change, unless `node.watch_files_s` is 0."""
         every_s = self._settings.node.watch_files_s
-        if self._file is None or every_s == 0:
+        if self._config_file is None or every_s == 0:
             return
-        file = self._file
-        # Threads of its own: a file system that hangs holds up no authentication.
+        file = self._config_file
+        # Use a separate thread pool, so that a hanging file system cannot block logins.
         self._threads = Threads(reactor=reactor, counters=self._node.counters)
         self._watch = FileWatch(
             files=lambda: file.files,
-            changed=self._reload_changed,
+            changed=self._on_files_changed,
             every_s=every_s,
             clock=ReactorClock(reactor),
             workers=self._threads,
@@ -332,16 +327,16 @@ class NodeService(Service):
         reactor.callWhenRunning(self._watch.start)
 
     def _make_admin(self, reactor: Any) -> Admin | None:
-        """The socket for changes, if there is a folder for it; raises StartError."""
+        """Open the admin socket if `node.run_dir` is set; with workers, only in the first. Raises StartError."""
         folder = self._settings.node.run_dir
         if folder is None or (self._worker is not None and not self._worker.is_first):
             return None
         admin = Admin(
             folder=Path(folder),
             routes={**self._node.monitor.routes(), **self._node.monitor.operators_routes()},
-            # So that it ends in the same way.
+            # Send SIGTERM, so that `wampha drain` and the signal share one code path.
             drain=self._worker.stop_node if self._worker else lambda: os.kill(os.getpid(), signal.SIGTERM),
-            reload=self._worker.orders.reload if self._worker else self._reload_told,
+            reload=self._worker.orders.reload if self._worker else self._reload_with_result,
             level=self._worker.orders if self._worker else self._logs,
             counters=self._node.counters,
             reactor=reactor,
@@ -349,18 +344,18 @@ class NodeService(Service):
         admin.listen()
         return admin
 
-    def _tell_status(self) -> None:
+    def _log_status(self) -> None:
         self._node.status_report.ask(
             lambda status: self._log.info("status {status}", status=as_line(status), asked=True)
         )
 
     def _toggle_debug(self) -> None:
         self._logs.toggle_debug()
-        self._log.warn("the log shows lines from {shown} on", shown=self._logs.level)
+        self._log.warn("log level is now {shown}", shown=self._logs.level)
 
     def stopService(self) -> defer.Deferred[None]:  # noqa: N802 - Twisted's name
-        """Send clients away, leave the cluster and close everything; fires when all is closed."""
-        super().stopService()  # type: ignore[no-untyped-call]  # of Twisted
+        """Drain connections, leave the cluster and close everything. The Deferred fires when that is done."""
+        super().stopService()  # type: ignore[no-untyped-call]  # untyped in Twisted
         if self._node is None:
             return defer.succeed(None)
         if self._watch is not None:

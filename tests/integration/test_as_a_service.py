@@ -91,7 +91,7 @@ def test_a_line_with_letters_that_its_encoding_lacks_is_not_lost(node: NodeProce
 def test_signals_while_a_node_starts_are_heeded_when_it_runs(node: NodeProcess, module: str, runner: str) -> None:
     node.prefix += [sys.executable, "-c", SIGNALED_EARLY, module, runner]
     node.launch().wait_until_serving()
-    for told in ("the configuration was read again", "the log shows lines from debug on", r"status \{"):
+    for told in ("the configuration was read again", "log level is now debug", r"status \{"):
         node.wait_for_log(told)
 
 
@@ -116,7 +116,7 @@ def test_a_file_system_that_hangs_does_not_keep_a_node_from_ending(node: NodePro
 def test_twistd_says_where_it_cannot_write(node: NodeProcess) -> None:
     node.prefix += ["sh", "-c", 'exec "$1" -n --pidfile=none/node.pid wampha -c node.yaml', "sh"]
     assert node.launch().exit_status() == 1
-    assert "none/node.pid cannot be written; name another place, as in: twistd --pidfile=FILE wampha" in node.log()
+    assert "none/node.pid; choose another path, as in: twistd --pidfile=FILE wampha" in node.log()
     assert "Traceback" not in node.log()
 
 

@@ -110,7 +110,7 @@ def test_a_worker_that_is_started_again_logs_what_the_others_do(node: NodeProces
 
     def toggle(shown: str) -> None:
         os.kill(node.pid, signal.SIGUSR1)
-        told = f"the log shows lines from {shown} on"
+        told = f"log level is now {shown}"
         eventually(lambda: node.log().count(told) == 3, 10, "all workers have heard it", node.log)
 
     accepts = node.log().count(" worker-2.a accepts ")

@@ -68,7 +68,7 @@ def unused_url() -> str:
         return f"http://127.0.0.1:{free.getsockname()[1]}"
 
 
-def test_a_dead_node_gets_a_sentence_that_says_what_to_do() -> None:
+def test_an_unreachable_node_gives_advice() -> None:
     url = unused_url()
     result = run("status", "--url", url)
     assert result.exit_code == Exit.UNREACHABLE
@@ -110,7 +110,7 @@ def test_an_invalid_url_is_a_usage_error(url: str) -> None:
 @pytest.mark.parametrize(
     "answer", [reply(b"{}"), reply(b"hello"), reply(b"", "404 Not Found"), b"220 mail.example.org\r\n", b""]
 )
-def test_somebody_else_s_port_is_called_so(answer: bytes) -> None:
+def test_a_port_of_another_program_is_reported(answer: bytes) -> None:
     with node(lambda _: answer) as url:
         result = run("status", "--url", url, "--json")
     assert result.exit_code == Exit.UNREACHABLE
@@ -124,7 +124,7 @@ def test_an_unknown_response_format_gives_a_message() -> None:
     assert "this version cannot read the node's response" in result.stderr
 
 
-def test_an_answer_that_is_too_long_is_not_one_of_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_oversized_response_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admin_client, "ANSWER_BYTES_MAX", 10)
     with node(lambda _: reply(b'{"nodes": []}')) as url:
         assert run("status", "--url", url, "--json").exit_code == Exit.UNREACHABLE
@@ -138,7 +138,7 @@ def test_an_unresponsive_node_times_out(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @pytest.mark.parametrize("command", [["drain"], ["reload"], ["log-level", "debug"]])
-def test_no_socket_gets_a_sentence_that_says_where_it_would_be(tmp_path: Path, command: list[str]) -> None:
+def test_a_missing_admin_socket_gives_advice(tmp_path: Path, command: list[str]) -> None:
     result = run(*command, "--socket", str(tmp_path / "admin.sock"))
     assert result.exit_code == Exit.UNREACHABLE
     assert "no such file" in result.stderr and "node.run_dir" in result.stderr

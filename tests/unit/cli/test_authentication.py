@@ -106,7 +106,7 @@ def test_a_router_that_skips_the_scram_challenge_is_rejected() -> None:
         (Credentials("wamp-scram", "joe", secret="s"), "wamp-scram", {"nonce": "another"}),
     ],
 )
-def test_a_challenge_that_makes_no_sense_or_costs_too_much_is_not_answered(
+def test_an_invalid_or_too_expensive_challenge_is_rejected(
     credentials: Credentials, method: str, extra: dict[str, Any]
 ) -> None:
     with pytest.raises(LoginError):

@@ -172,7 +172,7 @@ def test_the_list_of_changing_procedures_matches_the_router() -> None:
         ("guest call a..b --realm shop", "not a valid URI"),
     ],
 )
-def test_what_the_file_does_not_say_is_neither_yes_nor_no(file: Path, question: str, message: str) -> None:
+def test_an_unanswerable_question_exits_with_2(file: Path, question: str, message: str) -> None:
     status, answer = may(file, *question.split())
     assert status == 2
     assert message in answer[0]

@@ -129,7 +129,7 @@ def test_secrets_come_from_files_too(tmp_path: Path) -> None:
     )
 
 
-def test_a_file_that_is_no_secret_is_not_read_to_its_end(tmp_path: Path) -> None:
+def test_an_oversized_or_unreadable_secret_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "long").write_text("x" * (SECRET_FILE_BYTES_MAX + 1))
     assert "has more than" in refusal("--authid", "a", "--ticket-file", str(tmp_path / "long"))
     assert "cannot read" in refusal("--authid", "a", "--ticket-file", str(tmp_path))

@@ -1,30 +1,28 @@
-"""A small HTTP server, below the monitoring port and the admin socket: bounded, without files, forms or sessions.
+"""The small HTTP server behind the monitoring port and the admin socket.
 
-    Asked  ->  a handler, by method and path  ->  tell(Reply), at once or in a later turn
+It picks a handler by method and path. The handler calls `respond(HttpResponse)`, at once or later.
 
-At most `CONNECTIONS_MAX` connections: a new one displaces the oldest, so that who opens many and says nothing keeps no
-probe out. The head of a request may have 16 KiB (Twisted's bound), its body `BODY_BYTES_MAX`; a connection without
-traffic is closed after `IDLE_S`.
+Beyond `CONNECTIONS_MAX` connections, a new one replaces the oldest, so idle connections cannot lock out a health probe.
+Twisted limits the request headers to 16 KiB. A connection closes after `IDLE_S` without traffic.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from io import BytesIO
+from http import HTTPStatus
 from types import MappingProxyType
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
+import attrs
 import msgspec
-from twisted.internet.interfaces import IAddress
-from twisted.internet.protocol import connectionDone
+from twisted.internet.protocol import ServerFactory, connectionDone
 from twisted.python.failure import Failure
-from twisted.web import http
 
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.observe.hosts import ANY_HOST, PROGRAM_HEADER, is_allowed
-from wampha.transport.http_channel import HttpChannel
+from wampha.transport.http_channel import BaseRequest, HttpChannel
 
 CONNECTIONS_MAX: Final = 64
 BODY_BYTES_MAX: Final = 16 * 1024
@@ -32,8 +30,8 @@ IDLE_S: Final = 30.0
 
 TEXT: Final = "text/plain; charset=utf-8"
 JSON: Final = "application/json"
-_NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
-# Nothing here is for other sites, and nothing of other sites is for the page.
+_NO_HEADERS: Final[Mapping[str, str]] = MappingProxyType({})
+# Other sites may not embed these responses, and the dashboard loads nothing from other sites.
 _HEADERS: Final = {
     "Cache-Control": "no-store",
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -46,25 +44,25 @@ _HEADERS: Final = {
 
 
 class HttpRequest(NamedTuple):
-    """One request."""
+    """The parts of a request that a handler needs."""
 
-    query: Mapping[str, str]  # of each name the first value
+    query: Mapping[str, str]  # the first value of each parameter
     accept: str
 
 
 class HttpResponse(NamedTuple):
-    """What is answered; `headers` are added to those that every answer has."""
+    """A handler's response. `kind` is the content type, and `headers` add to the default headers."""
 
     body: bytes
     kind: str = TEXT
     status: int = 200
-    headers: Mapping[str, str] = _NOTHING
+    headers: Mapping[str, str] = _NO_HEADERS
 
 
 Tell = Callable[[HttpResponse], None]
 Handler = Callable[[HttpRequest, Tell], None]
 Routes = Mapping[str, Mapping[str, Handler]]  # path -> method -> handler
-_AS_GET: Final = ("HEAD", "OPTIONS")  # HAProxy's health checks use OPTIONS unless told otherwise
+_TREATED_AS_GET: Final = ("HEAD", "OPTIONS")  # HAProxy's health checks use OPTIONS by default
 # Probes and Prometheus use any host name, and these answers name no client.
 _FOR_ANY_HOST: Final = frozenset((b"/livez", b"/startupz", b"/readyz", b"/healthz", b"/metrics"))
 _UNKNOWN_HOST: Final = (
@@ -73,162 +71,123 @@ _UNKNOWN_HOST: Final = (
 )
 
 
-def text(sentence: str, status: int = 200) -> HttpResponse:
-    """A line of text."""
-    return HttpResponse(f"{sentence}\n".encode(), TEXT, status)
+def text(message: str, status: int = 200) -> HttpResponse:
+    """Build a plain-text response with one line."""
+    return HttpResponse(f"{message}\n".encode(), TEXT, status)
 
 
 def json(value: Any, status: int = 200) -> HttpResponse:
-    """JSON, with a line end for terminals."""
+    """Build a JSON response. It ends with a newline, for terminals."""
     return HttpResponse(msgspec.json.encode(value) + b"\n", JSON, status)
 
 
-class _Request(http.Request):
-    channel: Any  # Twisted's methods have no types
+class _Request(BaseRequest):
+    REFUSED_COUNTER = "monitoring_requests_refused"
     _log = Logger(namespace="wampha.observe")
-    _gone = False
-    _told = False
 
     def gotLength(self, length: int | None) -> None:  # noqa: N802 - Twisted's name
-        """The head has come. Twisted would write a large body into a file."""
-        self.content = BytesIO()
-        self._left = BODY_BYTES_MAX
-        if length is not None and length > BODY_BYTES_MAX:
-            self._refuse()
+        super().gotLength(length)
+        self._check_size(length or 0)
 
     def handleContentChunk(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """A part of the body."""
-        self._left -= len(data)
-        if self._left >= 0:
-            super().handleContentChunk(data)  # type: ignore[no-untyped-call]  # of Twisted
-        else:
-            self._refuse()
+        """Count the body and drop it. No handler reads a body."""
+        self._body_bytes += len(data)
+        self._check_size(self._body_bytes)
 
-    def _refuse(self) -> None:
-        if not self._gone:
-            self._gone = True
-            self._server.counters.add("monitoring_requests_refused")
-            self.channel.transport.write(b"HTTP/1.1 413 Content Too Large\r\nContent-Length: 0\r\n\r\n")
-            self.channel.loseConnection()
-
-    @property
-    def _server(self) -> Server:
-        return cast(Server, self.channel.factory)
+    def _check_size(self, size: int) -> None:
+        if size > BODY_BYTES_MAX:
+            self.refuse(
+                HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"The request body must not exceed {BODY_BYTES_MAX} bytes."
+            )
 
     def process(self) -> None:
-        """All of the request has come."""
-        if self._gone:
-            return
-        self._server.counters.add("monitoring_requests")
-        self.notifyFinish().addBoth(self._ended)
-        if not self._has_allowed_host():
-            self._tell(text(_UNKNOWN_HOST, http.FORBIDDEN))
-            return
-        methods = self._server.routes.get(self.path.decode("latin-1"))
-        if methods is None:
-            self._tell(text("There is nothing at this path.", http.NOT_FOUND))
-            return
+        """Call the handler of a complete request."""
+        server: Server = self.channel.factory
+        server.counters.add("monitoring_requests")
+        methods = server.routes.get(self.path.decode("latin-1"), {})
         method = self.method.decode("latin-1")
-        handler = methods.get("GET" if method in _AS_GET else method)
-        if handler is None:
-            refusal = text(f"This path takes {' and '.join(methods)}.", http.NOT_ALLOWED)
-            self._tell(refusal._replace(headers={"Allow": ", ".join(methods)}))
-            return
-        try:
-            handler(self._asked(), self._tell)
-        except Exception:
-            self._log.failure("{path} could not be answered", path=self.path)
-            self._tell(text("This node could not answer; its log says why.", http.INTERNAL_SERVER_ERROR))
+        handler = methods.get("GET" if method in _TREATED_AS_GET else method)
+        if not self._has_allowed_host():
+            self._respond(text(_UNKNOWN_HOST, HTTPStatus.FORBIDDEN))
+        elif not methods:
+            self._respond(text("This path does not exist.", HTTPStatus.NOT_FOUND))
+        elif handler is None:
+            self.setHeader("Allow", ", ".join(methods))
+            self._respond(text(f"This path accepts only {' and '.join(methods)}.", HTTPStatus.METHOD_NOT_ALLOWED))
+        else:
+            try:
+                handler(self._parse(), self._respond)
+            except Exception:
+                self._log.failure("the handler for {path} failed", path=self.path)
+                self._respond(text("Internal error. See this node's log.", HTTPStatus.INTERNAL_SERVER_ERROR))
 
     def _has_allowed_host(self) -> bool:
         if self.path in _FOR_ANY_HOST or self.requestHeaders.hasHeader(PROGRAM_HEADER):
             return True
         hosts = self.requestHeaders.getRawHeaders(b"host", [])
-        return all(is_allowed(host.decode("latin-1"), self._server.hosts) for host in hosts)
+        return all(is_allowed(host.decode("latin-1"), self.channel.factory.hosts) for host in hosts)
 
-    def _asked(self) -> HttpRequest:
-        _, _, query = self.uri.decode("latin-1").partition("?")  # Twisted leaves out what has no "="
+    def _parse(self) -> HttpRequest:
+        _, _, query = self.uri.decode("latin-1").partition("?")  # Twisted's `args` omits parameters without "="
         found = parse_qsl(query, keep_blank_values=True)
         return HttpRequest(dict(reversed(found)), (self.getHeader(b"accept") or b"").decode("latin-1"))
 
-    def _ended(self, _: object) -> None:
-        self._gone = True
-
-    def _tell(self, reply: HttpResponse) -> None:
-        if self._gone or self._told:  # nobody waits for it any more
-            return
-        self._told = True
-        self.setResponseCode(reply.status)
-        headers = {**_HEADERS, "Content-Type": reply.kind, "Content-Length": str(len(reply.body)), **reply.headers}
-        request: Any = self
-        for name, value in headers.items():
-            request.setHeader(name, value)
-        request.write(reply.body)
-        request.finish()
+    def _respond(self, response: HttpResponse) -> None:
+        """Send the response, unless the client has disconnected or already got one."""
+        if not self.finished and self.channel is not None:
+            self.setResponseCode(int(response.status))
+            for name, value in {**_HEADERS, **response.headers}.items():
+                self.setHeader(name, value)
+            self.send(response.body, response.kind)
 
 
 class _Channel(HttpChannel):
     factory: Any
     requestFactory = _Request  # noqa: N815 - Twisted's name
+    timeOut: Any = IDLE_S  # noqa: N815 - Twisted's name
+    timeoutConnection = HttpChannel.cut  # noqa: N815 - Twisted's version logs each timeout
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
-        self.factory.came(self)
-        super().connectionMade()  # type: ignore[no-untyped-call]  # of Twisted
+        self.factory.add(self)
+        super().connectionMade()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
-        self.factory.went(self)
-        super().connectionLost(reason)  # type: ignore[no-untyped-call]  # of Twisted
+        self.factory.channels.pop(self, None)
+        super().connectionLost(reason)
 
-    def timeoutConnection(self) -> None:  # noqa: N802 - Twisted's name
-        """Nothing has come for `IDLE_S`. Twisted would write a line about it."""
-        self.transport.abortConnection()
+    def callLater(self, period: float, func: Callable[[], None]) -> Any:  # noqa: N802 - Twisted's name
+        return self.factory.reactor.callLater(period, func)
 
 
-class Server(http.HTTPFactory):
-    """The factory of one port."""
+@attrs.define(eq=False, repr=False, slots=False)
+class Server(ServerFactory[Any]):
+    """The protocol factory for one port or socket."""
 
-    protocol: Any = _Channel
+    routes: Routes
+    counters: Counters
+    reactor: Any
+    hosts: Collection[str] = ANY_HOST  # patterns of the public host names that requests may use
+    channels: dict[_Channel, None] = attrs.field(factory=dict, init=False)  # oldest first
+    protocol = _Channel
     noisy = False
 
-    def __init__(self, routes: Routes, counters: Counters, reactor: Any, hosts: Collection[str] = ANY_HOST) -> None:
-        """`hosts`: patterns of the public host names that requests may use."""
-        super().__init__(timeout=IDLE_S, reactor=reactor)
-        self.hosts: Final = hosts
-        self.routes: Final = routes
-        self.counters: Final = counters
-        self._channels: Final[dict[_Channel, None]] = {}  # oldest first
-
     def logPrefix(self) -> str:  # noqa: N802 - Twisted's name
-        """What Twisted's lines about the port begin with."""
-        return "the port for monitoring is"
-
-    def startFactory(self) -> None:  # noqa: N802 - Twisted's name
-        """Twisted would open a log of all requests, and look at the clock every second for it."""
-
-    def stopFactory(self) -> None:  # noqa: N802 - Twisted's name
-        """There is no such log to close."""
+        """Return the start of Twisted's log line "... starting on PORT"."""
+        return "the monitoring port is"
 
     def log(self, request: Any) -> None:
-        """Nor to write."""
+        """Write no access log. Twisted calls this after each request."""
 
-    def buildProtocol(self, addr: IAddress | None) -> Any:  # noqa: N802 - Twisted's name
-        """A new connection; one too many displaces the oldest."""
-        if len(self._channels) >= CONNECTIONS_MAX:
+    def add(self, channel: _Channel) -> None:
+        """Track a new connection. At the limit, abort the oldest one."""
+        if len(self.channels) >= CONNECTIONS_MAX:
             self.counters.add("monitoring_connections_displaced")
-            oldest = next(iter(self._channels))
-            self.went(oldest)  # it ends in a later turn, and others may come before
-            oldest.transport.abortConnection()
-        return super().buildProtocol(addr)
-
-    def came(self, channel: _Channel) -> None:
-        """A connection is there."""
-        self._channels[channel] = None
-
-    def went(self, channel: _Channel) -> None:
-        """And gone."""
-        self._channels.pop(channel, None)
+            oldest = next(iter(self.channels))
+            del self.channels[oldest]  # it closes later, and more connections may arrive first
+            oldest.cut()
+        self.channels[channel] = None
 
     def cut(self) -> None:
-        """Drop every connection."""
-        for channel in tuple(self._channels):
-            channel.transport.abortConnection()
+        """Abort all connections."""
+        for channel in tuple(self.channels):
+            channel.cut()

@@ -1,37 +1,51 @@
-"""Twisted's HTTP connection, without a fault that a request can bring about."""
+"""The base of both HTTP servers: the monitoring port, and the web server of a listener.
+
+It makes twisted.web reject ambiguous requests, keep bodies in memory, and refuse a request before its body arrives.
+"""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from contextlib import suppress
-from typing import Any, Final
+from http import HTTPStatus
+from io import BytesIO
+from typing import Any, ClassVar, Final
 
 from twisted.web import http
 
-# A request line that names the server, too; no header has a blank in its name.
+from wampha.transport.http_responses import answer
+
+# A request line with an absolute URL. It cannot match a header, because header names contain no spaces.
 _ABSOLUTE: Final = re.compile(rb"([A-Za-z]+ )https?://[^/? ]*/?", re.IGNORECASE)
 
 
 def origin_form(line: bytes) -> bytes:
-    """A line of a head, with the path alone where the client has written a whole address (RFC 9112, section 3.2.2)."""
+    """Reduce an absolute URL in a request line to its path (RFC 9112, section 3.2.2). Leave other lines unchanged."""
     return _ABSOLUTE.sub(rb"\1/", line, count=1) if _ABSOLUTE.match(line) else line
 
 
 class HttpChannel(http.HTTPChannel):
-    """What both the monitoring port and the paths of a listener build upon."""
+    """An HTTP connection. Its factory must have `counters`."""
 
     transport: Any
     _version: bytes
-    _deaf = False  # True once further input is dropped
+    _ignores_input = False
+
+    def ignore_input(self) -> None:
+        """Drop all further input, and close the connection after the current response."""
+        self._ignores_input, self.persistent = True, False
+
+    def cut(self) -> None:
+        """Abort the connection."""
+        self.transport.abortConnection()
 
     def lineReceived(self, line: bytes) -> None:  # noqa: N802 - Twisted's name
-        """A line of a head has come."""
-        if not self._deaf:
-            super().lineReceived(origin_form(line))  # type: ignore[no-untyped-call]  # of Twisted
+        if not self._ignores_input:
+            super().lineReceived(origin_form(line))
 
     def rawDataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Read a part of a body, or the input that follows a request."""
-        if not self._deaf:
+        if not self._ignores_input:
             super().rawDataReceived(data)
 
     def headerReceived(self, line: bytes) -> bool:  # noqa: N802 - Twisted's name
@@ -42,11 +56,59 @@ class HttpChannel(http.HTTPChannel):
         name, _, value = line.lower().partition(b":")
         if name != b"transfer-encoding" or (value.strip(b" \t"), self._version) == (b"chunked", b"HTTP/1.1"):
             with suppress(ValueError):  # a Content-Length of thousands of digits
-                return bool(super().headerReceived(line))  # type: ignore[no-untyped-call]  # of Twisted
+                return bool(super().headerReceived(line))
         self._respondToBadRequestAndDisconnect()
         return False
 
     def _respondToBadRequestAndDisconnect(self) -> None:  # noqa: N802 - Twisted's name
-        """Answer 400 and drop further input. Twisted would go on with the request while TLS still delivers it."""
-        self._deaf = True
-        super()._respondToBadRequestAndDisconnect()  # type: ignore[no-untyped-call]  # of Twisted
+        """Answer 400 and drop further input. Twisted would keep parsing the data that TLS still delivers."""
+        self._ignores_input = True
+        super()._respondToBadRequestAndDisconnect()
+
+
+class BaseRequest(http.Request):
+    """An HTTP request that keeps its body in memory. Subclasses limit the size of the body."""
+
+    REFUSED_COUNTER: ClassVar[str]
+    channel: Any
+    content: Any
+    refused = False
+    _body_bytes = 0  # received so far
+
+    def gotLength(self, length: int | None) -> None:  # noqa: N802 - Twisted's name
+        """Prepare for the body once the headers have arrived. Twisted would write a large body to a file."""
+        self.content = BytesIO()
+
+    def requestReceived(self, command: bytes, path: bytes, version: bytes) -> None:  # noqa: N802 - Twisted's name
+        if not self.refused:
+            super().requestReceived(command, path, version)
+
+    def refuse(self, status: HTTPStatus, message: str) -> None:
+        """Answer before the request is complete, and close the connection."""
+        if not self.refused:
+            self.refused, self.code = True, int(status)
+            channel = self.channel
+            channel.factory.counters.add(self.REFUSED_COUNTER)
+            channel.transport.write(answer(status, message, self.default_headers()))
+            channel.factory.log(self)
+            channel.ignore_input()
+            channel.loseConnection()
+
+    def default_headers(self) -> Iterable[tuple[str, str]]:
+        """Return the headers that every response gets, unless it has its own value for them."""
+        return ()
+
+    def write(self, data: bytes) -> None:
+        if not self.startedWriting and self.channel is not None:
+            for name, value in self.default_headers():
+                if not self.responseHeaders.hasHeader(name):
+                    self.setHeader(name, value)
+        super().write(data)
+
+    def send(self, body: bytes, content_type: str | bytes | None = None) -> None:
+        """Send the whole body, and finish the response."""
+        if content_type is not None:
+            self.setHeader(b"Content-Type", content_type)
+        self.setHeader(b"Content-Length", b"%d" % len(body))
+        self.write(body)
+        self.finish()

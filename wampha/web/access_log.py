@@ -1,4 +1,4 @@
-"""The log of a listener's HTTP requests: a line for each one that was answered."""
+"""The access log: one line for each answered HTTP request."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ from wampha.observe.logs import SHOWN_MAX
 _log: Final = Logger(namespace="wampha.web")
 
 
-def tell(request: Any, now: float) -> None:
-    """Say who wanted what and got what: without what may let others in, as queries and the ids of sessions do."""
+def log_request(request: Any, now: float) -> None:
+    """Log a request and its status. Omit the query and long-poll session ids, because they can contain secrets."""
     command, uri, _ = request.channel.request_line
     path = uri.partition(b"?")[0]
-    if hasattr(getattr(request.found, "answers", None), "has_session"):
-        path = b"/".join((b"", *request.found.steps, b"..."))
+    if hasattr(getattr(request.route, "resource", None), "has_session"):
+        path = b"/".join((b"", *request.route.segments, b"..."))
     agent = request.getHeader(b"user-agent") or b""
     _log.info(
         "{peer} {method} {path} {status} {size} bytes in {seconds} s {agent}",
         peer=getattr(request.getClientAddress(), "host", "unix"),
-        method=_shown(command),
-        path=_shown(path),
+        method=_printable(command),
+        path=_printable(path),
         status=request.code,
         size=request.sentLength,
-        seconds=round(now - request.began, 3),
-        agent=repr(_shown(agent)),
+        seconds=round(now - request.started_at, 3),
+        agent=repr(_printable(agent)),
     )
 
 
-def _shown(text: bytes) -> str:
-    """Text of a client's, on one line."""
-    shown = text.decode("latin-1")
-    return (shown if shown.isprintable() else repr(shown)[1:-1])[:SHOWN_MAX]
+def _printable(text: bytes) -> str:
+    """Escape and shorten a client's text, so that it fits on one log line."""
+    decoded = text.decode("latin-1")
+    return (decoded if decoded.isprintable() else repr(decoded)[1:-1])[:SHOWN_MAX]

@@ -204,7 +204,7 @@ class Archive(Pages):
         if request.channel is None:  # the client has gone meanwhile
             return
         if files is None:
-            request.tell(HTTPStatus.SERVICE_UNAVAILABLE, "The files of this path cannot be read at the moment.")
+            request.send_text(HTTPStatus.SERVICE_UNAVAILABLE, "The files of this path cannot be read at the moment.")
         else:
             self.answer(request, files)
 

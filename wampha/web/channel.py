@@ -1,4 +1,4 @@
-"""One HTTP connection of a listener, from its first request to its end."""
+"""An HTTP connection to a listener with paths: its deadlines, and the switch to WebSocket."""
 
 from __future__ import annotations
 
@@ -16,32 +16,32 @@ from wampha.transport.listener import hand_over
 from wampha.transport.listener_context import Service
 from wampha.transport.websocket_factory import WebSocketFactory
 
-IDLE_S: Final = 75.0  # without a request; browsers use connections again that long
-SILENT_S: Final = 60.0  # without a further part of a body, or while the client does not read its answer
+IDLE_S: Final = 75.0  # between requests; browsers reuse a connection for this long
+STALLED_S: Final = 60.0  # while a body makes no progress, or the client does not read the response
 
 
 class Stage(enum.Enum):
-    """Of a connection; a request begins in IDLE and ends there."""
+    """The progress of the current request. A connection is IDLE between requests."""
 
     IDLE = 0
-    HEAD = 1  # a request has begun
-    BODY = 2  # its head has come
-    ANSWER = 3  # it has come whole; the resource has its own deadlines
+    HEAD = 1  # receiving the request line and headers
+    BODY = 2  # receiving the body
+    ANSWER = 3  # the request is complete; the resource keeps its own deadlines
 
 
 class Channel(HttpChannel):
-    """Twisted's, counted with the listener's other connections, ended with them, and with deadlines."""
+    """An HTTP connection with deadlines. The listener counts and closes it like its WAMP connections."""
 
     timeOut = None  # noqa: N815 - Twisted's name; `tick` keeps all deadlines
-    refusal: str | None = None  # what it is to be answered, since it is one too many
+    refusal: str | None = None  # the 503 message, if the connection exceeds a connection limit
     opening = False
     spoke = 0
-    request_line: Sequence[bytes] = ()  # method, address and version of the present request
-    answered = 0  # requests
-    was_reset = False  # whether it has ended without an orderly end
+    request_line: Sequence[bytes] = ()  # method, target and version of the current request
+    requests_answered = 0
+    was_reset = False  # True if the connection was lost without a clean close
     _dataBuffer: list[bytes]  # noqa: N815 - Twisted's name; input that waits for the current answer
-    _successor: Any = None  # the WebSocket connection that has the transport now
-    _last = False  # whether the connection closes behind the present request
+    _upgraded: Any = None  # the protocol that took over the transport
+    _closing = False  # True if the connection closes after the current request
 
     def __init__(self, site: Any, service: Service) -> None:
         super().__init__()
@@ -49,46 +49,38 @@ class Channel(HttpChannel):
         self.requestFactory = site.requestFactory
         self._service = service
         self._stage = Stage.IDLE
-        self._since = service.reactor.seconds()  # when the stage began, or something moved in it
-        self._unread = False  # whether the client does not read its answer
-        self._curious: list[Callable[[], None]] = []  # who waits for it to do so
+        self._since = service.reactor.seconds()  # when the stage began or last made progress
+        self._write_paused = False  # True while the transport's write buffer is full
+        self._drain_callbacks: list[Callable[[], None]] = []
 
-    # ---- beginning and end
+    def __repr__(self) -> str:
+        return f"<Channel {self._stage.name} requests_answered={self.requests_answered}>"
+
+    # ---- opening and closing
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
-        """Take over the transport that the listener has accepted."""
         self._service.deadlines.add(self)
         super().connectionMade()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
-        """The transport is gone."""
         self._service.deadlines.discard(self)
         self.was_reset = isinstance(reason.value, ConnectionLost) and not isinstance(reason.value, ConnectionAborted)
         super().connectionLost(reason)
         self._service.gone(self)
-        self._tell_read()
+        self._notify_drained()
 
     def finish(self) -> None:
-        """Close behind the answer that is under way, if there is one; a client that does not read it has to hurry."""
-        self._last, self.persistent = True, False
-        if self._stage is Stage.IDLE or self._unread:
+        """Close after the current response, if any. The client has `goodbye_timeout_s` to read buffered data."""
+        self._closing, self.persistent = True, False
+        if self._stage is Stage.IDLE or self._write_paused:
             self._since = self._service.reactor.seconds()
         if self._stage is Stage.IDLE:
             self.loseConnection()
 
-    def cut(self) -> None:
-        """Drop the connection."""
-        self.transport.abortConnection()
-
     # ---- requests
 
-    def stop_listening(self) -> None:
-        """Whatever comes from here on is of no interest: the connection closes behind the present answer."""
-        self._deaf, self.persistent = True, False
-
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """A part of a request, or several."""
-        if self._deaf:
+        if self._ignores_input:
             return
         if self._stage is Stage.IDLE:
             self._enter(Stage.HEAD)
@@ -97,64 +89,61 @@ class Channel(HttpChannel):
         super().dataReceived(data)
 
     def allHeadersReceived(self) -> None:  # noqa: N802 - Twisted's name
-        """The head of a request has come."""
         self._enter(Stage.BODY)
         super().allHeadersReceived()
 
     def allContentReceived(self) -> None:  # noqa: N802 - Twisted's name
-        """All of a request has come."""
         self._enter(Stage.ANSWER)
         super().allContentReceived()
 
     def checkPersistence(self, request: Any, version: bytes) -> bool:  # noqa: N802 - Twisted's name
         """Return True if another request may follow this one.
 
-        None follows a WebSocket handshake: a proxy in front may already pass on the client's bytes unchecked.
+        No request follows a WebSocket handshake: a proxy in front may already forward the client's bytes unchecked.
         """
-        if self._last or self.refusal is not None or request.asks_for_websocket:
+        if self._closing or self.refusal is not None or request.asks_for_websocket:
             request.responseHeaders.setRawHeaders(b"Connection", [b"close"])
             return False
         persistent: bool = super().checkPersistence(request, version)
         return persistent
 
     def requestDone(self, request: Any) -> None:  # noqa: N802 - Twisted's name
-        """A request is answered; the next one may have come already."""
-        self.answered += 1
+        """Reset the stage before Twisted starts on a pipelined request."""
+        self.requests_answered += 1
         self._enter(Stage.IDLE)
         super().requestDone(request)
 
     def rawDataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """A part of a body, or what follows a request."""
-        if self._successor is not None:
-            self._successor.dataReceived(data)
+        if self._upgraded is not None:
+            self._upgraded.dataReceived(data)
         else:
             super().rawDataReceived(data)
 
     def lineReceived(self, line: bytes) -> None:  # noqa: N802 - Twisted's name
-        """A line of a head; the first one of a request makes it."""
-        there, line = len(self.requests), origin_form(line)
+        """Parse a header or request line, and remember the request line."""
+        count_before, line = len(self.requests), origin_form(line)
         super().lineReceived(line)
-        if len(self.requests) > there:
+        if len(self.requests) > count_before:
             self.request_line = line.split(b" ")
 
     def upgrade(self, request: Any, factory: WebSocketFactory) -> None:
-        """Let a WebSocket connection answer this request, and have the transport from here on."""
+        """Pass this request and the transport to a new WebSocket connection."""
         lines = [b" ".join((request.method, request.uri, request.clientproto))]
         lines += [
             name + b": " + value for name, values in request.requestHeaders.getAllRawHeaders() for value in values
         ]
         head = b"\r\n".join([*lines, b"", b""])
-        self.follow(hand_over(self.leave(), factory, head, age=0, refusal=self.refusal))
+        self.forward_input_to(hand_over(self.detach(), factory, head, age=0, refusal=self.refusal))
 
-    def follow(self, successor: Any) -> None:
-        """Give the transport's new protocol all that the client has sent after the handshake."""
-        self._successor = successor
+    def forward_input_to(self, protocol: Any) -> None:
+        """Give the transport's new protocol everything that the client sent after the handshake."""
+        self._upgraded = protocol
         early, self._dataBuffer = b"".join(self._dataBuffer), []
         if early:
-            successor.dataReceived(early)
+            protocol.dataReceived(early)
 
-    def leave(self) -> Any:
-        """Give the transport away: nothing here writes to it any more."""
+    def detach(self) -> Any:
+        """Stop using the transport, and return it."""
         self._service.deadlines.discard(self)
         self.transport.unregisterProducer()
         self.transport.resumeProducing()
@@ -168,41 +157,39 @@ class Channel(HttpChannel):
         self._since = self._service.reactor.seconds()
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """The client does not read as fast as it is written to."""
-        self._unread = True
+        self._write_paused = True
         self._since = self._service.reactor.seconds()
         super().pauseProducing()
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """It has read."""
-        self._unread = False
+        self._write_paused = False
         self._since = self._service.reactor.seconds()
         super().resumeProducing()
-        self._tell_read()
+        self._notify_drained()
 
-    def when_read(self, told: Callable[[], None]) -> None:
-        """Call `told` as soon as not much waits for the client: now, when it has read, or when it is gone."""
-        self._curious.append(told)
-        if not self._unread:
-            self._tell_read()
+    def when_drained(self, callback: Callable[[], None]) -> None:
+        """Call `callback` as soon as the write buffer has room or the connection is lost. That may be at once."""
+        self._drain_callbacks.append(callback)
+        if not self._write_paused:
+            self._notify_drained()
 
-    def _tell_read(self) -> None:
-        curious, self._curious = self._curious, []
-        for told in curious:
-            told()
+    def _notify_drained(self) -> None:
+        callbacks, self._drain_callbacks = self._drain_callbacks, []
+        for callback in callbacks:
+            callback()
 
     def tick(self, frozen: bool) -> None:
-        """Drop the connection when the client lets it wait for too long."""
+        """Abort the connection if the client has missed the deadline of the current stage."""
         limit_s = {
             Stage.IDLE: IDLE_S,
             Stage.HEAD: self._service.limits.opening_timeout_s,
-            Stage.BODY: SILENT_S,
-            Stage.ANSWER: SILENT_S if self._unread else None,
+            Stage.BODY: STALLED_S,
+            Stage.ANSWER: STALLED_S if self._write_paused else None,
         }[self._stage]
-        if self._last and (self._stage is Stage.IDLE or self._unread):
+        if self._closing and (self._stage is Stage.IDLE or self._write_paused):
             limit_s = self._service.limits.goodbye_timeout_s
         if limit_s is not None and self._service.reactor.seconds() - self._since > limit_s:
             if self._stage is not Stage.IDLE:
                 self._service.counters.add("web_requests_timed_out")
-            self._since = math.inf  # it was told
+            self._since = math.inf  # abort only once
             self.cut()

@@ -17,7 +17,7 @@ class Document(Resource):
     """One that is the same for everybody."""
 
     isLeaf = True  # noqa: N815 - Twisted's name
-    for_everybody = True
+    needs_no_client_address = True
 
     def __init__(self, content: bytes, kind: str, *, cross_origin: bool) -> None:
         super().__init__()
@@ -44,7 +44,7 @@ class Redirect(Resource):
     """Sends everybody to the same address."""
 
     isLeaf = True  # noqa: N815 - Twisted's name
-    for_everybody = True
+    needs_no_client_address = True
 
     def __init__(self, url: str, status: HTTPStatus) -> None:
         super().__init__()

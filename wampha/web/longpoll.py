@@ -97,7 +97,7 @@ class LongPoll(Resource):
             else:
                 self._take(request)
         except Refused as refused:
-            request.tell(refused.status, str(refused))
+            request.send_text(refused.status, str(refused))
         return NOT_DONE_YET
 
     def _admit(self, request: Any) -> None:
@@ -252,7 +252,7 @@ class _Sending:
         if problem is None:
             _tell_nothing(self._request)
         else:
-            self._request.tell(HTTPStatus.NOT_FOUND if problem in _ENDS else HTTPStatus.BAD_REQUEST, problem)
+            self._request.send_text(HTTPStatus.NOT_FOUND if problem in _ENDS else HTTPStatus.BAD_REQUEST, problem)
 
 
 class _Fetch:
@@ -284,20 +284,20 @@ class _Fetch:
             else:
                 self._reactor.callLater(_FIRST_LOOK_S, self._look, channel, channel.request_line, 0, _LOOKS)
             _tell(self._request, _CONTENT_TYPES[kind], body)
-            channel.when_read(lambda: done(True))
+            channel.when_drained(lambda: done(True))
         else:
             _tell_nothing(self._request)
             done(True)
 
     def end(self, sentence: str) -> None:
         """The client takes this for the loss of its connection."""
-        self._request.tell(HTTPStatus.NOT_FOUND, sentence)
+        self._request.send_text(HTTPStatus.NOT_FOUND, sentence)
 
     def _look(self, channel: Any, line: object, segments: int, looks: int) -> None:
         """`segments` had come from the client's system by the last look, and `looks` more may find no others."""
         if channel.request_line is not line or channel.transport is None:
             return  # the client has gone on
-        if channel.was_reset and channel.answered > 1:
+        if channel.was_reset and channel.requests_answered > 1:
             self._unreached()
             return
         heard = heard_from(channel.transport)

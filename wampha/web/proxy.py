@@ -51,7 +51,7 @@ class ReverseProxy(Resource):
 
     isLeaf = True  # noqa: N815 - Twisted's name
     streams_bodies = True
-    takes_websocket = True
+    accepts_websocket = True
     reuses_connections = True
     _log = Logger(namespace="wampha.web")
 
@@ -73,7 +73,7 @@ class ReverseProxy(Resource):
         """Pass any method on."""
         if self._requests >= self._requests_max or not self.context.descriptors.take():
             self.context.counters.add("web_requests_refused")
-            return request.tell(HTTPStatus.SERVICE_UNAVAILABLE, "Too many requests at the moment; try again.")
+            return request.send_text(HTTPStatus.SERVICE_UNAVAILABLE, "Too many requests at the moment; try again.")
         self._requests += 1
         request.notifyFinish().addBoth(self.release)
         Exchange(self, request).start()
@@ -161,7 +161,7 @@ class Exchange(Protocol):
         proxy, request = self._proxy, self._request
         if self._over:
             server.transport.abortConnection()
-        elif (refusal := request.settle()) is not None:
+        elif (refusal := request.assign_connection()) is not None:
             server.transport.abortConnection()
             proxy.context.counters.add("web_requests_refused")
             self._refuse(HTTPStatus.SERVICE_UNAVAILABLE, refusal)
@@ -206,7 +206,7 @@ class Exchange(Protocol):
 
     def _refuse(self, status: HTTPStatus, sentence: str) -> None:
         self._end()
-        self._request.tell(status, sentence)
+        self._request.send_text(status, sentence)
 
     def _end(self) -> None:
         self._over = True

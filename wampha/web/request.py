@@ -1,16 +1,15 @@
-"""One request to the web server of a listener."""
+"""A request to a listener's web server: finds its resource, limits its body, and sends simple responses."""
 
 from __future__ import annotations
 
 from http import HTTPStatus
-from io import BytesIO
 from typing import TYPE_CHECKING, Any, Final
 
 from twisted.web import server
 from twisted.web.error import UnsupportedMethod
 
 from wampha.limits import KIB, MIB
-from wampha.transport.http_responses import answer
+from wampha.transport.http_channel import BaseRequest
 from wampha.transport.told_client import ForwardingError, ToldClient
 from wampha.transport.websocket_factory import WebSocketFactory
 from wampha.web.bodies import IncomingBody
@@ -19,79 +18,77 @@ from wampha.web.refusal import Refused
 if TYPE_CHECKING:
     from wampha.transport.trusted_proxies import TrustedProxies
 
-_KEPT_BYTES: Final = 64 * MIB  # of all bodies that have not come whole, or are not answered, of one listener
-
-_STEPS_MAX: Final = 200  # of a path; each costs time, and the head of a request has room for thousands
-# Of a body that nobody reads, since a resource says with `body_bytes_max` how much it wants to have.
+_BUFFERED_BYTES: Final = 64 * MIB  # total for the bodies of one listener's unanswered requests
+_STEPS_MAX: Final = 200  # path segments; each costs time, and a request line can hold thousands
+# The body limit for a resource that has no `body_bytes_max`, and therefore reads no body.
 _UNREAD_BYTES_MAX: Final = 64 * KIB
-# A client that is still sending when it is answered may not see the answer. So what is too long is read to its end and
-# dropped; but what goes on for this many times the bound does not end by chance.
+# A client that is still sending may miss the response. So an oversized body is read to its end and dropped, up to this
+# multiple of the limit. Beyond that, the connection is closed.
 _DROPPED_TIMES_MAX: Final = 8
 
 
-class Request(server.Request):
-    """Twisted's, with bounded bodies, and answers of a line of text where there is nothing else to say."""
+class Request(BaseRequest, server.Request):
+    """A request whose body limit comes from the resource of its path."""
 
+    REFUSED_COUNTER = "web_requests_refused"
     site: Any
     channel: Any
     content: Any
     defaultContentType = b"text/plain; charset=utf-8"  # noqa: N815 - Twisted's name
-    began = 0.0  # when its head had come
-    found: Any = None  # who answers it, as `Routes.find` says
-    told_client: ToldClient | None = None  # whose request it is, if a trusted proxy has told
-    refused = False  # its connection closes, and nothing more of it is read
+    started_at = 0.0  # when the headers were complete
+    route: Any = None  # the result of `Routes.find`
+    told_client: ToldClient | None = None  # the client, if a trusted proxy reported it
     _bytes_max = _UNREAD_BYTES_MAX
-    _bytes = 0  # of the body, so far
-    _kept: int | None = None  # bytes of it that are in memory; None if nobody wants them
-    _begun = False  # whether it was processed before its body had come
+    _buffered: int | None = None  # body bytes in memory; None if the resource reads no body
+    _streaming = False  # True once processing of a streamed body has started
 
     # ---- the body
 
     def gotLength(self, length: int | None) -> None:  # noqa: N802 - Twisted's name
-        """The head has come. Twisted would write a large body into a file."""
+        """Find the resource once the headers have arrived. Refuse the request, or prepare for its body."""
         channel = self.channel
-        channel.site.service.counters.add("web_requests")
-        self.began = channel.site.service.reactor.seconds()
+        channel.site.counters.add("web_requests")
+        self.started_at = channel.site.service.reactor.seconds()
         command, uri, version = channel.request_line
-        self.content = BytesIO()
+        super().gotLength(length)
         path = uri.partition(b"?")[0]
         if path.count(b"/") > _STEPS_MAX:
-            self.refuse(HTTPStatus.REQUEST_URI_TOO_LONG, f"A path may have {_STEPS_MAX} steps at most.")
+            self.refuse(HTTPStatus.REQUEST_URI_TOO_LONG, f"The path must not have more than {_STEPS_MAX} segments.")
             return
         try:
-            self.found = channel.site.routes.find(path)
+            self.route = channel.site.routes.find(path)
         except Refused as refusal:
             self.refuse(refusal.status, str(refusal))
             return
-        if channel.site.service.proxies is not None and not self._learn_client(channel.site.service.proxies):
+        if channel.site.service.proxies is not None and not self._identify_client(channel.site.service.proxies):
             return
-        resource = None if self.found is None else self.found.answers
-        wanted = getattr(resource, "body_bytes_max", None)
+        resource = None if self.route is None else self.route.resource
+        bytes_max = getattr(resource, "body_bytes_max", None)
         streams = length != 0 and getattr(resource, "streams_bodies", False)
-        if wanted is not None:
-            self._bytes_max, self._kept = wanted, 0
+        if bytes_max is not None:
+            self._bytes_max, self._buffered = bytes_max, 0
         if channel.refusal is not None and not self._belongs_to_session(resource):
             self.refuse(HTTPStatus.SERVICE_UNAVAILABLE, channel.refusal)
         elif length is not None and length > self._bytes_max * (1 if streams else _DROPPED_TIMES_MAX):
             self.refuse(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, self._too_long)
         elif streams:
             self.content = IncomingBody(length, channel.transport)
-            channel.site.service.reactor.callLater(0, self._begin, command, uri, version)
+            channel.site.service.reactor.callLater(0, self._start_streaming, command, uri, version)
 
     def _belongs_to_session(self, resource: Any) -> bool:
-        """Whether it goes on with a session that is open, and has a place: then its connection is not one too many."""
+        """Return True if the request is for an open long-poll session, which the connection limit already counts."""
         has_session = getattr(resource, "has_session", None)
-        return has_session is not None and bool(has_session(self.found.rest))
+        return has_session is not None and bool(has_session(self.route.rest))
 
-    def _learn_client(self, proxies: TrustedProxies) -> bool:
-        """Ask the proxy's headers whose request it is: several people's may come by one connection.
+    def _identify_client(self, proxies: TrustedProxies) -> bool:
+        """Read the client from a proxy's headers. Refuse the request and return False if that fails.
 
-        Returns whether that is known; if not, it was refused.
+        This runs for each request, because a proxy sends the requests of several clients over one connection.
         """
-        lines = self.requestHeaders.getAllRawHeaders()
-        headers = {name.decode("latin-1").lower(): b", ".join(values).decode("latin-1") for name, values in lines}
         try:
-            self.told_client = proxies.client_of(self.channel.transport, headers, needed=self._is_personal)
+            self.told_client = proxies.client_of(
+                self.channel.transport, self.joined_headers(), needed=self._needs_client_address
+            )
         except ForwardingError as problem:
             self.refuse(HTTPStatus.BAD_REQUEST, str(problem))
             return False
@@ -100,119 +97,110 @@ class Request(server.Request):
         return True
 
     @property
-    def _is_personal(self) -> bool:
-        """Whether it matters who asks."""
-        resource = None if self.found is None else self.found.answers
+    def _needs_client_address(self) -> bool:
+        resource = None if self.route is None else self.route.resource
         if isinstance(resource, WebSocketFactory):
             return self.asks_for_websocket
-        return resource is not None and not getattr(resource, "for_everybody", False)
+        return resource is not None and not getattr(resource, "needs_no_client_address", False)
 
     def isSecure(self) -> bool:  # noqa: N802 - Twisted's name
-        """Whether the client speaks TLS, with us or with its proxy."""
-        told = self.told_client
-        return bool(super().isSecure()) if told is None or told.encrypted is None else told.encrypted
+        """Return True if the client uses TLS, to this node or to its proxy."""
+        client = self.told_client
+        return bool(super().isSecure()) if client is None or client.encrypted is None else client.encrypted
 
     def getHeader(self, key: Any) -> Any:  # noqa: N802 - Twisted's name
-        """The last header of this name, as text if the name is; Twisted's fails where that is not UTF-8."""
+        """Return a header's last value, as `str` if `key` is one. Unlike Twisted's version, tolerate invalid UTF-8."""
         if isinstance(key, bytes):
             return super().getHeader(key)
         value = super().getHeader(key.encode())
         return None if value is None else value.decode(errors="replace")
 
-    def settle(self) -> str | None:
-        """Let the connection be this client's alone from here on; returns the sentence for it if it has too many."""
+    def joined_headers(self) -> dict[str, str]:
+        """Return the headers by lowercase name, with repeated values joined by commas."""
+        lines = self.requestHeaders.getAllRawHeaders()
+        return {name.decode("latin-1").lower(): b", ".join(values).decode("latin-1") for name, values in lines}
+
+    def assign_connection(self) -> str | None:
+        """Count a proxy's connection as this client's. Return an error message if the client has too many."""
         proxies = self.channel.site.service.proxies
         return None if proxies is None else proxies.settle(self.channel.transport, self.told_client)
 
     def handleContentChunk(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """A part of the body."""
-        self._bytes += len(data)
+        self._body_bytes += len(data)
         streams = isinstance(self.content, IncomingBody)
-        if self._bytes > self._bytes_max * (1 if streams else _DROPPED_TIMES_MAX):
-            if streams and not self._begun:
+        if self._body_bytes > self._bytes_max * (1 if streams else _DROPPED_TIMES_MAX):
+            if streams and not self._streaming:
                 self.refuse(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, self._too_long)
             else:
                 self.channel.cut()
         elif streams:
             self.content.write(data)
-        elif self._kept is not None and self._bytes <= self._bytes_max and not self.refused:
-            self._keep(data, self._kept)
+        elif self._buffered is not None and self._body_bytes <= self._bytes_max and not self.refused:
+            self._buffer(data, self._buffered)
 
-    def _keep(self, data: bytes, kept: int) -> None:
+    def _buffer(self, data: bytes, buffered: int) -> None:
         site = self.channel.site
-        if site.kept_bytes + len(data) > _KEPT_BYTES:
-            self.refuse(HTTPStatus.SERVICE_UNAVAILABLE, "Too many requests have a body at the moment; try again.")
+        if site.buffered_bytes + len(data) > _BUFFERED_BYTES:
+            self.refuse(
+                HTTPStatus.SERVICE_UNAVAILABLE, "The server is buffering too many request bodies. Try again later."
+            )
             return
-        if not kept:
+        if not buffered:
             self.notifyFinish().addBoth(self._forget_body, site)
-        self._kept = kept + len(data)
-        site.kept_bytes += len(data)
+        self._buffered = buffered + len(data)
+        site.buffered_bytes += len(data)
         self.content.write(data)
 
     def _forget_body(self, _: object, site: Any) -> None:
-        site.kept_bytes -= self._kept or 0
-        self._kept = 0
+        site.buffered_bytes -= self._buffered or 0
+        self._buffered = 0
 
     @property
     def _too_long(self) -> str:
-        return f"The body may have {self._bytes_max} bytes at most."
+        return f"The request body must not exceed {self._bytes_max} bytes."
 
-    def refuse(self, status: HTTPStatus, sentence: str) -> None:
-        """Answer before the request has come whole, and close the connection."""
-        if not self.refused:
-            self.refused = True
-            self.channel.site.service.counters.add("web_requests_refused")
-            self.code = int(status)
-            self.channel.transport.write(answer(status, sentence, self._listener_headers()))
-            self.channel.site.log(self)
-            self.channel.stop_listening()
-            self.channel.loseConnection()
-
-    # ---- the answer
+    # ---- the response
 
     def requestReceived(self, command: bytes, path: bytes, version: bytes) -> None:  # noqa: N802 - Twisted's name
-        """All of the request has come."""
-        if self.refused:
-            return
-        if isinstance(self.content, IncomingBody):
-            self._begin(command, path, version)
+        if isinstance(self.content, IncomingBody) and not self.refused:
+            self._start_streaming(command, path, version)
             self.content.end()
         else:
             super().requestReceived(command, path, version)
 
-    def _begin(self, command: bytes, path: bytes, version: bytes) -> None:
-        """Ask for the answer while the body comes; once."""
-        if self._begun or self.refused or self._disconnected:
+    def _start_streaming(self, command: bytes, path: bytes, version: bytes) -> None:
+        """Start processing the request while its body is still arriving. Later calls do nothing."""
+        if self._streaming or self.refused or self._disconnected:
             return
-        self._begun = True
+        self._streaming = True
         self.method, self.uri, self.clientproto = command, path, version
         self.path = path.partition(b"?")[0]
         self.args = {}
         self.process()
 
     def render(self, resrc: Any) -> None:
-        """Let the resource answer; what it raises is logged and answered by 500."""
+        """Let the resource respond. Twisted logs any exception and answers 500."""
         self.setHeader(b"Server", b"wampha")
         self.setHeader(b"X-Content-Type-Options", b"nosniff")
-        if self._bytes > self._bytes_max:
-            self.channel.site.service.counters.add("web_requests_refused")
-            self.tell(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, self._too_long)
+        if self._body_bytes > self._bytes_max:
+            self.channel.site.counters.add("web_requests_refused")
+            self.send_text(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, self._too_long)
         elif isinstance(resrc, WebSocketFactory):
             self.channel.upgrade(self, resrc)
-        elif self.asks_for_websocket and not getattr(resrc, "takes_websocket", False):
+        elif self.asks_for_websocket and not getattr(resrc, "accepts_websocket", False):
             self._refuse_websocket()
         elif resrc is None:
-            self.tell(HTTPStatus.NOT_FOUND, "Nothing is at this path.")
+            self.send_text(HTTPStatus.NOT_FOUND, "This path does not exist.")
         else:
             self._render(resrc)
 
     def _refuse_websocket(self) -> None:
-        """There is none here. The client's library hardly shows the answer, so the log has it, too."""
-        others = ", ".join(self.site.websocket_paths) or "nowhere on this port"
-        sentence = f"There is no WebSocket at this path, but at: {others}."
+        """Answer 404 to a handshake at the wrong path. Also audit it, because client libraries rarely show the body."""
+        others = ", ".join(self.site.websocket_paths) or "none"
+        message = f"This path does not accept WebSocket. WebSocket paths on this port: {others}."
         peer, path = getattr(self.getClientAddress(), "host", "unix"), self.path.decode("latin-1")
-        self.site.service.audit("handshake_refused", {"peer": peer, "path": path, "cause": sentence})
-        self.tell(HTTPStatus.NOT_FOUND, sentence)
+        self.site.service.audit("handshake_refused", {"peer": peer, "path": path, "cause": message})
+        self.send_text(HTTPStatus.NOT_FOUND, message)
 
     def _render(self, resource: Any) -> None:
         try:
@@ -221,50 +209,35 @@ class Request(server.Request):
             methods: Any = problem.allowedMethods
             allowed = sorted(each.decode() for each in methods)
             self.setHeader(b"Allow", ", ".join(allowed))
-            self.tell(HTTPStatus.METHOD_NOT_ALLOWED, f"This path takes {' and '.join(allowed)}.")
+            self.send_text(HTTPStatus.METHOD_NOT_ALLOWED, f"This path accepts only {' and '.join(allowed)}.")
             return
         if body is not server.NOT_DONE_YET:
             self.send(body)
 
     @property
     def asks_for_websocket(self) -> bool:
-        """Whether it is an opening handshake of RFC 6455."""
+        """Return True if this is a WebSocket opening handshake (RFC 6455)."""
         return (self.getHeader(b"upgrade") or b"").strip().lower() == b"websocket"
 
-    def tell(self, status: HTTPStatus, sentence: str) -> object:
-        """Answer with one line of text; returns what a resource returns that has answered."""
+    def send_text(self, status: HTTPStatus, message: str) -> object:
+        """Respond with one line of text. Return NOT_DONE_YET, for a resource's `render` to return."""
         self.setResponseCode(int(status))
-        self.setHeader(b"Content-Type", self.defaultContentType)
-        if status >= HTTPStatus.BAD_REQUEST:  # else caches keep a 404 for minutes, though the file has come
+        if status >= HTTPStatus.BAD_REQUEST:  # otherwise caches keep a 404 for minutes after the file appears
             self.setHeader(b"Cache-Control", b"no-store")
-        return self.send(f"{sentence}\n".encode())
-
-    def send(self, body: bytes) -> object:
-        """Answer with all of a body; likewise."""
-        self.setHeader(b"Content-Length", b"%d" % len(body))
-        self.write(body)
-        self.finish()
+        self.send(f"{message}\n".encode(), self.defaultContentType)
         return server.NOT_DONE_YET
 
-    def redirect_to(self, status: HTTPStatus, address: bytes) -> object:
-        """Send the client to another address; likewise."""
-        self.setHeader(b"Location", address)
-        return self.tell(status, "It is at another address.")
+    def redirect_to(self, status: HTTPStatus, url: bytes) -> object:
+        """Respond with a redirect. Return NOT_DONE_YET."""
+        self.setHeader(b"Location", url)
+        return self.send_text(status, "It is at another address.")
 
-    def write(self, data: bytes) -> None:
-        """Write a part of the body. The first call adds the listener's headers that the response does not have."""
-        if not self.startedWriting and self.channel is not None:
-            for name, value in self._listener_headers():
-                if not self.responseHeaders.hasHeader(name):
-                    self.setHeader(name, value)
-        super().write(data)
-
-    def _listener_headers(self) -> list[tuple[str, str]]:
+    def default_headers(self) -> list[tuple[str, str]]:
         max_age = self.channel.site.hsts_max_age
         return [("Strict-Transport-Security", f"max-age={max_age}")] if max_age is not None and self.isSecure() else []
 
     def finish(self) -> None:
-        """All of the answer is written. Whoever still sends a body is not read any further."""
+        """Finish the response. If the client is still sending a body, ignore the rest and close the connection."""
         if isinstance(self.content, IncomingBody) and not self.content.complete:
-            self.channel.stop_listening()
+            self.channel.ignore_input()
         super().finish()

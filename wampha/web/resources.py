@@ -11,7 +11,7 @@ from wampha.web.context import WebContext
 # type -> module and function; only those are imported that somebody has configured. A function gets a WebContext and
 # returns a resource of twisted.web:
 #   isLeaf           if true, it answers for all paths below its own too, which are in `request.postpath`
-#   for_everybody    if true, it does not matter who asks: proxies may, without naming a client, to see whether we live
+#   needs_no_client_address    if true, it does not matter who asks: proxies may, without naming a client, to see whether we live
 #   body_bytes_max   the largest body that it takes, which is in `request.content`; without it, none
 #   streams_bodies   if true, it is asked before the body has come, and `request.content` is a `bodies.IncomingBody`
 MAKERS: Final[Mapping[str, str]] = {

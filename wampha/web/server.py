@@ -1,7 +1,7 @@
-"""The web server of one listener: it finds who answers a request by the path.
+"""The web server of a listener, which routes each request by its path.
 
-first bytes of a connection  ->  choose()  ->  WebSocketFactory of the path, for a handshake that is complete
-                                           ->  Channel (twisted.web), for all others
+A connection that starts with a complete handshake for a WebSocket path goes straight to that path's `WebSocketFactory`.
+Every other connection gets a `Channel`.
 """
 
 from __future__ import annotations
@@ -32,58 +32,58 @@ _HEAD: Final = re.compile(rb"GET ([^ ?\r\n]*)[^ \r\n]* HTTP/1\.1\r\n")
 _HEAD_END: Final = b"\r\n\r\n"
 _UPGRADE: Final = re.compile(rb"\r\nupgrade:[ \t]*websocket[ \t]*\r\n", re.IGNORECASE)
 
-Steps = tuple[bytes, ...]  # of a path, decoded
+Segments = tuple[bytes, ...]  # of a path, percent-decoded
 
 
-class Found(NamedTuple):
-    """Who answers requests for a path."""
+class Route(NamedTuple):
+    """The configured path that matches a request."""
 
-    steps: Steps  # those that have decided
-    rest: Steps  # those below
-    answers: Any  # a resource of twisted.web or a WebSocketFactory
+    segments: Segments  # the matching prefix
+    rest: Segments  # the segments after the prefix
+    resource: Any  # a twisted.web resource or a WebSocketFactory
 
 
-def steps_of(path: bytes) -> Steps:
-    """The steps of a path as it stands in a request; an empty one at the end is kept, as Twisted does."""
-    return tuple([unquote_to_bytes(step) if b"%" in step else step for step in path[1:].split(b"/")])
+def split_path(path: bytes) -> Segments:
+    """Split a request path into decoded segments. A trailing slash gives an empty last segment, as in Twisted."""
+    return tuple([unquote_to_bytes(segment) if b"%" in segment else segment for segment in path[1:].split(b"/")])
 
 
 class Routes:
-    """What is at the paths of one listener."""
+    """The configured paths of one listener."""
 
     def __init__(self, by_path: Mapping[str, Any], exact: Mapping[str, Any]) -> None:
-        """`by_path` answers for all below as well, `exact` for nothing but the path."""
-        self._by_steps: Final = {_configured(path): answers for path, answers in by_path.items()}
-        self._exact: Final = {_configured(path): answers for path, answers in exact.items()}
-        self._longest: Final = max(map(len, self._by_steps), default=0)  # a request may have thousands of steps
+        """A path in `by_path` also matches everything below it. A path in `exact` matches only itself."""
+        self._by_prefix: Final = {_split_configured(path): resource for path, resource in by_path.items()}
+        self._exact: Final = {_split_configured(path): resource for path, resource in exact.items()}
+        self._longest: Final = max(map(len, self._by_prefix), default=0)  # a request may have many more
 
-    def find(self, path: bytes) -> Found | None:
+    def find(self, path: bytes) -> Route | None:
         """Return the longest configured path that matches. Raise Refused if the path has no single meaning."""
         check_form(path)
-        steps = steps_of(path)
-        whole = tuple(step for step in steps if step)
-        if whole in self._exact and whole not in self._by_steps:
-            return Found(steps, (), self._exact[whole])
-        for length in range(min(len(steps), self._longest), -1, -1):
-            answers = self._by_steps.get(steps[:length])
-            if answers is not None:
+        segments = split_path(path)
+        nonempty = tuple(segment for segment in segments if segment)
+        if nonempty in self._exact and nonempty not in self._by_prefix:
+            return Route(segments, (), self._exact[nonempty])
+        for length in range(min(len(segments), self._longest), -1, -1):
+            resource = self._by_prefix.get(segments[:length])
+            if resource is not None:
                 if AMBIGUOUS.search(path):
-                    section = steps[:length]
-                    check_below(steps[length:], _below(section, self._by_steps), _below(section, self._exact))
-                return Found(steps[:length], steps[length:], answers)
+                    section = segments[:length]
+                    check_below(segments[length:], _below(section, self._by_prefix), _below(section, self._exact))
+                return Route(segments[:length], segments[length:], resource)
         return None
 
 
-def _below(section: Steps, paths: Iterable[Steps]) -> list[Steps]:
+def _below(section: Segments, paths: Iterable[Segments]) -> list[Segments]:
     return [path[len(section) :] for path in paths if path != section and path[: len(section)] == section]
 
 
-def _configured(path: str) -> Steps:
-    return tuple(step.encode() for step in canonical(path)[1:].split("/") if step)
+def _split_configured(path: str) -> Segments:
+    return tuple(segment.encode() for segment in canonical(path)[1:].split("/") if segment)
 
 
 class WebServer(server.Site):
-    """Has all HTTP requests of one listener."""
+    """The protocol factory for the HTTP connections of one listener."""
 
     protocol: Any
     age = 0
@@ -95,52 +95,50 @@ class WebServer(server.Site):
         service: Service,
         services: Sequence[Service],
         websocket_paths: Sequence[str],
-        logs: bool = False,
+        logs_requests: bool = False,
         hsts_max_age: int | None = None,
     ) -> None:
-        """`service` is the listener's; `services` are those of paths that let in their own clients.
-
-        `logs`: whether each request gets a line in the log.
-        """
+        """`service` is the listener's. `services` belong to the paths that admit WAMP clients themselves."""
         super().__init__(None, Request, reactor=service.reactor, parsePOSTFormSubmission=False)
         self.routes: Final = routes
         self.service: Final = service
+        self.counters: Final = service.counters
         self.services: Final = services
         self.websocket_paths: Final = websocket_paths
         self.hsts_max_age: Final = hsts_max_age
-        self._logs: Final = logs
-        self.kept_bytes = 0  # of the bodies of requests that are not answered
+        self._logs_requests: Final = logs_requests
+        self.buffered_bytes = 0  # total for the bodies of unanswered requests
         self.protocol = self._channel
 
     def _channel(self) -> Channel:
         return Channel(self, self.service)
 
     def choose(self, data: bytes) -> Any:
-        """Who takes a connection whose first request begins like this."""
+        """Return the protocol factory for a connection that starts with `data`."""
         head = _HEAD.match(data)
         if head is not None and data.endswith(_HEAD_END) and _UPGRADE.search(data):
             try:
-                found = self.routes.find(head[1])
+                route = self.routes.find(head[1])
             except Refused:
-                return self  # it answers with the reason
-            if found is not None and isinstance(found.answers, WebSocketFactory):
-                return found.answers
+                return self  # the web server sends the error response
+            if route is not None and isinstance(route.resource, WebSocketFactory):
+                return route.resource
         return self
 
     def getResourceFor(self, request: Any) -> Any:  # noqa: N802 - Twisted's name
-        """The resource that answers, with the steps of the path divided as Twisted's resources know them."""
-        found: Found | None = request.found
-        if found is None:
+        """Return the request's resource, and set `prepath` and `postpath` as Twisted's resources expect."""
+        route: Route | None = request.route
+        if route is None:
             return None
-        if isinstance(found.answers, WebSocketFactory):
-            return found.answers
-        request.prepath, request.postpath = list(found.steps), list(found.rest)
-        return getChildForRequest(found.answers, request)
+        if isinstance(route.resource, WebSocketFactory):
+            return route.resource
+        request.prepath, request.postpath = list(route.segments), list(route.rest)
+        return getChildForRequest(route.resource, request)
 
     def log(self, request: Any) -> None:
-        """Twisted would write a line about each request; here only who wants that has them."""
-        if self._logs:
-            access_log.tell(request, self.service.reactor.seconds())
+        """Log a finished request if the listener has `access_log` enabled."""
+        if self._logs_requests:
+            access_log.log_request(request, self.service.reactor.seconds())
 
 
 def web_server(
@@ -149,12 +147,12 @@ def web_server(
     service: Service,
     entrances: Mapping[str | None, Service],
     serializers: Sequence[Serializer],
-    **given: Any,
+    **context_fields: Any,
 ) -> WebServer:
-    """The web server of a listener that has paths.
+    """Build the web server for a listener that has paths.
 
-    `service` is what its connections share, `entrances` what the clients of each path do that lets in its own; `given`
-    is what else a `WebContext` has.
+    `entrances` maps each path that admits WAMP clients itself to its service. `context_fields` go into each
+    `WebContext`.
     """
     make_context = partial(
         WebContext,
@@ -162,7 +160,7 @@ def web_server(
         listener=listener,
         counters=service.counters,
         reactor=service.reactor,
-        **given,
+        **context_fields,
     )
     by_path = {
         section.path: WebSocketFactory(entrances[section.path], serializers, anywhere=True)
@@ -170,13 +168,13 @@ def web_server(
         else make_resource(make_context(settings=section, service=entrances.get(section.path, service)))
         for section in listener.paths
     }
-    usual = WebSocketFactory(service, serializers, anywhere=True)
-    exact = {path: usual for path in listener.websocket_paths if path not in by_path}
+    default_factory = WebSocketFactory(service, serializers, anywhere=True)
+    exact = {path: default_factory for path in listener.websocket_paths if path not in by_path}
     return WebServer(
         routes=Routes(by_path, exact),
         service=service,
         services=tuple(entrances.values()),
         websocket_paths=listener.websocket_paths,
-        logs=listener.access_log,
+        logs_requests=listener.access_log,
         hsts_max_age=listener.hsts_max_age,
     )

@@ -127,7 +127,7 @@ class Pages(Resource):
     """All below one path, wherever its files are."""
 
     isLeaf = True  # noqa: N815 - Twisted's name
-    for_everybody = True
+    needs_no_client_address = True
 
     def __init__(self, context: WebContext, index: str = INDEX) -> None:
         """`index` is what a folder is answered by."""
@@ -158,7 +158,7 @@ class Pages(Resource):
         if found is None and self._fallback:
             found = files.find(self._fallback)
         if found is None or found.is_folder:
-            return request.tell(HTTPStatus.NOT_FOUND, "There is no such file.")
+            return request.send_text(HTTPStatus.NOT_FOUND, "There is no such file.")
         return self._open(request, files, found)
 
     def _list(self, request: Any, files: Files, names: Sequence[str]) -> object:
@@ -168,17 +168,18 @@ class Pages(Resource):
         )
         request.setHeader(b"Content-Type", b"text/html; charset=utf-8")
         request.setHeader(b"Content-Security-Policy", b"default-src 'none'")
-        return request.send(_LIST.format(title=title, entries=entries).encode("utf-8", "replace"))
+        request.send(_LIST.format(title=title, entries=entries).encode("utf-8", "replace"))
+        return NOT_DONE_YET
 
     def _open(self, request: Any, files: Files, found: Found) -> object:
         if not self._descriptors.take():
             self._counters.add("web_requests_refused")
-            return request.tell(HTTPStatus.SERVICE_UNAVAILABLE, "Too many files are open at the moment; try again.")
+            return request.send_text(HTTPStatus.SERVICE_UNAVAILABLE, "Too many files are open at the moment; try again.")
         try:
             opened = files.open(found, gzip=_takes_gzip(request))
         except OSError:
             self._descriptors.give_back()
-            return request.tell(HTTPStatus.NOT_FOUND, "There is no such file.")
+            return request.send_text(HTTPStatus.NOT_FOUND, "There is no such file.")
         extent = self._announce(request, opened)
         if extent is None or not extent.length or request.method == b"HEAD":
             opened.file.close()

@@ -145,11 +145,11 @@ class ServerEnd(_End):
     def open_tunnel(self, channel: Any, service: Service, ended: Callable[[], None]) -> None:
         """Take over the client's connection and send it the 101 answer. Call `ended` when the tunnel closes."""
         ends = _ClientEnds(lambda: _ClientEnd(service, ended))
-        other = hand_over(channel.leave(), ends, b"", age=0, refusal=channel.refusal)
+        other = hand_over(channel.detach(), ends, b"", age=0, refusal=channel.refusal)
         other.join(self)
         other.transport.write(self._received)
         self._received = None
-        channel.follow(other)
+        channel.forward_input_to(other)
 
 
 class HandshakePool:

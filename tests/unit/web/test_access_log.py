@@ -30,7 +30,7 @@ def test_each_request_has_a_line_if_somebody_wants_that() -> None:
         Website(PAGE).ask("/page")
     assert lines(logs) == [
         "192.0.2.1 GET /page 200 2 bytes in 0.0 s 'Mozilla\\\\x1b[2J'",
-        "192.0.2.1 POST /other 404 25 bytes in 0.0 s ''",
+        "192.0.2.1 POST /other 404 26 bytes in 0.0 s ''",
         f"192.0.2.1 GET {('/page' + '/x' * 300)[:SHOWN_MAX]} 414 0 bytes in 0.0 s ''",
     ]
     assert (logs[0]["status"], logs[0]["path"], logs[0]["log_level"]) == (200, "/page", LogLevel.info)

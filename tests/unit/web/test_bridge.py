@@ -321,7 +321,7 @@ def test_a_body_that_is_too_long_is_refused_and_the_connection_goes_on() -> None
     body = json.dumps({"topic": "com.topic", "args": ["x" * 2000]}).encode()
     connection = web.send("/publish", body)
     answer = connection.answer()
-    assert (answer.status, answer.body) == (413, b"The body may have 1000 bytes at most.\n")
+    assert (answer.status, answer.body) == (413, b"The request body must not exceed 1000 bytes.\n")
     assert connection.ask("/publish", "POST", b'{"topic": "com.topic"}', **CONTENT).status == 200
 
 

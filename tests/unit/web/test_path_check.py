@@ -83,7 +83,7 @@ def test_no_server_resolves_an_accepted_path_to_another_section() -> None:
             found = routes.find(path.encode())
         except Refused:
             continue
-        if found is not None and found.answers == "api":
+        if found is not None and found.resource == "api":
             accepted += 1
             for steps in (resolved(path, habit) for habit in habits):
                 assert steps[:1] == ["api"] and steps[1:2] != ["p"], path

@@ -42,7 +42,7 @@ def echo() -> Echo:
 @pytest.fixture
 def website(echo: Echo) -> Website:
     website = Website({"path": "/echo", "type": "json", "value": 1}, {"path": "/fixed", "type": "json", "value": 1})
-    website.server.routes._by_steps[(b"echo",)] = echo
+    website.server.routes._by_prefix[(b"echo",)] = echo
     return website
 
 
@@ -65,7 +65,7 @@ def test_a_body_is_taken_where_it_is_wanted_and_within_bounds(website: Website) 
 def test_bodies_of_all_requests_are_bounded_together(
     website: Website, echo: Echo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(request_module, "_KEPT_BYTES", 15)
+    monkeypatch.setattr(request_module, "_BUFFERED_BYTES", 15)
     echo.holds = True
     first, second = website.connect(), website.connect()
     for browser in (first, second):
@@ -75,7 +75,7 @@ def test_bodies_of_all_requests_are_bounded_together(
     first.lose()
     echo.holds = False
     assert website.ask("/echo", "POST", b"0123456789").status == 200
-    assert website.server.kept_bytes == 0
+    assert website.server.buffered_bytes == 0
 
 
 @pytest.mark.parametrize(
@@ -221,7 +221,7 @@ def test_any_bytes_in_any_portions_get_the_same_answers(sent: list[bytes], sizes
     for portions in ([len(data)], sizes):
         echo = Echo()
         site = Website({"path": "/fixed", "type": "json", "value": 1}, {"path": "/echo", "type": "json", "value": 1})
-        site.server.routes._by_steps[(b"echo",)] = echo
+        site.server.routes._by_prefix[(b"echo",)] = echo
         browser, rest = site.connect(), data
         for size in cycle(portions):
             browser.send(rest[:size])

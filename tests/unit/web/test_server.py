@@ -35,6 +35,8 @@ def test_websocket_stays_where_it_is_unless_another_section_has_the_path() -> No
         browser.send(websocket_request("wamp.2.json", path))
         answer = browser.taken()
         assert answer.split()[1] == status, path
-        assert status == b"101" or answer.endswith(b"There is no WebSocket at this path, but at: /ws.\n")
-    told = {"peer": "192.0.2.1", "cause": "There is no WebSocket at this path, but at: /ws."}
+        assert status == b"101" or answer.endswith(
+            b"This path does not accept WebSocket. WebSocket paths on this port: /ws.\n"
+        )
+    told = {"peer": "192.0.2.1", "cause": "This path does not accept WebSocket. WebSocket paths on this port: /ws."}
     assert website.bench.audit == [("handshake_refused", {**told, "path": path}) for path in ("/", "/ws/x")]

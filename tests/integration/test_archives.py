@@ -167,4 +167,4 @@ def test_all_workers_serve_the_archive_of_the_moment(tmp_path: Path) -> None:
         node.wait_for_log(r"listeners\[.*\].paths\[/\].folder")
         assert answers() == {(200, b"new")}, "a folder changes with the next start"
         place.unlink()
-        assert answers() == {(503, b"The files of this path cannot be read at the moment.\n")}
+        assert answers() == {(503, b"The archive for this path cannot be read. See the node's log.\n")}

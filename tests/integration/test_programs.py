@@ -95,7 +95,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     ]
     node = NodeProcess(folder, "single", port, settings)
     node.environment["TMPDIR"] = str(folder)
-    node.expect_log("somebody has removed|/broken|/missing|the program behind|/ was ended by SIGKILL")
+    node.expect_log("was deleted; restarting|/broken|/missing|cannot reach the program for|/ was ended by SIGKILL")
     with node.serving():
         yield node
 
@@ -145,7 +145,7 @@ def test_the_death_of_an_application_disturbs_only_its_path_and_it_comes_back(no
 
 
 def test_what_cannot_be_loaded_is_told_in_one_sentence(node: NodeProcess) -> None:
-    for says in ("/broken: 'broken.Hello' is no class, but 5", "/missing: there is no module 'nowhere' in '"):
+    for says in ("/broken: 'broken.Hello' is not a class: it is 5", "/missing: cannot find module 'nowhere' in '"):
         eventually(lambda says=says: says in node.log(), WITHIN_S, says, node.log)
     assert "Traceback" not in node.log()
     assert ask(node, "/missing")[0] == 502

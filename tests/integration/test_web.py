@@ -153,7 +153,7 @@ def test_pages_parts_and_a_websocket_by_one_connection(connect: Connect) -> None
     first = connection.sock
     assert ask(connection, "/big") == (200, BIG)
     assert ask(connection, "/big", Range="bytes=1048570-1048585") == (206, BIG[1048570:1048586])
-    assert ask(connection, "/nothing") == (404, b"There is no such file.\n")
+    assert ask(connection, "/nothing") == (404, b"File not found.\n")
     assert connection.sock is first
     join(first, "/ws")
     connection.close()
@@ -212,7 +212,7 @@ def test_requests_and_answers_pass_through_as_they_come(connect: Connect) -> Non
     digest, seconds = json.loads(connection.getresponse().read())
     assert digest == hashlib.sha256(BIG).hexdigest()
     assert seconds > 0.2, "the server got the beginning only when the end had come"
-    assert ask(connection, "/gone") == (502, b"The server behind this path cannot be reached.\n")
+    assert ask(connection, "/gone") == (502, b"The backend for this path cannot be reached.\n")
     assert ask(connection, "/")[0] == 200
     connection.close()
 

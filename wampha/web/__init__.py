@@ -1,1 +1,1 @@
-"""The web server behind the `paths` of a listener, on twisted.web; imported only where there are some."""
+"""The web server for a listener's `paths`, built on twisted.web. A node without paths never imports it."""

@@ -1,4 +1,4 @@
-"""Files of a ZIP archive over HTTP, and a new archive in the place of an old one."""
+"""Path type `archive`: serves the files of a ZIP archive, and reloads the archive when it changes."""
 
 from __future__ import annotations
 
@@ -18,203 +18,202 @@ from wampha.logger import Logger
 from wampha.names.urls import shown_url
 from wampha.routing.ports import Workers
 from wampha.web.context import WebContext
-from wampha.web.files import GZIPPED, PRIVATE_KEYS, Found, Opened, is_public, listed
-from wampha.web.static import Pages
+from wampha.web.files import GZIP_SUFFIXES, KEY_SUFFIXES, Entry, OpenFile, is_public, visible_names
+from wampha.web.static import FileResource
 from wampha.zip_archive import ArchiveError, Unpacked, ZipArchive
 
-# To find a part of a compressed file, all before it is inflated: some 10 ms here, for which other clients wait.
+# To seek in a compressed file, the node inflates everything before the position. This much blocks it for about 10 ms.
 _SKIPPED_MAX: Final = 2 * MIB
-# Of larger ones those are unpacked of which players want parts: so much of an archive, since others need the disk, too.
+# A range request unpacks a larger file to disk. This limits the total per archive, because the disk is shared.
 _UNPACKED_MAX: Final = 1024 * MIB
-_AGAIN_S: Final = 60.0  # after which an archive that could not be read or fetched is tried again, though none has come
+_RETRY_S: Final = 60.0  # before the node retries an unchanged archive that it could not read or download
 
-_Mark = tuple[int, ...] | None  # what changes with a file; None if there is none
+_Fingerprint = tuple[int, ...] | None  # changes when the file changes; None if the file is missing
 
 
 class ArchivedFiles:
-    """What may be seen of an archive: what might be if it was unpacked."""
+    """The `FileSource` for an archive. It hides the same names as a served directory."""
 
-    def __init__(self, archive: ZipArchive, changed: int) -> None:
-        """`changed`: when it came, in seconds since 1970."""
+    def __init__(self, archive: ZipArchive, modified_at: int) -> None:
+        """`modified_at` is the archive's time, in seconds since 1970."""
         self.archive: Final = archive
-        self._changed: Final = changed
-        self._unpacked: Final[dict[str, Unpacked | None]] = {}  # path -> on disk; None: it cannot be there, or not yet
+        self._modified_at: Final = modified_at
+        self._unpacked: Final[dict[str, Unpacked | None]] = {}  # by path; None if unpacking failed
         self._unpacked_bytes = 0
-        self._waiting: Final[dict[str, list[Callable[[], None]]]] = {}  # path -> who wants a part, while it is unpacked
+        self._waiting: Final[dict[str, list[Callable[[], None]]]] = {}  # callbacks by path, while the file is unpacked
 
-    def find(self, names: Sequence[str]) -> Found | None:
-        """The file or folder; None if there is none for clients."""
-        path = "/".join(names)
-        if not all(map(is_public, names)) or path.lower().endswith(PRIVATE_KEYS):
+    def find(self, segments: Sequence[str]) -> Entry | None:
+        path = "/".join(segments)
+        if not all(map(is_public, segments)) or path.lower().endswith(KEY_SUFFIXES):
             return None
         if path in self.archive.files:
-            return Found(path, is_folder=False)
-        return Found(path, is_folder=True) if path in self.archive.folders else None
+            return Entry(path, is_directory=False)
+        return Entry(path, is_directory=True) if path in self.archive.directories else None
 
-    def names(self, names: Sequence[str]) -> Iterator[str]:
-        """What may be seen in a folder."""
-        return listed(self, names, self.archive.folders["/".join(names)])
+    def list_directory(self, segments: Sequence[str]) -> Iterator[str]:
+        return visible_names(self, segments, self.archive.directories["/".join(segments)])
 
-    def open(self, found: Found, *, gzip: bool) -> Opened:
-        """A file that was found; raises OSError. What is compressed in the archive stays so for clients that take it.
+    def open(self, entry: Entry, *, gzip: bool) -> OpenFile:
+        """Open a file. A compressed file stays compressed if the client accepts gzip. Raises OSError.
 
-        Its tag follows from its content: the same on all nodes, and behind a new archive where the file is the same.
+        The ETag depends only on the content, so it is the same on all nodes and survives an update of other files.
         """
-        path = found.place
+        path = entry.path
         member = self.archive.files[path]
-        can_be_gzipped = member.is_deflated and not path.lower().endswith(GZIPPED)
+        can_be_gzipped = member.is_deflated and not path.lower().endswith(GZIP_SUFFIXES)
         is_gzipped = gzip and can_be_gzipped
         unpacked = None if is_gzipped else self._unpacked.get(path)
         file, size = self.archive.open(path, gzip=is_gzipped) if unpacked is None else unpacked.open()
-        return Opened(
+        return OpenFile(
             name=path,
             file=file,
             size=size,
-            tag=f"{member.checksum:x}-{member.bytes:x}{'-gzip' if is_gzipped else ''}",
-            changed=self._changed,
-            has_parts=not member.is_deflated or member.bytes <= _SKIPPED_MAX or unpacked is not None,
+            etag=f"{member.checksum:x}-{member.bytes:x}{'-gzip' if is_gzipped else ''}",
+            modified_at=self._modified_at,
+            supports_ranges=not member.is_deflated or member.bytes <= _SKIPPED_MAX or unpacked is not None,
             is_gzipped=is_gzipped if can_be_gzipped else None,
         )
 
-    def prepare_parts(self, found: Found, workers: Workers, then: Callable[[], None]) -> None:
-        """Call `then`, now or later, when parts of this file are at hand, or cannot be."""
-        path, member = found.place, self.archive.files[found.place]
+    def prepare_ranges(self, entry: Entry, workers: Workers, callback: Callable[[], None]) -> None:
+        """Unpack a large compressed file for range requests. Then call `callback`, even if unpacking is impossible."""
+        path, member = entry.path, self.archive.files[entry.path]
         if path in self._waiting:
-            self._waiting[path].append(then)
+            self._waiting[path].append(callback)
             return
         fits = self._unpacked_bytes + member.bytes <= _UNPACKED_MAX
         if not member.is_deflated or member.bytes <= _SKIPPED_MAX or path in self._unpacked or not fits:
-            then()
+            callback()
             return
 
-        def take(unpacked: Unpacked | None) -> None:
+        def on_unpacked(unpacked: Unpacked | None) -> None:
             self._unpacked[path] = unpacked
             if unpacked is None:
                 self._unpacked_bytes -= member.bytes
-            for each in self._waiting.pop(path):
-                each()
+            for waiter in self._waiting.pop(path):
+                waiter()
 
-        self._waiting[path] = [then]
+        self._waiting[path] = [callback]
         self._unpacked_bytes += member.bytes
-        if not workers.run(partial(_unpack, self.archive, path), take):
-            take(None)
-            del self._unpacked[path]  # another time
+        if not workers.run(partial(_unpack, self.archive, path), on_unpacked):
+            on_unpacked(None)
+            del self._unpacked[path]  # the thread pool is full; the next request retries
 
 
 def _unpack(archive: ZipArchive, path: str) -> Unpacked | None:
-    """In another thread."""
+    """Unpack a file, or return None on failure. Runs in a worker thread."""
     try:
         return Unpacked(archive, path)
-    except OSError:  # no room, or nowhere to write: it is sent whole
+    except OSError:  # the disk is full or read-only, so clients get the whole file
         return None
 
 
-class _Read(NamedTuple):
-    """What a look at the archive has found."""
+class _LoadResult(NamedTuple):
+    """The outcome of loading an archive."""
 
-    mark: _Mark
+    fingerprint: _Fingerprint
     files: ArchivedFiles | None
-    failure: str = ""  # a sentence that begins with the archive's name
+    failure: str = ""  # an error message that starts with the archive's path
 
 
-class PresentArchive:
-    """The archive as it is now: fetched if it is missing, read in another thread, and again when it has changed."""
+class ArchiveLoader:
+    """Keeps an archive loaded. A worker thread downloads it if it is missing, and rereads it after a change."""
 
     _log = Logger(namespace="wampha.web")
 
     def __init__(self, context: WebContext) -> None:
         self._settings: Final[ArchivePath] = context.settings
-        self._place: Final = Path(context.settings.archive)
+        self._path: Final = Path(context.settings.archive)
         self.workers: Final = context.shared.new_thread_pool()
         self._reactor: Final = context.reactor
-        self._known = _Read(None, None)
-        self._again_at = 0.0  # when it is read again although nothing has changed, if there are no files
-        self._waiting: list[Callable[[ArchivedFiles | None], None]] | None = None  # while it is being read
-        self._reactor.callLater(0, self._read)
+        self._current = _LoadResult(None, None)
+        self._retry_at = 0.0  # when to retry after a failure
+        self._waiting: list[Callable[[ArchivedFiles | None], None]] | None = None  # a list while the archive is loading
+        self._reactor.callLater(0, self._load)
 
-    def ask(self, then: Callable[[ArchivedFiles | None], None]) -> None:
-        """Call `then` with its files, now or when they have been read; with None if it cannot be."""
+    def get_files(self, callback: Callable[[ArchivedFiles | None], None]) -> None:
+        """Call `callback` with the current files, at once or after loading. It gets None if loading failed."""
         if self._waiting is None and self._is_outdated():
-            self._read()
+            self._load()
         if self._waiting is None:
-            then(self._known.files)
+            callback(self._current.files)
         else:
-            self._waiting.append(then)
+            self._waiting.append(callback)
 
     def _is_outdated(self) -> bool:
-        files = self._known.files
-        if self._reactor.seconds() >= self._again_at if files is None else files.archive.is_overwritten:
+        files = self._current.files
+        if self._reactor.seconds() >= self._retry_at if files is None else files.archive.is_overwritten:
             return True
-        return marks_of((self._place,))[self._place] != self._known.mark
+        return marks_of((self._path,))[self._path] != self._current.fingerprint
 
-    def _read(self) -> None:
+    def _load(self) -> None:
         if self._waiting is None:
             self._waiting = []
             origin = self._settings.origin
-            if origin is not None and not os.path.exists(self._place):
+            if origin is not None and not os.path.exists(self._path):
                 self._log.info(
-                    "{file} is not there, and is fetched from {url}", file=str(self._place), url=shown_url(origin)
+                    "{file} does not exist; downloading it from {url}", file=str(self._path), url=shown_url(origin)
                 )
-            if not self.workers.run(partial(_read, self._settings, self._place), self._take):
-                self._take(self._known)
+            if not self.workers.run(partial(_load, self._settings, self._path), self._on_loaded):
+                self._on_loaded(self._current)
 
-    def _take(self, read: _Read) -> None:
-        """Go on with what is there now."""
-        before, self._known = self._known, read
-        if read.failure and read.failure != before.failure:
-            self._log.warn("{failure}; until that is mended, requests are answered by 503", failure=read.failure)
-        elif read.files is not None and before.files is not read.files:
-            self._log.info("{file} is served at {path}", file=str(self._place), path=self._settings.path)
-        self._again_at = self._reactor.seconds() + _AGAIN_S
+    def _on_loaded(self, result: _LoadResult) -> None:
+        """Store the result, log a change, and call the waiting callbacks."""
+        before, self._current = self._current, result
+        if result.failure and result.failure != before.failure:
+            self._log.warn("{failure}; requests get 503 until you fix this", failure=result.failure)
+        elif result.files is not None and before.files is not result.files:
+            self._log.info("serving {file} at {path}", file=str(self._path), path=self._settings.path)
+        self._retry_at = self._reactor.seconds() + _RETRY_S
         waiting, self._waiting = self._waiting or [], None
-        for then in waiting:
-            self._reactor.callLater(0, lambda then=then: then(self._known.files))
+        for callback in waiting:
+            self._reactor.callLater(0, lambda callback=callback: callback(self._current.files))
 
 
-def _read(settings: ArchivePath, place: Path) -> _Read:
-    """In another thread: fetch the archive if it is missing, and read its list."""
-    mark = marks_of((place,))[place]
+def _load(settings: ArchivePath, path: Path) -> _LoadResult:
+    """Download the archive if it is missing, and read its file list. Runs in a worker thread."""
+    fingerprint = marks_of((path,))[path]
     try:
-        if mark is None and settings.origin is not None:
-            from wampha.web.download import fetch  # noqa: PLC0415 - few archives are fetched, and once
+        if fingerprint is None and settings.origin is not None:
+            from wampha.web.download import fetch  # noqa: PLC0415 - rarely needed
 
-            fetch(settings.origin, place, settings.sha256)
-            mark = marks_of((place,))[place]
-        archive = ZipArchive(str(place), settings.folder, settings.sha256)
+            fetch(settings.origin, path, settings.sha256)
+            fingerprint = marks_of((path,))[path]
+        archive = ZipArchive(str(path), settings.folder, settings.sha256)
     except ArchiveError as error:
-        return _Read(mark, None, f"{place} {error}")
-    return _Read(mark, ArchivedFiles(archive, mark[2] // 10**9 if mark else 0))
+        return _LoadResult(fingerprint, None, f"{path} {error}")
+    return _LoadResult(fingerprint, ArchivedFiles(archive, fingerprint[2] // 10**9 if fingerprint else 0))
 
 
-class Archive(Pages):
-    """All below one path."""
+class Archive(FileResource):
+    """Path type `archive`."""
 
     def __init__(self, context: WebContext) -> None:
         super().__init__(context, context.settings.index)
-        self._present: Final = PresentArchive(context)
+        self._loader: Final = ArchiveLoader(context)
 
     def render_GET(self, request: Any) -> object:  # noqa: N802 - Twisted's name
-        """A file of the archive."""
-        self._present.ask(partial(self._answer, request))
+        self._loader.get_files(partial(self._respond, request))
         return NOT_DONE_YET
 
     render_HEAD = render_GET  # noqa: N815 - Twisted's name
 
-    def _answer(self, request: Any, files: ArchivedFiles | None) -> None:
-        if request.channel is None:  # the client has gone meanwhile
+    def _respond(self, request: Any, files: ArchivedFiles | None) -> None:
+        if request.channel is None:  # the client disconnected while the archive was loading
             return
         if files is None:
-            request.send_text(HTTPStatus.SERVICE_UNAVAILABLE, "The files of this path cannot be read at the moment.")
+            request.send_text(
+                HTTPStatus.SERVICE_UNAVAILABLE, "The archive for this path cannot be read. See the node's log."
+            )
         else:
-            self.answer(request, files)
+            self.serve(request, files)
 
-    def _open(self, request: Any, files: Any, found: Found) -> object:
-        def go_on() -> None:
+    def send_file(self, request: Any, files: Any, entry: Entry) -> object:
+        def send() -> None:
             if request.channel is not None:
-                Pages._open(self, request, files, found)
+                FileResource.send_file(self, request, files, entry)
 
         if request.getHeader(b"range") is None:
-            go_on()
+            send()
         else:
-            files.prepare_parts(found, self._present.workers, go_on)
+            files.prepare_ranges(entry, self._loader.workers, send)
         return NOT_DONE_YET

@@ -1,4 +1,4 @@
-"""Bodies of requests that are handed on while they come."""
+"""Stream a request body to a backend while it arrives."""
 
 from __future__ import annotations
 
@@ -8,70 +8,68 @@ from twisted.internet import defer
 from twisted.web.iweb import UNKNOWN_LENGTH, IBodyProducer
 from zope.interface import implementer
 
-_AHEAD_BYTES: Final = 64 * 1024  # that wait for who takes the body, before nothing more is read from the client
+_BUFFER_BYTES: Final = 64 * 1024  # above this, the node stops reading from the client
 
 
 @implementer(IBodyProducer)
 class IncomingBody:
-    """A body that is handed on while it comes, as fast as it is taken; for `Agent.request`."""
+    """A body producer for `Agent.request`. It reads from the client only as fast as the backend accepts data."""
 
-    def __init__(self, length: int | None, network: Any) -> None:
-        """`network` produces the body: the client's connection."""
+    def __init__(self, length: int | None, transport: Any) -> None:
+        """`transport` is the client's connection. `length` is None for a chunked body."""
         self.length: Final = UNKNOWN_LENGTH if length is None else length
         self.complete = False
-        self._network: Final = network
+        self._transport: Final = transport
         self._consumer: Any = None
-        self._waiting: list[bytes] = []
+        self._buffer: list[bytes] = []
         self._done: defer.Deferred[None] = defer.Deferred()
         self._paused = False
 
     def write(self, data: bytes) -> None:
-        """A part has come."""
+        """Pass a chunk from the client to the consumer, or buffer it."""
         if self._consumer is not None and not self._paused:
             self._consumer.write(data)
             return
-        self._waiting.append(data)
-        if sum(map(len, self._waiting)) > _AHEAD_BYTES:
-            self._network.pauseProducing()
+        self._buffer.append(data)
+        if sum(map(len, self._buffer)) > _BUFFER_BYTES:
+            self._transport.pauseProducing()
 
     def end(self) -> None:
-        """All has come."""
+        """Mark the body as completely received."""
         self.complete = True
-        self._tell_done()
+        self._finish_if_done()
 
     def close(self) -> None:
-        """The request is answered, whatever is left of it."""
-        self._waiting = []
+        """Drop the buffered data. Twisted calls this when the request ends."""
+        self._buffer = []
 
     def startProducing(self, consumer: Any) -> defer.Deferred[None]:  # noqa: N802 - Twisted's name
-        """Somebody takes it; fires when all was handed on."""
+        """Start writing to `consumer`. The Deferred fires when the whole body is written."""
         self._consumer = consumer
         self.resumeProducing()
         return self._done
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Enough for now."""
         self._paused = True
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Go on."""
         self._paused = False
-        while self._waiting and not self._paused:
-            self._consumer.write(self._waiting.pop(0))
+        while self._buffer and not self._paused:
+            self._consumer.write(self._buffer.pop(0))
         if not self._paused:
-            self._network.resumeProducing()
-            self._tell_done()
+            self._transport.resumeProducing()
+            self._finish_if_done()
 
     def stopProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Nobody takes it any more."""
-        self._consumer = _Nobody()
+        """Read and discard the rest of the body."""
+        self._consumer = _NullConsumer()
         self.resumeProducing()
 
-    def _tell_done(self) -> None:
-        if self.complete and self._consumer is not None and not self._waiting and not self._done.called:
+    def _finish_if_done(self) -> None:
+        if self.complete and self._consumer is not None and not self._buffer and not self._done.called:
             self._done.callback(None)
 
 
-class _Nobody:
+class _NullConsumer:
     def write(self, data: bytes) -> None:
-        """Forget it."""
+        """Discard the data."""

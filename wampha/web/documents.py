@@ -1,4 +1,4 @@
-"""What follows from the configuration alone: a JSON document, another address."""
+"""Path types with a fixed response: `json` and `redirect`."""
 
 from __future__ import annotations
 
@@ -10,52 +10,38 @@ from twisted.web.resource import Resource
 
 from wampha.web.context import WebContext
 
-CROSS_ORIGIN: Final = (b"Access-Control-Allow-Origin", b"*")  # without cookies: nobody sees more than everybody does
+CROSS_ORIGIN: Final = (b"Access-Control-Allow-Origin", b"*")  # excludes cookies, so it exposes only public data
 
 
-class Document(Resource):
-    """One that is the same for everybody."""
+class JsonDocument(Resource):
+    """Path type `json`: serves a value from the configuration."""
 
     isLeaf = True  # noqa: N815 - Twisted's name
     needs_no_client_address = True
 
-    def __init__(self, content: bytes, kind: str, *, cross_origin: bool) -> None:
+    def __init__(self, context: WebContext) -> None:
         super().__init__()
-        self._content: Final = content
-        self._kind: Final = kind
-        self._cross_origin: Final = cross_origin
+        self._body: Final = msgspec.json.encode(context.settings.value) + b"\n"
+        self._cross_origin: Final = context.settings.cross_origin
 
     def render_GET(self, request: Any) -> bytes:  # noqa: N802 - Twisted's name
-        """The document."""
-        request.setHeader(b"Content-Type", self._kind)
+        request.setHeader(b"Content-Type", b"application/json")
         request.setHeader(b"Cache-Control", b"no-cache")
         if self._cross_origin:
             request.setHeader(*CROSS_ORIGIN)
-        return self._content
-
-
-def json_document(context: WebContext) -> Document:
-    """For type `json`."""
-    content = msgspec.json.encode(context.settings.value) + b"\n"
-    return Document(content, "application/json", cross_origin=context.settings.cross_origin)
+        return self._body
 
 
 class Redirect(Resource):
-    """Sends everybody to the same address."""
+    """Path type `redirect`: redirects every request to one URL, whatever its method."""
 
     isLeaf = True  # noqa: N815 - Twisted's name
     needs_no_client_address = True
 
-    def __init__(self, url: str, status: HTTPStatus) -> None:
+    def __init__(self, context: WebContext) -> None:
         super().__init__()
-        self._url: Final = url.encode("ascii")
-        self._status: Final = status
+        self._url: Final = context.settings.url.encode("ascii")
+        self._status: Final = HTTPStatus(context.settings.status)
 
     def render(self, request: Any) -> object:
-        """The same for all methods."""
         return request.redirect_to(self._status, self._url)
-
-
-def redirect(context: WebContext) -> Redirect:
-    """For type `redirect`."""
-    return Redirect(context.settings.url, HTTPStatus(context.settings.status))

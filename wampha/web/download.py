@@ -1,4 +1,4 @@
-"""Fetching an archive from the web, in a thread of its own: bounded, checked, and put in its place as a whole."""
+"""Download an archive, verify it, and move it into place atomically. Runs in a worker thread."""
 
 from __future__ import annotations
 
@@ -17,58 +17,56 @@ from wampha.limits import MIB
 from wampha.names.urls import shown_error, shown_url
 from wampha.zip_archive import ArchiveError, ZipArchive
 
-_DOWNLOAD_BYTES_MAX: Final = 1024 * MIB  # more is no web page, and might fill the disk
-_DOWNLOAD_S: Final = 900.0  # for all of it
-_SILENCE_S: Final = 30.0
+_DOWNLOAD_BYTES_MAX: Final = 1024 * MIB  # far more than a website needs; protects the disk
+_DOWNLOAD_S: Final = 900.0  # for the whole download
+_SOCKET_TIMEOUT_S: Final = 30.0
 _CHUNK_BYTES: Final = 64 * 1024
 
 
 class _Redirects(HTTPRedirectHandler):
-    """Follows a server to other web addresses, but not from an encrypted one to one that is not."""
+    """Follows redirects to HTTP and HTTPS, but never from HTTPS to HTTP."""
 
-    def redirect_request(self, req: Request, fp: Any, *given: Any) -> Request | None:
-        """What to ask next; raises URLError."""
-        request = super().redirect_request(req, fp, *given)
+    def redirect_request(self, req: Request, fp: Any, *args: Any) -> Request | None:
+        request = super().redirect_request(req, fp, *args)
         if request is not None and request.type != "https" and (request.type != "http" or req.type == "https"):
             fp.close()
-            raise URLError(f"it sends us to an address without encryption, {shown_url(request.full_url)}")
+            raise URLError(f"the server redirects to the unencrypted URL {shown_url(request.full_url)}")
         return request
 
 
-def fetch(url: str, place: Path, digests: Collection[str]) -> None:
-    """Put the archive at `url` at its place, if nobody else has done so meanwhile; raises ArchiveError."""
+def fetch(url: str, destination: Path, digests: Collection[str]) -> None:
+    """Download `url` to `destination`, unless another process does so first. Raises ArchiveError."""
     try:
-        with _part_of(place) as file:
+        with _locked_part_file(destination) as file:
             if file is None:
                 return
-            with build_opener(_Redirects).open(url, timeout=_SILENCE_S) as answer:
-                _copy(answer, file)
+            with build_opener(_Redirects).open(url, timeout=_SOCKET_TIMEOUT_S) as response:
+                _copy(response, file)
             ZipArchive(file.name, digests=digests)
             os.chmod(file.name, 0o644)
-            os.replace(file.name, place)
+            os.replace(file.name, destination)
     except ArchiveError as error:
-        raise ArchiveError(f"is not there, and what {shown_url(url)} sends {error}") from None
+        raise ArchiveError(f"does not exist, and the download from {shown_url(url)} {error}") from None
     except (OSError, HTTPException, ValueError) as error:
         reason = shown_error(_reason(error), url)
-        raise ArchiveError(f"is not there, and cannot be fetched from {shown_url(url)}: {reason}") from None
+        raise ArchiveError(f"does not exist and cannot be downloaded from {shown_url(url)}: {reason}") from None
 
 
 @contextmanager
-def _part_of(place: Path) -> Iterator[IO[bytes] | None]:
-    """The file beside the archive that takes its place once it is whole; None if another worker was quicker.
+def _locked_part_file(destination: Path) -> Iterator[IO[bytes] | None]:
+    """Yield the locked temporary file for the download, or None if the archive exists by now.
 
-    All write the same one, which is locked: so one of them fetches. What a process has left that was killed is used by
-    the next one.
+    All workers lock the same file, so only one of them downloads. The file of a killed process is reused.
     """
-    part = str(place.with_name(f".{place.name}.part"))
-    while not os.path.exists(place):
+    part = str(destination.with_name(f".{destination.name}.part"))
+    while not os.path.exists(destination):
         with open(part, "r+b", opener=_open) as file:
-            with suppress(OSError):  # some network file systems have no locks: then each of them writes the same bytes
+            with suppress(OSError):  # some network file systems have no locks; all workers then write the same bytes
                 fcntl.flock(file, fcntl.LOCK_EX)
-            if not _is_at(part, file):  # who had it is done, or has given up
+            if not _is_same_file(part, file):  # the previous lock holder renamed or deleted it
                 continue
             try:
-                yield None if os.path.exists(place) else file
+                yield None if os.path.exists(destination) else file
             finally:
                 with suppress(FileNotFoundError):
                     os.unlink(part)
@@ -80,33 +78,33 @@ def _open(path: str, flags: int) -> int:
     return os.open(path, flags | os.O_CREAT | os.O_NOFOLLOW, 0o600)
 
 
-def _is_at(path: str, file: IO[bytes]) -> bool:
+def _is_same_file(path: str, file: IO[bytes]) -> bool:
     try:
         return os.path.samestat(os.stat(path), os.fstat(file.fileno()))
     except FileNotFoundError:
         return False
 
 
-def _copy(answer: Any, file: IO[bytes]) -> None:
-    until, size = time.monotonic() + _DOWNLOAD_S, 0
-    announced = answer.headers.get("Content-Length", "")
-    whole = int(announced) if announced.isdecimal() else None
-    # What has come, and not a whole chunk: that may never come from a server which sends a byte now and then.
-    while size != whole and (data := answer.read1(_CHUNK_BYTES)):
+def _copy(response: Any, file: IO[bytes]) -> None:
+    deadline, size = time.monotonic() + _DOWNLOAD_S, 0
+    announced = response.headers.get("Content-Length", "")
+    expected = int(announced) if announced.isdecimal() else None
+    # `read1` returns what has arrived. `read` could pass the deadline if the server sends bytes very slowly.
+    while size != expected and (data := response.read1(_CHUNK_BYTES)):
         size += len(data)
         if size > _DOWNLOAD_BYTES_MAX:
-            raise ArchiveError(f"has more than {_DOWNLOAD_BYTES_MAX} bytes")
-        if time.monotonic() > until:
-            raise ArchiveError(f"has not come within {_DOWNLOAD_S:.0f} s")
+            raise ArchiveError(f"is larger than {_DOWNLOAD_BYTES_MAX} bytes")
+        if time.monotonic() > deadline:
+            raise ArchiveError(f"did not finish within {_DOWNLOAD_S:.0f} s")
         file.write(data)
     file.truncate()
-    if whole is not None and size != whole:
-        raise ArchiveError(f"has ended after {size} of {whole} bytes")
+    if expected is not None and size != expected:
+        raise ArchiveError(f"ended after {size} of {expected} bytes")
 
 
 def _reason(error: Exception) -> str:
     if isinstance(error, HTTPError):
         error.close()
-        return f"it answers with {error.code} {error.reason}"
+        return f"the server answered {error.code} {error.reason}"
     reason = error.reason if isinstance(error, URLError) else error
     return getattr(reason, "strerror", None) or str(reason) or type(reason).__name__

@@ -1,4 +1,4 @@
-"""Which file of a folder a request may see, and what is in it."""
+"""The files that a static path may serve, and their content types."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ import mimetypes
 import os
 import stat
 from collections.abc import Iterable, Iterator, Sequence
+from io import BufferedReader, RawIOBase
 from itertools import islice
 from typing import Final, NamedTuple, Protocol
 
 from wampha.config.private_files import PrivateFiles, PrivateFilter
-from wampha.zip_archive import Readable
 
 INDEX: Final = "index.html"
 WELL_KNOWN: Final = ".well-known"  # RFC 8615
-PRIVATE_KEYS: Final = (".key", ".pem", ".priv", ".p12", ".pfx")
-_LISTED_MAX: Final = 1000  # names of a list; to look at more would hold up clients
-_TEXTS: Final = ("application/javascript", "application/json", "application/xml", "image/svg+xml")
-# The same on each machine: what its own tables say differs.
-_KNOWN: Final = mimetypes.MimeTypes()
-_MORE: Final = {
+KEY_SUFFIXES: Final = (".key", ".pem", ".priv", ".p12", ".pfx")
+_LISTED_MAX: Final = 1000  # entries in a directory listing; checking more would block the event loop
+_TEXT_TYPES: Final = ("application/javascript", "application/json", "application/xml", "image/svg+xml")
+# Only Python's built-in table, because the system's tables differ between machines.
+_BUILT_IN_TYPES: Final = mimetypes.MimeTypes()
+_EXTRA_TYPES: Final = {
     ".jgz": "text/javascript",
     ".js": "text/javascript",
     ".map": "application/json",
@@ -33,50 +33,48 @@ _MORE: Final = {
     ".woff": "font/woff",
     ".woff2": "font/woff2",
 }
-
-
-GZIPPED: Final = (".jgz", ".svgz")  # what browsers are told to unpack: scripts and images that are stored compressed
+GZIP_SUFFIXES: Final = (".jgz", ".svgz")  # stored compressed, and sent with `Content-Encoding: gzip`
 
 
 def content_type(name: str) -> str:
-    """What a file of this name has in it."""
-    _, ending = os.path.splitext(name.lower())
-    kind = _MORE.get(ending) or _KNOWN.guess_type(f"file{ending}")[0]
-    if kind is None:
+    """Return the Content-Type header for a file name."""
+    _, suffix = os.path.splitext(name.lower())
+    media_type = _EXTRA_TYPES.get(suffix) or _BUILT_IN_TYPES.guess_type(f"file{suffix}")[0]
+    if media_type is None:
         return "application/octet-stream"
-    return f"{kind}; charset=utf-8" if kind.startswith("text/") or kind in _TEXTS else kind
+    return f"{media_type}; charset=utf-8" if media_type.startswith("text/") or media_type in _TEXT_TYPES else media_type
 
 
-class Found(NamedTuple):
-    """What a path leads to."""
+class Entry(NamedTuple):
+    """A file or directory that clients may see."""
 
-    place: str  # behind all links
-    is_folder: bool
+    path: str  # with symbolic links resolved
+    is_directory: bool
 
 
-class Opened(NamedTuple):
-    """A file that is to be sent."""
+class OpenFile(NamedTuple):
+    """An open file and the metadata for its response headers."""
 
-    name: str  # with all that is before it
-    file: Readable
+    name: str  # the full path
+    file: BufferedReader | RawIOBase
     size: int
-    tag: str  # another one whenever its content is another one
-    changed: int  # seconds since 1970
-    has_parts: bool = True  # whether a part in its middle is quickly found
-    is_gzipped: bool | None = None  # whether it is packed for the way; None if it is never
+    etag: str  # changes whenever the content changes
+    modified_at: int  # seconds since 1970
+    supports_ranges: bool = True  # False if seeking is too slow for range requests
+    is_gzipped: bool | None = None  # True if compressed for this client; None if the file has no gzip variant
 
 
-class Files(Protocol):
-    """What may be seen below a path."""
+class FileSource(Protocol):
+    """The files that one path serves: a directory or a ZIP archive."""
 
-    def find(self, names: Sequence[str]) -> Found | None:
-        """The file or folder; None if there is none for clients."""
+    def find(self, segments: Sequence[str]) -> Entry | None:
+        """Return the entry with these path segments, or None if it is missing or private."""
 
-    def names(self, names: Sequence[str]) -> Iterator[str]:
-        """What may be seen in a folder, folders with a slash behind them; not more than fits a page."""
+    def list_directory(self, segments: Sequence[str]) -> Iterator[str]:
+        """Return a directory's listing; see `visible_names`."""
 
-    def open(self, found: Found, *, gzip: bool) -> Opened:
-        """A file that was found, compressed if the client takes that; raises OSError."""
+    def open(self, entry: Entry, *, gzip: bool) -> OpenFile:
+        """Open a file. With `gzip`, the source may return it compressed. Raises OSError."""
 
 
 class PublicFiles:
@@ -90,54 +88,51 @@ class PublicFiles:
         self._root: Final = os.path.realpath(directory)
         self._private: Final = PrivateFilter(private_files, self._root)
 
-    def find(self, names: Sequence[str]) -> Found | None:
-        """The file or folder; None if there is none for clients."""
-        if not all(map(is_public, names)):
+    def find(self, segments: Sequence[str]) -> Entry | None:
+        if not all(map(is_public, segments)):
             return None
         root = self._root
-        named = os.path.join(root, *names)
+        requested = os.path.join(root, *segments)
         try:
-            os.stat(named)  # one question, where the next line has one for each step
-            place = os.path.realpath(named)
-            status = os.stat(place)
+            os.stat(requested)  # fails after one system call, while `realpath` makes one for each segment
+            path = os.path.realpath(requested)
+            status = os.stat(path)
         except OSError:
             return None
-        is_folder = stat.S_ISDIR(status.st_mode)
-        is_plain = stat.S_ISREG(status.st_mode) and not place.lower().endswith(PRIVATE_KEYS)
-        if os.path.commonpath((root, place)) != root or not (is_folder or is_plain):
+        is_directory = stat.S_ISDIR(status.st_mode)
+        is_servable = stat.S_ISREG(status.st_mode) and not path.lower().endswith(KEY_SUFFIXES)
+        if os.path.commonpath((root, path)) != root or not (is_directory or is_servable):
             return None
-        below = () if place == root else os.path.relpath(place, root).split(os.sep)
-        return None if any(map(is_hidden, below)) or self._private.hides(place, status) else Found(place, is_folder)
+        relative = () if path == root else os.path.relpath(path, root).split(os.sep)
+        return None if any(map(is_hidden, relative)) or self._private.hides(path, status) else Entry(path, is_directory)
 
-    def names(self, names: Sequence[str]) -> Iterator[str]:
-        """What may be seen in a folder, folders with a slash behind them; not more than fits a page."""
-        folder = self.find(names)
-        if folder is None:
+    def list_directory(self, segments: Sequence[str]) -> Iterator[str]:
+        directory = self.find(segments)
+        if directory is None:
             return
-        with os.scandir(folder.place) as entries:
-            yield from listed(self, names, (entry.name for entry in entries))
+        with os.scandir(directory.path) as entries:
+            yield from visible_names(self, segments, (entry.name for entry in entries))
 
-    def open(self, found: Found, *, gzip: bool) -> Opened:
-        """A file that was found, as it is; raises OSError."""
-        file = open(found.place, "rb")  # noqa: SIM115 - it is closed when it was sent
+    def open(self, entry: Entry, *, gzip: bool) -> OpenFile:
+        file = open(entry.path, "rb")  # noqa: SIM115 - the caller closes it
         status = os.fstat(file.fileno())
-        tag = f"{status.st_mtime_ns:x}-{status.st_size:x}"
-        return Opened(found.place, file, status.st_size, tag, int(status.st_mtime))
+        etag = f"{status.st_mtime_ns:x}-{status.st_size:x}"
+        return OpenFile(entry.path, file, status.st_size, etag, int(status.st_mtime))
 
 
-def listed(files: Files, folder: Sequence[str], there: Iterable[str]) -> Iterator[str]:
-    """Those names of a folder that may be seen."""
-    for name in sorted(islice(there, _LISTED_MAX)):
-        found = files.find((*folder, name))
-        if found is not None:
-            yield f"{name}/" if found.is_folder else name
+def visible_names(files: FileSource, directory: Sequence[str], candidates: Iterable[str]) -> Iterator[str]:
+    """Yield the sorted public names among the first `_LISTED_MAX` candidates. Directory names end with a slash."""
+    for name in sorted(islice(candidates, _LISTED_MAX)):
+        entry = files.find((*directory, name))
+        if entry is not None:
+            yield f"{name}/" if entry.is_directory else name
 
 
 def is_public(name: str) -> bool:
-    """Whether a step of a path may lead to something."""
+    """Return True if a request may use this path segment."""
     return not (is_hidden(name) or name in ("", "..") or "/" in name or "\0" in name)
 
 
 def is_hidden(name: str) -> bool:
-    """Whether a name stands for what is not meant to be shown."""
+    """Return True for a dotfile, except `.well-known`."""
     return name.startswith(".") and name != WELL_KNOWN

@@ -1,4 +1,4 @@
-"""A page that says what is here and how to connect, and nothing that an intruder could use."""
+"""Path type `info`: a page that shows the node's name, its version and how to connect, and nothing sensitive."""
 
 from __future__ import annotations
 
@@ -33,38 +33,31 @@ dt {{ font-weight: bold; margin-top: 1em }} dd {{ margin: 0 }} code {{ font-size
 </body>
 </html>
 """
-# Nothing of the page is fetched, and it runs no scripts.
+# The page loads nothing else and runs no scripts.
 _POLICY: Final = b"default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; frame-ancestors 'none'"
 
 
 class InfoPage(Resource):
-    """Of one node."""
-
     isLeaf = True  # noqa: N815 - Twisted's name
 
     def __init__(self, context: WebContext) -> None:
         super().__init__()
         listener = context.listener
         self._node: Final = context.node
-        named = [section.path for section in listener.paths if section.type == "websocket"]
-        self._websockets: Final = named or listener.websocket_paths[:1]  # the second usual one is the same
+        configured = [section.path for section in listener.paths if section.type == "websocket"]
+        self._websockets: Final = configured or listener.websocket_paths[:1]  # the two default paths are equivalent
         self._longpolls: Final = [section.path for section in listener.paths if section.type == "longpoll"]
         self._rawsocket: Final = "rawsocket" in listener.protocols and listener.lets_in
 
     def render_GET(self, request: Any) -> bytes:  # noqa: N802 - Twisted's name
-        """The page, with the addresses as this client sees them."""
+        """Render the page with the URLs as this client sees them."""
         origin = origin_of(request)
-        told = [("WebSocket", f"{origin.websocket}{path}") for path in self._websockets]
-        told += [("HTTP long-poll", f"{origin.http}{path}") for path in self._longpolls]
+        endpoints = [("WebSocket", f"{origin.websocket}{path}") for path in self._websockets]
+        endpoints += [("HTTP long-poll", f"{origin.http}{path}") for path in self._longpolls]
         if self._rawsocket:
-            told.append(("RawSocket", f"{origin.host}, over {'TLS' if origin.encrypted else 'TCP'}"))
-        entries = "\n".join(f"<dt>{escape(kind)}</dt><dd><code>{escape(where)}</code></dd>" for kind, where in told)
+            endpoints.append(("RawSocket", f"{origin.host}, over {'TLS' if origin.encrypted else 'TCP'}"))
+        entries = "\n".join(f"<dt>{escape(kind)}</dt><dd><code>{escape(url)}</code></dd>" for kind, url in endpoints)
         request.setHeader(b"Content-Type", b"text/html; charset=utf-8")
         request.setHeader(b"Content-Security-Policy", _POLICY)
         request.setHeader(b"Cache-Control", b"no-cache")
         return _PAGE.format(node=escape(self._node), version=escape(__version__), entries=entries).encode()
-
-
-def info_page(context: WebContext) -> InfoPage:
-    """For type `info`."""
-    return InfoPage(context)

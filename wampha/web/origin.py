@@ -1,4 +1,4 @@
-"""From where a request came, as the client sees it."""
+"""The client's address, and the scheme and host that it used for a request."""
 
 from __future__ import annotations
 
@@ -10,36 +10,36 @@ from wampha.transport.told_client import HOST
 
 
 class RequestOrigin(NamedTuple):
-    """What the page of a client may rely on."""
+    """A request's connection as the client sees it, which may end at a trusted proxy."""
 
-    address: str  # the client's, without its port; empty over a Unix socket
+    address: str  # the client's IP address; empty for a Unix socket
     encrypted: bool
-    host: str  # by which the client calls this server, with its port if it has one
-    told_port: str = ""  # by which it has come to a trusted proxy
+    host: str  # the host that the client addressed, with the port if it gave one
+    forwarded_port: str = ""  # the public port, if a trusted proxy reported it
 
     @property
     def port(self) -> str:
-        """The port by which the client calls it."""
-        usual = "443" if self.encrypted else "80"
-        return self.told_port or self.host.rpartition("]")[2].partition(":")[2] or usual
+        """The port that the client connected to."""
+        default = "443" if self.encrypted else "80"
+        return self.forwarded_port or self.host.rpartition("]")[2].partition(":")[2] or default
 
     @property
     def http(self) -> str:
-        """The address of this server for a browser, as in `https://example.com`."""
+        """This server's base URL, such as `https://example.com`."""
         return f"{'https' if self.encrypted else 'http'}://{self.host}"
 
     @property
     def websocket(self) -> str:
-        """Likewise for a WebSocket client."""
+        """This server's base URL for WebSocket, such as `wss://example.com`."""
         return f"{'wss' if self.encrypted else 'ws'}://{self.host}"
 
 
 def origin_of(request: Any) -> RequestOrigin:
-    """All that asks for a client's address, scheme or host asks here: a trusted proxy may have told them."""
-    peer, here = request.getClientAddress(), request.getHost()
-    told = request.told_client
-    named = (told and told.host) or (request.getHeader("host") or "").strip()
-    if HOST.fullmatch(named) is None:
-        named = f"{here.host}:{here.port}" if isinstance(here, IPv4Address) else "localhost"
+    """Return a request's origin. Always use this function, because it honors a trusted proxy's headers."""
+    peer, local = request.getClientAddress(), request.getHost()
+    forwarded = request.told_client
+    host = (forwarded and forwarded.host) or (request.getHeader("host") or "").strip()
+    if HOST.fullmatch(host) is None:
+        host = f"{local.host}:{local.port}" if isinstance(local, IPv4Address) else "localhost"
     address = peer.host if isinstance(peer, IPv4Address | IPv6Address) else ""
-    return RequestOrigin(address, bool(request.isSecure()), named, told.port if told else "")
+    return RequestOrigin(address, bool(request.isSecure()), host, forwarded.port if forwarded else "")

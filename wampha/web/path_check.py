@@ -1,7 +1,9 @@
-r"""Refuses request paths that another server could resolve to a place outside their section.
+r"""Refuse request paths that another server could resolve to a place outside their section.
 
-Servers read a path in different ways. Some decode `%2F`, treat `\` as `/`, merge `//`, drop `;parameters` or resolve
-`..`. A backend gets the path as the client wrote it, so the path must be harmless under every such reading.
+A section is an entry of a listener's `paths`. Servers read a path in different ways. Some decode `%2F`, treat `\` as
+`/`,
+merge `//`, drop `;parameters` or resolve `..`. A backend gets the path as the client wrote it, so the path must be
+harmless under every such reading.
 """
 
 from __future__ import annotations
@@ -26,33 +28,38 @@ def check_form(path: bytes) -> None:
         raise Refused(HTTPStatus.BAD_REQUEST, "The path must start with / and must not contain #.")
 
 
-def check_below(steps: Sequence[bytes], sections: Iterable[Sequence[bytes]], exact: Iterable[Sequence[bytes]]) -> None:
-    """Raise Refused if the decoded `steps` below a section could leave it or reach a longer configured path.
+def check_below(
+    segments: Sequence[bytes], sections: Iterable[Sequence[bytes]], exact: Iterable[Sequence[bytes]]
+) -> None:
+    """Raise Refused if the decoded `segments` below a section could leave it or reach a longer configured path.
 
     `sections` and `exact` are those longer paths, relative to the section. `exact` ones do not cover paths below them.
     """
-    depth = 0  # the lowest of all readings: only the first piece of a step surely leads down
-    for step in steps:
-        pieces = _pieces((step,))
+    depth = 0  # the lowest of all readings: only the first piece of a segment surely leads down
+    for segment in segments:
+        pieces = _pieces((segment,))
         depth += (pieces[0] not in _NO_NAMES) - pieces.count(b"..")
         if depth < 0:
-            raise Refused(HTTPStatus.BAD_REQUEST, "The path leads out of its section. Send it without `..`.")
-    pieces, names = _pieces(steps), _names(steps)
+            raise Refused(HTTPStatus.BAD_REQUEST, "The path leaves its configured prefix. Send it without `..`.")
+    pieces, names = _pieces(segments), _names(segments)
     # A server may also skip names: before `..`, within a parameter, or as the host in `//host/path`.
-    skips = b".." in pieces or pieces[:1] == [b""] or any(map(_PARAMETER_WITH_SEPARATOR.match, steps))
+    skips = b".." in pieces or pieces[:1] == [b""] or any(map(_PARAMETER_WITH_SEPARATOR.match, segments))
     for paths, covers_below in ((sections, True), (exact, False)):
         for path in map(_names, paths):
             if _in_order(path, names) if skips else path == (names[: len(path)] if covers_below else names):
-                raise Refused(HTTPStatus.BAD_REQUEST, "The path could mean another section. Send it in its plain form.")
+                raise Refused(
+                    HTTPStatus.BAD_REQUEST,
+                    "The path is ambiguous and could match another route. Send it in normalized form.",
+                )
 
 
-def _pieces(steps: Iterable[bytes]) -> list[bytes]:
+def _pieces(segments: Iterable[bytes]) -> list[bytes]:
     """Split at every separator that some server accepts, and drop parameters."""
-    return [_PARAMETERS.sub(b"", piece) for step in steps for piece in _SEPARATOR.split(step)]
+    return [_PARAMETERS.sub(b"", piece) for segment in segments for piece in _SEPARATOR.split(segment)]
 
 
-def _names(steps: Iterable[bytes]) -> list[bytes]:
-    return [piece for piece in _pieces(steps) if piece not in _NO_NAMES]
+def _names(segments: Iterable[bytes]) -> list[bytes]:
+    return [piece for piece in _pieces(segments) if piece not in _NO_NAMES]
 
 
 def _in_order(wanted: Iterable[bytes], names: Iterable[bytes]) -> bool:

@@ -1,4 +1,4 @@
-"""A reverse proxy: requests go on to another web server, and its answers back, both as they come."""
+"""Path type `proxy`: a reverse proxy that streams requests to a backend and responses back."""
 
 from __future__ import annotations
 
@@ -23,32 +23,30 @@ from wampha.web.origin import origin_of
 from wampha.web.tunnel import HandshakePool, ServerEnd
 
 _CONNECT_S: Final = 10.0
-_UNUSED_S: Final = 30  # for which a connection to the server waits for the next request; many servers close after 60
-_UNUSED: Final = 8  # connections that do
-# Requests without a body that Twisted sends once more if the server has just closed the connection that was to be used
-# again. Of another one nobody knows whether it has had an effect: it gets a new connection.
-_REPEATABLE: Final = frozenset((b"GET", b"HEAD", b"OPTIONS", b"DELETE", b"TRACE"))
-# Of one connection and not of the message (RFC 9110, section 7.6.1), or made anew by Twisted.
-_OF_THE_CONNECTION: Final = frozenset(
+_POOL_IDLE_S: Final = 30  # how long an idle backend connection is kept; many servers close it after 60 s
+_POOL_SIZE: Final = 8  # idle backend connections
+# Twisted retries these methods, without a body, if the backend has just closed a pooled connection. Other requests
+# could take effect twice, so each gets a new connection.
+_RETRYABLE: Final = frozenset((b"GET", b"HEAD", b"OPTIONS", b"DELETE", b"TRACE"))
+# Headers that apply to one connection only (RFC 9110, section 7.6.1), or that Twisted sets itself.
+_HOP_BY_HOP: Final = frozenset(
     b"connection content-length expect host keep-alive proxy-authenticate proxy-authorization proxy-connection te "
     b"trailer transfer-encoding upgrade".split()
 )
-_OF_PROXIES: Final = frozenset(
+_FORWARDING: Final = frozenset(
     b"forwarded x-forwarded-for x-forwarded-host x-forwarded-port x-forwarded-proto x-real-ip".split()
 )
 
 
-def passed_on(headers: Headers, left_out: frozenset[bytes] = _OF_THE_CONNECTION) -> Headers:
-    """The headers of a message that the next server may see."""
+def end_to_end_headers(headers: Headers, excluded: frozenset[bytes] = _HOP_BY_HOP) -> Headers:
+    """Return the headers without the `excluded` ones and those that the Connection header names."""
     named = {name.strip().lower() for value in headers.getRawHeaders(b"connection", []) for name in value.split(b",")}
     return Headers(
-        {name: values for name, values in headers.getAllRawHeaders() if name.lower() not in left_out | named}
+        {name: values for name, values in headers.getAllRawHeaders() if name.lower() not in excluded | named}
     )
 
 
 class ReverseProxy(Resource):
-    """All below one path."""
-
     isLeaf = True  # noqa: N815 - Twisted's name
     streams_bodies = True
     accepts_websocket = True
@@ -61,55 +59,54 @@ class ReverseProxy(Resource):
         self.body_bytes_max: Final[int] = settings.body_bytes_max
         self.timeout_s: Final[float] = settings.timeout_s
         self.context: Final = context
-        self._fresh: Final = self.agent_for(connection_pool(context.reactor, kept=False))
-        self._reusing: Final = self.agent_for(connection_pool(context.reactor, kept=self.reuses_connections))
-        self._handshakes: Final = self.agent_for(HandshakePool())
+        self._new_connection_agent: Final = self.agent_for(connection_pool(context.reactor, persistent=False))
+        self._pooled_agent: Final = self.agent_for(connection_pool(context.reactor, persistent=self.reuses_connections))
+        self._handshake_agent: Final = self.agent_for(HandshakePool())
         self._url: Final[bytes] = settings.url.encode()
         self._path: Final = settings.path.rstrip("/").encode()
         self._requests_max: Final[int] = settings.requests_max
         self._requests = 0
 
     def render(self, request: Any) -> object:
-        """Pass any method on."""
         if self._requests >= self._requests_max or not self.context.descriptors.take():
             self.context.counters.add("web_requests_refused")
-            return request.send_text(HTTPStatus.SERVICE_UNAVAILABLE, "Too many requests at the moment; try again.")
+            return request.send_text(HTTPStatus.SERVICE_UNAVAILABLE, "Too many concurrent requests. Try again later.")
         self._requests += 1
         request.notifyFinish().addBoth(self.release)
-        Exchange(self, request).start()
+        ProxiedRequest(self, request).start()
         return NOT_DONE_YET
 
     def release(self, _: object = None) -> None:
-        """Free the place of a request or tunnel that has ended."""
+        """Free the request slot and the descriptor of a request or tunnel that has ended."""
         self._requests -= 1
         self.context.descriptors.give_back()
 
     def agent_for(self, pool: Any) -> Any:
-        """Return an agent that connects to the server through this pool."""
+        """Return an agent that connects to the backend through this pool."""
         return Agent(self.context.reactor, connectTimeout=_CONNECT_S, pool=pool)
 
-    def ask(self, request: Any, body: Any) -> Any:
-        """Send a request to the server. Return a Deferred of its response, or of a `ServerEnd` after a 101."""
+    def forward(self, request: Any, body: Any) -> Any:
+        """Send a request to the backend. Return a Deferred of its response, or of a `ServerEnd` after a 101."""
         headers = self.headers_for(request)
-        agent = self._reusing if body is None and request.method in _REPEATABLE else self._fresh
+        agent = self._pooled_agent if body is None and request.method in _RETRYABLE else self._new_connection_agent
         if body is None and request.method == b"GET" and request.asks_for_websocket:
-            agent = self._handshakes
+            agent = self._handshake_agent
             headers.setRawHeaders(b"Upgrade", [b"websocket"])
             headers.setRawHeaders(b"Connection", [b"Upgrade"])
-        return agent.request(request.method, self.address_of(request), headers, body)
+        return agent.request(request.method, self.backend_url(request), headers, body)
 
-    def address_of(self, request: Any) -> bytes:
-        """Where the server has what a request asks for; each step as the client wrote it."""
+    def backend_url(self, request: Any) -> bytes:
+        """Return the backend's URL for a request. The path keeps the client's exact spelling."""
         path, question, query = request.uri.partition(b"?")
         below: bytes = b"/".join((b"", *path[1:].split(b"/")[len(request.prepath) :]))
         if not request.postpath:
             below = b"" if self._url.count(b"/") > 2 else b"/"
-        address: bytes = self._url + below + question + query
-        return address
+        url: bytes = self._url + below + question + query
+        return url
 
     def headers_for(self, request: Any) -> Headers:
-        """What the server is told, with the client as we see it."""
-        headers, origin = passed_on(request.requestHeaders, _OF_THE_CONNECTION | _OF_PROXIES), origin_of(request)
+        """Return the headers for the backend. Replace any forwarding headers with this node's view of the client."""
+        headers, origin = end_to_end_headers(request.requestHeaders, _HOP_BY_HOP | _FORWARDING), origin_of(request)
         headers.setRawHeaders("X-Forwarded-For", [origin.address or "unknown"])
         if origin.address:
             headers.setRawHeaders("X-Real-IP", [origin.address])
@@ -118,48 +115,46 @@ class ReverseProxy(Resource):
         headers.setRawHeaders("X-Forwarded-Port", [origin.port])
         return headers
 
-    def location_for(self, location: bytes) -> bytes:
-        """An address of the server as the client can reach it."""
+    def rewrite_location(self, location: bytes) -> bytes:
+        """Turn a redirect to the backend's own URL into the matching path on this listener."""
         rest = location.removeprefix(self._url)
         return (self._path + rest or b"/") if rest != location and rest[:1] in (b"", b"/", b"?") else location
 
-    def say_unreachable(self, problem: str) -> None:
-        """Tell the log."""
-        self._log.warn("{url} does not answer requests: {problem}", url=self._url.decode(), problem=problem)
+    def log_unreachable(self, problem: str) -> None:
+        self._log.warn("cannot reach the backend {url}: {problem}", url=self._url.decode(), problem=problem)
 
 
 @implementer(IPushProducer)
-class Exchange(Protocol):
-    """One request, and its answer as it comes."""
+class ProxiedRequest(Protocol):
+    """A request to the backend. It receives the response body and writes it to the client."""
 
     transport: Any
 
     def __init__(self, proxy: ReverseProxy, request: Any) -> None:
         self._proxy: Final = proxy
         self._request: Final = request
-        self._asked: Any = None  # until there is an answer
+        self._pending: Any = None  # the Deferred of the response
         self._timer: Any = None
         self._paused = False
-        self._over = False
-        self._late = False  # whether the server has not answered in time
+        self._ended = False
+        self._timed_out = False
 
     def start(self) -> None:
-        """Ask the server."""
         proxy, request = self._proxy, self._request
-        request.notifyFinish().addErrback(self._client_gone)
+        request.notifyFinish().addErrback(self._on_client_lost)
         body = request.content if isinstance(request.content, IncomingBody) else None
-        self._watch()
+        self._start_timer()
         try:
-            self._asked = proxy.ask(request, body)
-        except ValueError:  # Twisted's, for what no server could read
-            self._refuse(HTTPStatus.BAD_REQUEST, "The address or method of this request cannot be passed on.")
+            self._pending = proxy.forward(request, body)
+        except ValueError:  # Twisted rejects an invalid method or URL
+            self._refuse(HTTPStatus.BAD_REQUEST, "The request has an invalid URL or method.")
             return
-        self._asked.addCallbacks(self._answered, self._failed)
+        self._pending.addCallbacks(self._on_response, self._on_failure)
 
-    def _switched(self, server: ServerEnd) -> None:
-        """Give the connection to this client alone, and open the tunnel."""
+    def _on_switched(self, server: ServerEnd) -> None:
+        """Open the tunnel after the backend's 101, unless the client has left or has too many connections."""
         proxy, request = self._proxy, self._request
-        if self._over:
+        if self._ended:
             server.transport.abortConnection()
         elif (refusal := request.assign_connection()) is not None:
             server.transport.abortConnection()
@@ -167,24 +162,24 @@ class Exchange(Protocol):
             self._refuse(HTTPStatus.SERVICE_UNAVAILABLE, refusal)
         else:
             self._end()
-            server.open_tunnel(request.channel, proxy.context.service, proxy.release)
+            server.open_tunnel(request.channel, proxy)
 
-    def _answered(self, response: Any) -> None:
+    def _on_response(self, response: Any) -> None:
         if isinstance(response, ServerEnd):
-            self._switched(response)
+            self._on_switched(response)
             return
-        if self._over:
+        if self._ended:
             response.deliverBody(self)
             self.transport.loseConnection()
             return
         request = self._request
         request.setResponseCode(response.code, response.phrase)
         closing = request.responseHeaders.hasHeader(b"Connection")
-        request.responseHeaders = passed_on(response.headers)
+        request.responseHeaders = end_to_end_headers(response.headers)
         if closing:
             request.setHeader(b"Connection", b"close")
         for location in response.headers.getRawHeaders(b"location", [])[:1]:
-            request.setHeader(b"Location", self._proxy.location_for(location))
+            request.setHeader(b"Location", self._proxy.rewrite_location(location))
         if response.length is not UNKNOWN_LENGTH and request.method != b"HEAD":
             request.setHeader(b"Content-Length", b"%d" % response.length)
         request.defaultContentType = None
@@ -194,82 +189,79 @@ class Exchange(Protocol):
         if self._paused:
             self.transport.pauseProducing()
 
-    def _failed(self, failure: Failure) -> None:
-        if self._over:
+    def _on_failure(self, failure: Failure) -> None:
+        if self._ended:
             return
-        if self._late:
+        if self._timed_out:
             self._proxy.context.counters.add("web_requests_timed_out")
-            self._refuse(HTTPStatus.GATEWAY_TIMEOUT, "The server behind this path does not answer in time.")
+            self._refuse(HTTPStatus.GATEWAY_TIMEOUT, "The backend for this path timed out.")
         else:
-            self._proxy.say_unreachable(reason_of(failure))
-            self._refuse(HTTPStatus.BAD_GATEWAY, "The server behind this path cannot be reached.")
+            self._proxy.log_unreachable(reason_of(failure))
+            self._refuse(HTTPStatus.BAD_GATEWAY, "The backend for this path cannot be reached.")
 
-    def _refuse(self, status: HTTPStatus, sentence: str) -> None:
+    def _refuse(self, status: HTTPStatus, message: str) -> None:
         self._end()
-        self._request.send_text(status, sentence)
+        self._request.send_text(status, message)
 
     def _end(self) -> None:
-        self._over = True
+        self._ended = True
         if self._timer is not None and self._timer.active():
             self._timer.cancel()
 
-    def _client_gone(self, _: Failure) -> None:
-        if not self._over:
+    def _on_client_lost(self, _: Failure) -> None:
+        if not self._ended:
             self._end()
             self.stopProducing()
 
-    # ---- the answer
+    # ---- the response body
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """A part of it."""
-        if not self._over:
+        if not self._ended:
             self._timer.reset(self._proxy.timeout_s)
             self._request.write(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
-        """It is complete, or the server is gone."""
-        if self._over:
+        """Finish the response if its body is complete, and otherwise abort the client's connection."""
+        if self._ended:
             return
         self._end()
         self._request.unregisterProducer()
         if reason.check(ResponseDone, PotentialDataLoss):
             self._request.finish()
-        else:  # what is missing cannot be told otherwise any more
+        else:  # the status is already sent, so only an abort can signal the error
             self._request.channel.cut()
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """The client has enough to read."""
         self._paused = True
         if self.transport is not None:
             self.transport.pauseProducing()
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Go on."""
         self._paused = False
         if self.transport is not None:
             self.transport.resumeProducing()
 
     def stopProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Nobody reads any more."""
+        """Close the backend connection or cancel the request. Called when the client disconnects."""
         if self.transport is not None:
             self.transport.stopProducing()
-        elif self._asked is not None:
-            self._asked.cancel()
+        elif self._pending is not None:
+            self._pending.cancel()
 
     # ---- deadlines
 
-    def _watch(self) -> None:
+    def _start_timer(self) -> None:
         reactor: Any = self._proxy.context.reactor
-        self._timer = reactor.callLater(self._proxy.timeout_s, self._look)
+        self._timer = reactor.callLater(self._proxy.timeout_s, self._on_timeout)
 
-    def _look(self) -> None:
-        """Nothing was heard of the server: who waits for the client's body, or for him to read, is not late."""
+    def _on_timeout(self) -> None:
+        """Give up on a silent backend, unless the client causes the delay by sending or reading slowly."""
         body = self._request.content
         if self._paused or (isinstance(body, IncomingBody) and not body.complete):
-            self._watch()
+            self._start_timer()
         elif self.transport is None:
-            self._late = True
-            self._asked.cancel()
+            self._timed_out = True
+            self._pending.cancel()
         else:
             self._end()
             self._proxy.context.counters.add("web_requests_timed_out")
@@ -277,15 +269,10 @@ class Exchange(Protocol):
             self._request.channel.cut()
 
 
-def connection_pool(reactor: Any, kept: bool) -> Any:
-    """Connections, which are used again if they are `kept`."""
-    pool: Any = HTTPConnectionPool(reactor, persistent=kept)
-    pool._factory.noisy = False  # it would write two lines about each connection
-    pool.maxPersistentPerHost = _UNUSED
-    pool.cachedConnectionTimeout = _UNUSED_S
+def connection_pool(reactor: Any, persistent: bool) -> Any:
+    """Create a pool of backend connections. Only a `persistent` pool reuses them."""
+    pool: Any = HTTPConnectionPool(reactor, persistent=persistent)
+    pool._factory.noisy = False  # Twisted would log two lines per connection
+    pool.maxPersistentPerHost = _POOL_SIZE
+    pool.cachedConnectionTimeout = _POOL_IDLE_S
     return pool
-
-
-def reverse_proxy(context: WebContext) -> ReverseProxy:
-    """For type `proxy`."""
-    return ReverseProxy(context)

@@ -1,4 +1,4 @@
-"""A request over HTTP that cannot be granted."""
+"""The exception that refuses an HTTP request."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from wampha.errors import WamphaError
 
 
 class Refused(WamphaError):
-    """Answers the request by this status and the sentence."""
+    """The request is refused. The client gets this status and message."""
 
-    def __init__(self, status: HTTPStatus, sentence: str) -> None:
-        super().__init__(sentence)
+    def __init__(self, status: HTTPStatus, message: str) -> None:
+        super().__init__(message)
         self.status: Final = status

@@ -230,7 +230,7 @@ class Request(BaseRequest, server.Request):
     def redirect_to(self, status: HTTPStatus, url: bytes) -> object:
         """Respond with a redirect. Return NOT_DONE_YET."""
         self.setHeader(b"Location", url)
-        return self.send_text(status, "It is at another address.")
+        return self.send_text(status, "Redirecting to the URL in the Location header.")
 
     def default_headers(self) -> list[tuple[str, str]]:
         max_age = self.channel.site.hsts_max_age

@@ -1,4 +1,4 @@
-"""Which function makes the resource of which type of path."""
+"""Create the resource for each type of path."""
 
 from __future__ import annotations
 
@@ -8,30 +8,31 @@ from typing import Any, Final
 
 from wampha.web.context import WebContext
 
-# type -> module and function; only those are imported that somebody has configured. A function gets a WebContext and
-# returns a resource of twisted.web:
-#   isLeaf           if true, it answers for all paths below its own too, which are in `request.postpath`
-#   needs_no_client_address    if true, it does not matter who asks: proxies may, without naming a client, to see whether we live
-#   body_bytes_max   the largest body that it takes, which is in `request.content`; without it, none
-#   streams_bodies   if true, it is asked before the body has come, and `request.content` is a `bodies.IncomingBody`
-MAKERS: Final[Mapping[str, str]] = {
+# Path type -> module and factory. A module is imported only if its type is configured. A factory takes a WebContext and
+# returns a twisted.web resource, which may have these attributes:
+#   isLeaf                   True: it also handles all paths below its own, given in `request.postpath`
+#   needs_no_client_address  True: a trusted proxy need not name a client, so its health checks work
+#   accepts_websocket        True: it also gets WebSocket handshakes
+#   body_bytes_max           the largest body that it accepts in `request.content`; without this it gets no body
+#   streams_bodies           True: it is called before the body arrives, and `request.content` is an `IncomingBody`
+FACTORIES: Final[Mapping[str, str]] = {
     "archive": "wampha.web.archive:Archive",
     "caller": "wampha.web.caller:Caller",
-    "info": "wampha.web.info:info_page",
-    "json": "wampha.web.documents:json_document",
+    "info": "wampha.web.info:InfoPage",
+    "json": "wampha.web.documents:JsonDocument",
     "longpoll": "wampha.web.longpoll:LongPoll",
-    "proxy": "wampha.web.proxy:reverse_proxy",
+    "proxy": "wampha.web.proxy:ReverseProxy",
     "publisher": "wampha.web.publisher:Publisher",
-    "redirect": "wampha.web.documents:redirect",
+    "redirect": "wampha.web.documents:Redirect",
     "resource": "wampha.web.child.proxy:ProgramProxy",
-    "static": "wampha.web.static:folder",
+    "static": "wampha.web.static:Directory",
     "webhook": "wampha.web.webhook:Webhook",
     "wsgi": "wampha.web.child.proxy:ProgramProxy",
 }
 
 
 def make_resource(context: WebContext) -> Any:
-    """The resource of one section of `paths`."""
-    module, _, name = MAKERS[context.settings.type].partition(":")
+    """Create the resource for one entry of `paths`."""
+    module, _, name = FACTORIES[context.settings.type].partition(":")
     make: Callable[[WebContext], Any] = getattr(import_module(module), name)
     return make(context)

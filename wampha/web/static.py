@@ -1,4 +1,4 @@
-"""Files of a folder over HTTP (RFC 9110): conditions, ranges, lists of names."""
+"""Serve files over HTTP (RFC 9110), with conditional requests, ranges and directory listings."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from zope.interface import implementer
 from wampha.logger import Logger
 from wampha.web.context import Descriptors, WebContext
 from wampha.web.documents import CROSS_ORIGIN
-from wampha.web.files import GZIPPED, INDEX, Files, Found, Opened, PublicFiles, content_type
+from wampha.web.files import GZIP_SUFFIXES, INDEX, Entry, FileSource, OpenFile, PublicFiles, content_type
 
-_CHUNK_BYTES: Final = 64 * 1024  # of a file in one write: as much as Twisted takes before it says that it is enough
+_CHUNK_BYTES: Final = 64 * 1024  # per write; the size of Twisted's write buffer
 _RANGE: Final = re.compile(rb"bytes=[ \t]*([0-9]{0,18})-([0-9]{0,18})[ \t]*")
-# `gzip` in Accept-Encoding, unless it has a weight of 0.
+# Matches `gzip` in Accept-Encoding, unless it has q=0.
 _GZIP: Final = re.compile(rb"(?:^|,)[ \t]*gzip[ \t]*(?!;[ \t]*q=0(?:\.0*)?[ \t]*(?:,|$))(?:[;,]|$)", re.IGNORECASE)
-_LIST: Final = """\
+_LISTING_PAGE: Final = """\
 <!DOCTYPE html>
 <html lang="en">
 <head><meta charset="utf-8"><title>{title}</title></head>
@@ -37,100 +37,95 @@ _LIST: Final = """\
 """
 
 
-class Extent(NamedTuple):
-    """A part of a file, in bytes."""
-
+class ByteRange(NamedTuple):
     start: int
     length: int
 
 
-def extent_of(header: bytes | None, size: int) -> Extent | None:
-    """The one range that a request asks for; None if the whole file is to be sent. A length of 0: it has no such part.
+def parse_range(header: bytes | None, size: int) -> ByteRange | None:
+    """Parse a Range header. Return None to send the whole file, or a length of 0 if the range is unsatisfiable.
 
-    Several ranges are answered by the whole file, as section 14.2 allows: some ask for thousands.
+    A request for several ranges gets the whole file, as section 14.2 allows, because a client could ask for thousands.
     """
-    asked = _RANGE.fullmatch(header or b"")
-    if asked is None or asked.groups() == (b"", b""):
+    match = _RANGE.fullmatch(header or b"")
+    if match is None or match.groups() == (b"", b""):
         return None
-    first, last = asked.groups()
+    first, last = match.groups()
     if not first:
         length = min(int(last), size)
-        return Extent(size - length, length)
+        return ByteRange(size - length, length)
     start, end = int(first), min(int(last) if last else size - 1, size - 1)
     if last and int(last) < start:
         return None
-    return Extent(start, max(0, end - start + 1))
+    return ByteRange(start, max(0, end - start + 1))
 
 
 @implementer(IPushProducer)
 class FileSender:
-    """Sends a part of a file as fast as the client reads it."""
+    """Sends a byte range of a file, as fast as the client reads it."""
 
     _log = Logger(namespace="wampha.web")
 
-    def __init__(self, request: Any, opened: Opened, extent: Extent, descriptors: Descriptors) -> None:
+    def __init__(self, request: Any, opened: OpenFile, byte_range: ByteRange, descriptors: Descriptors) -> None:
         self._request: Final = request
         self._file: Final = opened.file
         self._name: Final = opened.name
         self._descriptors: Final = descriptors
-        self._start = extent.start
-        self._left = extent.length
+        self._start = byte_range.start
+        self._remaining = byte_range.length
         self._paused = False
 
     def start(self) -> None:
-        """Begin."""
         self._request.registerProducer(self, True)
         self.resumeProducing()
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """The client has enough to read."""
         self._paused = True
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Go on until it has."""
         self._paused = False
         while not self._paused and not self._file.closed:
             data = self._read()
-            self._left -= len(data)
+            self._remaining -= len(data)
             if data:
                 self._request.write(data)
-            if not data or not self._left:
+            if not data or not self._remaining:
                 self._end()
 
     def _read(self) -> bytes:
-        """The next part; nothing if there is none, or none that can be read."""
+        """Return the next chunk, or b"" at the end of the file or after a read error."""
         try:
             if self._start:
                 self._file.seek(self._start)
                 self._start = 0
-            return self._file.read(min(_CHUNK_BYTES, self._left))
-        except OSError as error:  # of a disk that fails, or a server whose folder it is
-            self._log.warn("{file} cannot be read: {why}", file=self._name, why=error.strerror)
+            return self._file.read(min(_CHUNK_BYTES, self._remaining)) or b""
+        except OSError as error:  # for example from a failing disk or a network file system
+            self._log.warn("cannot read {file}: {why}", file=self._name, why=error.strerror)
             return b""
 
     def _end(self) -> None:
         self.stopProducing()
         self._request.unregisterProducer()
-        if self._left:  # the file has become shorter, say: what was announced cannot be kept
+        if self._remaining:  # the file shrank or failed, so the response is shorter than its Content-Length
             self._request.channel.cut()
         else:
             self._request.finish()
 
     def stopProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Nobody reads any more."""
+        """Close the file and release its descriptor."""
         if not self._file.closed:
             self._file.close()
             self._descriptors.give_back()
 
 
-class Pages(Resource):
-    """All below one path, wherever its files are."""
+class FileResource(Resource):
+    """The base class of the path types `static` and `archive`."""
 
     isLeaf = True  # noqa: N815 - Twisted's name
     needs_no_client_address = True
 
     def __init__(self, context: WebContext, index: str = INDEX) -> None:
-        """`index` is what a folder is answered by."""
+        """`index` is the file that is served for a directory."""
         super().__init__()
         settings = context.settings
         self._descriptors: Final = context.descriptors
@@ -138,97 +133,100 @@ class Pages(Resource):
         self._index: Final = index.strip("/").split("/")
         self._listing: Final[bool] = settings.listing
         self._fallback: Final = settings.fallback.strip("/").split("/") if settings.fallback else None
-        self._types: Final = {ending.lower(): kind for ending, kind in settings.content_types.items()}
-        self._caching: Final = b"public, max-age=%d" % settings.cache_s if settings.cache_s else b"no-cache"
+        self._types: Final = {suffix.lower(): media_type for suffix, media_type in settings.content_types.items()}
+        self._cache_control: Final = b"public, max-age=%d" % settings.cache_s if settings.cache_s else b"no-cache"
         self._cross_origin: Final[bool] = settings.cross_origin
 
-    def answer(self, request: Any, files: Files) -> object:
-        """Send the file that the path names, or of a folder its index."""
-        names = _names(request.postpath)
-        found = files.find(names)
-        if found is not None and found.is_folder:
+    def serve(self, request: Any, files: FileSource) -> object:
+        """Respond with the requested file, a directory's index or listing, the fallback file, or 404."""
+        names = _file_names(request.postpath)
+        entry = files.find(names)
+        if entry is not None and entry.is_directory:
             if request.path[-1:] != b"/":
-                # Relative: a proxy in between may show the folder at another path.
+                # The redirect is relative, because a proxy may expose the directory under another path.
                 return request.redirect_to(HTTPStatus.MOVED_PERMANENTLY, b"./%b/" % request.path.rpartition(b"/")[2])
-            found = files.find((*names, *self._index))
-            if found is None and self._listing:
-                return self._list(request, files, names)
-        elif request.postpath[-1:] == [b""]:  # a file has nothing below
-            found = None
-        if found is None and self._fallback:
-            found = files.find(self._fallback)
-        if found is None or found.is_folder:
-            return request.send_text(HTTPStatus.NOT_FOUND, "There is no such file.")
-        return self._open(request, files, found)
+            entry = files.find((*names, *self._index))
+            if entry is None and self._listing:
+                return self._send_listing(request, files, names)
+        elif request.postpath[-1:] == [b""]:  # a file name with a trailing slash
+            entry = None
+        if entry is None and self._fallback:
+            entry = files.find(self._fallback)
+        if entry is None or entry.is_directory:
+            return request.send_text(HTTPStatus.NOT_FOUND, "File not found.")
+        return self.send_file(request, files, entry)
 
-    def _list(self, request: Any, files: Files, names: Sequence[str]) -> object:
+    def _send_listing(self, request: Any, files: FileSource, names: Sequence[str]) -> object:
         title = escape("/".join(("", *names, "")))
         entries = "\n".join(
-            f'<li><a href="./{escape(quote(os.fsencode(name)))}">{escape(name)}</a></li>' for name in files.names(names)
+            f'<li><a href="./{escape(quote(os.fsencode(name)))}">{escape(name)}</a></li>'
+            for name in files.list_directory(names)
         )
         request.setHeader(b"Content-Type", b"text/html; charset=utf-8")
         request.setHeader(b"Content-Security-Policy", b"default-src 'none'")
-        request.send(_LIST.format(title=title, entries=entries).encode("utf-8", "replace"))
+        request.send(_LISTING_PAGE.format(title=title, entries=entries).encode("utf-8", "replace"))
         return NOT_DONE_YET
 
-    def _open(self, request: Any, files: Files, found: Found) -> object:
+    def send_file(self, request: Any, files: FileSource, entry: Entry) -> object:
         if not self._descriptors.take():
             self._counters.add("web_requests_refused")
-            return request.send_text(HTTPStatus.SERVICE_UNAVAILABLE, "Too many files are open at the moment; try again.")
+            return request.send_text(
+                HTTPStatus.SERVICE_UNAVAILABLE, "The server has too many open files. Try again later."
+            )
         try:
-            opened = files.open(found, gzip=_takes_gzip(request))
+            opened = files.open(entry, gzip=_accepts_gzip(request))
         except OSError:
             self._descriptors.give_back()
-            return request.send_text(HTTPStatus.NOT_FOUND, "There is no such file.")
-        extent = self._announce(request, opened)
-        if extent is None or not extent.length or request.method == b"HEAD":
+            return request.send_text(HTTPStatus.NOT_FOUND, "File not found.")
+        byte_range = self._set_headers(request, opened)
+        if byte_range is None or not byte_range.length or request.method == b"HEAD":
             opened.file.close()
             self._descriptors.give_back()
             request.write(b"")
             request.finish()
         else:
-            FileSender(request, opened, extent, self._descriptors).start()
+            FileSender(request, opened, byte_range, self._descriptors).start()
         return NOT_DONE_YET
 
-    def _announce(self, request: Any, opened: Opened) -> Extent | None:
-        """Write the head of the answer; returns what of the file follows, None if the client has it already."""
-        tag = b'"%b"' % opened.tag.encode()
-        changed = formatdate(opened.changed, usegmt=True).encode()
-        request.setHeader(b"Cache-Control", self._caching)
-        request.setHeader(b"ETag", tag)
-        request.setHeader(b"Last-Modified", changed)
+    def _set_headers(self, request: Any, opened: OpenFile) -> ByteRange | None:
+        """Set the status and headers. Return the range to send, or None if the client's cached copy is current."""
+        etag = b'"%b"' % opened.etag.encode()
+        modified = formatdate(opened.modified_at, usegmt=True).encode()
+        request.setHeader(b"Cache-Control", self._cache_control)
+        request.setHeader(b"ETag", etag)
+        request.setHeader(b"Last-Modified", modified)
         if opened.is_gzipped is not None:
             request.setHeader(b"Vary", b"Accept-Encoding")
         if self._cross_origin:
             request.setHeader(*CROSS_ORIGIN)
-        if _is_known(request, tag, opened.changed):
+        if _is_cached(request, etag, opened.modified_at):
             request.setResponseCode(http.NOT_MODIFIED)
             return None
         request.setHeader(b"Accept-Ranges", b"bytes")
-        request.setHeader(b"Content-Type", self._type_of(os.path.basename(opened.name).lower()))
-        if opened.is_gzipped or opened.name.lower().endswith(GZIPPED):
+        request.setHeader(b"Content-Type", self._content_type(os.path.basename(opened.name).lower()))
+        if opened.is_gzipped or opened.name.lower().endswith(GZIP_SUFFIXES):
             request.setHeader(b"Content-Encoding", b"gzip")
-        extent = extent_of(request.getHeader(b"range"), opened.size) if opened.has_parts else None
-        if extent is None or request.getHeader(b"if-range") not in (None, tag, changed):
-            extent = Extent(0, opened.size)
-        elif extent.length:
+        byte_range = parse_range(request.getHeader(b"range"), opened.size) if opened.supports_ranges else None
+        if byte_range is None or request.getHeader(b"if-range") not in (None, etag, modified):
+            byte_range = ByteRange(0, opened.size)
+        elif byte_range.length:
             request.setResponseCode(http.PARTIAL_CONTENT)
-            last = extent.start + extent.length - 1
-            request.setHeader(b"Content-Range", b"bytes %d-%d/%d" % (extent.start, last, opened.size))
+            last = byte_range.start + byte_range.length - 1
+            request.setHeader(b"Content-Range", b"bytes %d-%d/%d" % (byte_range.start, last, opened.size))
         else:
             request.setResponseCode(http.REQUESTED_RANGE_NOT_SATISFIABLE)
             request.setHeader(b"Content-Range", b"bytes */%d" % opened.size)
-        request.setHeader(b"Content-Length", b"%d" % extent.length)
-        return extent
+        request.setHeader(b"Content-Length", b"%d" % byte_range.length)
+        return byte_range
 
-    def _type_of(self, name: str) -> str:
-        """By the longest ending that the configuration has, as `.min.js`; else by what is known."""
-        endings = (name[at:] for at, character in enumerate(name) if character == ".") if self._types else ()
-        return next((self._types[ending] for ending in endings if ending in self._types), None) or content_type(name)
+    def _content_type(self, name: str) -> str:
+        """Return the type configured for the longest matching suffix, such as `.min.js`, or else the default type."""
+        suffixes = (name[at:] for at, character in enumerate(name) if character == ".") if self._types else ()
+        return next((self._types[suffix] for suffix in suffixes if suffix in self._types), None) or content_type(name)
 
 
-class Folder(Pages):
-    """A folder of this machine."""
+class Directory(FileResource):
+    """Path type `static`: serves a local directory."""
 
     def __init__(self, context: WebContext) -> None:
         super().__init__(context)
@@ -236,35 +234,29 @@ class Folder(Pages):
         self._shared: Final = context.shared
 
     def render_GET(self, request: Any) -> object:  # noqa: N802 - Twisted's name
-        """A file of it."""
-        return self.answer(request, PublicFiles(self._directory, self._shared.private_files()))
+        return self.serve(request, PublicFiles(self._directory, self._shared.private_files()))
 
     render_HEAD = render_GET  # noqa: N815 - Twisted's name
 
 
-def _takes_gzip(request: Any) -> bool:
-    """Whether the client unpacks a file; who asks for a part of it means the file itself."""
+def _accepts_gzip(request: Any) -> bool:
+    """Return True if the response may be compressed. A range always refers to the uncompressed file."""
     return request.getHeader(b"range") is None and bool(_GZIP.search(request.getHeader(b"accept-encoding") or b""))
 
 
-def _names(steps: Sequence[bytes]) -> tuple[str, ...]:
-    """The steps of a path as names of files, in any encoding, without the empty one behind a slash at the end."""
-    names = tuple(map(os.fsdecode, steps))
+def _file_names(segments: Sequence[bytes]) -> tuple[str, ...]:
+    """Decode path segments as file names. Drop the empty segment after a trailing slash."""
+    names = tuple(map(os.fsdecode, segments))
     return names[:-1] if names and not names[-1] else names
 
 
-def _is_known(request: Any, tag: bytes, changed: int) -> bool:
-    """Whether the client has the file as it is (sections 13.1.2 and 13.1.3)."""
-    tags = request.getHeader(b"if-none-match")
-    if tags is not None:
-        return tags.strip() == b"*" or tag in (each.strip().removeprefix(b"W/") for each in tags.split(b","))
+def _is_cached(request: Any, etag: bytes, modified: int) -> bool:
+    """Return True if the client's cached copy is current (sections 13.1.2 and 13.1.3)."""
+    etags = request.getHeader(b"if-none-match")
+    if etags is not None:
+        return etags.strip() == b"*" or etag in (each.strip().removeprefix(b"W/") for each in etags.split(b","))
     since = request.getHeader(b"if-modified-since")
     try:
-        return since is not None and http.stringToDatetime(since) >= changed
-    except (ValueError, IndexError):  # the latter for an empty one
+        return since is not None and http.stringToDatetime(since) >= modified
+    except (ValueError, IndexError):  # an empty header raises IndexError
         return False
-
-
-def folder(context: WebContext) -> Folder:
-    """For type `static`."""
-    return Folder(context)

@@ -98,13 +98,13 @@ def test_an_archive_that_cannot_be_served_is_told(tmp_path: Path) -> None:
     listener(tmp_path, *(f"{{path: /{at}, type: archive, archive: {each}" for at, each in enumerate(given)))
     told = [warning.partition("paths")[2] for warning in examine(tmp_path / "config.yaml", {}).warnings]
     assert [line.replace(f"{tmp_path}/", "").partition("; ")[0].replace("warning: ", "") for line in told] == [
-        '[2].folder: good.zip has no files in a folder "app-2"',
-        f"[3].sha256: good.zip has another SHA-256 than it should have: {sha256(tmp_path / 'good.zip')}",
-        "[4].archive: bad.zip is no ZIP archive that can be read: File is not a zip file",
-        "[5].archive: odd.zip has files that are encrypted, or compressed in another way than Deflate, which are "
-        "answered by 404: app-1/index.html",
-        "[6].archive: gone.zip is not there",
-        f"[7].archive: {tmp_path} is no file",
+        '[2].folder: good.zip has no files in "app-2"',
+        f"[3].sha256: good.zip has an unexpected SHA-256: {sha256(tmp_path / 'good.zip')}",
+        "[4].archive: bad.zip is not a readable ZIP archive: File is not a zip file",
+        "[5].archive: odd.zip has files that are encrypted or compressed with a method other than Deflate, so "
+        "requests for them get 404: app-1/index.html",
+        "[6].archive: gone.zip does not exist",
+        f"[7].archive: {tmp_path} is not a regular file",
         "[8].archive: gone.zip is not there",
     ]
     assert told[-1].endswith("; the node fetches it from https://example.com/a.zip when it starts")

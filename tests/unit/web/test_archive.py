@@ -219,18 +219,17 @@ def test_without_an_archive_there_is_a_sentence_and_one_that_comes_is_served(tmp
     with capturedLogs() as events:
         assert [website.ask("/").status for _ in range(3)] == [503] * 3
         place.write_bytes(b"PK" * 100)  # half of it has come, say
-        assert website.ask("/").body == b"The files of this path cannot be read at the moment.\n"
+        assert website.ask("/").body == b"The archive for this path cannot be read. See the node's log.\n"
         write(place, {"index.html": b"home"})
         assert bodies(website, "/") == {"/": b"home"}
         place.unlink()
         assert website.ask("/").status == 503
     told = [event["log_format"].format(**event) for event in events]
     assert [line.replace(str(place), "it") for line in told] == [
-        "it is not there; until that is mended, requests are answered by 503",
-        "it is no ZIP archive that can be read: File is not a zip file; until that is mended, requests are answered by "
-        "503",
-        "it is served at /",
-        "it is not there; until that is mended, requests are answered by 503",
+        "it does not exist; requests get 503 until you fix this",
+        "it is not a readable ZIP archive: File is not a zip file; requests get 503 until you fix this",
+        "serving it at /",
+        "it does not exist; requests get 503 until you fix this",
     ]
 
 
@@ -291,7 +290,7 @@ def test_a_file_that_is_not_what_the_list_says_ends_its_connection(tmp_path: Pat
             browser = website.connect()
             browser.send(b"GET /a.txt HTTP/1.1\r\nHost: a\r\n\r\n")
         assert browser.aborted
-        assert events[-1]["log_format"].format(**events[-1]).endswith("the archive is damaged, or was overwritten")
+        assert events[-1]["log_format"].format(**events[-1]).endswith("the archive is damaged or was overwritten")
     place.write_bytes(b"xxxx" + content[4:])
     assert bodies(website, "/a.txt") == {"/a.txt": 404}
 
@@ -299,7 +298,7 @@ def test_a_file_that_is_not_what_the_list_says_ends_its_connection(tmp_path: Pat
 def test_a_list_that_would_fill_the_memory_is_not_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     place = write(tmp_path / "a.zip", {f"{number}.txt": b"" for number in range(100)})
     monkeypatch.setattr(zip_archive, "_LIST_BYTES_MAX", 5000)
-    with pytest.raises(ArchiveError, match="has a list of files of 5190 bytes, where 5000 are the most"):
+    with pytest.raises(ArchiveError, match="has a file list of 5190 bytes; the limit is 5000"):
         ZipArchive(str(place))
 
 
@@ -340,7 +339,7 @@ def test_any_damage_is_understood_as_such(tmp_path: Path, seed: int) -> None:
 
 def test_the_digest_is_compared_before_the_list_is_read(tmp_path: Path) -> None:
     (tmp_path / "a.zip").write_text("no archive")
-    with pytest.raises(ArchiveError, match="has another SHA-256"):
+    with pytest.raises(ArchiveError, match="has an unexpected SHA-256"):
         ZipArchive(str(tmp_path / "a.zip"), digests=["0" * 64])
 
 

@@ -109,7 +109,7 @@ def test_a_server_that_sends_a_byte_now_and_then_is_given_up_in_time(
 ) -> None:
     monkeypatch.setattr(download, "_DOWNLOAD_S", 0.1)
     Origin.left.clear()
-    with pytest.raises(ArchiveError, match="has not come within"):
+    with pytest.raises(ArchiveError, match="did not finish within"):
         fetch(f"{origin}/dripping.zip", tmp_path / "app.zip", ())
     Origin.left.set()
     assert Origin.asked == ["/dripping.zip"]
@@ -130,19 +130,19 @@ def test_an_archive_does_not_wait_for_another_of_its_folder(tmp_path: Path, orig
 
 
 @pytest.mark.parametrize(
-    ("path", "sentence"),
+    ("path", "message"),
     [
-        ("gone.zip?token=secret", "and cannot be fetched from ORIGIN/gone.zip: it answers with 404 Not Found"),
-        ("half.zip", f"and what ORIGIN/half.zip sends has ended after 50 of {len(GOOD)} bytes"),
-        ("page.zip", "and what ORIGIN/page.zip sends is no ZIP archive that can be read: File is not a zip file"),
-        ("good.zip", "and what ORIGIN/good.zip sends has another SHA-256 than it should have: DIGEST"),
-        ("large.zip", "and what ORIGIN/good.zip sends has more than 10 bytes"),
-        ("away.zip", "and cannot be fetched from ORIGIN/away.zip: it sends us to an address without encryption, "
+        ("gone.zip?token=secret", " and cannot be downloaded from ORIGIN/gone.zip: the server answered 404 Not Found"),
+        ("half.zip", f", and the download from ORIGIN/half.zip ended after 50 of {len(GOOD)} bytes"),
+        ("page.zip", ", and the download from ORIGIN/page.zip is not a readable ZIP archive: File is not a zip file"),
+        ("good.zip", ", and the download from ORIGIN/good.zip has an unexpected SHA-256: DIGEST"),
+        ("large.zip", ", and the download from ORIGIN/good.zip is larger than 10 bytes"),
+        ("away.zip", " and cannot be downloaded from ORIGIN/away.zip: the server redirects to the unencrypted URL "
          "ftp://127.0.0.1/good.zip"),
     ],
 )  # fmt: skip
 def test_what_is_no_archive_of_ours_is_not_kept(
-    tmp_path: Path, origin: str, path: str, sentence: str, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, origin: str, path: str, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if path == "large.zip":
         monkeypatch.setattr(download, "_DOWNLOAD_BYTES_MAX", 10)
@@ -150,10 +150,10 @@ def test_what_is_no_archive_of_ours_is_not_kept(
     with pytest.raises(ArchiveError) as caught:
         fetch(f"{origin}/{path}", tmp_path / "app.zip", () if path == "page.zip" else ("0" * 64,))
     digest = hashlib.sha256(GOOD).hexdigest()
-    assert str(caught.value).replace(origin, "ORIGIN").replace(digest, "DIGEST") == f"is not there, {sentence}"
+    assert str(caught.value).replace(origin, "ORIGIN").replace(digest, "DIGEST") == f"does not exist{message}"
     assert list(tmp_path.iterdir()) == []
 
 
 def test_a_server_or_folder_that_is_not_there_is_told(tmp_path: Path, origin: str) -> None:
-    with pytest.raises(ArchiveError, match=r"cannot be fetched from .*: No such file or directory"):
+    with pytest.raises(ArchiveError, match=r"cannot be downloaded from .*: No such file or directory"):
         fetch(f"{origin}/good.zip", tmp_path / "gone" / "app.zip", ())

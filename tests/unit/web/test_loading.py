@@ -15,9 +15,9 @@ from wampha.web.child.loading import CannotLoad, load_object
 @pytest.mark.parametrize(
     ("load", "says"),
     [
-        (lambda: load_object("json", "dumbs"), "'json' has no 'dumbs'"),
-        (lambda: load_object("json.nothing", "x"), "there is no module 'json.nothing'"),
-        (lambda: load_object(None, "x", file="/nowhere.py"), "there is no file '/nowhere.py'"),
+        (lambda: load_object("json", "dumbs"), "'json' has no attribute 'dumbs'"),
+        (lambda: load_object("json.nothing", "x"), "cannot find module 'json.nothing'"),
+        (lambda: load_object(None, "x", file="/nowhere.py"), "file '/nowhere.py' does not exist"),
     ],
 )
 def test_what_is_missing_is_named(load: Callable[[], Any], says: str) -> None:

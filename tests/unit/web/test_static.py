@@ -120,7 +120,7 @@ def test_nothing_is_shown_that_lies_there_by_chance(tmp_path: Path) -> None:
         )  # fmt: skip
         answers = {path: browser.ask(path) for path in hidden}
         assert {path for path, answer in answers.items() if answer.status != 404} == set()
-        assert {answer.body for answer in answers.values()} == {b"There is no such file.\n"}
+        assert {answer.body for answer in answers.values()} == {b"File not found.\n"}
         above = ("/../beside/secret.txt", "/%2e%2e/beside/secret.txt", "/..%2fbeside%2fsecret.txt", "/sub/../../beside")
         assert {website.ask(path).status for path in above} == {400}
         listed = browser.ask("/").body.decode()
@@ -168,7 +168,7 @@ def test_a_file_that_cannot_be_read_ends_its_connection_and_holds_nothing(
         browser.send(b"GET /a.txt HTTP/1.1\r\nHost: a\r\n\r\n")
     assert browser.aborted and not browser.taken()
     assert [event["log_format"].format(**event) for event in events] == [
-        f"{tmp_path}/a.txt cannot be read: Input/output error"
+        f"cannot read {tmp_path}/a.txt: Input/output error"
     ]
     free = 0
     while website.descriptors.take():

@@ -1,5 +1,5 @@
-"""Programs of the user's own behind a path: in a process of their own, which the node reaches by a private socket."""
+"""Run the user's WSGI application or Twisted resource in a child process, behind a private Unix socket."""
 
 from typing import Final
 
-VARIABLE: Final = "WAMPHA_PATH"  # of the process's environment: what it is to serve, as JSON
+VARIABLE: Final = "WAMPHA_PATH"  # the environment variable that holds the path's settings as JSON

@@ -1,6 +1,6 @@
-"""What the program behind a path is told of the connection by which a request has come, in a header between the two.
+"""The header that describes the client's connection to a path's program.
 
-Only the node can reach the program's socket, and it lets no such header through from outside.
+The program can trust it: only the node can reach the program's socket, and the node overwrites a client's own value.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ from twisted.internet.address import IPv4Address, IPv6Address
 from wampha.web.origin import RequestOrigin
 
 HEADER: Final = b"X-Wampha-Connection"
-_HERE: Final = "127.0.0.1"  # stands for a Unix socket: WSGI wants an address and a port
+_LOOPBACK: Final = "127.0.0.1"  # replaces a Unix socket's address, because WSGI needs a host and a port
 
 
-def written(request: Any, origin: RequestOrigin) -> bytes:
-    """The value of the header: scheme, then address and port of the client and of the listener."""
-    client, here = request.getClientAddress(), request.getHost()
+def encode_connection(request: Any, origin: RequestOrigin) -> bytes:
+    """Build the header's value: the scheme, the client's address and port, and the listener's address and port."""
+    client, local = request.getClientAddress(), request.getHost()
     port = client.port if getattr(client, "host", None) == origin.address else 0
-    host = f"{here.host} {here.port}" if isinstance(here, IPv4Address | IPv6Address) else f"{_HERE} 0"
-    return f"{'https' if origin.encrypted else 'http'} {origin.address or _HERE} {port} {host}".encode()
+    host = f"{local.host} {local.port}" if isinstance(local, IPv4Address | IPv6Address) else f"{_LOOPBACK} 0"
+    return f"{'https' if origin.encrypted else 'http'} {origin.address or _LOOPBACK} {port} {host}".encode()
 
 
-def read(value: bytes) -> tuple[bool, IPv4Address | IPv6Address, IPv4Address | IPv6Address]:
-    """Whether the client came over TLS, its address and the listener's."""
+def decode_connection(value: bytes) -> tuple[bool, IPv4Address | IPv6Address, IPv4Address | IPv6Address]:
+    """Parse the header. Return a flag for TLS, the client's address, and the listener's address."""
     scheme, client, client_port, host, port = value.decode().split(" ")
     return scheme == "https", _address(client, client_port), _address(host, port)
 

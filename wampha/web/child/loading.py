@@ -1,4 +1,4 @@
-"""Finds an object of the user's own by the names that a configuration has for it. Standard library only."""
+"""Load a user's object by the names in the configuration. This module imports only the standard library."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from typing import Any
 
 
 class CannotLoad(Exception):
-    """There is no such thing; the sentence says what is missing, and where it was looked for."""
+    """A configured module, file or object is missing or unusable."""
 
 
 def load_object(module: str | None, name: str, *, file: str | None = None) -> Any:
-    """The object `name` of a module, or of a file. Whatever the module itself raises passes through."""
-    found = _run(file) if file is not None else _import(str(module))
-    where = file or module
+    """Return the object `name` from a module or a file. Exceptions from the module's own code propagate."""
+    found = _import_file(file) if file is not None else _import(str(module))
+    source = file or module
     for part in name.split("."):
         try:
             found = getattr(found, part)
         except AttributeError:
-            raise CannotLoad(f"{where!r} has no {name!r}") from None
+            raise CannotLoad(f"{source!r} has no attribute {name!r}") from None
     return found
 
 
@@ -30,20 +30,22 @@ def _import(module: str) -> Any:
         return importlib.import_module(module)
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module}.".startswith(f"{error.name}."):
-            raise  # it is there, and imports one that is not
-        own = (sys.prefix, sys.base_prefix)
-        places = ", ".join(repr(place) for place in sys.path if place and not place.startswith(own))
-        raise CannotLoad(f"there is no module {error.name!r} in {places} or the packages of {sys.prefix}") from None
+            raise  # the module exists, but one of its imports is missing
+        prefixes = (sys.prefix, sys.base_prefix)
+        directories = ", ".join(repr(place) for place in sys.path if place and not place.startswith(prefixes))
+        raise CannotLoad(
+            f"cannot find module {error.name!r} in {directories} or the packages of {sys.prefix}"
+        ) from None
 
 
-def _run(file: str) -> Any:
-    folder, name = os.path.split(os.path.abspath(file))
+def _import_file(file: str) -> Any:
+    directory, name = os.path.split(os.path.abspath(file))
     if not os.path.isfile(file):
-        raise CannotLoad(f"there is no file {file!r}")
-    sys.path.insert(0, folder)
+        raise CannotLoad(f"file {file!r} does not exist")
+    sys.path.insert(0, directory)
     spec = importlib.util.spec_from_file_location(os.path.splitext(name)[0].replace("-", "_"), file)
     if spec is None or spec.loader is None:
-        raise CannotLoad(f"{file!r} is no Python file")
+        raise CannotLoad(f"{file!r} is not a Python file")
     module = importlib.util.module_from_spec(spec)
     sys.modules[spec.name] = module
     spec.loader.exec_module(module)

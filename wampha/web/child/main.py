@@ -1,6 +1,6 @@
-"""The process of one path: loads the user's program and serves it at a Unix socket. No part of a router is in it.
+"""The child process of one path: loads the user's program and serves it on a Unix socket.
 
-The node starts it as a file; what to serve stands in the environment, as JSON.
+The node runs this file as a script and passes the settings as JSON in the environment. It contains no router.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 if __name__ == "__main__":
-    del sys.path[0]  # this folder
+    del sys.path[0]  # this directory, whose modules could shadow the user's
 
 from twisted.internet import reactor as installed
 from twisted.internet.error import CannotListenError
@@ -25,7 +25,7 @@ from twisted.web.wsgi import WSGIResource
 
 from wampha.sockets import stop_listening
 from wampha.web.child import VARIABLE
-from wampha.web.child.connection import HEADER, read
+from wampha.web.child.connection import HEADER, decode_connection
 from wampha.web.child.loading import CannotLoad, load_object
 
 _NOT_LOADED: Final = 3  # exit status
@@ -34,50 +34,53 @@ reactor: Any = installed
 
 
 class OriginalRequest(Request):
-    """A request as the node has got it: with the addresses of the client and the listener."""
+    """A request with the scheme and addresses of the client's connection to the node."""
 
     channel: Any
 
     def process(self) -> None:
-        """All of it has been read."""
         (value,) = self.requestHeaders.getRawHeaders(HEADER, ())
         self.requestHeaders.removeHeader(HEADER)
-        self._forceSSL, self.client, self.host = read(value)
+        self._forceSSL, self.client, self.host = decode_connection(value)
         if self.requestHeaders.hasHeader(b"Upgrade"):
-            # After a 101 the client writes to this connection. It must never send a request, with a header of its own.
+            # After a 101 the client writes directly to this connection. Accept no further request, whose connection
+            # header the client could forge.
             self.channel.persistent = False
         super().process()
 
     def render(self, resrc: Any) -> None:
-        """The program answers; what it does not say of `Server` and `Date`, the node says."""
+        """Let the program respond, without Twisted's default `Server` and `Date` headers."""
         self.responseHeaders.removeHeader(b"Server")
         self.responseHeaders.removeHeader(b"Date")
         super().render(resrc)
 
 
-class Mounted(Site):
-    """Serves one resource at a path; the node sends no request for others."""
+class MountedSite(Site):
+    """Serves one resource under a path prefix. The node forwards only requests with that prefix."""
 
     def __init__(self, resource: Any, path: str) -> None:
         super().__init__(resource, OriginalRequest, parsePOSTFormSubmission=True)
-        self._steps: Final = len([step for step in path.split("/") if step])
+        self._prefix_length: Final = len([segment for segment in path.split("/") if segment])
 
     def getResourceFor(self, request: Any) -> Any:  # noqa: N802 - Twisted's name
-        """The resource, with the steps of the path divided as it would know them in Crossbar."""
+        """Return the resource, with `prepath` and `postpath` split as in Crossbar."""
         request.site = self
         request.sitepath = []
-        request.prepath, request.postpath = request.postpath[: self._steps], request.postpath[self._steps :]
+        request.prepath, request.postpath = (
+            request.postpath[: self._prefix_length],
+            request.postpath[self._prefix_length :],
+        )
         return getChildForRequest(self.resource, request)
 
     def log(self, request: Any) -> None:
-        """Nothing: Twisted would write a line about each request."""
+        """Write no access log."""
 
 
 def wsgi(settings: Mapping[str, Any]) -> Any:
-    """Type `wsgi`: an application in threads, as it may block."""
+    """Load a WSGI application. It runs in a thread pool, because it may block."""
     application = load_object(settings["module"], settings["object"], file=settings["file"])
     if not callable(application):
-        raise CannotLoad(f"{settings['object']!r} is no WSGI application: it cannot be called")
+        raise CannotLoad(f"{settings['object']!r} is not a WSGI application: it is not callable")
     threads = ThreadPool(minthreads=0, maxthreads=settings["threads"], name="wsgi")
     threads.start()
     reactor.addSystemEventTrigger("during", "shutdown", threads.stop)
@@ -85,43 +88,43 @@ def wsgi(settings: Mapping[str, Any]) -> Any:
 
 
 def resource(settings: Mapping[str, Any]) -> Any:
-    """Type `resource`: a class of the user's own, made with `extra`."""
+    """Create the user's Twisted resource, passing `extra` to its class."""
     module, _, name = settings["class"].rpartition(".")
-    make = load_object(module, name)
-    if not callable(make):
-        raise CannotLoad(f"{settings['class']!r} is no class, but {make!r}")
-    made = make(settings["extra"])
-    if not hasattr(made, "render"):
-        raise CannotLoad(f"{settings['class']!r} makes no resource of twisted.web: it has no method `render`")
-    return made
+    factory = load_object(module, name)
+    if not callable(factory):
+        raise CannotLoad(f"{settings['class']!r} is not a class: it is {factory!r}")
+    instance = factory(settings["extra"])
+    if not hasattr(instance, "render"):
+        raise CannotLoad(f"{settings['class']!r} is not a twisted.web resource: it has no `render` method")
+    return instance
 
 
-_MAKERS: Final[Mapping[str, Callable[[Mapping[str, Any]], Resource]]] = {"wsgi": wsgi, "resource": resource}
+_FACTORIES: Final[Mapping[str, Callable[[Mapping[str, Any]], Resource]]] = {"wsgi": wsgi, "resource": resource}
 
 
 def main() -> None:
-    """Serve until the node says SIGTERM."""
+    """Serve until the node sends SIGTERM."""
     settings = json.loads(os.environ.pop(VARIABLE))
-    sys.path.insert(0, os.getcwd())  # where the user's own modules are, as for any program of Python
+    sys.path.insert(0, os.getcwd())  # find the user's modules in the working directory
     try:
-        served = _MAKERS[settings["type"]](settings)
+        served = _FACTORIES[settings["type"]](settings)
     except CannotLoad as error:
-        sys.exit(_told(str(error)))
+        sys.exit(_report_load_failure(str(error)))
     except Exception as error:
         traceback.print_exc()
-        sys.exit(_told(f"this path has no program to answer: {type(error).__name__}: {error}"))
+        sys.exit(_report_load_failure(f"cannot load the program for this path: {type(error).__name__}: {error}"))
     with contextlib.suppress(FileNotFoundError):
-        os.unlink(settings["socket"])  # of a former process that was killed
+        os.unlink(settings["socket"])  # left by a process that was killed
     try:
-        port = reactor.listenUNIX(settings["socket"], Mounted(served, settings["path"]), mode=0o600)
-    except CannotListenError as problem:  # somebody has removed its folder; the node makes another one
-        sys.exit(f"{settings['socket']} cannot be made: {problem.socketError}")
+        port = reactor.listenUNIX(settings["socket"], MountedSite(served, settings["path"]), mode=0o600)
+    except CannotListenError as problem:  # its directory was deleted; the node creates a new one
+        sys.exit(f"cannot create the socket {settings['socket']}: {problem.socketError}")
     reactor.addSystemEventTrigger("before", "shutdown", stop_listening, port)
     reactor.run()
 
 
-def _told(sentence: str) -> int:
-    print(sentence, file=sys.stderr, flush=True)
+def _report_load_failure(message: str) -> int:
+    print(message, file=sys.stderr, flush=True)
     return _NOT_LOADED
 
 

@@ -1,4 +1,4 @@
-"""The processes behind the paths of a node: each is a child of the node, and listens at a socket that is private."""
+"""Start, supervise and connect to the child processes of `wsgi` and `resource` paths."""
 
 from __future__ import annotations
 
@@ -23,46 +23,45 @@ from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.web.child import VARIABLE
 
-START_S: Final = 15.0  # for which a request waits for a program that is being started: Django needs some seconds
-PAUSED_S: Final = 2.0  # for one that has ended: the first pauses before it is started again are short
-_LOOK_S: Final = 0.1
-_STOP_S: Final = 1.0  # between SIGTERM and SIGKILL: nobody waits for an answer by then
+START_S: Final = 15.0  # how long a request waits for a starting program; Django needs several seconds
+RESTART_S: Final = 2.0  # how long it waits for a program that has exited; the first restart delays are short
+_RETRY_S: Final = 0.1
+_STOP_S: Final = 1.0  # between SIGTERM and SIGKILL; no request is pending by then
 _MAIN: Final = str(Path(__file__).with_name("main.py"))
 
 
 class Programs:
-    """Those of one node."""
+    """The programs of all paths of one node."""
 
-    def __init__(self, reactor: Any, counters: Counters, place: str | None = None) -> None:
-        """`place`: where their sockets should be; see `private_folder`."""
+    def __init__(self, reactor: Any, counters: Counters, run_dir: str | None = None) -> None:
+        """`run_dir` is the preferred parent of the private directory that holds the sockets."""
         self.reactor: Final = reactor
-        self._place: Final = place
+        self._run_dir: Final = run_dir
         self._counters: Final = counters
         self._children: Final = ChildProcesses(reactor)
         self._programs: Final[list[Program]] = []
-        self._folder: Path | None = None
+        self._directory: Path | None = None
 
     def add(self, settings: Any) -> Program:
-        """The program of a `config.paths.ProgramPath`, which runs from `start` on."""
+        """Add the program of a `config.paths.ProgramPath`. It runs once `start` is called."""
         program = Program(self, settings, number=len(self._programs))
         self._programs.append(program)
         return program
 
     def start(self) -> None:
-        """Start them."""
         for program in self._programs:
             program.child.start()
 
     def stop(self) -> defer.Deferred[Any]:
-        """End them; fires when they are gone."""
-        return self._children.stop().addCallback(self._remove_folder)
+        """Stop all programs. The Deferred fires when they have exited."""
+        return self._children.stop().addCallback(self._remove_directory)
 
     def status(self) -> dict[str, Any]:
-        """By path, what an operator asks."""
+        """Return the status of each program, by path."""
         return {program.child.name: program.status() for program in self._programs}
 
     def make_child(self, program: Program, settings: Any) -> ChildProcess:
-        """The process of a program."""
+        """Add the supervised child process for a program, without starting it."""
         return self._children.add(
             settings.path,
             (sys.executable, _MAIN),
@@ -74,20 +73,20 @@ class Programs:
         )
 
     def socket(self, number: int) -> str:
-        """Where a program listens; raises OSError if there is no place for it."""
-        if self._folder is None or not os.path.isdir(self._folder):
-            self._folder = Path(private_folder(self._place))
-            self._children.clean(str(self._folder))
-        return str(self._folder / str(number))
+        """Return the path of a program's socket. Create the directory if needed, which can raise OSError."""
+        if self._directory is None or not os.path.isdir(self._directory):
+            self._directory = Path(private_folder(self._run_dir))
+            self._children.clean(str(self._directory))
+        return str(self._directory / str(number))
 
-    def _remove_folder(self, _: object) -> None:
-        if self._folder is not None:
-            shutil.rmtree(self._folder, ignore_errors=True)
+    def _remove_directory(self, _: object) -> None:
+        if self._directory is not None:
+            shutil.rmtree(self._directory, ignore_errors=True)
 
 
 @implementer(IStreamClientEndpoint)
 class Program:
-    """One of them, as an endpoint: who connects waits until it listens, if that may be soon."""
+    """A path's program, as a client endpoint."""
 
     _log = Logger(namespace="wampha.web")
 
@@ -96,39 +95,39 @@ class Program:
         self._settings: Final = settings
         self._number: Final = number
         self.child: Final = programs.make_child(self, settings)
-        self._folder = ""  # where its present life listens
+        self._directory = ""  # of the running process's socket
 
     @defer.inlineCallbacks
     def connect(self, factory: Any) -> Any:
-        """A connection to it; fails with ConnectError."""
-        factory.noisy = False  # it would write two lines about each connection
+        """Connect to the program, and retry while it starts or restarts. Fails with ConnectError after the timeout."""
+        factory.noisy = False  # Twisted would log two lines per connection
         reactor = self._programs.reactor
-        began = reactor.seconds()
+        started_at = reactor.seconds()
         while True:
-            self._look()
+            self._restart_if_socket_deleted()
             try:
                 endpoint = UNIXClientEndpoint(reactor, self._programs.socket(self._number))
                 return (yield endpoint.connect(factory))
             except ConnectError:
-                runs = self.child.state is State.RUNNING
-                if reactor.seconds() - began > (START_S if runs else PAUSED_S):
+                running = self.child.state is State.RUNNING
+                if reactor.seconds() - started_at > (START_S if running else RESTART_S):
                     raise
-            yield deferLater(reactor, _LOOK_S)
+            yield deferLater(reactor, _RETRY_S)
 
-    def _look(self) -> None:
-        """Begin anew where it can be reached, if somebody has removed its folder, perhaps with all of /tmp."""
-        if self._folder and self.child.state is State.RUNNING and not os.path.isdir(self._folder):
+    def _restart_if_socket_deleted(self) -> None:
+        """Restart the program if its socket's directory is gone, for example after a cleanup of /tmp."""
+        if self._directory and self.child.state is State.RUNNING and not os.path.isdir(self._directory):
             self._log.warn(
-                "somebody has removed {folder}, so the program behind {path} begins anew",
-                folder=self._folder,
+                "{folder} was deleted; restarting the program for {path}",
+                folder=self._directory,
                 path=self.child.name,
             )
-            self._folder = ""
+            self._directory = ""
             self.child.kill()
             self.child.start()
 
     def status(self) -> dict[str, Any]:
-        """As that of a component."""
+        """Return the process's status, with the same keys as a component's."""
         child = self.child
         return {
             "state": child.state.value,
@@ -138,13 +137,13 @@ class Program:
         }
 
     def environment(self) -> Variables:
-        """Asked at the start of each life."""
+        """Return the environment variables for the process. Called before each start."""
         settings = self._settings
-        told = settings.model_dump(by_alias=True, exclude={"directory", "environment", "inherit", "python_path"})
-        told["socket"] = self._programs.socket(self._number)
-        self._folder = os.path.dirname(told["socket"])
-        given = {"PYTHONUNBUFFERED": "1", **settings.environment, VARIABLE: json.dumps(told, default=str)}
+        launch = settings.model_dump(by_alias=True, exclude={"directory", "environment", "inherit", "python_path"})
+        launch["socket"] = self._programs.socket(self._number)
+        self._directory = os.path.dirname(launch["socket"])
+        variables = {"PYTHONUNBUFFERED": "1", **settings.environment, VARIABLE: json.dumps(launch, default=str)}
         if settings.python_path:
-            inherited = given.get("PYTHONPATH") or os.environ.get("PYTHONPATH", "")
-            given["PYTHONPATH"] = os.pathsep.join(filter(None, (*settings.python_path, inherited)))
-        return {**kept_back(settings.inherit), **given}
+            inherited = variables.get("PYTHONPATH") or os.environ.get("PYTHONPATH", "")
+            variables["PYTHONPATH"] = os.pathsep.join(filter(None, (*settings.python_path, inherited)))
+        return {**kept_back(settings.inherit), **variables}

@@ -1,4 +1,4 @@
-"""Types `wsgi` and `resource`: requests go on to the program behind the path as if it had got them itself."""
+"""Path types `wsgi` and `resource`: forward each request to the path's program, with its original URL and headers."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from twisted.web.http_headers import Headers
 from twisted.web.iweb import IAgentEndpointFactory
 from zope.interface import implementer
 
-from wampha.web.child.connection import HEADER, written
+from wampha.web.child.connection import HEADER, encode_connection
 from wampha.web.child.programs import Program
 from wampha.web.context import WebContext
 from wampha.web.origin import origin_of
-from wampha.web.proxy import ReverseProxy, passed_on
+from wampha.web.proxy import ReverseProxy, end_to_end_headers
 
 
 @implementer(IAgentEndpointFactory)
@@ -26,12 +26,11 @@ class _Endpoints:
 
 
 class ProgramProxy(ReverseProxy):
-    """All below one path."""
+    """A reverse proxy whose backend is a child process of the node."""
 
     reuses_connections = False
 
     def __init__(self, context: WebContext) -> None:
-        """The program is one more of the node's."""
         self._program: Final = context.shared.programs().add(context.settings)
         super().__init__(context)
 
@@ -39,25 +38,24 @@ class ProgramProxy(ReverseProxy):
         """Return an agent that connects to the program, whatever host the client names."""
         return Agent.usingEndpointFactory(self.context.reactor, _Endpoints(self._program), pool)
 
-    def address_of(self, request: Any) -> bytes:
-        """As the client wrote it, its `Host` included."""
+    def backend_url(self, request: Any) -> bytes:
+        """Return the URL as the client wrote it, including the host."""
         host, uri = origin_of(request).host.encode(), request.uri
         return b"http://%b%b" % (host, uri if uri.startswith(b"/") else b"/" + uri)
 
     def headers_for(self, request: Any) -> Headers:
-        """As the client wrote them, with a word about its connection."""
-        headers = passed_on(request.requestHeaders)
-        headers.setRawHeaders(HEADER, [written(request, origin_of(request))])
+        """Return the client's headers, plus one that describes the client's connection."""
+        headers = end_to_end_headers(request.requestHeaders)
+        headers.setRawHeaders(HEADER, [encode_connection(request, origin_of(request))])
         return headers
 
-    def location_for(self, location: bytes) -> bytes:
-        """The program knows its address."""
+    def rewrite_location(self, location: bytes) -> bytes:
+        """Leave redirects unchanged, because the program sees the public URL."""
         return location
 
-    def say_unreachable(self, problem: str) -> None:
-        """Tell the log."""
+    def log_unreachable(self, problem: str) -> None:
         self._log.warn(
-            "the program behind {path} does not answer requests: {problem}",
+            "cannot reach the program for {path}: {problem}",
             path=self.context.settings.path,
             problem=problem,
         )

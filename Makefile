@@ -84,14 +84,14 @@ bench: $(READY) ## measure against Crossbar in the same run (see bench/README.md
 	$(BIN)/python -m bench
 
 .PHONY: scenarios scenario-tools
-scenarios: $(READY) .venv-scenarios/.ready scenario-tools ## judge wampha and others by five scenarios and write docs/evaluation.md (an hour; make scenarios ONLY=ram)
+scenarios: $(READY) .venv-scenarios/.ready scenario-tools ## judge wampha and others by five scenarios and write docs/development/evaluation.md (an hour; make scenarios ONLY=ram)
 	$(BIN)/python -m bench.scenarios $(ONLY)
 
 features: $(READY) js ## run the tests of every feature and write tests/features/RESULTS.md
 	$(BIN)/python -m tests.features
 
 .PHONY: clients
-clients: $(READY) js browser chaos-tools ## let client libraries live through a day and write docs/clients.md (ten minutes, as root)
+clients: $(READY) js browser chaos-tools ## let client libraries live through a day and write docs/guide/clients.md (ten minutes, as root)
 	$(BIN)/python -m tests.clients --record
 
 SEEDS ?= 100
@@ -103,7 +103,7 @@ chaos: $(READY) chaos-tools ## break real nodes at full length (two hours, as ro
 		$(BIN)/python -m tests.chaos.$$command --record || failed="$$failed $$command"; done; \
 	$(MAKE) --no-print-directory reliability; [ -z "$$failed" ] || { echo "promises were broken in:$$failed" >&2; exit 1; }
 
-reliability: $(READY) ## write the recorded figures into tests/chaos/RESULTS.md and docs/evaluation.md
+reliability: $(READY) ## write the recorded figures into tests/chaos/RESULTS.md and docs/development/evaluation.md
 	@$(BIN)/python -m tests.chaos.report
 	@$(BIN)/python -m bench.scenarios.page
 

@@ -13,7 +13,7 @@ import click
 from wampha.cli import main
 from wampha.cli.target import NAMES, router_options
 
-PAGE: Final = Path(__file__).parent / "cli.md"
+PAGE: Final = Path(__file__).parent / "guide" / "cli.md"
 _BEGINNING: Final = """\
 # The command line
 

@@ -1,7 +1,6 @@
-"""How Sphinx builds the handbook: `make docs`.
+"""Sphinx settings for `make docs`.
 
-It is made from the whole checkout, so that pages beside the code belong to it, and links lead to the same places in the
-handbook and in the repository.
+The build reads the whole checkout, so it includes the pages beside the code, and links work as in the repository.
 """
 
 from __future__ import annotations
@@ -18,6 +17,7 @@ html_theme = "furo"
 html_title = f"wampha {version}"
 html_show_sphinx = False
 root_doc = "docs/index"
-include_patterns = ["*.md", "docs/*.md", "helm/wampha/*.md", "bench/*.md", "tests/*.md", "tests/*/*.md"]
-include_patterns += ["wampha/*/*.md"]
+# The other pages in docs/ only link from their old addresses to the new ones.
+include_patterns = ["*.md", "docs/index.md", "docs/guide/*.md", "docs/development/*.md", "helm/wampha/*.md"]
+include_patterns += ["bench/*.md", "tests/*.md", "tests/*/*.md", "wampha/*/*.md"]
 exclude_patterns = [".venv*", ".*_cache", "docs/_build", "**/node_modules", "build", "dist"]

@@ -1,4 +1,4 @@
-"""Write the tables of docs/features.md from `tests/features/rows.py`: `make reference`."""
+"""Write the tables of docs/guide/features.md from `tests/features/rows.py`: `make reference`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 
 from tests.features.rows import CLIENTS, FEATURES, TRANSPORTS, Way
 
-PAGE: Final = Path(__file__).parent / "features.md"
+PAGE: Final = Path(__file__).parent / "guide" / "features.md"
 BEGIN, END = "<!-- tables: written by make reference -->\n", "<!-- end of tables -->\n"
 
 

@@ -1,4 +1,4 @@
-"""Write the tables of docs/monitoring.md from the code: `make reference`."""
+"""Write the tables of docs/guide/monitoring.md from the code: `make reference`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 from wampha.metrics import MEASURES
 from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM, Family
 
-PAGE: Final = Path(__file__).parent / "monitoring.md"
+PAGE: Final = Path(__file__).parent / "guide" / "monitoring.md"
 BEGIN: Final = "<!-- tables: written by make reference -->"
 
 

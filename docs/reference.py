@@ -1,4 +1,4 @@
-"""Write docs/configuration.md, the reference of configuration files, from wampha's own schema: `make reference`.
+"""Write docs/guide/configuration.md, the reference of configuration files, from wampha's own schema: `make reference`.
 
 Each section of a file is a chapter with one row per key; a section that stands at several places is told once.
 """
@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from wampha.config.schema import Settings
 
-PAGE: Final = Path(__file__).parent / "configuration.md"
+PAGE: Final = Path(__file__).parent / "guide" / "configuration.md"
 _BEGINNING: Final = """\
 # Configuration
 

@@ -165,7 +165,7 @@ def dashboard() -> dict[str, Any]:
     return {
         "uid": "wampha",
         "title": "wampha",
-        "description": "A cluster of WAMP routers. What each alarm means: docs/operations.md.",
+        "description": "A cluster of WAMP routers. What each alarm means: docs/guide/operations.md.",
         "tags": ["wamp"],
         "schemaVersion": 39,
         "editable": True,

@@ -1,4 +1,4 @@
-"""Write docs/evaluation.md from the recorded results: `python -m bench.scenarios.page`."""
+"""Write docs/development/evaluation.md from the recorded results: `python -m bench.scenarios.page`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from typing import Final
 from bench.scenarios import behind
 from bench.scenarios.results import FOLDER, ROOT, Figure, Results, read_all
 
-PAGE: Final = ROOT / "docs" / "evaluation.md"
-PICTURES: Final = ROOT / "docs" / "evaluation"
+PAGE: Final = ROOT / "docs" / "development" / "evaluation.md"
+PICTURES: Final = ROOT / "docs" / "development" / "evaluation"
 NAMES: Final = ("availability", "container_size", "high_load", "ram", "scaling_out")
 QUIET: Final = 0.2  # processors that other work may keep busy
 QUIET_LOAD: Final = 0.5  # load average for each core, likewise, where nothing better is known
@@ -21,8 +21,8 @@ BEGIN: Final = """\
 
 Five scenarios compare wampha with Crossbar.io, using real processes. nats-server and mosquitto are not WAMP routers,
 and serve as references. The scenarios come from a 2019 paper (`fin-ger/building-a-distributed-wamp-router`).
-Other pages have [failover times and message loss](../tests/chaos/RESULTS.md),
-[CPU time per message](../bench/README.md) and [upgrades on Kubernetes](../tests/helm/RESULTS.md).
+Other pages have [failover times and message loss](../../tests/chaos/RESULTS.md),
+[CPU time per message](../../bench/README.md) and [upgrades on Kubernetes](../../tests/helm/RESULTS.md).
 
 Run all scenarios with `make scenarios`, or one with `make scenarios ONLY=availability`. A cell shows the median of
 several runs, with their range in brackets. `bench/scenarios/results/` has every recorded value.

@@ -53,7 +53,7 @@ observers:
 
 # wampha's own configuration (docs: `wampha schema`), less what the chart knows: names, addresses, listeners, TLS.
 # Every scalar may be `{env: NAME}` or `{file: path}`, see `secrets`. Realms, roles, principals, some limits, drain and log reach running
-# nodes; nothing is restarted for them (docs/reload.md)
+# nodes; nothing is restarted for them (docs/guide/reload.md)
 config:
   # `drain`: how a node stops; `workers`: processes that share its clients, for nodes that need more than one core
   node:
@@ -75,7 +75,7 @@ config:
   # `show_clients`: whether the status page, which has no login, shows who is connected
   monitoring: {}
 
-# Ports for clients by name; WebSocket and RawSocket share each. `port`, `auth` (wampha's, see docs/authentication.md), and optionally
+# Ports for clients by name; WebSocket and RawSocket share each. `port`, `auth` (wampha's, see docs/guide/authentication.md), and optionally
 # `enabled`, `protocols`, `compression`, `tls` (default: `tls.enabled`), `nodePort`, `servicePort` (for clients that come by the service, e.g. 443),
 # `appProtocol` (of the service; some gateways want `kubernetes.io/ws`), `trusted_proxies`: the ingress controller, gateway
 # or balancer in front, whose clients have its address else, e.g. `{addresses: [10.244.0.0/16], header: x-forwarded-for}` with `protocols: [websocket]`.
@@ -195,7 +195,7 @@ httpRoute:
   path: /ws
   # `Exact`, or `PathPrefix` for what is below it too
   pathType: Exact
-  # How long a connection may last; `0s`: for ever. Empty: the route says nothing, since GKE's gateways refuse one that does (docs/proxies.md)
+  # How long a connection may last; `0s`: for ever. Empty: the route says nothing, since GKE's gateways refuse one that does (docs/guide/proxies.md)
   timeout: 0s
   # Annotations
   annotations: {}
@@ -228,7 +228,7 @@ monitoring:
     # Labels by which your Prometheus chooses
     labels: {}
   rules:
-    # Whether there is a PrometheusRule: alerts, each with what to do (docs/operations.md)
+    # Whether there is a PrometheusRule: alerts, each with what to do (docs/guide/operations.md)
     enabled: false
     # Labels by which your Prometheus chooses
     labels: {}

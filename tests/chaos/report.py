@@ -27,7 +27,8 @@ _INTRODUCTION: Final = """\
 
 Real nodes run in network namespaces. Signals kill and pause them, firewall rules drop packets, and a proxy adds delay.
 Random clients record what they see, and `tests/checkers` checks that against promises P1 to P7, P9 and P10 of
-[the protocol](../../docs/protocol.md). It read {operations:,.0f} operations and found {violations} violations.
+[the protocol](../../docs/development/protocol.md). It read {operations:,.0f} operations and found
+{violations} violations.
 
 Each table shows the worst case of the latest runs, and every missed goal. `results.jsonl` has all figures.
 `make chaos` repeats the measurements, and `make reliability` writes this page. Machine: {machines}.

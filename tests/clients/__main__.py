@@ -1,4 +1,4 @@
-"""Let unmodified client libraries live through a day, and write `docs/clients.md`.
+"""Let unmodified client libraries live through a day, and write `docs/guide/clients.md`.
 
     python -m tests.clients --record
 

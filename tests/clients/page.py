@@ -1,4 +1,4 @@
-"""`docs/clients.md`: what each client library lives through."""
+"""`docs/guide/clients.md`: what each client library lives through."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.clients.results import Results
 from tests.clients.scenarios import SCENARIOS, Scenario
 from tests.clients.ways import LIBRARIES, WAYS, Way
 
-PAGE: Final = Path(__file__).parents[2] / "docs/clients.md"
+PAGE: Final = Path(__file__).parents[2] / "docs/guide/clients.md"
 _INTRODUCTION: Final = """\
 # A day in the life of a client
 

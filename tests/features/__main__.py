@@ -21,7 +21,7 @@ FAR: Final = re.compile(r"across-nodes|across_nodes|a-to-b|c-to-a|\[b\]")
 HEAD: Final = """# Test coverage of WAMP features
 
 `make features` runs the tests that `rows.py` names and writes this page. The tests use raw messages or a client
-library. [Features](../../docs/features.md) describes the features for users.
+library. [Features](../../docs/guide/features.md) describes the features for users.
 
 | feature | announced by | on one node | across nodes | when a client's node dies |
 | --- | --- | --- | --- | --- |

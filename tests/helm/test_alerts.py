@@ -16,7 +16,7 @@ from tests.helm.pods import of_kind
 from tests.helm.prometheus import check_alerts, check_rules, need_promtool, promtool
 from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM
 
-PAGE: Final = Path(__file__).parents[2] / "docs" / "operations.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "guide" / "operations.md"
 JOB: Final = "infra/router-wampha"
 NODE: Final = {"job": JOB, "instance": "router-wampha-1"}
 OTHERS: Final = ({"job": JOB, "instance": "router-wampha-0"}, {"job": JOB, "instance": "router-wampha-2"})
@@ -221,7 +221,7 @@ def test_prometheus_accepts_the_rules(rules: dict[str, Any], tmp_path: Path) -> 
 
 @pytest.mark.promtool
 def test_prometheus_without_its_operator_knows_the_cluster_by_the_name_that_alerts_go_by(tmp_path: Path) -> None:
-    page = (CHART.parents[1] / "docs" / "monitoring.md").read_text()
+    page = (CHART.parents[1] / "docs" / "guide" / "monitoring.md").read_text()
     (text,) = re.findall(r"^```yaml\n(scrape_configs:.*?)^```$", page, flags=re.MULTILINE | re.DOTALL)
     (job,) = yaml.safe_load(text)["scrape_configs"]
     (voters,) = of_kind(render({}), "StatefulSet")

@@ -1,4 +1,4 @@
-"""What a client of one node may rely on about clients of the others (promises P1-P4 of docs/protocol.md)."""
+"""Test the guarantees between clients of different nodes (P1-P4 in docs/development/protocol.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""nginx and HAProxy, configured as docs/proxies.md shows, in front of three nodes: everybody is who he is.
+"""nginx and HAProxy, configured as docs/guide/proxies.md shows, in front of three nodes: everybody is who he is.
 
 The page's other proxies are in `test_other_proxies.py`.
 
@@ -44,7 +44,7 @@ from tests.support.wampclient import (
 from wampha.certs import Authority, write
 
 ROOT: Final = Path(__file__).parents[2]
-PAGE: Final = (ROOT / "docs/proxies.md").read_text()
+PAGE: Final = (ROOT / "docs/guide/proxies.md").read_text()
 REUSING: Final = """
 listen requests
     mode http

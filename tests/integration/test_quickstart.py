@@ -73,9 +73,9 @@ def commands_of(document: str, name: str) -> list[str]:
 def test_the_quickstart_configuration_lets_the_backend_register_and_guests_call(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     ticket = "0123456789abcdef"
-    text = blocks("docs/quickstart.md", "yaml")[0].replace("{env: BACKEND_TICKET}", ticket)
+    text = blocks("docs/guide/quickstart.md", "yaml")[0].replace("{env: BACKEND_TICKET}", ticket)
     node = NodeProcess(tmp_path, "node", port, yaml.safe_load(text.replace("tcp:8080", f"tcp:{port}")))
-    (register,), (call,) = (commands_of("docs/quickstart.md", name) for name in ("register", "call"))
+    (register,), (call,) = (commands_of("docs/guide/quickstart.md", name) for name in ("register", "call"))
     try:
         node.launch().wait_until_serving()
         with commands(tmp_path, WAMPHA_URL=f"ws://127.0.0.1:{port}/ws") as run:
@@ -104,7 +104,7 @@ def test_the_clients_of_the_quickstart_fail_over(fresh_cluster, tmp_path: Path) 
         (directory / name).write_text(with_real_ports(*blocks(document, language)))
         return directory
 
-    site = save("index.html", "docs/quickstart.md", "html")
+    site = save("index.html", "docs/guide/quickstart.md", "html")
     (site / "node_modules").symlink_to(JS / "node_modules")
     (web_port,) = free_ports(1)
     with ExitStack() as stack:
@@ -113,8 +113,8 @@ def test_the_clients_of_the_quickstart_fail_over(fresh_cluster, tmp_path: Path) 
         backend = enter(running([sys.executable, "hello.py"], save("hello.py", "README.md", "python")))
         enter(running([sys.executable, "-m", "http.server", "--bind", "127.0.0.1", str(web_port)], site))
         eventually(lambda: offered(session), LIMIT_S, "the procedure is registered", backend.read_text)
-        caller = enter(running([sys.executable, "caller.py"], save("caller.py", "docs/quickstart.md", "python")))
-        javascript = enter(running(["node", "hello.js"], save("hello.js", "docs/quickstart.md", "javascript")))
+        caller = enter(running([sys.executable, "caller.py"], save("caller.py", "docs/guide/quickstart.md", "python")))
+        javascript = enter(running(["node", "hello.js"], save("hello.js", "docs/guide/quickstart.md", "javascript")))
         page = enter(enter(browser(tmp_path))())
         page.show(f"http://127.0.0.1:{web_port}/")
         page.wait_for(f"document.body.innerText.includes('connected to {cluster['a'].url}')")
@@ -150,7 +150,7 @@ def test_the_event_of_the_readme_crosses_nodes(cluster: Cluster, tmp_path: Path)
 
 
 def test_the_clients_of_the_page_about_authentication_are_let_in_by_its_configuration(tmp_path: Path) -> None:
-    page = "docs/authentication.md"
+    page = "docs/guide/authentication.md"
     (port,) = free_ports(1)
     settings = yaml.safe_load(blocks(page, "yaml")[0].replace("tcp:8080", f"tcp:{port}:interface=127.0.0.1"))
     node = NodeProcess(tmp_path, "node", port, settings)

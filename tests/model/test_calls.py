@@ -1,4 +1,4 @@
-"""Calls under fire: 10,000 of them, all that can end one, and nodes that die (promise P6 of docs/protocol.md).
+"""Run 10,000 calls while callees and nodes die (guarantee P6 in docs/development/protocol.md).
 
 Each call carries a token that its callee gives back, so that no answer can reach a wrong party unseen.
 """

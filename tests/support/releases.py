@@ -9,7 +9,7 @@ from typing import Final
 
 import pytest
 
-FIRST: Final = "0d2ede2"  # docs/decisions.md, 30
+FIRST: Final = "0d2ede2"  # docs/development/decisions.md, 30
 SECOND: Final = "d050e7b5"  # the last one whose `wampha certs` made one CA for clients and nodes
 ROOT: Final = Path(__file__).parents[2]
 

@@ -1,4 +1,4 @@
-"""docs/architecture.md tells of the modules that there are."""
+"""docs/development/architecture.md tells of the modules that there are."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 from tests.unit.test_layers import ORDER
 
 ROOT: Final = Path(__file__).parents[2]
-PAGE: Final = (ROOT / "docs" / "architecture.md").read_text()
+PAGE: Final = (ROOT / "docs" / "development" / "architecture.md").read_text()
 NAMED: Final = frozenset(re.findall(r"`([\w/]+\.py)", PAGE))
 MODULES: Final = sorted(path.relative_to(ROOT / "wampha") for path in (ROOT / "wampha").rglob("*.py"))
 

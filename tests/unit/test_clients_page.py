@@ -1,4 +1,4 @@
-"""`docs/clients.md` says what was tried, and nothing is left out."""
+"""`docs/guide/clients.md` says what was tried, and nothing is left out."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who may import whom (docs/architecture.md). Files are parsed and not imported: a layer may be missing."""
+"""Who may import whom (docs/development/architecture.md). Files are parsed and not imported: a layer may be missing."""
 
 from __future__ import annotations
 

@@ -20,14 +20,14 @@ from wampha.errors import ConfigError
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
-QUICKSTART = (ROOT / "docs/quickstart.md").read_text()
-AUTHENTICATION = (ROOT / "docs/authentication.md").read_text()
-TLS = (ROOT / "docs/tls.md").read_text()
+QUICKSTART = (ROOT / "docs/guide/quickstart.md").read_text()
+AUTHENTICATION = (ROOT / "docs/guide/authentication.md").read_text()
+TLS = (ROOT / "docs/guide/tls.md").read_text()
 DOCUMENTS = [
     str(path.relative_to(ROOT))
     for path in (
         *sorted(ROOT.glob("*.md")),
-        *sorted((ROOT / "docs").glob("*.md")),
+        *sorted((ROOT / "docs").glob("[gd]*/*.md")),
         *(ROOT / f"{folder}/README.md" for folder in ("bench", "helm/wampha", "tests")),
         *sorted(ROOT.glob("wampha/*/README.md")),
     )
@@ -36,10 +36,11 @@ LINES = [
     (document, line)
     for document in DOCUMENTS
     for line in dict.fromkeys(re.findall(r"^\$ (?!\()(.*)$", (ROOT / document).read_text(), flags=re.MULTILINE))
-    if document != "docs/cli.md"  # is made from the commands; tests/integration/test_help_examples.py runs them
+    if document != "docs/guide/cli.md"  # is made from the commands; tests/integration/test_help_examples.py runs them
 ]
 FOREIGN = (
     *(".", "cat", "kill", "ln", "pip", "python", "python3", "twistd"),
+    "bench/profile.sh",
     *("docker", "helm", "curl", "export", "kubectl", "openssl"),
 )
 SECRETS = {"WAMPHA_SECRET": "0123456789abcdef", "BACKEND_TICKET": "0123456789abcdef"}

@@ -13,7 +13,7 @@ FIELDS = {"frame": ["tag 1", "name: str", "count: int"]}
 
 
 def test_what_nodes_tell_one_another_is_what_the_file_says() -> None:
-    hint = "it has changed: read decision 30 in docs/decisions.md, then python -m tests.unit.wire --rewrite"
+    hint = "it has changed: read decision 30 in docs/development/decisions.md, then python -m tests.unit.wire --rewrite"
     changes = list(unified_diff(FILE.read_text().splitlines(), written(shapes()).splitlines(), lineterm=""))
     assert not changes, "\n".join([hint, *changes])
 

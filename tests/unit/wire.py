@@ -187,7 +187,9 @@ def main() -> int:
     now = shapes()
     for group, structures in before.items():
         if numbers()[group] <= grown[group] and (broken := breaks(group, structures, now[group])):
-            print(f"{group}: older nodes would not understand {', '.join(broken)}; see decision 30 (docs/decisions.md)")
+            print(
+                f"{group}: older nodes cannot read {', '.join(broken)}; see docs/development/decisions.md, 30"
+            )
             return 1
     FILE.write_text(written(now))
     return 0

@@ -23,7 +23,7 @@ CLIENT_CA: Final = "wampha client CA"  # earlier releases made a single "wampha 
 _STEPS: Final = (
     "Make node certificates with: wampha certs --node DIRECTORY NAMES. Then restart the nodes one by one after each of "
     "these steps: add node-ca.pem to cluster.tls.ca; use the new certificate and key; remove the other CAs. "
-    'See docs/tls.md, "Replace node certificates"'
+    'See docs/guide/tls.md, "Replace node certificates"'
 )
 
 

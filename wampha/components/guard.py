@@ -19,7 +19,7 @@ import signal
 import time
 
 # The node says so every half second while it has a lease. Others take it for dead 3.5 s after the end of that at the
-# earliest (docs/protocol.md, constants F, S and D).
+# earliest (docs/development/protocol.md, constants F, S and D).
 SILENCE_S = 2.5
 _LOOK_S = 0.25
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # goes on while the machine sleeps

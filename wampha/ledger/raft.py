@@ -1,4 +1,4 @@
-"""The ledger of a cluster node: a log replicated with Raft, plus leases (docs/protocol.md).
+"""The ledger of a cluster node: a log replicated with Raft, plus leases (docs/development/protocol.md).
 
     RaftLedger                    timers, proposals, and notifications to `LedgerEvents`
       Peers                       incoming frames, pings and claims

@@ -2,7 +2,7 @@
 
 All families share null, booleans, integers of 64 bits, finite floats, strings, binary, lists and maps with string keys.
 JSON writes binary as a string: NUL, then base64 (advanced profile, "Binary support in JSON"). Within its family a
-payload stays as it came. What another one lacks has one form there, for users in docs/payloads.md:
+payload stays as it came. What another one lacks has one form there, for users in docs/guide/payloads.md:
 
 | value                                           | in JSON                | in MessagePack | in CBOR        |
 |-------------------------------------------------|------------------------|----------------|----------------|

@@ -1,6 +1,6 @@
 """The metrics at `/metrics`. Values are plain numbers until somebody asks.
 
-docs/monitoring.md is written from the tables below (`make reference`); labels have few values, each named by
+docs/guide/monitoring.md is written from the tables below (`make reference`); labels have few values, each named by
 the configuration, by the protocol or by the members of the cluster.
 """
 

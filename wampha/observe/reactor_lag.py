@@ -1,7 +1,7 @@
 """Reactor lag: how long each turn of the reactor lasts, during which nobody is served.
 
 While a turn lasts nothing else happens: no heartbeat leaves, and no client is served. So none may last longer than
-100 ms (docs/protocol.md, section 2), and each that does is counted.
+100 ms (docs/development/protocol.md, section 2), and each that does is counted.
 
 Twisted tells nobody when it looks. Its reactors ask a poller, and `watch` stands in front of that one: two readings of
 a clock per turn. A turn that lasts long because the machine gave the process no time counts too: nothing happened then

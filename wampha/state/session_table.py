@@ -249,7 +249,7 @@ def _drop(rows: dict[Any, dict[int, Any]], key: Any, session: int) -> None:
 
 # Sessions that can be resumed after the death of their node: what opens them, and who they were.
 #
-# Of such a session only its identity is left; what it had was its node's (docs/resumable-sessions.md).
+# Of such a session only its identity is left; what it had was its node's (docs/guide/resumable-sessions.md).
 
 LOST_MAX: Final = 10_000  # sessions of dead nodes that are remembered; some 3 MB
 

@@ -1,5 +1,5 @@
 # Rules for Prometheus. The chart puts its own job in the place of JOB, and how many nodes there are in that of NODES; elsewhere, do so too.
-# What to do about each stands in docs/operations.md, under its name.
+# What to do about each stands in docs/guide/operations.md, under its name.
 groups:
   - name: wampha
     rules:

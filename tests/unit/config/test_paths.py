@@ -13,7 +13,7 @@ from wampha.config.load import examine, load
 from wampha.config.schema import ListenerSettings
 from wampha.errors import ConfigError
 
-MANUAL = Path(__file__).parents[3] / "docs" / "web.md"
+MANUAL = Path(__file__).parents[3] / "docs" / "guide" / "web.md"
 FILE = """\
 realms: [{{name: realm1, roles: [{{name: guest, permissions: [{{uri: '*', allow: {{call: true}}}}]}}]}}]
 listeners:

@@ -1,4 +1,4 @@
-"""Sessions that go on at another node, because their client came back there (docs/resumable-sessions.md)."""
+"""Sessions that go on at another node, because their client came back there (docs/guide/resumable-sessions.md)."""
 
 from __future__ import annotations
 

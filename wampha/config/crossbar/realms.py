@@ -7,7 +7,7 @@ from typing import Any, Final
 from wampha.config.crossbar.part import Part
 from wampha.config.crossbar.permissions import alike
 
-# What clients that were written for Crossbar may rely on (docs/from-crossbar.md).
+# What clients that were written for Crossbar may rely on (docs/guide/from-crossbar.md).
 _LIKE_CROSSBAR: Final = {"call_timeout_unit": "s", "undeclared_features": "accepted", "session_details": "crossbar"}
 _OF_DATABASES: Final = ("path", "maxsize", "readonly", "sync", "buffer-flush")
 _META: Final = "wamp."

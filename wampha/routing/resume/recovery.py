@@ -2,7 +2,7 @@
 
 What a session had was its node's. The cluster remembers who it was and the digest of its token
 (`state/session_table.py`), and decides through the log who gets it, so that it is never at two nodes
-(docs/resumable-sessions.md).
+(docs/guide/resumable-sessions.md).
 
 A Kill leaves these records in the table. The node that proposed it then removes them (`session_registry.discarding`).
 """

@@ -2,7 +2,7 @@
 
 A session that asked for it is *detached* when its connection ends without GOODBYE or ABORT. It keeps its
 subscriptions, registrations, calls and invocations; what it is sent waits (`session_outbox.py`). Who brings its id and
-its token within the grace time gets it back. The specification has no such thing; see docs/resumable-sessions.md.
+its token within the grace time gets it back. The specification has no such thing; see docs/guide/resumable-sessions.md.
 
 A token is drawn at each WELCOME and works once. Of a token only its hash is kept.
 """

@@ -63,7 +63,8 @@ class ForwardProxy(NamedTuple):
     def problem(self, status: int, target: str, challenge: str = "", location: str = "") -> str:
         """Explain the proxy's error response to a request for `target`. `challenge` is its Proxy-Authenticate."""
         if status == _LOGIN_REQUIRED and challenge and not _BASIC.search(challenge):
-            return f"{self} requires {challenge.split(maxsplit=1)[0]} authentication, which is not supported; {_ADVICE}"
+            scheme = challenge.split(maxsplit=1)[0].rstrip(",")
+            return f"{self} requires {scheme} authentication, which is not supported; {_ADVICE}"
         if status == _LOGIN_REQUIRED and self.login:
             return f"{self} rejected the user or password; encode characters such as @ and : as %40 and %3A"
         if status == _LOGIN_REQUIRED:

@@ -238,13 +238,10 @@ def test_prometheus_without_its_operator_knows_the_cluster_by_the_name_that_aler
 
 @pytest.mark.promtool
 def test_alerts_fire_for_what_they_are_for_and_for_nothing_less(rules: dict[str, Any], tmp_path: Path) -> None:
-    tests = []
     for name, rule in alerts(rules).items():
         causes, harmless = CAUSES[name]
         fired = {"exp_labels": _labels(rule, causes)}
-        tests.append(_test(causes, name, [fired]))
-        tests.append(_test(harmless, name, []))
-    check_alerts(_without_annotations(rules), tests, tmp_path)
+        check_alerts(_only(rules, name), [_test(causes, {name: [fired]}), _test(harmless, {name: []})], tmp_path)
 
 
 @pytest.mark.promtool
@@ -252,7 +249,7 @@ def test_an_alert_names_the_node(rules: dict[str, Any], tmp_path: Path) -> None:
     rule = alerts(rules)["WamphaNodeSuspended"]
     annotations = {**rule["annotations"], "summary": "router-wampha-1 runs, but does not serve its clients"}
     fired = {"exp_labels": {**NODE, **rule["labels"]}, "exp_annotations": annotations}
-    check_alerts(rules, [_test([series("wampha_serving", "0x60")], "WamphaNodeSuspended", [fired])], tmp_path)
+    check_alerts(rules, [_test([series("wampha_serving", "0x60")], {"WamphaNodeSuspended": [fired]})], tmp_path)
 
 
 @pytest.mark.promtool
@@ -264,7 +261,7 @@ def test_a_cluster_that_is_well_is_silent(rules: dict[str, Any], tmp_path: Path)
     }  # fmt: skip
     names = sorted(set().union(*(asked_for(rule["expr"]) for rule in alerts(rules).values())))
     calm = [series(name, f"{values.get(name, 0)}x80", **node) for name in names for node in (NODE, *OTHERS)]
-    check_alerts(rules, [_test(calm, name, []) for name in alerts(rules)], tmp_path)
+    check_alerts(rules, [_test(calm, {name: [] for name in alerts(rules)})], tmp_path)
 
 
 def _labels(rule: dict[str, Any], causes: list[dict[str, str]]) -> dict[str, str]:
@@ -275,12 +272,15 @@ def _labels(rule: dict[str, Any], causes: list[dict[str, str]]) -> dict[str, str
     return {**{name: given[name] for name in names if name in given}, **rule["labels"]}
 
 
-def _test(given: list[dict[str, str]], name: str, expected: list[dict[str, Any]]) -> dict[str, Any]:
-    checks = [{"eval_time": "14m", "alertname": name, "exp_alerts": expected}]
+def _test(given: list[dict[str, str]], expected: dict[str, list[dict[str, Any]]]) -> dict[str, Any]:
+    checks = [{"eval_time": "14m", "alertname": name, "exp_alerts": fired} for name, fired in expected.items()]
     return {"interval": "15s", "input_series": given, "alert_rule_test": checks}
 
 
-def _without_annotations(rules: dict[str, Any]) -> dict[str, Any]:
-    """promtool compares annotations with what is expected; here only the labels matter."""
-    groups = [{**group, "rules": [{**rule, "annotations": {}} for rule in group["rules"]]} for group in rules["groups"]]
+def _only(rules: dict[str, Any], name: str) -> dict[str, Any]:
+    """Keep one alert, since promtool evaluates every rule for every test. Drop its annotations, which it compares."""
+    groups = [
+        {**group, "rules": [{**rule, "annotations": {}} for rule in group["rules"] if rule["alert"] == name]}
+        for group in rules["groups"]
+    ]
     return {"groups": groups}

@@ -12,6 +12,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import cache
 from types import FrameType
 from typing import Any
 
@@ -35,6 +36,7 @@ PARTS = {
 }
 
 
+@cache
 def part_of(file: str) -> str:
     """Which part of a node a file belongs to."""
     _, ours, place = file.rpartition("/wampha/")
@@ -81,7 +83,8 @@ class Times:
 
     heading = "| | CPU time, us |\n| --- | --- |"
 
-    def __init__(self) -> None:
+    def __init__(self, rounds: int) -> None:
+        self._rounds = rounds
         self._spent_s = 0.0
 
     def measure(self, do: Callable[[], object]) -> None:
@@ -92,7 +95,7 @@ class Times:
 
     def row(self, operation: Operation) -> str:
         """Carry the operation out many times; what disturbs a round makes it slower, never quicker."""
-        least_s = min(self._once(operation) for _ in range(ROUNDS))
+        least_s = min(self._once(operation) for _ in range(self._rounds))
         return f"| {operation.name} | {least_s / operation.times * 1e6:.1f} |"
 
     def _once(self, operation: Operation) -> float:
@@ -131,7 +134,9 @@ def run(argv: Sequence[str]) -> int:
     """Print the table."""
     parser = argparse.ArgumentParser(prog="python -m bench.bytecodes", description="Tell what operations cost a node.")
     parser.add_argument("--times", action="store_true", help="CPU time, not bytecodes")
-    meter = Times() if parser.parse_args(argv).times else Bytecodes()
+    parser.add_argument("--rounds", type=int, default=ROUNDS, help="rounds for --times (default: %(default)s)")
+    options = parser.parse_args(argv)
+    meter = Times(options.rounds) if options.times else Bytecodes()
     print(meter.heading)
     if isinstance(meter, Times):
         print(meter.row(system_calls(meter)))

@@ -9,7 +9,7 @@ import contextlib
 import itertools
 import threading
 import time
-from typing import Any, Final, Protocol
+from typing import Any, ClassVar, Final, Protocol
 
 from tests.support.wampclient import (
     CALL,
@@ -75,11 +75,12 @@ class Probe:
 class Acknowledgements(Probe):
     """One subscription to a fresh topic after the other on a node; each waits for its SUBSCRIBED."""
 
-    def __init__(self, node: Place, pause_s: float = 0.005) -> None:
+    PAUSE_S: ClassVar = 0.005  # the resolution of the measurement
+
+    def __init__(self, node: Place) -> None:
         self.acknowledged: Final[list[tuple[float, float]]] = []  # (asked, SUBSCRIBED)
         self.refused: Final[list[tuple[float, float, str]]] = []  # (asked, answered, URI)
         self.ended: float | None = None  # when the session was ended from the other side
-        self._pause_s: Final = pause_s
         self._session: Final = node.session()
         self._stem: Final = f"test.fresh{next(_numbers)}"
         super().__init__()
@@ -89,7 +90,7 @@ class Acknowledgements(Probe):
 
     def _subscribe(self) -> None:
         for number in itertools.count():
-            if self._stopping.wait(self._pause_s):
+            if self._stopping.wait(self.PAUSE_S):
                 return
             asked = time.monotonic()
             try:

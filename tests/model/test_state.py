@@ -188,7 +188,7 @@ def test_the_tables_keep_their_promises(log: list[Command]) -> None:
                 assert route.owners.keys() <= tables.up.keys()
                 assert route.owners
                 key = (realm, route.match, route.topic)
-                assert ids.setdefault(("route", route.id), key) == key, "an id is used once"
+                assert ids.setdefault(("route", route.id), key) == key, "two rows have the same id"
         assert tables.kept.handled.keys() <= tables.up.keys()
         for registrations in tables.registrations.values():
             for registration in registrations:
@@ -199,7 +199,7 @@ def test_the_tables_keep_their_promises(log: list[Command]) -> None:
                 assert len({(each.owner, each.session) for each in callees}) == len(callees)
                 assert len(callees) == 1 or registration.policy != "single"
                 key = (registration.match, registration.procedure, registration.policy)
-                assert ids.setdefault(("registration", registration.id), key) == key, "an id is used once"
+                assert ids.setdefault(("registration", registration.id), key) == key, "two rows have the same id"
 
 
 @given(st.binary(max_size=80))

@@ -1,4 +1,4 @@
-"""What applying commands has in common for all tables: who may state a fact, and who is told of changes."""
+"""Holds the state that the rules of all tables share while they apply commands."""
 
 from __future__ import annotations
 
@@ -11,35 +11,35 @@ from wampha.state.commands import Command, Outcome, Owner
 from wampha.state.snapshot import Encoder
 from wampha.state.tables import Route, Tables
 
-Handler = Callable[[int, Any], Outcome]  # (index of the entry, command)
+Handler = Callable[[int, Any], Outcome]  # (log index, command) -> outcome
 
 _OK: Final = Outcome.OK
 
 
 class RowRules(Protocol):
-    """The rules of one table whose rows have owners."""
+    """The rules for a table that must be updated when an incarnation dies."""
 
     @property
     def handlers(self) -> Mapping[type[Command], Handler]:
-        """What is done with the commands for this table."""
+        """The function that applies each command type of this table."""
 
     def remove_node(self, owner: Owner) -> None:
-        """Rule 28: take all rows of the incarnation away, in one turn however many there are."""
+        """Remove all rows of a dead incarnation in one step, however many there are (rule 28)."""
 
 
 class ApplyContext:
-    """The tables while a command is applied."""
+    """The tables, the changes made to them, and the snapshots in progress."""
 
     def __init__(self, counters: Counters) -> None:
         self.tables = Tables()
-        self.ids_from = 0  # ids of subscriptions and registrations are this plus the index of their entry
+        self.id_offset = 0  # added to the log index to get a subscription or registration id
         self.counters: Final = counters
-        self.changes: list[Change] = []  # not taken yet, in the order of the log
-        self.encoders: Final[dict[str, Encoder]] = {}  # purpose -> of the snapshot begun last
+        self.changes: list[Change] = []  # since the last `Machine.take_changes`, in log order
+        self.encoders: Final[dict[str, Encoder]] = {}  # purpose -> the latest snapshot for it
 
     def admit(self, owner: Owner, number: int) -> Outcome:
-        """Rule 30: a command of a dead incarnation, or older than the last applied one of its own, has no effect."""
-        numbers = self.tables.number  # of those that are up
+        """Record a command's number and return OK, or return DEAD or STALE if it must have no effect (rule 30)."""
+        numbers = self.tables.number  # has an entry for each incarnation that is up
         last = numbers.get(owner)
         if last is None:
             return self.dead()
@@ -50,11 +50,11 @@ class ApplyContext:
         return _OK
 
     def dead(self) -> Outcome:
-        """The outcome of a command of an incarnation that is not up."""
+        """Count a command from an incarnation that is not up, and return its outcome."""
         self.counters.add("commands_dead")
         return Outcome.DEAD
 
-    def before(self, route: Route) -> None:
-        """The owners of the route are about to change: tell the snapshots that are being made."""
+    def before_change(self, route: Route) -> None:
+        """Let the snapshots in progress save the route's owners. Call this before changing them."""
         for encoder in self.encoders.values():
-            encoder.before(route)
+            encoder.before_change(route)

@@ -1,7 +1,7 @@
-"""Applying commands about stored events: each once, in their publisher's order.
+"""Applies the commands that store retained events and event history, exactly once and in publishing order.
 
-A node numbers its statements from 1 and makes the next one when the last has taken effect. So one that was lost may be
-stated again, and one that was not has no effect twice.
+A node numbers its `Keep` commands from 1, and proposes the next one only after the previous one is applied. So it can
+safely repeat a command that may have been lost.
 """
 
 from __future__ import annotations
@@ -15,34 +15,32 @@ from wampha.state.event_table import Handled, StoredEvent
 
 
 class EventRules:
-    """The rules of the table of kept events."""
-
-    def __init__(self, apply_context: ApplyContext) -> None:
-        self._apply_context: Final = apply_context
+    def __init__(self, context: ApplyContext) -> None:
+        self._apply_context: Final = context
         self.handlers: Final[Mapping[type[Command], Handler]] = {Keep: self._keep}
 
     def remove_node(self, owner: Owner) -> None:
-        """What the incarnation had kept stays: it is its realm's, and not the node's."""
+        """Forget the incarnation's command number. Its stored events stay, because they belong to the realm."""
         self._apply_context.tables.kept.handled.pop(owner, None)
 
     def _keep(self, index: int, keep: Keep) -> Outcome:
-        apply_context, kept = self._apply_context, self._apply_context.tables.kept
-        if keep.owner not in apply_context.tables.up:
-            return apply_context.dead()
+        context, kept = self._apply_context, self._apply_context.tables.kept
+        if keep.owner not in context.tables.up:
+            return context.dead()
         if keep.number != kept.handled_of(keep.owner).number + 1:
-            apply_context.counters.add("commands_stale")
+            context.counters.add("commands_stale")
             return Outcome.STALE
         refused = []
-        for place, wish in enumerate(keep.wishes):
-            archive = kept.in_realm(wish.realm)
-            if isinstance(wish, Clear):
-                archive.clear(wish.match, wish.topic)
+        for place, item in enumerate(keep.wishes):
+            archive = kept.in_realm(item.realm)
+            if isinstance(item, Clear):
+                archive.clear(item.match, item.topic)
                 continue
-            event = StoredEvent(index, place, wish.event)
-            if wish.retain and not archive.retain(event, keep.topics_max, keep.bytes_max):
+            event = StoredEvent(index, place, item.event)
+            if item.retain and not archive.retain(event, keep.topics_max, keep.bytes_max):
                 refused.append(place)
                 continue
-            for ring in wish.rings:
+            for ring in item.rings:
                 archive.history(ring.match, ring.topic).add(event, ring)
         kept.handled[keep.owner] = Handled(keep.number, index, tuple(refused))
         return Outcome.OK

@@ -1,4 +1,4 @@
-"""Applying commands about nodes: which incarnations are up or dead, and who leads (rules 5, 12, 25, 26, 28)."""
+"""Applies the commands that record the leader and the live and dead incarnations (rules 5, 12, 25, 26, 28)."""
 
 from __future__ import annotations
 
@@ -13,11 +13,9 @@ from wampha.state.tables import DEAD_MAX, NodeRow
 
 
 class NodeRules:
-    """The rules of the table of nodes."""
-
-    def __init__(self, apply_context: ApplyContext, owned: Sequence[RowRules]) -> None:
-        """`owned`: the tables whose rows die with their owner, in the order in which they are told of it."""
-        self._apply_context: Final = apply_context
+    def __init__(self, context: ApplyContext, owned: Sequence[RowRules]) -> None:
+        """`owned` lists the rules of the other tables, in the order in which they remove a dead node's rows."""
+        self._apply_context: Final = context
         self._owned: Final = owned
         self.handlers: Final[Mapping[type[Command], Handler]] = {
             Lead: self._lead,
@@ -27,7 +25,7 @@ class NodeRules:
         }
 
     def _lead(self, index: int, lead: Lead) -> Outcome:
-        # A deposed leader's first command may still lie in its queue and reach the log through its successor.
+        # A former leader's `Lead` may still be in its queue, and reach the log through the new leader.
         tables = self._apply_context.tables
         if lead.term == tables.term and lead.name == tables.leader:
             return Outcome.OK
@@ -38,31 +36,31 @@ class NodeRules:
         return Outcome.OK
 
     def _up(self, index: int, up: Up) -> Outcome:
-        """Rule 25: refused if dead; the predecessors die in the same entry."""
+        """Add an incarnation unless it is known to be dead. Its predecessors die in the same entry (rule 25)."""
         tables = self._apply_context.tables
         if up.owner.incarnation in tables.dead:
             return self._apply_context.dead()
         if up.reads < tables.newest:
             return Outcome.REFUSED
-        standing = {owner.incarnation: owner for owner in tables.up}
-        named = [standing[each] for each in (up.owner.incarnation, *up.succeeds) if each in standing]
+        live = {owner.incarnation: owner for owner in tables.up}
+        named = [live[each] for each in (up.owner.incarnation, *up.succeeds) if each in live]
         if up.owner.incarnation in up.succeeds or any(owner.name != up.owner.name for owner in named):
-            return Outcome.REFUSED  # no node speaks for another
+            return Outcome.REFUSED  # a node may only name incarnations of its own name, and cannot succeed itself
         for incarnation in dict.fromkeys(up.succeeds):
-            if incarnation in standing:
-                self._remove_node(standing[incarnation], "succeeded")
+            if incarnation in live:
+                self._remove_node(live[incarnation], "succeeded")
             else:
                 self._remember_dead(incarnation)
         if up.owner not in tables.up:
-            beside = self._has_worker(up.owner)
+            other_worker_up = self._other_worker_is_up(up.owner)
             tables.up[up.owner] = index
             tables.nodes[up.owner] = NodeRow(up.address, up.version, up.reads)
             tables.number[up.owner] = 0
-            self._apply_context.changes.append(NodeUp(up.owner, beside))
+            self._apply_context.changes.append(NodeUp(up.owner, other_worker_up))
         return Outcome.OK
 
     def _down(self, index: int, down: Down) -> Outcome:
-        """Rule 26: valid in the term of the leader that proposed it and in no other."""
+        """Declare an incarnation dead, but only in the term of the leader that proposed it (rule 26)."""
         if down.term != self._apply_context.tables.term:
             return Outcome.REFUSED
         return self._end(down.owner, "down")
@@ -77,16 +75,16 @@ class NodeRules:
         return Outcome.OK
 
     def _remove_node(self, owner: Owner, reason: str) -> None:
-        """Rule 28: all rows of the incarnation go in one entry, and it never comes back."""
+        """Remove all rows of the incarnation in one entry, and mark it as dead so it cannot return (rule 28)."""
         for rows in self._owned:
             rows.remove_node(owner)
         tables = self._apply_context.tables
         del tables.up[owner], tables.nodes[owner], tables.number[owner]
         self._remember_dead(owner.incarnation)
-        self._apply_context.changes.append(NodeGone(owner, reason, self._has_worker(owner)))
+        self._apply_context.changes.append(NodeGone(owner, reason, self._other_worker_is_up(owner)))
 
-    def _has_worker(self, owner: Owner) -> bool:
-        """Whether another worker is up of the node to which this one belongs; its other lives are none."""
+    def _other_worker_is_up(self, owner: Owner) -> bool:
+        """Return True if another worker of the same node is up. Other incarnations of this worker do not count."""
         node = node_of(owner.name)
         names = {each.name for each in self._apply_context.tables.up} - {owner.name}
         return any(node_of(name) == node for name in names)

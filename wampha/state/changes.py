@@ -1,4 +1,4 @@
-"""Changes that applying the log made: frozen facts in the order of the log, for those who act on them."""
+"""Describes the changes that applying the log makes to the tables. Other packages react to them in log order."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from wampha.state.session_updates import Kill, Testament
 
 
 class Change(msgspec.Struct, frozen=True, gc=False):
-    """One change of the tables."""
+    """An immutable record of a change to the tables."""
 
 
 class LeaderChanged(Change, frozen=True, gc=False):
@@ -20,44 +20,44 @@ class LeaderChanged(Change, frozen=True, gc=False):
 
 class NodeUp(Change, frozen=True, gc=False):
     owner: Owner
-    beside: bool = False  # another worker of its node was up already
+    beside: bool = False  # another worker of the same node was already up
 
 
 class NodeGone(Change, frozen=True, gc=False):
-    """The incarnation is dead; the removals of its rows stand before this in the list."""
+    """An incarnation died. The changes that remove its rows come before this one."""
 
     owner: Owner
     reason: str  # "down", "left" or "succeeded"
-    beside: bool = False  # another worker of its node is still up
+    beside: bool = False  # another worker of the same node is still up
 
 
 class RouteAdded(Change, frozen=True, gc=False):
-    """A node more has subscribers."""
+    """A node got its first subscriber for a topic."""
 
     owner: Owner
     realm: str
     match: str
     topic: str
     subscription: int
-    session: int  # that asked for it
-    created: int | None  # when, if the subscription did not exist before
+    session: int  # the session that subscribed
+    created: int | None  # the creation time in ms since 1970; None if another node already had the subscription
 
 
 class RouteRemoved(Change, frozen=True, gc=False):
-    """A node has no subscribers any more."""
+    """A node lost its last subscriber for a topic, or died."""
 
     owner: Owner
     realm: str
     match: str
     topic: str
     subscription: int
-    session: int  # the last one; 0: the node is dead, and nobody knows
-    last: bool  # the subscription does not exist any more
-    added: int  # index of the entry that added the row: no other row has the same
+    session: int  # the last subscriber; 0 if the node died
+    last: bool  # no node has the subscription any more
+    added: int  # the log index that added this node to the route; unique
 
 
 class RegistrationAdded(Change, frozen=True, gc=False):
-    """One callee more."""
+    """A callee was added to a registration."""
 
     owner: Owner
     realm: str
@@ -67,12 +67,12 @@ class RegistrationAdded(Change, frozen=True, gc=False):
     session: int
     policy: str
     created: int | None  # as in `RouteAdded`
-    added: int  # index of this entry
-    moved: bool = False  # it was the same session's before, at another node
+    added: int  # the log index of this change
+    moved: bool = False  # the callee's session moved here from another node
 
 
 class RegistrationRemoved(Change, frozen=True, gc=False):
-    """One callee less."""
+    """A callee was removed from a registration."""
 
     owner: Owner
     realm: str
@@ -80,9 +80,9 @@ class RegistrationRemoved(Change, frozen=True, gc=False):
     procedure: str
     registration: int
     session: int
-    last: bool  # the registration does not exist any more
+    last: bool  # this was the last callee, so the registration is deleted
     added: int  # as in `RouteRemoved`
-    reason: str = ""  # why it was taken from its callee; empty if the callee, or its node, gave it up
+    reason: str = ""  # why the callee was revoked; empty if it unregistered, left, or its node died
 
 
 class SessionJoined(Change, frozen=True, gc=False):
@@ -90,31 +90,31 @@ class SessionJoined(Change, frozen=True, gc=False):
 
 
 class SessionLeft(Change, frozen=True, gc=False):
-    """The session is over; its testaments are due, in this order."""
+    """A session ended. Its testaments must be published, in the given order."""
 
     member: SessionRow
     testaments: tuple[Testament, ...]
-    report: int = 0  # of its home node, in which it said so; 0: somebody else did, or nobody could
+    report: int = 0  # the number of the home node's report; 0 after a kill, a node's death or a snapshot
     killed: Kill | None = None
 
 
 class SessionIdTaken(Change, frozen=True, gc=False):
-    """The id of a session that joined is another one's: its home node ends it."""
+    """A new session's id is already in use. Its home node, `owner`, must end the new session."""
 
     owner: Owner
     session: int
 
 
 class TestamentsDue(Change, frozen=True, gc=False):
-    """The session has lost its connection and goes on."""
+    """A resumable session lost its connection. Its testaments of scope `detached` must be published."""
 
     member: SessionRow
     testaments: tuple[Testament, ...]
-    report: int  # as above
+    report: int  # the number of the home node's report
 
 
 class SessionsMet(Change, frozen=True, gc=False):
-    """Which sessions a Kill or Modify was about: the fact at this place of the owner's report."""
+    """The ids of the sessions that a `Kill`, `Modify` or `Revive` matched. `place` is its position in the report."""
 
     owner: Owner
     report: int
@@ -125,16 +125,16 @@ class SessionsMet(Change, frozen=True, gc=False):
 
 
 class CookieForgotten(Change, frozen=True, gc=False):
-    """Its user has logged out: the sessions that it let in end."""
+    """The cookie's user logged out. The sessions that logged in with this cookie must end."""
 
     digest: bytes
 
 
 class SubscriberChanged(Change, frozen=True, gc=False):
-    """A session has gained or lost a subscription whose route stands; told only while somebody listens."""
+    """A session subscribed to or unsubscribed from an existing route. Reported only while a client listens."""
 
     realm: str
     session: int
     subscription: int
     begins: bool
-    number: int  # no other change of this kind has the same
+    number: int  # unique among these changes

@@ -1,6 +1,7 @@
-"""The commands of the replicated log, and their bytes: one version byte, then MessagePack. Old versions stay readable.
+"""Defines the commands of the replicated log. Each is encoded as a version byte followed by MessagePack.
 
-Each is stamped with the incarnation that states it. Nothing here depends on a clock or chance.
+Old versions stay readable. Most commands name the incarnation that proposes them, their `owner`. Applying a command
+never depends on a clock or on random numbers.
 """
 
 from __future__ import annotations
@@ -14,89 +15,89 @@ from wampha.state.session_updates import AnyFact
 
 
 class Owner(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
-    """One incarnation of a node: the owner of rows (protocol section 1)."""
+    """One incarnation of a node. It owns that node's sessions and table rows (protocol section 1)."""
 
     name: str
     incarnation: int
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One entry of the log."""
+    """The content of a log entry."""
 
 
 class Lead(Command, frozen=True, gc=False, tag=1):
-    """A new leader's first command (rule 12)."""
+    """Records the leader of a term. It is a new leader's first command (rule 12)."""
 
     term: int
     name: str
 
 
 class Up(Command, frozen=True, gc=False, tag=2):
-    """The incarnation serves from now on; those it succeeds are dead (rule 25)."""
+    """Adds an incarnation to the cluster, and declares the earlier incarnations in `succeeds` dead (rule 25)."""
 
     owner: Owner
     succeeds: tuple[int, ...]
     address: str  # host:port of its peer listener
     version: str
-    reads: int = 1  # the newest version of commands that the node can read
+    reads: int = 1  # the newest command version that the node can read
 
 
 class Down(Command, frozen=True, gc=False, tag=3):
-    """The incarnation is dead; valid only in `term` (rule 26)."""
+    """The leader declares the incarnation `owner` dead. The command is valid only in `term` (rule 26)."""
 
     owner: Owner
     term: int
 
 
 class Leave(Command, frozen=True, gc=False, tag=4):
-    """The incarnation stops of its own will (rule 5)."""
+    """Removes an incarnation that is shutting down cleanly (rule 5)."""
 
     owner: Owner
 
 
 class AddRoute(Command, frozen=True, gc=False, tag=5):
-    """The owner has at least one subscriber for (realm, match, topic)."""
+    """Records that the node `owner` has at least one subscriber for (realm, match, topic)."""
 
     owner: Owner
     number: int
     realm: str
     match: str
     topic: str
-    session: int = 0  # that asked for it
-    created: int = 0  # when, by the proposer's wall clock: milliseconds since 1970, a fact on which nothing depends
+    session: int = 0  # the session that subscribed
+    created: int = 0  # ms since 1970 by the proposer's wall clock; only informational
 
 
 class RemoveRoute(Command, frozen=True, gc=False, tag=6):
-    """The owner has no subscriber left for (realm, match, topic)."""
+    """Records that the node `owner` has no more subscribers for (realm, match, topic)."""
 
     owner: Owner
     number: int
     realm: str
     match: str
     topic: str
-    session: int = 0  # the last one
+    session: int = 0  # the last subscriber
 
 
 class AddRegistration(Command, frozen=True, gc=False, tag=7):
-    """The owner's `session` offers (realm, match, procedure) on these terms."""
+    """Adds a session of the node `owner` as a callee of (realm, match, procedure)."""
 
     owner: Owner
     number: int
     realm: str
     match: str
     procedure: str
-    policy: str  # one of `registrations.POLICIES`
+    policy: str  # one of `apply_registrations.POLICIES`
     session: int
     created: int = 0  # as in `AddRoute`
-    concurrency: int = 0  # calls that the session works on at once; 0: any number
-    repeatable: bool = False  # a call may be given to another callee if this one is lost
-    force: bool = False  # whoever else offers it does so no longer
-    renews: int = 0  # the registration's id, if this row stood before: then it is confirmed, and never made anew
-    takes: Owner | None = None  # the session was at that node: its row there becomes this one, under the same id
+    concurrency: int = 0  # the limit on the callee's concurrent calls; 0 for no limit
+    repeatable: bool = False  # a call may be retried at another callee if this one is lost
+    force: bool = False  # remove all other callees
+    renews: int = 0  # the id of an acknowledged registration; the command then only confirms it (rule 37)
+    takes: Owner | None = None  # the session's previous node, whose callee row moves here and keeps its id
 
 
 class RemoveRegistration(Command, frozen=True, gc=False, tag=8):
-    """The owner's `session` offers (realm, match, procedure) no longer."""
+    """Removes a session of the node `owner` from the callees of (realm, match, procedure)."""
 
     owner: Owner
     number: int
@@ -107,8 +108,7 @@ class RemoveRegistration(Command, frozen=True, gc=False, tag=8):
 
 
 class Report(Command, frozen=True, gc=False, tag=9):
-    """What became of the owner's sessions since its report before this one; numbered from 1 (see
-    `apply_sessions.py`)."""
+    """A node's session updates since its previous report. Reports are numbered from 1 (`apply_sessions.py`)."""
 
     owner: Owner
     number: int
@@ -116,22 +116,22 @@ class Report(Command, frozen=True, gc=False, tag=9):
 
 
 class KeptEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A publication, as far as it is needed to send it to whoever subscribes or asks later."""
+    """A publication that is stored as a retained event or in an event history."""
 
     publication: int
     topic: str
-    time_ms: int  # since 1970, by the wall clock of the publisher's home: a fact on which nothing depends
+    time_ms: int  # ms since 1970 by the wall clock of the publisher's node; only informational
     publisher: int  # session id
-    to_publisher: bool  # whether the publisher itself may get it
-    lists: bytes  # MessagePack of the black and white lists; empty: it is for everybody
-    details: bytes  # MessagePack of EVENT.Details, but for what differs between subscriptions; empty: none
-    family: int  # these three are its payload
+    to_publisher: bool  # the publisher may receive its own event
+    lists: bytes  # the `exclude` and `eligible` lists in MessagePack; empty if the event is unrestricted
+    details: bytes  # EVENT.Details in MessagePack, without the keys that vary by subscription; may be empty
+    family: int  # `family`, `count` and `data` are the fields of its `Payload`
     count: int
     data: bytes
 
 
 class Ring(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A history that takes an event: the configured pattern, and its bounds."""
+    """An event history that an event is added to: its configured topic pattern and its size limits."""
 
     match: str
     topic: str
@@ -140,7 +140,7 @@ class Ring(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Entrusted(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """An event that is to be kept, and where."""
+    """A request to store an event: as its topic's retained event if `retain` is set, and in the histories `rings`."""
 
     realm: str
     event: KeptEvent
@@ -149,7 +149,7 @@ class Entrusted(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
 
 
 class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
-    """The topics that match have no retained event any more."""
+    """A request to delete the retained events of all topics that match a pattern."""
 
     realm: str
     match: str
@@ -157,9 +157,10 @@ class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
 
 
 class Keep(Command, frozen=True, gc=False, tag=10):
-    """What the owner's clients want to be kept, or cleared, since its statement before this one; numbered from 1.
+    """A node's requests (`wishes`) to store or delete events since its previous `Keep`. Numbered from 1.
 
-    The bounds are those of retained events in one realm: as the owner has them, so that all nodes use the same.
+    `topics_max` and `bytes_max` limit the retained events per realm. The command carries them so that all nodes apply
+    the same limits.
     """
 
     owner: Owner
@@ -170,26 +171,26 @@ class Keep(Command, frozen=True, gc=False, tag=10):
 
 
 class Identity(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Who has proved to be whom."""
+    """The login that a cookie stands for."""
 
     realm: str
-    name: str  # the authid that was claimed; it may have been let in under another one
+    name: str  # the authid that the client claimed; the session may have been given another one
     authmethod: str
-    proof: bytes  # by cookie and principal together: as long as that one stays as it was
+    proof: bytes  # derived from the cookie and the principal, so it fails once the principal changes
 
 
 class RememberCookie(Command, frozen=True, gc=False, tag=11):
-    """Who brings the cookie of this digest is that principal; the cookie was known to nobody before."""
+    """Stores the digest of a new cookie, so that a client with that cookie can log in as `identity`."""
 
     owner: Owner
     digest: bytes
     identity: Identity
-    periods: int  # for which it is known
-    cookies_max: int  # that the cluster knows; as the owner has it, so that all nodes use the same
+    periods: int  # the cookie's lifetime, in units of `cookie_table.PERIOD_S`
+    cookies_max: int  # the limit for the table; part of the command so that all nodes apply the same one
 
 
 class ForgetCookie(Command, frozen=True, gc=False, tag=12):
-    """The cookie of this digest, which was or will be this identity's, lets nobody in any more."""
+    """Invalidates a cookie at logout, even if its `RememberCookie` has not been applied yet."""
 
     owner: Owner
     digest: bytes
@@ -199,30 +200,30 @@ class ForgetCookie(Command, frozen=True, gc=False, tag=12):
 
 
 class EndPeriod(Command, frozen=True, gc=False, tag=13):
-    """So much time has passed since the last one was applied; `period` of them were before (`cookie_table.py`)."""
+    """Advances the clock that expires cookies by one period, if `period` is still current (`cookie_table.py`)."""
 
     owner: Owner
     period: int
 
 
 class Outcome(enum.Enum):
-    """What `apply` made of a command. The ledger adds UNKNOWN when it cannot say (rule 32)."""
+    """The result of applying a command. The ledger reports UNKNOWN if it cannot determine the result (rule 32)."""
 
     OK = "ok"
-    TAKEN = "taken"  # the procedure has another owner (rule 34)
-    CONFLICT = "conflict"  # the procedure is shared by another policy
-    FULL = "full"  # the procedure has as many callees as one may have
-    STALE = "stale"  # a later command of the same incarnation was applied before (rule 30)
-    DEAD = "dead"  # the incarnation is not up (rule 30), or is dead for good (rule 25)
-    REFUSED = "refused"  # a condition of the command does not hold, e.g. the term of Down (rule 26)
+    TAKEN = "taken"  # another callee has registered the procedure (rule 34)
+    CONFLICT = "conflict"  # the procedure is registered with a different invocation policy
+    FULL = "full"  # the procedure has the maximum number of callees
+    STALE = "stale"  # this command or a later one of the same incarnation was already applied (rule 30)
+    DEAD = "dead"  # the incarnation is not up (rule 30), or is known to be dead (rule 25)
+    REFUSED = "refused"  # a precondition failed, such as the term of `Down` (rule 26)
     UNKNOWN = "unknown"  # never returned by apply
 
 
-# ---- bytes
+# ---- encoding
 
 
-VERSION: Final = 2  # the newest that this release reads
-# Commands that came with a later version than 1 -> that version.
+VERSION: Final = 2  # the newest command version that this release can read
+# The version that introduced each command, if later than 1.
 SINCE: Final[dict[type[Command], int]] = {RememberCookie: 2, ForgetCookie: 2, EndPeriod: 2}
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
@@ -244,29 +245,29 @@ _DECODER: Final[msgspec.msgpack.Decoder[Any]] = msgspec.msgpack.Decoder(
 
 
 class UnreadableError(ValueError):
-    """The bytes are no command and no snapshot."""
+    """A command or snapshot cannot be decoded."""
 
 
 class UnsupportedError(UnreadableError):
-    """The bytes are of a version that this release does not know."""
+    """A command or snapshot has a version that this release cannot read."""
 
 
 def encode(command: Command) -> bytes:
-    """The bytes of a command for the log, in the oldest version that has it."""
+    """Encode a command for the log, marked with the oldest version that includes it."""
     return bytes([version_of(command)]) + _ENCODER.encode(command)
 
 
 def version_of(command: Command) -> int:
-    """The oldest version that has the command; it is for the log only when every node that is up reads that version."""
+    """Return the version that introduced the command. Propose it only if all live nodes can read that version."""
     return SINCE.get(type(command), 1)
 
 
 def decode(data: bytes) -> Command:
-    """The command of these bytes; raises UnreadableError and nothing else, whatever they are."""
+    """Decode a command. Any invalid input raises UnreadableError, and no other exception."""
     if not data or not 1 <= data[0] <= VERSION:
-        raise UnreadableError(f"A command of version {data[:1].hex() or 'none'}; this release reads {VERSION}.")
+        raise UnreadableError(f"The command has version {data[:1].hex() or 'none'}; this release reads {VERSION}.")
     try:
         command: Command = _DECODER.decode(memoryview(data)[1:])
-    except (ValueError, RecursionError) as error:  # msgspec's errors are ValueErrors, as that of UTF-8 is
+    except (ValueError, RecursionError) as error:  # msgspec's errors and UTF-8 errors are ValueErrors
         raise UnreadableError(str(error)) from None
     return command

@@ -1,7 +1,7 @@
-"""The replicated table of stored events: the last retained one of each topic, and histories.
+"""Stores the replicated events: the retained events of each topic, and the event histories.
 
-An event is never changed, so whoever holds one may keep it. Order is that of the log, and within an entry that of its
-events.
+Stored events are immutable, so readers may keep references. They are ordered by log index, then by their position in
+the entry.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from wampha.names.sorted_uris import SortedUris
 from wampha.names.uri import EXACT, MATCHES, PREFIX
 from wampha.state.commands import KeptEvent, Owner, Ring
 
-RESTRICTED_MAX: Final = 10  # events of one topic that only some may see, kept beside the last one for everybody
-_OVERHEAD_BYTES: Final = 300  # what an event takes beside its texts and its payload, about
-_FEW: Final = 5000  # topics that are sorted by their events when somebody asks, in some 2 ms
+RESTRICTED_MAX: Final = 10  # retained events with receiver lists per topic, besides the last unrestricted one
+_OVERHEAD_BYTES: Final = 300  # the approximate size of an event without its strings and payload
+_DIRECT_SORT_TOPICS: Final = 5000  # a query sorts up to this many topics directly, in about 2 ms
 
 
 class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An event, and where it stands in the log."""
+    """An event with its position in the log."""
 
-    index: int  # of the entry
-    place: int  # in it
+    index: int  # of the log entry
+    place: int  # position within that entry
     event: KeptEvent
 
     @property
@@ -35,18 +35,18 @@ class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Handled(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The last `Keep` of an incarnation that took effect."""
+    """The result of an incarnation's last applied `Keep` command."""
 
     number: int
     index: int
-    refused: tuple[int, ...]  # places of events for which the realm had no room
+    refused: tuple[int, ...]  # positions of the events that exceeded the realm's limits
 
 
 NOTHING_HANDLED: Final = Handled(0, 0, ())
 
 
 class History:
-    """The newest events of one configured pattern."""
+    """The most recent events for one configured topic pattern."""
 
     __slots__ = ("bytes", "events")
 
@@ -54,78 +54,79 @@ class History:
         self.events: Final[deque[StoredEvent]] = deque()
         self.bytes = 0
 
-    def add(self, kept: StoredEvent, ring: Ring) -> None:
-        """Add the newest event, and drop what is older and beyond the bounds of `ring`."""
-        self.restore(kept)
+    def add(self, stored: StoredEvent, ring: Ring) -> None:
+        """Append an event, then drop the oldest events until the history fits the limits in `ring`."""
+        self.restore(stored)
         while len(self.events) > ring.events_max or self.bytes > ring.bytes_max:
             self.bytes -= weight(self.events.popleft().event)
 
-    def restore(self, kept: StoredEvent) -> None:
-        """Add the next event of a snapshot."""
-        self.events.append(kept)
-        self.bytes += weight(kept.event)
+    def restore(self, stored: StoredEvent) -> None:
+        """Append an event without checking the limits, as needed for a snapshot."""
+        self.events.append(stored)
+        self.bytes += weight(stored.event)
 
 
 class Archive:
-    """What is kept in one realm."""
+    """The retained events and event histories of one realm."""
 
     __slots__ = ("_is_sorted", "_topics", "histories", "retained", "retained_bytes")
 
     def __init__(self) -> None:
-        # Topic -> the last event for everybody, if there is one, then those for some that came later. The topic whose
-        # last event is the newest stands last.
+        # Topic -> its last unrestricted event, if any, then the later restricted ones. The most recently updated topic
+        # comes last.
         self.retained: Final[dict[str, tuple[StoredEvent, ...]]] = {}
-        self._is_sorted = True  # `retained`, which snapshots of older releases have in another order
-        self._topics: Final = SortedUris()  # of `retained`
+        self._is_sorted = True  # False after a restore, because older releases order `retained` differently
+        self._topics: Final = SortedUris()  # the keys of `retained`
         self.retained_bytes = 0
         self.histories: Final[dict[tuple[str, str], History]] = {}  # by (match, topic) of the configured pattern
 
     def keeps(self) -> bool:
-        """Whether anything is kept."""
+        """Return True if the realm has any retained event or history event."""
         return bool(self.retained) or any(history.events for history in self.histories.values())
 
-    def retain(self, kept: StoredEvent, topics_max: int, bytes_max: int) -> bool:
-        """Let the event be its topic's retained one; False, and nothing changes, if the bounds leave no room."""
-        topic = kept.event.topic
+    def retain(self, stored: StoredEvent, topics_max: int, bytes_max: int) -> bool:
+        """Retain an event for its topic. Return False, and change nothing, if that would exceed a limit."""
+        topic = stored.event.topic
         former = self.retained.get(topic, ())
         is_new = not former
-        events = (*former, kept) if kept.event.lists else (kept,)
+        events = (*former, stored) if stored.event.lists else (stored,)
         restricted = [each for each in events if each.event.lists]
         if len(restricted) > RESTRICTED_MAX:
             events = tuple(each for each in events if each is not restricted[0])
-        grown = _weights(events) - _weights(former)
-        crowded = is_new and len(self.retained) >= topics_max
-        if crowded or (grown > 0 and self.retained_bytes + grown > bytes_max):
+        growth = _weights(events) - _weights(former)
+        too_many_topics = is_new and len(self.retained) >= topics_max
+        if too_many_topics or (growth > 0 and self.retained_bytes + growth > bytes_max):
             return False
         if is_new:
             self._topics.add(topic)
         else:
-            del self.retained[topic]  # it becomes the last one
+            del self.retained[topic]  # moves the topic to the end
         self.retained[topic] = events
-        self.retained_bytes += grown
+        self.retained_bytes += growth
         return True
 
     def clear(self, match: str, pattern: str) -> None:
-        """The topics that match have no retained event any more; a pattern that is none matches nothing."""
+        """Delete the retained events of all matching topics. An unknown match policy matches nothing."""
         for topic in self.topics(match, pattern):
             self.retained_bytes -= _weights(self.retained.pop(topic))
             self._topics.remove(topic)
 
     def topics(self, match: str, pattern: str) -> list[str]:
-        """The topics that match and have a retained event, sorted."""
+        """Return the matching topics that have a retained event, sorted by name."""
         if match == EXACT:
             return [pattern] if pattern in self.retained else []
         if match not in MATCHES:
             return []
-        near = self._topics.beginning_with(beginning(match, pattern))
-        return near if match == PREFIX else list(filter(matcher(match, pattern), near))
+        candidates = self._topics.beginning_with(beginning(match, pattern))
+        return candidates if match == PREFIX else list(filter(matcher(match, pattern), candidates))
 
     def newest_first(self, match: str, pattern: str, topics: Collection[str]) -> Iterator[tuple[StoredEvent, ...]]:
-        """The retained events of the `topics` that match; those of the one come first whose last event is the newest.
+        """Iterate over the retained events of each matching topic, starting with the most recently updated topic.
 
-        So who wants the newest few of very many need not look at all.
+        `topics` must be the result of `topics(match, pattern)`. With many topics the iteration is lazy, so the caller
+        can cheaply take only the first few.
         """
-        if len(topics) <= _FEW:
+        if len(topics) <= _DIRECT_SORT_TOPICS:
             return iter(sorted(map(self.retained.__getitem__, topics), key=_last, reverse=True))
         if not self._is_sorted:
             rows = sorted(self.retained.items(), key=lambda row: _last(row[1]))
@@ -135,18 +136,18 @@ class Archive:
         matches = matcher(match, pattern)
         return (events for topic, events in reversed(self.retained.items()) if matches(topic))
 
-    def restore(self, kept: StoredEvent) -> None:
-        """Add the next retained event of a snapshot."""
-        topic = kept.event.topic
+    def restore(self, stored: StoredEvent) -> None:
+        """Append a retained event from a snapshot, without checking the limits."""
+        topic = stored.event.topic
         former = self.retained.get(topic, ())
         if not former:
             self._topics.add(topic)
-        self.retained[topic] = (*former, kept)
-        self.retained_bytes += weight(kept.event)
+        self.retained[topic] = (*former, stored)
+        self.retained_bytes += weight(stored.event)
         self._is_sorted = False
 
     def history(self, match: str, topic: str) -> History:
-        """The history of a configured pattern, to add to."""
+        """Return the history for a configured pattern, creating it if needed."""
         history = self.histories.get((match, topic))
         if history is None:
             history = self.histories[match, topic] = History()
@@ -154,7 +155,7 @@ class Archive:
 
 
 class EventTable:
-    """All events that are kept, by realm."""
+    """The stored events of all realms."""
 
     __slots__ = ("archives", "handled")
 
@@ -163,19 +164,19 @@ class EventTable:
         self.handled: Final[dict[Owner, Handled]] = {}
 
     def of(self, realm: str) -> Archive | None:
-        """What is kept in a realm, if anything ever was."""
+        """Return the realm's archive, or None if the realm never had one."""
         return self.archives.get(realm)
 
     def realms(self) -> Iterator[str]:
-        """The realms in which something is kept."""
+        """Iterate over the realms that have stored events."""
         return (realm for realm, archive in self.archives.items() if archive.keeps())
 
     def handled_of(self, owner: Owner) -> Handled:
-        """The last `Keep` of that incarnation that took effect."""
+        """Return the result of the incarnation's last applied `Keep`. Its number is 0 if there was none."""
         return self.handled.get(owner, NOTHING_HANDLED)
 
     def in_realm(self, realm: str) -> Archive:
-        """What is kept in a realm, to add to."""
+        """Return the realm's archive, creating it if needed."""
         archive = self.archives.get(realm)
         if archive is None:
             archive = self.archives[realm] = Archive()
@@ -183,7 +184,7 @@ class EventTable:
 
 
 def weight(event: KeptEvent) -> int:
-    """Bytes that the event takes in memory, about, and at most in the log."""
+    """Estimate an event's memory use in bytes. The result is also an upper limit for its size in the log."""
     return _OVERHEAD_BYTES + len(event.topic) + len(event.lists) + len(event.details) + len(event.data)
 
 
@@ -192,4 +193,4 @@ def _last(events: tuple[StoredEvent, ...]) -> tuple[int, int]:
 
 
 def _weights(events: tuple[StoredEvent, ...]) -> int:
-    return sum(weight(kept.event) for kept in events)
+    return sum(weight(stored.event) for stored in events)

@@ -1,8 +1,7 @@
-"""The state machine: apply(index, command) -> outcome, the same on every node that applies the same log.
+"""Applies log entries to the tables, with the same result on every node.
 
-Total: it never raises, whatever the bytes. Deterministic: it reads no clock, draws no random number and iterates over
-no set. What it changed is told as a list of changes in the order of the log. The rules of each table stand in a
-module of their own.
+`apply` never raises, whatever the input. It is deterministic: it uses no clock, random numbers or set order. It records
+its changes in log order. The `apply_*.py` modules hold the rules for each table.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from wampha.state.apply_events import EventRules
 from wampha.state.apply_nodes import NodeRules
 from wampha.state.apply_registrations import RegistrationRules
 from wampha.state.apply_routes import RouteRules
-from wampha.state.apply_sessions import OF_SESSIONS, SessionRules, difference
+from wampha.state.apply_sessions import SESSION_EVENTS, SessionRules, difference
 from wampha.state.changes import Change
 from wampha.state.commands import VERSION, Command, Outcome, UnreadableError, UnsupportedError, decode
 from wampha.state.snapshot import Decoder, Encoder
@@ -27,14 +26,14 @@ from wampha.state.tables import Tables
 
 
 class Restoring:
-    """A snapshot on its way into a machine, which keeps its tables until `install`."""
+    """Restores a snapshot piece by piece. The machine keeps its current tables until `install`."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine: Final = machine
         self._decoder: Final = Decoder(machine.reads)
 
     def add(self, piece: bytes) -> None:
-        """Take the next piece; raises codec.UnreadableError, and tells the machine if it is too old to read it."""
+        """Decode the next piece, or raise UnreadableError. If its version is too new, set `Machine.unsupported`."""
         try:
             self._decoder.add(piece)
         except UnsupportedError as error:
@@ -42,49 +41,42 @@ class Restoring:
             raise
 
     def install(self) -> None:
-        """Replace the machine's tables; raises codec.UnreadableError if pieces are missing."""
+        """Replace the machine's tables with the snapshot. Raise UnreadableError if pieces are missing."""
         self._machine.install(self._decoder.tables())
 
 
 class Machine:
-    """Holds the tables and applies the log to them."""
+    """The replicated state machine: holds the tables, and applies the log to them."""
 
     def __init__(self, counters: Counters, reads: int = VERSION) -> None:
-        """`reads`: the newest version of commands that can be read; another than this release's is for tests."""
-        self._apply_context: Final = ApplyContext(counters)
+        """`reads` is the newest command version that the machine accepts. Only tests change it."""
+        context = ApplyContext(counters)
+        self._apply_context: Final = context
         self.tables = self._apply_context.tables
         self.reads: Final = reads
-        self.unsupported: str | None = None  # why the tables are wrong from now on: this node is too old to know them
+        self.unsupported: str | None = None  # an error message once this release is too old to follow the log
         self._counters: Final = counters
-        owned = (
-            RouteRules(self._apply_context),
-            RegistrationRules(self._apply_context),
-            SessionRules(self._apply_context),
-            EventRules(self._apply_context),
-            CookieRules(self._apply_context),
-        )
+        owned = [rules(context) for rules in (RouteRules, RegistrationRules, SessionRules, EventRules, CookieRules)]
         self._handlers: Final[Mapping[type[Command], Handler]] = {
-            command: handler
-            for rules in (NodeRules(self._apply_context, owned), *owned)
-            for command, handler in rules.handlers.items()
+            kind: handler for rules in (NodeRules(context, owned), *owned) for kind, handler in rules.handlers.items()
         }
 
-    def give_ids_from(self, first: int) -> None:
-        """Give ids of subscriptions and registrations that are larger by so much than the index of their entry.
+    def give_ids_from(self, offset: int) -> None:
+        """Set the offset that is added to a log index to get a subscription or registration id.
 
-        Before anything is applied; the same on all nodes that apply the same log.
+        Call this before applying any entry, and with the same value on all nodes of a cluster.
         """
-        self._apply_context.ids_from = first
+        self._apply_context.id_offset = offset
 
     def apply(self, index: int, data: bytes) -> Outcome:
-        """Apply the entry at `index` (ascending) of the log.
+        """Apply the log entry at `index`. Indexes must ascend.
 
-        Bytes that are no command change nothing, on no node. A command of a newer version than some node that is up
-        can read changes nothing, on no node either. If it is only this one that cannot, see `unsupported`.
+        All nodes refuse an entry that is malformed, or whose version is too new for a node that is up. If only this
+        node cannot read the version, it sets `unsupported` and refuses all later entries.
         """
         if self.unsupported:
             return Outcome.REFUSED
-        if data[:1] > b"\x01" and not self._readable(data[0]):
+        if data[:1] > b"\x01" and not self._accept_version(data[0]):
             return Outcome.REFUSED
         try:
             command = decode(data)
@@ -93,8 +85,8 @@ class Machine:
             return Outcome.REFUSED
         return self._handlers[type(command)](index, command)
 
-    def _readable(self, version: int) -> bool:
-        """Whether a command of this version takes effect here."""
+    def _accept_version(self, version: int) -> bool:
+        """Return True, and record the version as used, if this node and all nodes that are up can read it."""
         if version > self.tables.readable():
             self._counters.add("apply_failures")
             return False
@@ -105,51 +97,52 @@ class Machine:
         return True
 
     def execute(self, index: int, command: Command) -> Outcome:
-        """Apply a command that is no bytes yet: what the ledger of a node alone does."""
+        """Apply a command object without encoding it or checking its version. A standalone node uses this."""
         return self._handlers[type(command)](index, command)
 
     def take_changes(self) -> list[Change]:
-        """The changes since the last call, in the order of the log; taken once."""
+        """Return and clear the changes since the previous call, in log order."""
         changes, self._apply_context.changes = self._apply_context.changes, []
         return changes
 
     def begin_snapshot(self, purpose: str = "transfer") -> Encoder:
-        """A snapshot of the tables as they are now, to be made in pieces while they change.
+        """Start a snapshot of the current tables, which is encoded in pieces while the tables keep changing.
 
-        It ends the one that was begun before for the same purpose.
+        This cancels the previous snapshot with the same `purpose`.
         """
         encoders = self._apply_context.encoders
-        before = encoders.get(purpose)
-        if before:
-            before.stop()
+        previous = encoders.get(purpose)
+        if previous:
+            previous.stop()
         encoder = encoders[purpose] = Encoder(self.tables)
         return encoder
 
     def begin_restore(self) -> Restoring:
-        """Start to replace the tables with a snapshot that arrives in pieces."""
+        """Start restoring a snapshot that arrives in pieces."""
         return Restoring(self)
 
     def snapshot(self) -> list[bytes]:
-        """All pieces of a snapshot at once, for checks; equal for equal tables."""
+        """Encode a whole snapshot at once, for checks. Equal tables give equal bytes."""
         return snapshot.encode(self.tables)
 
     def restore(self, pieces: Iterable[bytes]) -> None:
-        """Replace all tables by those of a whole snapshot; raises codec.UnreadableError."""
+        """Replace all tables with those in a complete snapshot. Raises UnreadableError."""
         restoring = Restoring(self)
         for piece in pieces:
             restoring.add(piece)
         restoring.install()
 
     def install(self, tables: Tables) -> None:
-        """Replace all tables by those of a snapshot, and forget pending changes.
+        """Replace all tables, and discard the pending changes except for joins, leaves and testaments.
 
-        But not those of sessions, and the snapshot's are told: nobody else would publish them to this node's clients.
+        Also report the sessions that differ between the old and new tables. No other node publishes these events to
+        this node's clients.
         """
         former = self.tables
         self.tables = self._apply_context.tables = tables
-        kept = [change for change in self._apply_context.changes if isinstance(change, OF_SESSIONS)]
+        kept = [change for change in self._apply_context.changes if isinstance(change, SESSION_EVENTS)]
         self._apply_context.changes = [*kept, *difference(former.session_table, tables.session_table)]
 
     def digest(self) -> bytes:
-        """32 bytes that are equal on two nodes exactly if their tables are."""
+        """Return a SHA-256 hash of the tables. Two nodes get the same hash only if their tables are equal."""
         return hashlib.sha256(b"".join(self.snapshot())).digest()

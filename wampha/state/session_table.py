@@ -1,6 +1,6 @@
-"""The replicated table of sessions: who is there, in which realm, at which node, and what each leaves behind.
+"""Stores the replicated sessions, with their realms, home nodes, testaments and resume tokens.
 
-Rows are never changed, only replaced, so whoever holds one may keep it.
+Rows are replaced instead of changed, so readers may keep references.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ import msgspec
 from wampha.state.commands import Owner
 from wampha.state.session_updates import DESTROYED, DETACHED, Evidence, Join, Lock, Testament, Transport
 
-_NOBODY: Final[Mapping[int, Any]] = MappingProxyType({})
+_EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
 
 
 class SessionRow(msgspec.Struct, frozen=True, gc=False):
-    """One session."""
+    """The replicated details of a session. `owner` is its home node."""
 
     id: int
     realm: str
@@ -32,7 +32,7 @@ class SessionRow(msgspec.Struct, frozen=True, gc=False):
 
     @staticmethod
     def of(join: Join, owner: Owner) -> SessionRow:
-        """The session that a home node reports."""
+        """Build the row for a session that the node `owner` reports as joined."""
         return SessionRow(
             id=join.session,
             realm=join.realm,
@@ -45,7 +45,7 @@ class SessionRow(msgspec.Struct, frozen=True, gc=False):
         )
 
     def details(self) -> dict[str, Any]:
-        """What `wamp.session.get` and `wamp.session.on_join` tell."""
+        """Return the session details for `wamp.session.get` and `wamp.session.on_join`."""
         return {
             **self.more,
             "session": self.id,
@@ -62,7 +62,7 @@ class SessionRow(msgspec.Struct, frozen=True, gc=False):
 
 
 class Testaments(msgspec.Struct, frozen=True):
-    """What one session leaves behind, by scope, oldest first."""
+    """A session's testaments in each scope, oldest first."""
 
     detached: tuple[Testament, ...] = ()
     destroyed: tuple[Testament, ...] = ()
@@ -73,33 +73,33 @@ class Testaments(msgspec.Struct, frozen=True):
     def without(self, scope: str) -> Testaments:
         return Testaments((), self.destroyed) if scope == DETACHED else Testaments(self.detached, ())
 
-    def and_also(self, scope: str, testament: Testament) -> Testaments:
+    def with_added(self, scope: str, testament: Testament) -> Testaments:
         if scope == DESTROYED:
             return Testaments(self.detached, (*self.destroyed, testament))
         return Testaments((*self.detached, testament), self.destroyed)
 
     def all(self) -> tuple[Testament, ...]:
-        """Those for the detachment first (advanced profile, "Testament")."""
+        """Return all testaments, those of scope `detached` first (advanced profile, "Testament")."""
         return self.detached + self.destroyed
 
 
 class Load(msgspec.Struct, frozen=True, gc=False):
-    """How much sessions leave behind."""
+    """The number and total size of a set of testaments."""
 
-    count: int = 0  # of testaments
-    bytes: int = 0  # of them, about
+    count: int = 0
+    bytes: int = 0  # approximate
 
     @staticmethod
     def of(testaments: Testaments) -> Load:
-        every = testaments.all()
-        return Load(len(every), sum(testament.weight for testament in every))
+        items = testaments.all()
+        return Load(len(items), sum(testament.weight for testament in items))
 
 
 class LastReport(msgspec.Struct, frozen=True, gc=False):
-    """The last report of an incarnation that took effect."""
+    """The number and log index of an incarnation's last applied `Report`."""
 
     number: int
-    index: int  # of its entry
+    index: int
 
 
 NOTHING: Final = Testaments()
@@ -108,133 +108,132 @@ _NO_LOAD: Final = Load()
 
 
 class SessionTable:
-    """All sessions of the cluster."""
+    """The sessions of the whole cluster."""
 
-    __slots__ = ("_killed", "_loads", "_members", "_owned", "_realms", "_reported", "_testaments", "locks")
+    __slots__ = ("_killed", "_loads", "_owned", "_realms", "_reported", "_rows", "_testaments", "locks")
 
     def __init__(self) -> None:
-        self._members: Final[dict[int, SessionRow]] = {}  # session id -> row
-        self._realms: Final[dict[str, dict[int, SessionRow]]] = {}  # the same by realm
-        self._owned: Final[dict[Owner, dict[int, SessionRow]]] = {}  # the same by home node
-        self._killed: Final[dict[Owner, dict[int, None]]] = {}  # gone, and their home has not said so yet
-        self._testaments: Final[dict[int, Testaments]] = {}  # session id -> not empty
-        self._loads: Final[dict[str, Load]] = {}  # realm -> of all its testaments
+        self._rows: Final[dict[int, SessionRow]] = {}  # session id -> row
+        self._realms: Final[dict[str, dict[int, SessionRow]]] = {}  # the same rows by realm
+        self._owned: Final[dict[Owner, dict[int, SessionRow]]] = {}  # the same rows by home node
+        self._killed: Final[dict[Owner, dict[int, None]]] = {}  # killed ids, until the home node reports the end
+        self._testaments: Final[dict[int, Testaments]] = {}  # by session id; never empty
+        self._loads: Final[dict[str, Load]] = {}  # the totals for each realm
         self._reported: Final[dict[Owner, LastReport]] = {}
         self.locks: Final = Locks()
 
-    # ---- read
+    # ---- reading
 
     def get(self, realm: str, session: int) -> SessionRow | None:
-        member = self._members.get(session)
-        return member if member is not None and member.realm == realm else None
+        row = self._rows.get(session)
+        return row if row is not None and row.realm == realm else None
 
     def within(self, realm: str) -> Mapping[int, SessionRow]:
-        """The sessions of a realm by id, in the order of the log: one that moved to another node is behind others."""
-        return self._realms.get(realm, _NOBODY)
+        """Return a realm's sessions by id, in log order. A session that moves to another node goes to the end."""
+        return self._realms.get(realm, _EMPTY)
 
     def realms(self) -> Iterable[str]:
-        """The realms that have sessions."""
+        """Return the realms that have sessions."""
         return self._realms
 
     def owned(self, owner: Owner) -> Mapping[int, SessionRow]:
-        """The sessions of a node's incarnation by id, in the order of the log."""
-        return self._owned.get(owner, _NOBODY)
+        """Return an incarnation's sessions by id, in log order."""
+        return self._owned.get(owner, _EMPTY)
 
     def has(self, session: int) -> bool:
-        """Whether the id is in use, in any realm: ids are of the global scope."""
-        return session in self._members or self.is_killed(session)
+        """Return True if the id is in use in any realm. WAMP session ids have global scope."""
+        return session in self._rows or self.is_killed(session)
 
     def is_killed(self, session: int) -> bool:
         """Return True if the session was killed and its home node has not reported its end yet."""
         return any(session in ids for ids in self._killed.values())
 
     def killed(self, owner: Owner) -> Collection[int]:
-        """Ids of sessions that were killed, while their home node has not said that they are over."""
-        return self._killed.get(owner, _NOBODY)
+        """Return the ids of the node's killed sessions whose end it has not reported yet."""
+        return self._killed.get(owner, _EMPTY)
 
     def testaments(self, session: int) -> Testaments:
         return self._testaments.get(session, NOTHING)
 
     def load(self, realm: str) -> Load:
-        """Of all testaments in a realm."""
+        """Return the number and size of all testaments in a realm."""
         return self._loads.get(realm, _NO_LOAD)
 
     def reported(self, owner: Owner) -> LastReport:
         return self._reported.get(owner, _NO_REPORT)
 
     def realm_of(self, session: int) -> str:
-        """The realm of a session that is there."""
-        return self._members[session].realm
+        return self._rows[session].realm
 
     def reports(self) -> Mapping[Owner, LastReport]:
-        """The last report of each incarnation that has made one."""
+        """Return the last applied report of each incarnation that has made one."""
         return self._reported
 
-    def bequests(self) -> Mapping[int, Testaments]:
-        """What sessions leave behind, by session id."""
+    def all_testaments(self) -> Mapping[int, Testaments]:
+        """Return the testaments of all sessions, by session id."""
         return self._testaments
 
     def __iter__(self) -> Iterator[SessionRow]:
-        """All sessions, in the order of the log."""
-        return iter(self._members.values())
+        """Iterate over all sessions in log order."""
+        return iter(self._rows.values())
 
     def __len__(self) -> int:
-        return len(self._members)
+        return len(self._rows)
 
-    # ---- written by `apply_sessions.py` and by snapshots only
+    # ---- only for `apply_sessions.py`, and for restoring a snapshot
 
-    def add(self, member: SessionRow) -> None:
-        """A row that is new, or replaces the one of the same session."""
-        self._members[member.id] = member
-        self._realms.setdefault(member.realm, {})[member.id] = member
-        self._owned.setdefault(member.owner, {})[member.id] = member
+    def add(self, row: SessionRow) -> None:
+        """Add a row, or replace the row of the same session."""
+        self._rows[row.id] = row
+        self._realms.setdefault(row.realm, {})[row.id] = row
+        self._owned.setdefault(row.owner, {})[row.id] = row
 
-    def remove(self, member: SessionRow) -> Testaments:
-        """A row goes; gives what it leaves behind."""
-        del self._members[member.id]
-        _drop(self._realms, member.realm, member.id)
-        _drop(self._owned, member.owner, member.id)
-        self.locks.unlock(member.id)
-        return self.bequeath(member.realm, member.id, NOTHING) if member.id in self._testaments else NOTHING
+    def remove(self, row: SessionRow) -> Testaments:
+        """Remove a session and its resume token, and return its testaments."""
+        del self._rows[row.id]
+        _drop(self._realms, row.realm, row.id)
+        _drop(self._owned, row.owner, row.id)
+        self.locks.unlock(row.id)
+        return self.set_testaments(row.realm, row.id, NOTHING) if row.id in self._testaments else NOTHING
 
-    def bequeath(self, realm: str, session: int, testaments: Testaments) -> Testaments:
-        """Replace what a session leaves behind; gives what it was."""
+    def set_testaments(self, realm: str, session: int, testaments: Testaments) -> Testaments:
+        """Replace a session's testaments, and return the previous ones."""
         former = self._testaments.pop(session, NOTHING)
         if testaments is not NOTHING:
             self._testaments[session] = testaments
-        standing, goes, comes = self.load(realm), Load.of(former), Load.of(testaments)
-        load = Load(standing.count - goes.count + comes.count, standing.bytes - goes.bytes + comes.bytes)
+        total, removed, added = self.load(realm), Load.of(former), Load.of(testaments)
+        load = Load(total.count - removed.count + added.count, total.bytes - removed.bytes + added.bytes)
         if load.count:
             self._loads[realm] = load
         else:
             self._loads.pop(realm, None)
         return former
 
-    def move(self, member: SessionRow) -> None:
-        """The session of this id goes on at another node. It comes last there, and so it does everywhere."""
-        former = self._members.pop(member.id)
+    def move(self, row: SessionRow) -> None:
+        """Replace a session's row with one that has a new home node. The session goes to the end of the order."""
+        former = self._rows.pop(row.id)
         _drop(self._realms, former.realm, former.id)
         _drop(self._owned, former.owner, former.id)
-        self.add(member)
+        self.add(row)
 
-    def acquit(self, session: int) -> None:
-        """A session that was killed has moved meanwhile: its former home knows nothing of it any more."""
+    def release_id_everywhere(self, session: int) -> None:
+        """Free a killed session's id after the session moved, because its old node will never report its end."""
         for owner in [owner for owner, ids in self._killed.items() if session in ids]:
             _drop(self._killed, owner, session)
 
     def kill(self, owner: Owner, session: int) -> None:
-        """The id stays in use, without a row, until the home node says that the session is over."""
+        """Reserve the id of a killed session until its home node reports the end."""
         self._killed.setdefault(owner, {})[session] = None
 
-    def forget(self, owner: Owner, session: int) -> None:
-        """The home node has said that a killed session is over."""
+    def release_id(self, owner: Owner, session: int) -> None:
+        """Free a killed session's id. Call this when its home node reports the end."""
         _drop(self._killed, owner, session)
 
     def report(self, owner: Owner, number: int, index: int) -> None:
         self._reported[owner] = LastReport(number, index)
 
     def remove_node(self, owner: Owner) -> None:
-        """Nothing of the incarnation stays; its rows have been removed."""
+        """Forget a dead incarnation's killed ids and report number. The caller must remove its sessions first."""
         self._killed.pop(owner, None)
         self._reported.pop(owner, None)
 
@@ -247,15 +246,13 @@ def _drop(rows: dict[Any, dict[int, Any]], key: Any, session: int) -> None:
             del rows[key]
 
 
-# Sessions that can be resumed after the death of their node: what opens them, and who they were.
-#
-# Of such a session only its identity is left; what it had was its node's (docs/guide/resumable-sessions.md).
+# ---- sessions that can be resumed after their node dies
 
-LOST_MAX: Final = 10_000  # sessions of dead nodes that are remembered; some 3 MB
+LOST_MAX: Final = 10_000  # the most lost sessions to remember; about 3 MB
 
 
 class LostSession(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A session whose node is dead."""
+    """A resumable session whose node died. Only its identity survives (docs/guide/resumable-sessions.md)."""
 
     id: int
     realm: str
@@ -264,48 +261,47 @@ class LostSession(msgspec.Struct, frozen=True, array_like=True, gc=False):
     authrole: str
     authmethod: str
     authprovider: str
-    digest: bytes  # of the token that opens it
+    digest: bytes  # of its resume token
     evidence: Evidence | None = None
 
 
 class Locks:
-    """The digests of all tokens, and the sessions of dead nodes."""
+    """The resume token digests ("locks") of live sessions, and the lost sessions of dead nodes."""
 
     __slots__ = ("_locks", "_lost")
 
     def __init__(self) -> None:
-        self._locks: Final[dict[int, Lock]] = {}  # session id -> of sessions that are there
-        self._lost: Final[dict[int, LostSession]] = {}  # session id -> those that are not, in the order of the log
+        self._locks: Final[dict[int, Lock]] = {}  # of live sessions, by id
+        self._lost: Final[dict[int, LostSession]] = {}  # by id, in log order
 
     def lost(self, realm: str, session: int) -> LostSession | None:
-        """The session, if its node is dead and nobody has resumed it."""
+        """Return the session if its node died and no client has resumed it yet."""
         lost = self._lost.get(session)
         return lost if lost is not None and lost.realm == realm else None
 
     def standing(self) -> Mapping[int, Lock]:
-        """Those of sessions that are there."""
+        """Return the locks of all live sessions, by session id."""
         return self._locks
 
     def __iter__(self) -> Iterator[LostSession]:
-        """The sessions of dead nodes, in the order of the log."""
+        """Iterate over the lost sessions in log order."""
         return iter(self._lost.values())
 
-    # ---- written by `session_table.py`, `apply_sessions.py` and snapshots only
+    # ---- only for `SessionTable`, `apply_sessions.py`, and for restoring a snapshot
 
     def lock(self, lock: Lock) -> None:
-        """The session can be resumed by the token of this digest, and by no other one."""
+        """Set a live session's resume token digest, replacing any earlier one."""
         self._locks[lock.session] = lock
 
     def unlock(self, session: int) -> Lock | None:
-        """The session is over; gives what would have opened it."""
+        """Remove and return a session's lock, if it has one."""
         return self._locks.pop(session, None)
 
-    def lose(self, lost: LostSession) -> None:
-        """The session's node is dead."""
+    def add_lost(self, lost: LostSession) -> None:
+        """Remember a session whose node died. At `LOST_MAX`, forget the oldest one."""
         if len(self._lost) >= LOST_MAX:
             del self._lost[next(iter(self._lost))]
         self._lost[lost.id] = lost
 
-    def find(self, session: int) -> None:
-        """A session of a dead node was resumed."""
+    def remove_lost(self, session: int) -> None:
         del self._lost[session]

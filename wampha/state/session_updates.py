@@ -1,6 +1,7 @@
-"""Session updates: what a home node reports of its sessions, in order, many in one entry.
+"""Defines the session updates ("facts") that a home node batches into one `Report` command.
 
-A report's facts take effect in their order; a fact about a session that is not there, or not the owner's, has none.
+Updates take effect in order. An update for an unknown session has no effect. Neither has one for another node's
+session, except for `Kill`, `Modify`, `Come` and `Revive`.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from wampha.messages.payload import Payload
 
 DETACHED: Final = "detached"
 DESTROYED: Final = "destroyed"
-SCOPES: Final = (DETACHED, DESTROYED)  # in the order in which a session that ends is bequeathed
+SCOPES: Final = (DETACHED, DESTROYED)  # in the order in which their testaments are published
 
 SESSION: Final = "session"
 AUTHID: Final = "authid"
@@ -22,7 +23,7 @@ EVERYBODY: Final = "all"
 
 
 class Transport(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How a client is connected, as far as other clients may know it."""
+    """The details of a client's connection that the meta API shows to other clients."""
 
     type: str = ""  # websocket or rawsocket
     protocol: str = ""  # the serializer
@@ -30,26 +31,26 @@ class Transport(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Testament(msgspec.Struct, frozen=True, array_like=True):
-    """An event that a session leaves behind."""
+    """An event to publish when its session ends or loses its connection."""
 
     publication: int
     topic: str
     payload: Payload
-    options: dict[str, Any]  # of the publication: who may get it
-    details: dict[str, Any]  # of the EVENT, but for what differs between subscriptions
+    options: dict[str, Any]  # the PUBLISH options that select the receivers
+    details: dict[str, Any]  # EVENT.Details, without the keys that vary by subscription
 
     @property
     def weight(self) -> int:
-        """Bytes, about as many as it takes in memory and in the log."""
+        """The approximate size in bytes, in memory and in the log."""
         return len(self.topic) + len(self.payload.data) + _size(self.options) + _size(self.details)
 
 
 class Fact(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One fact."""
+    """The base class of all session updates."""
 
 
 class Join(Fact, frozen=True, gc=False, tag=1):
-    """The session got WELCOME."""
+    """A session joined: the client received WELCOME."""
 
     session: int
     realm: str
@@ -61,19 +62,19 @@ class Join(Fact, frozen=True, gc=False, tag=1):
 
 
 class End(Fact, frozen=True, gc=False, tag=2):
-    """The session is over: its testaments are due, those for its detachment first."""
+    """A session ended. All its testaments are published, those of scope `detached` first."""
 
     session: int
 
 
 class Detach(Fact, frozen=True, gc=False, tag=3):
-    """The session goes on without a connection: its testaments of that scope are due."""
+    """A resumable session lost its connection. Its testaments of scope `detached` are published."""
 
     session: int
 
 
 class Bequeath(Fact, frozen=True, gc=False, tag=4):
-    """The session leaves a testament."""
+    """Adds a testament to a session."""
 
     session: int
     scope: str
@@ -81,25 +82,25 @@ class Bequeath(Fact, frozen=True, gc=False, tag=4):
 
 
 class Flush(Fact, frozen=True, gc=False, tag=5):
-    """The session's testaments of this scope hold no longer."""
+    """Removes a session's testaments of one scope, without publishing them."""
 
     session: int
     scope: str
 
 
 class Kill(Fact, frozen=True, gc=False, tag=6):
-    """All sessions of the realm end whose `of` is `value`, but for one; of every node."""
+    """Ends the realm's sessions, on all nodes, whose attribute `of` equals `value`. The session `spared` is exempt."""
 
     realm: str
     of: str  # SESSION, AUTHID, AUTHROLE or EVERYBODY
     value: int | str
     spared: int  # the caller's session
-    reason: str  # of GOODBYE
+    reason: str  # the reason URI for GOODBYE
     message: str | None
 
 
 class Modify(Fact, frozen=True, gc=False, tag=7):
-    """Details of a session of any node are added, changed or (None) removed."""
+    """Adds or changes extra details of a session on any node. A value of None removes the key."""
 
     realm: str
     session: int
@@ -107,7 +108,7 @@ class Modify(Fact, frozen=True, gc=False, tag=7):
 
 
 class Subscribing(Fact, frozen=True, gc=False, tag=8):
-    """The session has gained or lost a subscription whose route stands; stated only while somebody listens."""
+    """A session subscribed to (`begins`) or unsubscribed from an existing route. Sent only while a client listens."""
 
     realm: str
     session: int
@@ -120,15 +121,15 @@ class Come(Join, frozen=True, gc=False, tag=11):
 
 
 class Evidence(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """By what a session was let in, for who brings its token: it fits as long as the principal is as it was."""
+    """How a resumable session logged in. A resume checks it, and fails if the principal has changed since."""
 
     method: str
-    name: str  # under which the method knows the principal
-    proof: bytes  # by token and principal together
+    name: str  # the principal's name in that authentication method
+    proof: bytes  # derived from the resume token and the principal
 
 
 class Lock(Fact, frozen=True, gc=False, tag=9):
-    """If this node dies, the session can be resumed by the token of this digest."""
+    """Stores the digest of a session's resume token, so that the session can be resumed if its node dies."""
 
     session: int
     digest: bytes
@@ -136,7 +137,7 @@ class Lock(Fact, frozen=True, gc=False, tag=9):
 
 
 class Revive(Join, frozen=True, gc=False, tag=10):
-    """The session's node is dead; it joins here, if this is its digest and nobody was faster."""
+    """Resumes a dead node's session at this node, if `digest` matches its token and no other node resumed it first."""
 
     digest: bytes = b""
 

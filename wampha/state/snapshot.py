@@ -1,8 +1,8 @@
-"""Snapshots of the tables, in pieces, while the log goes on. Each piece: a version byte, then MessagePack.
+"""Encodes and decodes snapshots of the tables in pieces, while the log keeps being applied.
 
-The first piece has everything but the rows; rows follow by section (`snapshot_sections.py`) and in their order, owners
-named by their position in its list. A piece has a bounded number of rows, so making or reading one stops nobody for
-long, however many there are.
+Each piece is a version byte followed by MessagePack. The first piece is a header with the list of members. The rows
+follow in order, section by section (`snapshot_sections.py`), and refer to an owner by its position in that list. The
+rows per piece are limited, so no piece blocks the event loop for long.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from typing import Any, Final
 import msgspec
 
 from wampha.state.commands import Owner, UnreadableError, UnsupportedError
-from wampha.state.snapshot_sections import ALWAYS, SECTIONS, Piece
+from wampha.state.snapshot_sections import ORIGINAL_SECTIONS, SECTIONS, Piece
 from wampha.state.tables import NodeRow, Route, Tables
 
 VERSION: Final = 3
-_HEAD: Final = bytes([VERSION])
-_ROWS_MAX: Final = 400  # of one piece: less than 2 ms to make, 3 ms to read; with the longest topics below 2 MB
+_PREFIX: Final = bytes([VERSION])
+_ROWS_MAX: Final = 400  # per piece: under 2 ms to encode, 3 ms to decode, and 2 MB with the longest topics
 
 
 class _Member(msgspec.Struct, frozen=True, array_like=True):
@@ -30,7 +30,7 @@ class _Member(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Facts(msgspec.Struct, frozen=True, array_like=True, tag=0):
-    """The first piece."""
+    """The first piece of a snapshot: the leader, the nodes, and the number of rows in each section."""
 
     term: int
     leader: str
@@ -38,8 +38,8 @@ class _Facts(msgspec.Struct, frozen=True, array_like=True, tag=0):
     newest: int
     dead: list[int]
     members: list[_Member]
-    rows: list[int]  # how many follow, by section that every release knows
-    more: list[int] = []  # and of the others
+    rows: list[int]  # row counts of the sections that all releases know
+    more: list[int] = []  # row counts of the sections that were added later
 
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
@@ -48,142 +48,144 @@ _PLACES: Final = {section.piece: place for place, section in enumerate(SECTIONS)
 
 
 class Encoder:
-    """A snapshot of the tables as they are now, made piece by piece while they change.
+    """Encodes the tables as they were at its creation, piece by piece, while they keep changing.
 
-    Whoever changes a route says so `before`. Other rows are never changed, only replaced, so to hold them is enough.
+    Routes are mutable, so `before_change` must be called for them. All other rows are immutable.
     """
 
     def __init__(self, tables: Tables) -> None:
         self.position: Final = {owner: place for place, owner in enumerate(tables.up)}
-        self._former: Final[dict[Route, list[tuple[int, int]]]] = {}  # changed since the start -> owners at the start
+        self._former: Final[dict[Route, list[tuple[int, int]]]] = {}  # changed route -> its original owners
         rows = [section.rows(tables) for section in SECTIONS]
-        counts = [sum(len(some) for _, some in by_realm) for by_realm in rows]
-        facts = _Facts(
+        counts = [sum(len(group) for _, group in by_realm) for by_realm in rows]
+        header = _Facts(
             tables.term,
             tables.leader,
             tables.previous_leader,
             tables.newest,
             list(tables.dead),
             [_Member(owner, index, tables.number[owner], tables.nodes[owner]) for owner, index in tables.up.items()],
-            counts[:ALWAYS],
-            counts[ALWAYS:],
+            counts[:ORIGINAL_SECTIONS],
+            counts[ORIGINAL_SECTIONS:],
         )
-        self._pieces: Iterator[bytes] = self._make(facts, rows)
-        self._over = False
+        self._pieces: Iterator[bytes] = self._make(header, rows)
+        self._stopped = False
 
-    def before(self, route: Route) -> None:
-        """The owners of the route are about to change."""
-        if not self._over and route not in self._former:
+    def before_change(self, route: Route) -> None:
+        """Save the route's owners for this snapshot. Call this before changing them."""
+        if not self._stopped and route not in self._former:
             self._former[route] = self._owners(route)
 
     def owners_of(self, route: Route) -> list[tuple[int, int]]:
-        """(position of an owner, index of its row) as they were when the snapshot began."""
+        """Return (owner's position, log index) for each owner that the route had when the snapshot started."""
         former = self._former.get(route)
         return self._owners(route) if former is None else former
 
     def piece(self) -> bytes | None:
-        """The next piece, or None after the last."""
+        """Encode and return the next piece, or return None after the last one."""
         piece = next(self._pieces, None)
         if piece is None:
             self.stop()
         return piece
 
     def stop(self) -> None:
-        """Make no more pieces, hold no row."""
-        self._over = True
+        """Stop encoding, and release the references to the rows."""
+        self._stopped = True
         self._pieces = iter(())
         self._former.clear()
 
-    def _make(self, facts: _Facts, rows: list[list[tuple[str, list[Any]]]]) -> Iterator[bytes]:
-        yield _HEAD + _ENCODER.encode(facts)
+    def _make(self, header: _Facts, rows: list[list[tuple[str, list[Any]]]]) -> Iterator[bytes]:
+        yield _PREFIX + _ENCODER.encode(header)
         for section, by_realm in zip(SECTIONS, rows, strict=True):
             tag = section.piece.__struct_config__.tag
-            most = min(_ROWS_MAX, section.rows_max)
-            for part in _parts(((realm, row) for realm, some in by_realm for row in some), most, section.weigh):
-                yield _HEAD + _ENCODER.encode((tag, [section.pack(realm, row, self) for realm, row in part]))
+            limit = min(_ROWS_MAX, section.rows_max)
+            for part in _parts(((realm, row) for realm, group in by_realm for row in group), limit, section.weigh):
+                yield _PREFIX + _ENCODER.encode((tag, [section.pack(realm, row, self) for realm, row in part]))
 
     def _owners(self, route: Route) -> list[tuple[int, int]]:
         position = self.position
-        # An owner that came up since stands only in routes that are new or have been written: in no piece to come.
+        # Skip owners that came up after the start. They only occur in routes that are new, saved or already encoded.
         return [(position[owner], index) for owner, index in route.owners.items() if owner in position]
 
 
 class Decoder:
-    """New tables from the pieces of a snapshot."""
+    """Builds new tables from the pieces of a snapshot."""
 
     def __init__(self, reads: int) -> None:
-        """`reads`: the newest version of commands that this node can read."""
+        """`reads` is the newest command version that this node can read."""
         self._reads: Final = reads
         self._tables: Final = Tables()
         self._owners: list[Owner] | None = None  # by position
-        self._missing: list[int] = []  # rows by section
+        self._missing: list[int] = []  # rows still expected, by section
 
     def add(self, piece: bytes) -> None:
-        """Take the next piece; raises UnsupportedError for a version that is not known, else UnreadableError."""
-        if piece[:1] != _HEAD:
-            raise UnsupportedError(f"A snapshot of version {piece[:1].hex() or 'none'}; this release reads {VERSION}.")
+        """Decode the next piece. Raise UnsupportedError for an unknown version, and UnreadableError for bad data."""
+        if piece[:1] != _PREFIX:
+            raise UnsupportedError(
+                f"The snapshot has version {piece[:1].hex() or 'none'}; this release reads {VERSION}."
+            )
         try:
             read = _DECODER.decode(memoryview(piece)[1:])
             if isinstance(read, _Facts):
-                self._take_facts(read)
+                self._restore_header(read)
             else:
-                self._take_rows(read)
+                self._restore_rows(read)
         except UnsupportedError:
             raise
-        except (ValueError, RecursionError, LookupError, AssertionError) as error:  # msgspec's are ValueErrors
+        except (ValueError, RecursionError, LookupError, AssertionError) as error:  # msgspec raises ValueError
             raise UnreadableError(f"The snapshot cannot be read: {error}") from None
 
     def tables(self) -> Tables:
-        """What the pieces made; raises UnreadableError if some are missing."""
+        """Return the decoded tables. Raise UnreadableError if pieces are missing."""
         if self._owners is None or any(self._missing):
-            raise UnreadableError(f"The snapshot is not complete: {self._missing} rows are missing.")
+            raise UnreadableError(f"The snapshot is incomplete. Missing rows by section: {self._missing}.")
         return self._tables
 
-    def _take_facts(self, facts: _Facts) -> None:
-        assert self._owners is None, "there is one first piece"
-        if facts.newest > self._reads:
-            raise UnsupportedError(f"Commands of version {facts.newest} made it; this release reads {self._reads}.")
-        assert len(facts.rows) == ALWAYS, "each section says how many rows it has"
-        assert len(facts.more) <= len(SECTIONS) - ALWAYS, "what is not known comes with commands that are not known"
+    def _restore_header(self, header: _Facts) -> None:
+        assert self._owners is None, "it has a second header"
+        if header.newest > self._reads:
+            raise UnsupportedError(f"The snapshot needs version {header.newest}; this release reads {self._reads}.")
+        assert len(header.rows) == ORIGINAL_SECTIONS, "the header must count the rows of each section"
+        assert len(header.more) <= len(SECTIONS) - ORIGINAL_SECTIONS, "the header lists unknown sections"
         tables = self._tables
-        tables.term = facts.term
-        tables.leader = facts.leader
-        tables.previous_leader = facts.previous_leader
-        tables.newest = facts.newest
-        tables.dead = dict.fromkeys(facts.dead)
-        for member in facts.members:
+        tables.term = header.term
+        tables.leader = header.leader
+        tables.previous_leader = header.previous_leader
+        tables.newest = header.newest
+        tables.dead = dict.fromkeys(header.dead)
+        for member in header.members:
             tables.up[member.owner] = member.index
             tables.number[member.owner] = member.number
             tables.nodes[member.owner] = member.node
-        self._owners = [member.owner for member in facts.members]
-        self._missing = facts.rows + facts.more + [0] * (len(SECTIONS) - ALWAYS - len(facts.more))
+        self._owners = [member.owner for member in header.members]
+        self._missing = header.rows + header.more + [0] * (len(SECTIONS) - ORIGINAL_SECTIONS - len(header.more))
 
-    def _take_rows(self, piece: Piece) -> None:
-        assert self._owners is not None, "the first piece comes first"
+    def _restore_rows(self, piece: Piece) -> None:
+        assert self._owners is not None, "rows came before the header"
         place = _PLACES[type(piece)]
-        SECTIONS[place].take(piece.rows, self._tables, self._owners)
+        SECTIONS[place].restore(piece.rows, self._tables, self._owners)
         self._missing[place] -= len(piece.rows)
 
 
 def encode(tables: Tables) -> list[bytes]:
-    """All pieces at once, for checks; equal for tables that came from the same log."""
+    """Encode all pieces at once, for checks. Tables built from the same log give equal bytes."""
     encoder = Encoder(tables)
     return list(iter(encoder.piece, None))
 
 
 def _parts(
-    rows: Iterator[tuple[str, Any]], most: int, weigh: Callable[[Any], int] | None
+    rows: Iterator[tuple[str, Any]], limit: int, weigh: Callable[[Any], int] | None
 ) -> Iterator[list[tuple[str, Any]]]:
     if weigh is None:
-        while part := list(islice(rows, most)):
+        while part := list(islice(rows, limit)):
             yield part
         return
-    part, room = [], most
+    part, room = [], limit
     for realm, row in rows:
         room -= weigh(row)
         if room < 0 and part:
             yield part
-            part, room = [], most - weigh(row)
+            part, room = [], limit - weigh(row)
         part.append((realm, row))
     if part:
         yield part

@@ -1,6 +1,6 @@
-"""The sections of a snapshot: how the rows of each table become part of a piece, and rows again.
+"""Converts the rows of each table to and from snapshot pieces.
 
-A new table needs a section here and a place in `SECTIONS`; the order is that of the pieces.
+A new table needs a `Section` here and an entry at the end of `SECTIONS`, which sets the order of the pieces.
 """
 
 from __future__ import annotations
@@ -18,43 +18,38 @@ from wampha.state.session_updates import SCOPES, Evidence, Lock, Testament, Tran
 from wampha.state.tables import Callee, Registration, Route, Tables
 
 
-class Beginning(Protocol):
-    """The tables as they were when the snapshot began."""
+class SnapshotStart(Protocol):
+    """The state at the start of a snapshot. See `snapshot.Encoder`."""
 
     @property
     def position(self) -> dict[Owner, int]:
-        """Of those that were up, in the first piece."""
+        """Each live incarnation's position in the header's list of members."""
 
-    def owners_of(self, route: Route) -> list[tuple[int, int]]:
-        """(position of an owner, index of its row), in order."""
+    def owners_of(self, route: Route) -> list[tuple[int, int]]: ...
 
 
 class Section(Protocol):
-    """One table in a snapshot."""
+    """The part of a snapshot that holds one table."""
 
-    @property
-    def piece(self) -> type[Any]:
-        """The struct of a piece: tagged, with one list of structs, `rows`."""
-
-    @property
-    def rows_max(self) -> int:
-        """The most rows of a piece: less than 2 ms to make, 3 ms to read, and below 2 MB."""
+    piece: type[Any]  # the tagged struct of a piece; its only field is the list `rows`
+    rows_max: int = 400  # per piece: under 2 ms to encode, 3 ms to decode, and 2 MB
 
     @property
     def weigh(self) -> Callable[[Any], int] | None:
-        """How many of `rows_max` one of `rows` takes up; None if each takes one."""
+        """A function that returns how many of `rows_max` a row counts for, or None if each counts for one."""
+        return None
 
     def rows(self, tables: Tables) -> list[tuple[Any, list[Any]]]:
-        """(realm, its rows in order): lists of their own, since the tables change. It takes one turn, so no more.
+        """Copy the table's rows into (key, rows) groups. This blocks the event loop, so it must only copy references.
 
-        In the place of the realm may stand whatever else `pack` needs to know of all these rows.
+        `pack` receives the key, which is usually the realm.
         """
 
-    def pack(self, realm: Any, row: Any, beginning: Beginning) -> tuple[object, ...]:
-        """One of `rows`, as a tuple in the order of the piece's struct: there are many."""
+    def pack(self, key: Any, row: Any, start: SnapshotStart, /) -> tuple[object, ...]:
+        """Convert a row to a tuple with the fields of the piece's row struct. A tuple is faster to build."""
 
-    def take(self, rows: Sequence[Any], tables: Tables, owners: Sequence[Owner]) -> None:
-        """Add the rows of a piece to new tables; LookupError or AssertionError if they do not fit."""
+    def restore(self, rows: Sequence[Any], tables: Tables, owners: Sequence[Owner]) -> None:
+        """Add a piece's rows to the new tables. Raise LookupError or AssertionError if they are inconsistent."""
 
 
 class _RouteRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -62,7 +57,7 @@ class _RouteRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     match: str
     topic: str
     id: int
-    owners: list[tuple[int, int]]  # (position in members, index)
+    owners: list[tuple[int, int]]  # (position in members, log index)
     created: int
 
 
@@ -70,18 +65,16 @@ class RoutesPiece(msgspec.Struct, frozen=True, array_like=True, tag=1):
     rows: list[_RouteRow]
 
 
-class _RouteSection:
+class RouteSection(Section):
     piece = RoutesPiece
-    rows_max = 400
-    weigh = None
 
     def rows(self, tables: Tables) -> list[tuple[str, list[Route]]]:
         return [(realm, list(routes)) for realm, routes in tables.routes.items()]
 
-    def pack(self, realm: str, route: Route, beginning: Beginning) -> tuple[object, ...]:
-        return (realm, route.match, route.topic, route.id, beginning.owners_of(route), route.created)
+    def pack(self, realm: str, route: Route, start: SnapshotStart) -> tuple[object, ...]:
+        return (realm, route.match, route.topic, route.id, start.owners_of(route), route.created)
 
-    def take(self, rows: Sequence[_RouteRow], tables: Tables, owners: Sequence[Owner]) -> None:
+    def restore(self, rows: Sequence[_RouteRow], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
             route = Route(row.id, row.match, row.topic, row.created)
             for position, index in row.owners:
@@ -95,7 +88,7 @@ class _RegistrationRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     procedure: str
     policy: str
     id: int
-    callees: list[tuple[int, int, int, int, bool]]  # (position in members, and the rest of the struct)
+    callees: list[tuple[int, int, int, int, bool]]  # the fields of `Callee`, with the owner as its position in members
     created: int
 
 
@@ -103,23 +96,21 @@ class RegistrationsPiece(msgspec.Struct, frozen=True, array_like=True, tag=2):
     rows: list[_RegistrationRow]
 
 
-class _RegistrationSection:
+class RegistrationSection(Section):
     piece = RegistrationsPiece
-    rows_max = 400
-    weigh = None
 
     def rows(self, tables: Tables) -> list[tuple[str, list[Registration]]]:
         return [(realm, list(rows)) for realm, rows in tables.registrations.items()]
 
-    def pack(self, realm: str, row: Registration, beginning: Beginning) -> tuple[object, ...]:
-        position = beginning.position
+    def pack(self, realm: str, row: Registration, start: SnapshotStart) -> tuple[object, ...]:
+        position = start.position
         callees = [
             (position[callee.owner], callee.session, callee.index, callee.concurrency, callee.repeatable)
             for callee in row.callees
         ]
         return (realm, row.match, row.procedure, row.policy, row.id, callees, row.created)
 
-    def take(self, rows: Sequence[_RegistrationRow], tables: Tables, owners: Sequence[Owner]) -> None:
+    def restore(self, rows: Sequence[_RegistrationRow], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
             callees = tuple(
                 Callee(owners[position], session, index, concurrency, repeatable)
@@ -148,44 +139,20 @@ class SessionsPiece(msgspec.Struct, frozen=True, array_like=True, tag=3):
     rows: list[_SessionRow]
 
 
-class SessionSection:
-    """The sessions."""
-
+class SessionSection(Section):
     piece = SessionsPiece
-    rows_max = 400
-    weigh = None
 
     def rows(self, tables: Tables) -> list[tuple[str, list[SessionRow]]]:
         return [("", list(tables.session_table))]
 
-    def pack(self, _: str, row: SessionRow, beginning: Beginning) -> tuple[object, ...]:
-        return (
-            row.id,
-            row.realm,
-            beginning.position[row.owner],
-            row.authid,
-            row.authrole,
-            row.authmethod,
-            row.authprovider,
-            row.transport,
-            row.more,
-        )
+    def pack(self, _: str, row: SessionRow, start: SnapshotStart) -> tuple[object, ...]:
+        auth = (row.authid, row.authrole, row.authmethod, row.authprovider)
+        return (row.id, row.realm, start.position[row.owner], *auth, row.transport, row.more)
 
-    def take(self, rows: Sequence[_SessionRow], tables: Tables, owners: Sequence[Owner]) -> None:
+    def restore(self, rows: Sequence[_SessionRow], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
-            tables.session_table.add(
-                SessionRow(
-                    id=row.id,
-                    realm=row.realm,
-                    owner=owners[row.member],
-                    authid=row.authid,
-                    authrole=row.authrole,
-                    authmethod=row.authmethod,
-                    authprovider=row.authprovider,
-                    transport=row.transport,
-                    more=row.more,
-                )
-            )
+            auth = (row.authid, row.authrole, row.authmethod, row.authprovider)
+            tables.session_table.add(SessionRow(row.id, row.realm, owners[row.member], *auth, row.transport, row.more))
 
 
 class _TestamentRow(msgspec.Struct, frozen=True, array_like=True):
@@ -199,37 +166,31 @@ class TestamentsPiece(msgspec.Struct, frozen=True, array_like=True, tag=4):
     rows: list[_TestamentRow]
 
 
-class TestamentSection:
-    """What sessions leave behind, one row for each testament."""
+class TestamentSection(Section):
+    """The testaments of all sessions, one per row."""
 
     piece = TestamentsPiece
-    rows_max = 16  # each may have `testament_bytes_max`
-    weigh = None
+    rows_max = 16  # each can be as large as `testament_bytes_max`
 
     def rows(self, tables: Tables) -> list[tuple[str, list[tuple[str, int, str, Testament]]]]:
-        session_table = tables.session_table
-        return [
-            (
-                "",
-                [
-                    (session_table.realm_of(session), session, scope, testament)
-                    for session, testaments in session_table.bequests().items()
-                    for scope in SCOPES
-                    for testament in testaments.of(scope)
-                ],
-            )
+        table = tables.session_table
+        rows = [
+            (table.realm_of(session), session, scope, testament)
+            for session, testaments in table.all_testaments().items()
+            for scope in SCOPES
+            for testament in testaments.of(scope)
         ]
+        return [("", rows)]
 
-    def pack(self, _: str, row: tuple[str, int, str, Testament], beginning: Beginning) -> tuple[object, ...]:
+    def pack(self, _: str, row: tuple[str, int, str, Testament], start: SnapshotStart) -> tuple[object, ...]:
         return row
 
-    def take(self, rows: Sequence[_TestamentRow], tables: Tables, owners: Sequence[Owner]) -> None:
-        session_table = tables.session_table
+    def restore(self, rows: Sequence[_TestamentRow], tables: Tables, owners: Sequence[Owner]) -> None:
+        table = tables.session_table
         for row in rows:
-            assert session_table.get(row.realm, row.session) is not None, "testaments are of sessions"
-            session_table.bequeath(
-                row.realm, row.session, session_table.testaments(row.session).and_also(row.scope, row.testament)
-            )
+            assert table.get(row.realm, row.session) is not None, "a testament belongs to an unknown session"
+            testaments = table.testaments(row.session).with_added(row.scope, row.testament)
+            table.set_testaments(row.realm, row.session, testaments)
 
 
 class _HomeRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -243,12 +204,10 @@ class HomesPiece(msgspec.Struct, frozen=True, array_like=True, tag=5):
     rows: list[_HomeRow]
 
 
-class HomeSection:
-    """How far each node has reported of its sessions."""
+class HomeSection(Section):
+    """Each node's last applied session report, and the ids of its killed sessions."""
 
     piece = HomesPiece
-    rows_max = 400
-    weigh = None
 
     def rows(self, tables: Tables) -> list[tuple[str, list[tuple[Owner, int, int, list[int]]]]]:
         session_table = tables.session_table
@@ -258,10 +217,10 @@ class HomeSection:
         ]
         return [("", homes)]
 
-    def pack(self, _: str, row: tuple[Owner, int, int, list[int]], beginning: Beginning) -> tuple[object, ...]:
-        return (beginning.position[row[0]], *row[1:])
+    def pack(self, _: str, row: tuple[Owner, int, int, list[int]], start: SnapshotStart) -> tuple[object, ...]:
+        return (start.position[row[0]], *row[1:])
 
-    def take(self, rows: Sequence[_HomeRow], tables: Tables, owners: Sequence[Owner]) -> None:
+    def restore(self, rows: Sequence[_HomeRow], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
             tables.session_table.report(owners[row.member], row.number, row.index)
             for session in row.killed:
@@ -272,42 +231,40 @@ class _LockRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     session: int
     digest: bytes
     lost: LostSession | None
-    evidence: Evidence | None = None  # of one that is not lost
+    evidence: Evidence | None = None  # only for a live session
 
 
 class LocksPiece(msgspec.Struct, frozen=True, array_like=True, tag=9):
     rows: list[_LockRow]
 
 
-class LockSection:
-    """Which sessions can be resumed after the death of their node, and those whose node is dead."""
+class LockSection(Section):
+    """The resume token digests of live sessions, followed by the lost sessions of dead nodes."""
 
     piece = LocksPiece
-    rows_max = 400
-    weigh = None
 
     def rows(self, tables: Tables) -> list[tuple[str, list[Lock | LostSession]]]:
         locks = tables.session_table.locks
         return [("", [*locks.standing().values(), *locks])]
 
-    def pack(self, _: str, row: Lock | LostSession, beginning: Beginning) -> tuple[object, ...]:
+    def pack(self, _: str, row: Lock | LostSession, start: SnapshotStart) -> tuple[object, ...]:
         if isinstance(row, LostSession):
             return (row.id, row.digest, row)
         return (row.session, row.digest, None, row.evidence)
 
-    def take(self, rows: Sequence[_LockRow], tables: Tables, owners: Sequence[Owner]) -> None:
+    def restore(self, rows: Sequence[_LockRow], tables: Tables, owners: Sequence[Owner]) -> None:
         locks = tables.session_table.locks
         for row in rows:
             if row.lost is None:
                 locks.lock(Lock(row.session, row.digest, row.evidence))
             else:
-                locks.lose(row.lost)
+                locks.add_lost(row.lost)
 
 
-# ---- kept events
+# ---- stored events
 
 
-_USUAL_BYTES: Final = 4096  # so much of kept events counts as one more row
+_BYTES_PER_ROW: Final = 4096  # an event counts as one extra row for each multiple of this size
 
 
 class _RetainedRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -319,11 +276,8 @@ class RetainedPiece(msgspec.Struct, frozen=True, array_like=True, tag=6):
     rows: list[_RetainedRow]
 
 
-class RetainedSection:
-    """The retained events of each topic."""
-
+class RetainedSection(Section):
     piece = RetainedPiece
-    rows_max = 400
 
     def rows(self, tables: Tables) -> list[tuple[str, list[StoredEvent]]]:
         return [
@@ -331,13 +285,13 @@ class RetainedSection:
             for realm, archive in tables.kept.archives.items()
         ]
 
-    def pack(self, realm: str, kept: StoredEvent, beginning: Beginning) -> tuple[object, ...]:
+    def pack(self, realm: str, kept: StoredEvent, start: SnapshotStart) -> tuple[object, ...]:
         return (realm, kept)
 
     def weigh(self, row: StoredEvent) -> int:
-        return 1 + weight(row.event) // _USUAL_BYTES
+        return 1 + weight(row.event) // _BYTES_PER_ROW
 
-    def take(self, rows: Sequence[_RetainedRow], tables: Tables, owners: Sequence[Owner]) -> None:
+    def restore(self, rows: Sequence[_RetainedRow], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
             tables.kept.in_realm(row.realm).restore(row.kept)
 
@@ -353,11 +307,10 @@ class HistoriesPiece(msgspec.Struct, frozen=True, array_like=True, tag=7):
     rows: list[_HistoryRow]
 
 
-class HistorySection:
-    """An event that is retained as well, or stands in several histories, is written as often."""
+class HistorySection(Section):
+    """The event histories. An event is written once for each history that holds it, even if it is also retained."""
 
     piece = HistoriesPiece
-    rows_max = 400
 
     def rows(self, tables: Tables) -> list[tuple[tuple[str, str, str], list[StoredEvent]]]:
         return [
@@ -366,13 +319,13 @@ class HistorySection:
             for pattern, history in archive.histories.items()
         ]
 
-    def pack(self, history: tuple[str, str, str], kept: StoredEvent, beginning: Beginning) -> tuple[object, ...]:
+    def pack(self, history: tuple[str, str, str], kept: StoredEvent, start: SnapshotStart) -> tuple[object, ...]:
         return (*history, kept)
 
     def weigh(self, row: StoredEvent) -> int:
-        return 1 + weight(row.event) // _USUAL_BYTES
+        return 1 + weight(row.event) // _BYTES_PER_ROW
 
-    def take(self, rows: Sequence[_HistoryRow], tables: Tables, owners: Sequence[Owner]) -> None:
+    def restore(self, rows: Sequence[_HistoryRow], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
             tables.kept.in_realm(row.realm).history(row.match, row.topic).restore(row.kept)
 
@@ -386,21 +339,19 @@ class HandledPiece(msgspec.Struct, frozen=True, array_like=True, tag=8):
     rows: list[_HandledRow]
 
 
-class HandledSection:
-    """How far each node's statements have taken effect."""
+class HandledSection(Section):
+    """Each node's last applied `Keep` command."""
 
     piece = HandledPiece
-    rows_max = 400
-    weigh = None
 
     def rows(self, tables: Tables) -> list[tuple[str, list[tuple[Owner, Handled]]]]:
         return [("", list(tables.kept.handled.items()))]
 
-    def pack(self, realm: str, row: tuple[Owner, Handled], beginning: Beginning) -> tuple[object, ...]:
+    def pack(self, realm: str, row: tuple[Owner, Handled], start: SnapshotStart) -> tuple[object, ...]:
         owner, handled = row
-        return (beginning.position[owner], handled)
+        return (start.position[owner], handled)
 
-    def take(self, rows: Sequence[_HandledRow], tables: Tables, owners: Sequence[Owner]) -> None:
+    def restore(self, rows: Sequence[_HandledRow], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
             tables.kept.handled[owners[row.member]] = row.handled
 
@@ -408,28 +359,26 @@ class HandledSection:
 # ---- cookies
 
 
-_NOBODY: Final = Identity("", "", "", b"")
+_NO_IDENTITY: Final = Identity("", "", "", b"")
 
 
 class CookiesPiece(msgspec.Struct, frozen=True, array_like=True, tag=10):
     rows: list[Cookie]
 
 
-class CookieSection:
-    """The cookies; before them a row without digest, that ends with the present period."""
+class CookieSection(Section):
+    """The login cookies. A first row with an empty digest carries the current period in `ends`."""
 
     piece = CookiesPiece
-    rows_max = 400
-    weigh = None
 
     def rows(self, tables: Tables) -> list[tuple[str, list[Cookie]]]:
         cookies = tables.cookies
-        return [("", [Cookie(b"", _NOBODY, cookies.period), *cookies] if cookies.period or len(cookies) else [])]
+        return [("", [Cookie(b"", _NO_IDENTITY, cookies.period), *cookies] if cookies.period or len(cookies) else [])]
 
-    def pack(self, realm: str, row: Cookie, beginning: Beginning) -> tuple[object, ...]:
+    def pack(self, realm: str, row: Cookie, start: SnapshotStart) -> tuple[object, ...]:
         return (row.digest, row.identity, row.ends, row.void)
 
-    def take(self, rows: Sequence[Cookie], tables: Tables, owners: Sequence[Owner]) -> None:
+    def restore(self, rows: Sequence[Cookie], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
             if row.digest:
                 tables.cookies.put(row)
@@ -450,8 +399,8 @@ Piece = (
     | CookiesPiece
 )
 SECTIONS: Final[tuple[Section, ...]] = (
-    _RouteSection(),
-    _RegistrationSection(),
+    RouteSection(),
+    RegistrationSection(),
     SessionSection(),
     TestamentSection(),
     HomeSection(),
@@ -461,6 +410,5 @@ SECTIONS: Final[tuple[Section, ...]] = (
     HandledSection(),
     CookieSection(),
 )
-ALWAYS: Final = (
-    9  # of them every release knows; the others have rows only where commands of a later version took effect
-)
+# All releases know the first nine sections. Later ones have rows only after commands of a newer version were applied.
+ORIGINAL_SECTIONS: Final = 9

@@ -1,7 +1,7 @@
-"""The replicated tables, as every node holds them (protocol section 1).
+"""Holds a node's copy of the replicated tables (protocol section 1).
 
-Only the rules behind `machine.py` write here; everybody else reads. Dictionaries are in the order of the log, so that
-nodes that applied the same log hold equal tables in equal order, with or without a snapshot in between.
+Only the rules that `machine.py` calls may write to them. Dictionaries keep log order, so nodes that applied the same
+log have equal tables in the same order, even if they used a snapshot.
 """
 
 from __future__ import annotations
@@ -19,52 +19,52 @@ from wampha.state.session_table import SessionTable
 
 _Row = TypeVar("_Row")
 
-DEAD_MAX: Final = 200  # dead incarnations remembered; a late `up` of an older one cannot be told from a new node
+DEAD_MAX: Final = 200  # dead incarnations to remember; a late `Up` from an older one looks like a new node
 
 
 class NodeRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What an incarnation told of itself when it came up."""
+    """The details that an incarnation announced in its `Up` command."""
 
     address: str  # host:port of its peer listener
     version: str
-    reads: int = 1  # the newest version of commands that it can read
+    reads: int = 1  # the newest command version that the node can read
 
 
 class Route:
-    """Which nodes have subscribers for (realm, match, topic)."""
+    """A subscription to (realm, match, topic), with the nodes that have subscribers for it."""
 
     __slots__ = ("created", "id", "match", "owners", "topic")
 
     def __init__(self, route_id: int, match: str, topic: str, created: int = 0) -> None:
-        self.id: Final = route_id  # the subscription id: derived from the index of the entry that created it
+        self.id: Final = route_id  # the subscription id, derived from the log index that created the route
         self.match: Final = match
         self.topic: Final = topic
-        self.created: Final = created  # milliseconds since 1970, as its proposer said
-        self.owners: Final[dict[Owner, int]] = {}  # -> index of the entry that added this owner's row
+        self.created: Final = created  # ms since 1970 by the proposer's wall clock
+        self.owners: Final[dict[Owner, int]] = {}  # owner -> the log index that added it
 
 
 class Callee(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One session that offers a procedure, and on which terms."""
+    """A session that has registered a procedure, with its registration options."""
 
     owner: Owner
     session: int
-    index: int  # of the entry that added it; no other callee has the same
-    concurrency: int = 0  # calls that it works on at once; 0: any number
-    repeatable: bool = False  # a call may be given to another callee if this one is lost
+    index: int  # the log index that added this callee; unique
+    concurrency: int = 0  # the limit on concurrent calls; 0 for no limit
+    repeatable: bool = False  # a call may be retried at another callee if this one is lost
 
 
 class Registration(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Who offers (realm, match, procedure)."""
+    """A registered procedure with its callees."""
 
-    id: int  # the registration id: derived from the index of the entry that created the row
+    id: int  # the registration id, derived from the log index that created the row
     match: str
     procedure: str
-    policy: str  # by which a callee is chosen for each call
-    callees: tuple[Callee, ...]  # at least one, in the order of the log, so of their indices
-    created: int = 0  # milliseconds since 1970, as its proposer said
+    policy: str  # the invocation policy, which chooses a callee for each call
+    callees: tuple[Callee, ...]  # at least one, in log order
+    created: int = 0  # ms since 1970 by the proposer's wall clock
 
     def callee(self, owner: Owner, session: int) -> Callee | None:
-        """The callee that is this session; it looks through all."""
+        """Find the callee for this session, by a linear search."""
         for callee in self.callees:
             if callee.session == session and callee.owner == owner:
                 return callee
@@ -72,7 +72,7 @@ class Registration(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Tables:
-    """All replicated facts."""
+    """The complete replicated state."""
 
     __slots__ = (
         "_places",
@@ -95,81 +95,79 @@ class Tables:
         self.term = 0
         self.leader = ""
         self.previous_leader = ""
-        self.newest = 1  # version of commands applied so far; who cannot read it cannot know these tables
-        self.up: dict[Owner, int] = {}  # -> index of the entry that brought it up
-        self.nodes: dict[Owner, NodeRow] = {}  # one for each of `up`
-        self.number: dict[Owner, int] = {}  # of `up` -> number of its last applied command (rule 30)
+        self.newest = 1  # the newest command version applied; a node must be able to read it to join
+        self.up: dict[Owner, int] = {}  # live incarnation -> the log index of its `Up`
+        self.nodes: dict[Owner, NodeRow] = {}  # the same keys as `up`
+        self.number: dict[Owner, int] = {}  # live incarnation -> number of its last applied command (rule 30)
         self.dead: dict[int, None] = {}  # the last DEAD_MAX dead incarnations, oldest first
-        self.session_table = SessionTable()  # of sessions
+        self.session_table = SessionTable()
         self.routes: dict[str, PatternIndex[Route]] = {}  # by realm; a realm without routes has no entry
-        self.registrations: dict[str, PatternIndex[Registration]] = {}  # by realm, likewise
+        self.registrations: dict[str, PatternIndex[Registration]] = {}  # by realm; an empty realm has no entry
         self.kept = EventTable()
         self.cookies = Cookies()
         self._places: dict[int, tuple[str, str, str]] = {}  # id of a route or registration -> (realm, match, URI)
 
     def readable(self) -> int:
-        """The newest version of commands that every node can read which is up; nothing newer is proposed or applied."""
+        """Return the newest command version that all live nodes can read. Newer commands are refused."""
         return min((node.reads for node in self.nodes.values()), default=self.newest)
 
     def route(self, realm: str, match: str, topic: str) -> Route | None:
-        """The route of exactly this (realm, match, topic)."""
+        """Look up the route for exactly this key, without pattern matching."""
         index = self.routes.get(realm)
         return None if index is None else index.get(match, topic)
 
     def registration(self, realm: str, match: str, procedure: str) -> Registration | None:
-        """The registration of exactly this (realm, match, procedure)."""
+        """Look up the registration for exactly this key, without pattern matching."""
         index = self.registrations.get(realm)
         return None if index is None else index.get(match, procedure)
 
     def routes_in(self, realm: str) -> PatternIndex[Route]:
-        """The routes of a realm, to add to."""
+        """Return the realm's index of routes, creating it if needed."""
         index = self.routes.get(realm)
         if index is None:
             index = self.routes[realm] = PatternIndex()
         return index
 
     def registrations_in(self, realm: str) -> PatternIndex[Registration]:
-        """The registrations of a realm, to add to."""
+        """Return the realm's index of registrations, creating it if needed."""
         index = self.registrations.get(realm)
         if index is None:
             index = self.registrations[realm] = PatternIndex()
         return index
 
     def subscription(self, realm: str, subscription: int) -> Route | None:
-        """The route of the realm with this id."""
-        place = self._places.get(subscription)
-        route = self.route(*place) if place is not None and place[0] == realm else None
+        """Look up a realm's route by its subscription id."""
+        key = self._places.get(subscription)
+        route = self.route(*key) if key is not None and key[0] == realm else None
         return route if route is not None and route.id == subscription else None
 
     def registered(self, realm: str, registration: int) -> Registration | None:
-        """The registration of the realm with this id."""
-        place = self._places.get(registration)
-        row = self.registration(*place) if place is not None and place[0] == realm else None
+        """Look up a realm's registration by its id."""
+        key = self._places.get(registration)
+        row = self.registration(*key) if key is not None and key[0] == realm else None
         return row if row is not None and row.id == registration else None
 
     def add_route(self, realm: str, route: Route) -> None:
-        """Put a route where there is none."""
+        """Add a route. Its key and its id must be unused."""
         match, topic = route.match, route.topic
-        assert route.id not in self._places, "an id is used once"
+        assert route.id not in self._places, "two rows have the same id"
         self.routes_in(realm).add(match, topic, route)
         self._places[route.id] = (realm, match, topic)
 
     def add_registration(self, realm: str, row: Registration) -> None:
-        """Put a registration where there is none."""
-        assert row.id not in self._places, "an id is used once"
+        """Add a registration. Its key and its id must be unused."""
+        assert row.id not in self._places, "two rows have the same id"
         self.registrations_in(realm).add(row.match, row.procedure, row)
         self._places[row.id] = (realm, row.match, row.procedure)
 
     def replace_registration(self, realm: str, row: Registration) -> None:
-        """Put another row in the place of the one with the same id, which must be there."""
+        """Replace the existing registration that has the same key and id."""
         self.registrations[realm].replace(row.match, row.procedure, row)
 
     def drop_routes(self, realm: str, routes: Iterable[Route]) -> None:
-        """Take routes away, which must be there."""
         self._drop(self.routes, realm, ((route.id, route.match, route.topic) for route in routes))
 
     def drop_registrations(self, realm: str, rows: Iterable[Registration]) -> None:
-        """Take registrations away, which must be there."""
         self._drop(self.registrations, realm, ((row.id, row.match, row.procedure) for row in rows))
 
     def _drop(self, by_realm: dict[str, PatternIndex[_Row]], realm: str, rows: Iterable[tuple[int, str, str]]) -> None:
@@ -177,7 +175,7 @@ class Tables:
         for row_id, _, _ in gone:
             del self._places[row_id]
         index = by_realm[realm]
-        if len(gone) == 1:  # what is remembered of other URIs stays
+        if len(gone) == 1:  # keeps the index's cached matches for other URIs
             index.remove(*gone[0][1:])
         else:
             index.remove_all((match, uri) for _, match, uri in gone)
@@ -185,14 +183,14 @@ class Tables:
             del by_realm[realm]
 
     def routes_of(self, owner: Owner) -> Iterator[tuple[str, Route]]:
-        """(realm, route) of every route that has a row of this owner; looks through all routes."""
+        """Yield (realm, route) for each route that includes this owner. This scans all routes."""
         for realm, index in self.routes.items():
             for route in index:
                 if owner in route.owners:
                     yield realm, route
 
     def registrations_of(self, owner: Owner) -> Iterator[tuple[str, Registration, Callee]]:
-        """(realm, registration, callee) of every callee of this owner; looks through all registrations."""
+        """Yield (realm, registration, callee) for each callee of this owner. This scans all registrations."""
         for realm, index in self.registrations.items():
             for registration in index:
                 for callee in registration.callees:

@@ -545,7 +545,7 @@ def test_a_snapshot_in_which_two_rows_have_one_id_cannot_be_read(log: Log) -> No
     assert first is not None and second is not None and routes.count(bytes([second.id])) >= 2
     twice = routes.replace(bytes([second.id, 0x91]), bytes([first.id, 0x91]))
     assert twice != routes
-    with pytest.raises(UnreadableError, match="an id is used once"):
+    with pytest.raises(UnreadableError, match="two rows have the same id"):
         Machine(Counters()).restore([facts, twice])
 
 
@@ -605,7 +605,7 @@ def test_one_that_only_this_node_cannot_read_ends_what_it_knows(monkeypatch: pyt
     assert not old.tables.routes, "nothing is applied behind what is not known"
     assert new.apply(4, encode(Up(Owner("old", 8), (), "", "1.0", 1))) is Outcome.REFUSED
     late = Machine(Counters(), 1)
-    with pytest.raises(UnsupportedError, match=r"Commands of version 2 made it; this release reads 1\."):
+    with pytest.raises(UnsupportedError, match=r"The snapshot needs version 2; this release reads 1\."):
         Restoring(late).add(new.snapshot()[0])
     assert late.unsupported
 

@@ -95,7 +95,7 @@ def test_what_finds_no_room_is_refused_and_enters_no_history(bench: Bench) -> No
 
 
 def test_of_many_topics_those_with_the_newest_events_come_first(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(event_table, "_FEW", 2)
+    monkeypatch.setattr(event_table, "_DIRECT_SORT_TOPICS", 2)
     bench.keep(*(event(number, f"com.{number % 5}") for number in range(8)))
 
     def newest_first(archive: Archive, pattern: str) -> list[int]:

@@ -40,8 +40,8 @@ GUIDES: Final = {  # targets that coverage of few modules guides: that of all wo
         "wampha.transport.http_responses",
         "autobahn.websocket.protocol",
     },
-    "proxy-header": {"wampha.transport.proxy_protocol", "wampha.transport.told_client"},
-    "forwarded": {"wampha.transport.forwarded", "wampha.transport.told_client"},
+    "proxy-header": {"wampha.transport.proxy_protocol", "wampha.transport.forwarded_client"},
+    "forwarded": {"wampha.transport.forwarded", "wampha.transport.forwarded_client"},
     "link-framing": {f"wampha.cluster.{name}" for name in ("channels", "frames", "link", "stream")},
 }
 FORMER_MAX: Final = 100_000  # inputs before the one that does harm that are written down

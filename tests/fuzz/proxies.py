@@ -6,8 +6,8 @@ import ipaddress
 from typing import Any, Final
 
 from wampha.transport.forwarded import FORWARDED, X_FORWARDED_FOR, client_in
+from wampha.transport.forwarded_client import HOST, ForwardedClient, ForwardingError
 from wampha.transport.proxy_protocol import read_header
-from wampha.transport.told_client import HOST, ForwardingError, ToldClient
 
 _SIGNATURE: Final = b"\r\n\r\n\0\r\nQUIT\n"
 _ADDRESSES: Final = bytes((203, 0, 113, 9, 10, 0, 0, 1, 18, 103, 1, 187))
@@ -56,7 +56,7 @@ def _is_near(peer: Any) -> bool:
     return str(peer.host).startswith("10.")
 
 
-def _judge(client: ToldClient) -> None:
+def _judge(client: ForwardedClient) -> None:
     host = getattr(client.peer, "host", None)
     if host is not None:
         assert str(ipaddress.ip_address(host)) == host, "an address that is none"

@@ -22,13 +22,13 @@ from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.sockets import address_of, close_system_socket
 from wampha.transport.connection_details import connection_details
 from wampha.transport.delivery import tell_left_out
+from wampha.transport.forwarded_client import ForwardedClient, forwarded_client
 from wampha.transport.frames import Serializer, TooLarge
 from wampha.transport.listener_context import ClientHandler, Service
 from wampha.transport.liveness import SHORTEST_S, Examination, Silence, keep_asking
 from wampha.transport.outbox import NO_OUTBOX, ClientOutbox
 from wampha.transport.timeouts import Deadlines
 from wampha.transport.tls import channel_data, client_certificate
-from wampha.transport.told_client import ToldClient, told_client
 
 
 class Phase(enum.Enum):
@@ -120,7 +120,7 @@ class ClientConnection:
     def begin(self, service: Service, age: int) -> None:
         """Take over a connected transport; `age`: ticks since it was accepted."""
         self.service = service
-        if service.proxies is not None and told_client(self.transport) is not None:
+        if service.proxies is not None and forwarded_client(self.transport) is not None:
             self.proxied = True
         self._age = age
         self.outbox = ClientOutbox(
@@ -464,13 +464,13 @@ class ClientConnection:
         self.outbox = cast(ClientOutbox, NO_OUTBOX)
 
     @property
-    def told_client(self) -> ToldClient | None:
+    def forwarded_client(self) -> ForwardedClient | None:
         """What a trusted proxy has told of the client."""
-        return None if self.service.proxies is None else told_client(self.transport)
+        return None if self.service.proxies is None else forwarded_client(self.transport)
 
     def certificate(self) -> Certificate | None:
         """What the client has shown in its TLS handshake; what its proxy shows says nothing of it."""
-        client = self.told_client
+        client = self.forwarded_client
         return client_certificate(self.transport) if client is None or client.encrypted is None else None
 
     def channel_data(self, binding: str) -> bytes:
@@ -492,7 +492,7 @@ class ClientConnection:
                 subprotocol=self.subprotocol(),
                 headers=self._headers,
                 cookie=self.tracked(),
-                client=self.told_client,
+                client=self.forwarded_client,
             )
         return self._details
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from autobahn.twisted.util import create_transport_details
 
-from wampha.transport.told_client import ToldClient
+from wampha.transport.forwarded_client import ForwardedClient
 
 
 def connection_details(
@@ -21,7 +21,7 @@ def connection_details(
     subprotocol: str,
     headers: Mapping[str, str] | None,
     cookie: str | None,
-    client: ToldClient | None = None,
+    client: ForwardedClient | None = None,
 ) -> dict[str, Any]:
     """Those of a connected transport; `headers`: of the client's request, with names in lower case.
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from wampha.transport.told_client import HOST, ForwardingError, Peer, ToldClient, peer_of, shown
+from wampha.transport.forwarded_client import HOST, ForwardedClient, ForwardingError, Peer, peer_of, shown
 
 X_FORWARDED_FOR: Final = "x-forwarded-for"
 _PROTO: Final = "x-forwarded-proto"
@@ -34,7 +34,7 @@ _ESCAPED: Final = re.compile(r"\\(.)")
 Trusts = Callable[[Peer], bool]
 
 
-def client_in(header: str, headers: Mapping[str, str], trusts: Trusts) -> ToldClient:
+def client_in(header: str, headers: Mapping[str, str], trusts: Trusts) -> ForwardedClient:
     """The client of a request whose proxy sends `header`, one of `HEADERS`; raises ForwardingError.
 
     `headers`: with names in lower case, and several lines of a name joined by commas.
@@ -44,12 +44,12 @@ def client_in(header: str, headers: Mapping[str, str], trusts: Trusts) -> ToldCl
     return (_by_x_forwarded if header == X_FORWARDED_FOR else _by_forwarded)(headers, trusts)
 
 
-def _by_x_forwarded(headers: Mapping[str, str], trusts: Trusts) -> ToldClient:
+def _by_x_forwarded(headers: Mapping[str, str], trusts: Trusts) -> ForwardedClient:
     """The other headers may have an entry for each proxy, or only one."""
     hops, peer = _client(_entries(headers[X_FORWARDED_FOR]), trusts)
     schemes, hosts, ports = (_entries(headers.get(name, "")) for name in (_PROTO, _HOST_NAMED, _PORT))
     port = ports[-min(hops, len(ports))] if ports else ""
-    return ToldClient(
+    return ForwardedClient(
         peer,
         _is_encrypted(schemes[-min(hops, len(schemes))]) if schemes else None,
         _checked_host(hosts[-min(hops, len(hosts))]) if hosts else "",
@@ -57,11 +57,11 @@ def _by_x_forwarded(headers: Mapping[str, str], trusts: Trusts) -> ToldClient:
     )
 
 
-def _by_forwarded(headers: Mapping[str, str], trusts: Trusts) -> ToldClient:
+def _by_forwarded(headers: Mapping[str, str], trusts: Trusts) -> ForwardedClient:
     elements = _elements(headers[FORWARDED])
     hops, peer = _client([element.get("for", "") for element in elements], trusts)
     told = elements[-hops]
-    return ToldClient(
+    return ForwardedClient(
         peer,
         _is_encrypted(told["proto"]) if "proto" in told else None,
         _checked_host(told["host"]) if "host" in told else "",

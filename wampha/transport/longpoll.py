@@ -21,11 +21,11 @@ from wampha.errors import ProtocolViolation
 from wampha.messages.headers import Unwanted, read_header
 from wampha.routing.sessions.ends import Ending, How
 from wampha.transport.connection import ClientConnection, Phase
+from wampha.transport.forwarded_client import ForwardedClient
 from wampha.transport.frames import Serializer
 from wampha.transport.listener_context import Service
 from wampha.transport.message_batching import BINARY, SEPARATOR, TEXT, Subprotocol
 from wampha.transport.send_order import SendOrder
-from wampha.transport.told_client import ToldClient
 from wampha.transport.websocket import UNBOUNDED
 
 _PREFIX: Final = 4  # octets of the length before each message on its way from the outbox to the mailbox
@@ -77,7 +77,7 @@ class Mailbox:
         self,
         *,
         peer: Any,
-        told: ToldClient | None,
+        told: ForwardedClient | None,
         kind: str,
         separator: bytes | None,
         reactor: Any,
@@ -88,7 +88,7 @@ class Mailbox:
         `separator`: what stands behind each message of a batch, empty if each has its length before it; None: each
         message is fetched by a request of its own.
         """
-        self.told_client: Final = told
+        self.forwarded_client: Final = told
         self.reading = True  # whether the client's next message may be handled
         self.lost: Callable[[], None] = _nothing  # called once, when nothing will pass any more
         self.go_on: Callable[[], None] = _nothing  # called whenever `reading` has become true

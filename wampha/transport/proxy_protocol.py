@@ -18,8 +18,8 @@ from twisted.python.failure import Failure
 
 from wampha.sockets import has_spoken
 from wampha.transport.connection_limits import ConnectionLimit
+from wampha.transport.forwarded_client import ForwardedClient, ForwardingError, introduce, made_peer, shown
 from wampha.transport.listener_context import Ended, Service
-from wampha.transport.told_client import ForwardingError, ToldClient, introduce, made_peer, shown
 from wampha.transport.trusted_proxies import TrustedProxies
 
 _FIRST: Final = b"PROXY "
@@ -40,7 +40,7 @@ _TLS: Final = 0x20  # type of the part that says whether the client came by TLS
 _TLS_CLIENT: Final = 1
 
 
-def read_header(data: bytes) -> tuple[ToldClient | None, int] | None:
+def read_header(data: bytes) -> tuple[ForwardedClient | None, int] | None:
     """The client that a header names (None: the proxy itself), and where the header ends; None: more must come.
 
     Raises ForwardingError as soon as it can be none.
@@ -52,7 +52,7 @@ def read_header(data: bytes) -> tuple[ToldClient | None, int] | None:
     raise ForwardingError(f"it begins with {shown(data[:16].decode('latin-1'))} and no PROXY header")
 
 
-def _read_line(data: bytes) -> tuple[ToldClient | None, int] | None:
+def _read_line(data: bytes) -> tuple[ForwardedClient | None, int] | None:
     end = data.find(b"\r\n", 0, _LINE_MAX)
     if end < 0:
         if len(data) >= _LINE_MAX:
@@ -69,11 +69,11 @@ def _read_line(data: bytes) -> tuple[ToldClient | None, int] | None:
         except ValueError:
             pass
         else:
-            return ToldClient(made_peer(source, int(found[4]))), end + 2
+            return ForwardedClient(made_peer(source, int(found[4]))), end + 2
     raise ForwardingError(f"{shown(line)} is no PROXY header")
 
 
-def _read_binary(data: bytes) -> tuple[ToldClient | None, int] | None:
+def _read_binary(data: bytes) -> tuple[ForwardedClient | None, int] | None:
     if len(data) < _FIXED:
         return None
     command, kind, length = data[12], data[13], int.from_bytes(data[14:16], "big")
@@ -88,13 +88,13 @@ def _read_binary(data: bytes) -> tuple[ToldClient | None, int] | None:
         return None, end
     told = data[_FIXED:end]
     if kind == _UNIX and length >= _UNIX_BYTES:
-        return ToldClient(UNIXAddress(None), _by_tls(told[_UNIX_BYTES:])), end
+        return ForwardedClient(UNIXAddress(None), _by_tls(told[_UNIX_BYTES:])), end
     size = _ADDRESSES.get(kind)
     if size is None or length < 2 * size + 4:
         raise ForwardingError(f"a PROXY header with family 0x{kind:02x} and {length} bytes of addresses")
     port = int.from_bytes(told[2 * size : 2 * size + 2], "big")
     address = ipaddress.ip_address(told[:size])
-    return ToldClient(made_peer(address, port), _by_tls(told[2 * size + 4 :])), end
+    return ForwardedClient(made_peer(address, port), _by_tls(told[2 * size + 4 :])), end
 
 
 def _by_tls(parts: bytes) -> bool | None:
@@ -150,7 +150,7 @@ class _HeaderReader(Protocol):
         if header is not None:
             self._hand_over(*header)
 
-    def _hand_over(self, client: ToldClient | None, end: int) -> None:
+    def _hand_over(self, client: ForwardedClient | None, end: int) -> None:
         transport = cast(Any, self.transport)
         self._done = True
         self._service.deadlines.discard(self)

@@ -14,7 +14,7 @@ from wampha.routing.ports import Clock
 from wampha.sockets import address_of, over_tls
 from wampha.transport.connection_limits import ConnectionLimit
 from wampha.transport.forwarded import HEADERS, OF_PROXIES, client_in
-from wampha.transport.told_client import ForwardingError, ToldClient, introduce, told_client
+from wampha.transport.forwarded_client import ForwardedClient, ForwardingError, forwarded_client, introduce
 
 _UNIX: Final = "unix"
 
@@ -50,16 +50,16 @@ class TrustedProxies:
 
     def is_proxy(self, transport: Any) -> bool:
         """Whether a connection is a trusted proxy's, and has not become a client's."""
-        return told_client(transport) is None and self.trusts(transport.getPeer())
+        return forwarded_client(transport) is None and self.trusts(transport.getPeer())
 
-    def client_of(self, transport: Any, headers: Mapping[str, str], *, needed: bool = True) -> ToldClient | None:
+    def client_of(self, transport: Any, headers: Mapping[str, str], *, needed: bool = True) -> ForwardedClient | None:
         """Who has sent a request; None: who is at the other end. `headers`: as for `forwarded.client_in`.
 
         `needed`: whether the answer depends on it. Else a proxy may ask for itself, as its health checks do.
 
         Raises ForwardingError, once it is in the log, if a proxy does not say it.
         """
-        client = told_client(transport)
+        client = forwarded_client(transport)
         if client is not None or self.speak_first or not self.trusts(transport.getPeer()):
             return client
         if not needed and self.header not in headers:
@@ -74,9 +74,9 @@ class TrustedProxies:
             ) from None
         return client if client.encrypted is not None else client._replace(encrypted=over_tls(transport))
 
-    def settle(self, transport: Any, client: ToldClient | None) -> str | None:
+    def settle(self, transport: Any, client: ForwardedClient | None) -> str | None:
         """Let a connection be this client's alone; returns the sentence for it if it has too many."""
-        if client is None or told_client(transport) is not None:
+        if client is None or forwarded_client(transport) is not None:
             return None
         refusal = self._connection_limit.hand_over(transport.getPeer(), client.peer)
         if refusal is None:
@@ -86,7 +86,7 @@ class TrustedProxies:
     def believed(self, transport: Any, headers: Mapping[str, str]) -> dict[str, str]:
         """A request's headers for authenticators: those of proxies are left out, since they may be forged."""
         kept = {name: value for name, value in headers.items() if name not in OF_PROXIES}
-        client = told_client(transport)
+        client = forwarded_client(transport)
         return {**kept, "host": client.host} if client is not None and client.host else kept
 
     def refused(self, transport: Any, problem: ForwardingError) -> None:

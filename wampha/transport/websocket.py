@@ -30,6 +30,7 @@ from wampha.transport.autobahn_overrides import (
     untold,
 )
 from wampha.transport.connection import LONG_MESSAGE, OPEN, OPENING, ClientConnection, Phase
+from wampha.transport.forwarded_client import ForwardingError
 from wampha.transport.frames import (
     MASKED,
     MASKED_HEADER_MIN,
@@ -54,7 +55,6 @@ from wampha.transport.http_responses import (
     switching,
 )
 from wampha.transport.liveness import through_proxy
-from wampha.transport.told_client import ForwardingError
 
 try:
     from websockets.speedups import apply_mask
@@ -215,7 +215,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             raise denial(HTTPStatus.SERVICE_UNAVAILABLE, refusal)
 
     def _check_origin(self, request: ConnectionRequest) -> None:
-        service, client = self.service, self.told_client
+        service, client = self.service, self.forwarded_client
         host = (client and client.host) or request.headers.get("host", "")
         origin = request.origin or request.headers.get("origin", "")  # version 8 of the protocol called it otherwise
         if service.origins.allow(origin, host):
@@ -236,7 +236,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         cookies = self.service.cookies
         if cookies is None:
             return {}
-        client = self.told_client
+        client = self.forwarded_client
         self._cookie, given = cookies.of(headers, client and client.encrypted)
         return given
 

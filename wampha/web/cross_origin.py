@@ -18,7 +18,7 @@ def admit_page(request: Any, origins: Origins) -> None:
     if not origin:
         return
     request.setHeader("Vary", "Origin")
-    told = request.told_client
+    told = request.forwarded_client
     if not origins.allow(origin, (told and told.host) or header_of(request, "host")):
         raise Refused(HTTPStatus.FORBIDDEN, f"Web pages of {origin} are not accepted here (`origins`).")
     request.setHeader("Access-Control-Allow-Origin", origin)

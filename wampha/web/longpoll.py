@@ -158,7 +158,7 @@ class LongPoll(Resource):
 
     def _open(self, request: Any) -> None:
         name = self._choose(request.content.read())
-        service, subprotocol, told = self._service, self._subprotocols[name], request.told_client
+        service, subprotocol, told = self._service, self._subprotocols[name], request.forwarded_client
         if service.lease_gate.turns_away:
             service.counters.add("connections_refused_suspended")
             raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, "This node does not serve at the moment.")

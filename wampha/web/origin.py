@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from twisted.internet.address import IPv4Address, IPv6Address
 
-from wampha.transport.told_client import HOST
+from wampha.transport.forwarded_client import HOST
 
 
 class RequestOrigin(NamedTuple):
@@ -37,7 +37,7 @@ class RequestOrigin(NamedTuple):
 def origin_of(request: Any) -> RequestOrigin:
     """Return a request's origin. Always use this function, because it honors a trusted proxy's headers."""
     peer, local = request.getClientAddress(), request.getHost()
-    forwarded = request.told_client
+    forwarded = request.forwarded_client
     host = (forwarded and forwarded.host) or (request.getHeader("host") or "").strip()
     if HOST.fullmatch(host) is None:
         host = f"{local.host}:{local.port}" if isinstance(local, IPv4Address) else "localhost"

@@ -9,8 +9,8 @@ from twisted.web import server
 from twisted.web.error import UnsupportedMethod
 
 from wampha.limits import KIB, MIB
+from wampha.transport.forwarded_client import ForwardedClient, ForwardingError
 from wampha.transport.http_channel import BaseRequest
-from wampha.transport.told_client import ForwardingError, ToldClient
 from wampha.transport.websocket_factory import WebSocketFactory
 from wampha.web.bodies import IncomingBody
 from wampha.web.refusal import Refused
@@ -37,7 +37,7 @@ class Request(BaseRequest, server.Request):
     defaultContentType = b"text/plain; charset=utf-8"  # noqa: N815 - Twisted's name
     started_at = 0.0  # when the headers were complete
     route: Any = None  # the result of `Routes.find`
-    told_client: ToldClient | None = None  # the client, if a trusted proxy reported it
+    forwarded_client: ForwardedClient | None = None  # the client, if a trusted proxy reported it
     _bytes_max = _UNREAD_BYTES_MAX
     _buffered: int | None = None  # body bytes in memory; None if the resource reads no body
     _streaming = False  # True once processing of a streamed body has started
@@ -86,14 +86,14 @@ class Request(BaseRequest, server.Request):
         This runs for each request, because a proxy sends the requests of several clients over one connection.
         """
         try:
-            self.told_client = proxies.client_of(
+            self.forwarded_client = proxies.client_of(
                 self.channel.transport, self.joined_headers(), needed=self._needs_client_address
             )
         except ForwardingError as problem:
             self.refuse(HTTPStatus.BAD_REQUEST, str(problem))
             return False
-        if self.told_client is not None:
-            self.client = self.told_client.peer
+        if self.forwarded_client is not None:
+            self.client = self.forwarded_client.peer
         return True
 
     @property
@@ -105,7 +105,7 @@ class Request(BaseRequest, server.Request):
 
     def isSecure(self) -> bool:  # noqa: N802 - Twisted's name
         """Return True if the client uses TLS, to this node or to its proxy."""
-        client = self.told_client
+        client = self.forwarded_client
         return bool(super().isSecure()) if client is None or client.encrypted is None else client.encrypted
 
     def getHeader(self, key: Any) -> Any:  # noqa: N802 - Twisted's name
@@ -123,7 +123,7 @@ class Request(BaseRequest, server.Request):
     def assign_connection(self) -> str | None:
         """Count a proxy's connection as this client's. Return an error message if the client has too many."""
         proxies = self.channel.site.service.proxies
-        return None if proxies is None else proxies.settle(self.channel.transport, self.told_client)
+        return None if proxies is None else proxies.settle(self.channel.transport, self.forwarded_client)
 
     def handleContentChunk(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
         self._body_bytes += len(data)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from twisted.internet.address import IPv4Address, IPv6Address
 
 from wampha.transport.forwarded import _HOPS_MAX, FORWARDED, X_FORWARDED_FOR, client_in
-from wampha.transport.told_client import ForwardingError, ToldClient, peer_of
+from wampha.transport.forwarded_client import ForwardedClient, ForwardingError, peer_of
 
 OURS = ipaddress.ip_network("10.0.0.0/8")
 
@@ -21,12 +21,12 @@ def is_ours(peer: Any) -> bool:
     return address.version == 4 and address in OURS
 
 
-def by_x_forwarded(value: str, **more: str) -> ToldClient:
+def by_x_forwarded(value: str, **more: str) -> ForwardedClient:
     headers = {X_FORWARDED_FOR: value, **{f"x-forwarded-{name}": told for name, told in more.items()}}
     return client_in(X_FORWARDED_FOR, headers, is_ours)
 
 
-def by_forwarded(value: str) -> ToldClient:
+def by_forwarded(value: str) -> ForwardedClient:
     return client_in(FORWARDED, {FORWARDED: value}, is_ours)
 
 

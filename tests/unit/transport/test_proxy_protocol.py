@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
 
+from wampha.transport.forwarded_client import ForwardedClient, ForwardingError
 from wampha.transport.proxy_protocol import _HEADER_MAX, _LINE_MAX, _SIGNATURE, read_header
-from wampha.transport.told_client import ForwardingError, ToldClient
 
 
 def binary(
@@ -30,28 +30,28 @@ def tls(client: int) -> bytes:
 
 
 LINE = b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 443\r\n"
-JOE = ToldClient(IPv4Address("TCP", "203.0.113.9", 4711))
+JOE = ForwardedClient(IPv4Address("TCP", "203.0.113.9", 4711))
 HEADERS = [
     (LINE, JOE),
-    (b"PROXY TCP6 2001:db8::9 fd00::1 4711 443\r\n", ToldClient(IPv6Address("TCP", "2001:db8::9", 4711))),
+    (b"PROXY TCP6 2001:db8::9 fd00::1 4711 443\r\n", ForwardedClient(IPv6Address("TCP", "2001:db8::9", 4711))),
     (b"PROXY TCP6 ::ffff:203.0.113.9 ::ffff:10.0.0.1 4711 443\r\n", JOE),
     (b"PROXY UNKNOWN\r\n", None),
     (b"PROXY UNKNOWN ffff:f <anything> 65535\r\n", None),
     (binary(), JOE),
-    (binary("2001:db8::9"), ToldClient(IPv6Address("TCP", "2001:db8::9", 4711))),
+    (binary("2001:db8::9"), ForwardedClient(IPv6Address("TCP", "2001:db8::9", 4711))),
     (binary(parts=tls(1)), JOE._replace(encrypted=True)),
     (binary(parts=tls(0)), JOE._replace(encrypted=False)),
     (binary(parts=b"\x04\x0f\x00" + bytes(0xF00)), JOE),
     (binary(command=0x20), None),  # a look whether we are well
     (_SIGNATURE + b"\x20\0\0\0", None),
     (_SIGNATURE + b"\x21\0\0\x02??", None),
-    (_SIGNATURE + b"\x21\x31\0\xd8" + bytes(216), ToldClient(UNIXAddress(None))),
+    (_SIGNATURE + b"\x21\x31\0\xd8" + bytes(216), ForwardedClient(UNIXAddress(None))),
 ]
 
 
 @pytest.mark.parametrize(("header", "client"), HEADERS)
 def test_a_header_names_the_client_however_it_is_cut_and_ends_where_the_client_begins(
-    header: bytes, client: ToldClient | None
+    header: bytes, client: ForwardedClient | None
 ) -> None:
     assert read_header(header) == read_header(header + b"\x7f\xf1\0\0") == (client, len(header))
     assert [read_header(header[:end]) for end in range(len(header))] == [None] * len(header)

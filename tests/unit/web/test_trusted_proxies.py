@@ -10,7 +10,7 @@ from twisted.internet.address import IPv4Address
 from tests.support.transports import Bench, websocket_request
 from tests.support.website import Connection, Website
 from tests.unit.web.test_proxy import Agent, agent
-from wampha.transport.told_client import ToldClient, introduce
+from wampha.transport.forwarded_client import ForwardedClient, introduce
 
 __all__ = ["agent"]  # a fixture
 
@@ -93,7 +93,7 @@ def test_nobody_else_is_believed() -> None:
 
 def test_by_the_proxy_protocol_all_requests_of_a_connection_are_its_client_s() -> None:
     line = Website(*PAGES, bench=Bench(proxies={"addresses": ("unix",), "header": "proxy-protocol"})).connect()
-    introduce(line, ToldClient(IPv4Address("TCP", "203.0.113.9", 1), encrypted=True))
+    introduce(line, ForwardedClient(IPv4Address("TCP", "203.0.113.9", 1), encrypted=True))
     for _ in range(2):
         assert b"wss://example.com:8080/ws" in line.ask("/", Forwarded="for=6.6.6.6;proto=http;host=evil").body
 

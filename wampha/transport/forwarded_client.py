@@ -26,7 +26,7 @@ class ForwardingError(ValueError):
     """A proxy does not tell who its client is, or not so that it can be read; the sentence says what is wrong."""
 
 
-class ToldClient(NamedTuple):
+class ForwardedClient(NamedTuple):
     """What is known of a client by its proxy."""
 
     peer: Peer
@@ -63,17 +63,17 @@ def shown(text: str) -> str:
     return quoted if len(quoted) <= _SHOWN + 2 else f"{quoted[:_SHOWN]}..."
 
 
-def introduce(transport: Any, client: ToldClient) -> None:
+def introduce(transport: Any, client: ForwardedClient) -> None:
     """From here on a proxy's connection is this client's, for all that ask who is at the other end."""
     while over_tls(transport):
         transport = transport.transport
-    transport.told_client = client
+    transport.forwarded_client = client
     transport.getPeer = lambda: client.peer
 
 
-def told_client(transport: Any) -> ToldClient | None:
+def forwarded_client(transport: Any) -> ForwardedClient | None:
     """Whose connection it is, if a proxy has told."""
     while over_tls(transport):
         transport = transport.transport
-    found: ToldClient | None = getattr(transport, "told_client", None)
+    found: ForwardedClient | None = getattr(transport, "forwarded_client", None)
     return found

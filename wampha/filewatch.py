@@ -17,7 +17,7 @@ SETTLE_S: Final = 1.0
 
 # By file, what changes with its content or with who may read it; None for one that cannot be seen. Links lead to what
 # they name: Kubernetes brings new content as another file behind the same link.
-Stamps = dict[Path, tuple[int, ...] | None]
+Fingerprints = dict[Path, tuple[int, ...] | None]
 
 
 class FileWatch:
@@ -31,8 +31,8 @@ class FileWatch:
         every_s: float,
         clock: Clock,
         workers: Workers,
-        known: Stamps | None = None,
-        stamps: Callable[[Iterable[Path]], Stamps] | None = None,
+        known: Fingerprints | None = None,
+        stamps: Callable[[Iterable[Path]], Fingerprints] | None = None,
     ) -> None:
         """`files` are those of the moment; `changed` is called once for each change. `stamps` is for tests.
 
@@ -43,9 +43,9 @@ class FileWatch:
         self._every_s: Final = every_s
         self._clock: Final = clock
         self._workers: Final = workers
-        self._look_at: Final = stamps or marks_of
-        self._known: Stamps = known or {}  # what was there when the files were read last
-        self._seen: Stamps | None = None  # what the look before this one saw, if that was something else
+        self._look_at: Final = stamps or stat_fingerprints
+        self._known: Fingerprints = known or {}  # what was there when the files were read last
+        self._seen: Fingerprints | None = None  # what the look before this one saw, if that was something else
         self._next: Cancellable | None = None
         self._stopped = False
 
@@ -60,7 +60,7 @@ class FileWatch:
             self._next.cancel()
             self._next = None
 
-    def tell_again(self) -> None:
+    def report_again(self) -> None:
         """Tell the last change once more, after the next look: its files could not be read yet."""
         self._known = dict.fromkeys(self._known)
 
@@ -70,7 +70,7 @@ class FileWatch:
         if not self._workers.run(lambda: self._look_at(files), self._judge):
             self._again(self._every_s)  # much else is being calculated
 
-    def _judge(self, stamps: Stamps) -> None:
+    def _judge(self, stamps: Fingerprints) -> None:
         if self._stopped:
             return
         # A file that nobody asked for before is no change: it was read when its name was.
@@ -89,7 +89,7 @@ class FileWatch:
         self._next = self._clock.call_later(delay_s, self._look)
 
 
-def marks_of(files: Iterable[Path]) -> Stamps:
+def stat_fingerprints(files: Iterable[Path]) -> Fingerprints:
     """What is there."""
     return {file: _mark(file) for file in files}
 

@@ -27,7 +27,7 @@ from wampha.clock import ReactorClock, steady
 from wampha.config.load import ConfigFile, Loaded, development
 from wampha.config.private_files import PrivateFiles
 from wampha.errors import ConfigError, StartError
-from wampha.filewatch import FileWatch, Stamps, marks_of
+from wampha.filewatch import FileWatch, Fingerprints, stat_fingerprints
 from wampha.logger import Logger
 from wampha.memory import keep_freed_memory, tune_collector
 from wampha.node import standard_files
@@ -83,7 +83,7 @@ def makeService(options: Options) -> Service:  # noqa: N802 - the name that twis
     system_log.use()
     _check_writable(getattr(options, "parent", {}))
     file = _config_file(options)
-    before = marks_of(file.files) if file else {}
+    before = stat_fingerprints(file.files) if file else {}
     try:
         try_files(getattr(options, "parent", None) or {})
     except StartError as error:
@@ -174,7 +174,7 @@ class NodeService(Service):
         self,
         loaded: Loaded,
         file: ConfigFile | None = None,
-        before: Stamps | None = None,
+        before: Fingerprints | None = None,
         *,
         stop_after_s: int | None = None,
         worker: WorkerProcess | None = None,
@@ -300,7 +300,7 @@ class NodeService(Service):
 
         def retry_if_unread(reloaded: Reloaded) -> None:
             if not reloaded.was_read and self._watch is not None:
-                self._watch.tell_again()
+                self._watch.report_again()
 
         self._reload().addCallback(retry_if_unread)
 

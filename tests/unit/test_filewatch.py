@@ -9,7 +9,7 @@ from typing import Any
 
 from twisted.internet.task import Clock
 
-from wampha.filewatch import SETTLE_S, FileWatch, Stamps, marks_of
+from wampha.filewatch import SETTLE_S, FileWatch, Fingerprints, stat_fingerprints
 
 EVERY_S = 10.0
 A, B = Path("a"), Path("b")
@@ -45,7 +45,7 @@ class Threads:
 
 
 class Bench:
-    def __init__(self, *files: Path, known: Stamps | None = None) -> None:
+    def __init__(self, *files: Path, known: Fingerprints | None = None) -> None:
         self.files: list[Path] = list(files)
         self.there: dict[Path, int] = dict.fromkeys(files, 0)  # file -> version of its content
         self.changes = 0
@@ -66,7 +66,7 @@ class Bench:
     def changed(self) -> None:
         self.changes += 1
 
-    def stamps(self, files: Iterable[Path]) -> Stamps:
+    def stamps(self, files: Iterable[Path]) -> Fingerprints:
         self.looks += 1
         return {file: (self.there[file], 0, 0) if file in self.there else None for file in files}
 
@@ -104,7 +104,7 @@ def test_a_change_that_could_not_be_read_is_told_again() -> None:
     bench.there[B] = 1
     assert bench.after(EVERY_S) == 0
     assert bench.after(SETTLE_S) == 1
-    bench.watch.tell_again()
+    bench.watch.report_again()
     assert bench.after(EVERY_S) == 1
     assert bench.after(SETTLE_S) == 2
     assert bench.after(2 * EVERY_S) == 2
@@ -188,18 +188,18 @@ def test_another_file_behind_the_same_link_is_a_change(tmp_path: Path) -> None:
         os.utime(tmp_path / name / "config.yaml", ns=(0, 0))
     (tmp_path / "..data").symlink_to("first")
     (tmp_path / "config.yaml").symlink_to("..data/config.yaml")
-    before = marks_of([tmp_path / "config.yaml"])
-    assert marks_of([tmp_path / "config.yaml"]) == before
+    before = stat_fingerprints([tmp_path / "config.yaml"])
+    assert stat_fingerprints([tmp_path / "config.yaml"]) == before
     (tmp_path / "new").symlink_to("second")
     (tmp_path / "new").rename(tmp_path / "..data")
-    assert marks_of([tmp_path / "config.yaml"]) != before
-    assert marks_of([tmp_path / "missing"]) == {tmp_path / "missing": None}
+    assert stat_fingerprints([tmp_path / "config.yaml"]) != before
+    assert stat_fingerprints([tmp_path / "missing"]) == {tmp_path / "missing": None}
 
 
 def test_who_may_read_a_file_is_a_change_too(tmp_path: Path) -> None:
     """One that could not be read needs no other content to be read at last."""
     file = tmp_path / "config.yaml"
     file.touch(0o600)
-    before = marks_of([file])
+    before = stat_fingerprints([file])
     file.chmod(0o644)
-    assert marks_of([file]) != before
+    assert stat_fingerprints([file]) != before

@@ -8,7 +8,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from wampha.filewatch import FileWatch, Stamps
+from wampha.filewatch import FileWatch, Fingerprints
 from wampha.routing.ports import Clock, Workers
 
 EVERY_S: Final = 1.0
@@ -30,7 +30,7 @@ def watch(folders: Iterable[str], changed: Callable[[], None], *, clock: Clock, 
     )
 
 
-def _marks_of(folders: Iterable[Path]) -> Stamps:
+def _marks_of(folders: Iterable[Path]) -> Fingerprints:
     """By folder what changes with anything in it."""
     return {folder: _mark(folder) for folder in folders}
 

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from twisted.web.server import NOT_DONE_YET
 
 from wampha.config.paths import ArchivePath
-from wampha.filewatch import marks_of
+from wampha.filewatch import stat_fingerprints
 from wampha.limits import MIB
 from wampha.logger import Logger
 from wampha.names.urls import shown_url
@@ -143,7 +143,7 @@ class ArchiveLoader:
         files = self._current.files
         if self._reactor.seconds() >= self._retry_at if files is None else files.archive.is_overwritten:
             return True
-        return marks_of((self._path,))[self._path] != self._current.fingerprint
+        return stat_fingerprints((self._path,))[self._path] != self._current.fingerprint
 
     def _load(self) -> None:
         if self._waiting is None:
@@ -171,13 +171,13 @@ class ArchiveLoader:
 
 def _load(settings: ArchivePath, path: Path) -> _LoadResult:
     """Download the archive if it is missing, and read its file list. Runs in a worker thread."""
-    fingerprint = marks_of((path,))[path]
+    fingerprint = stat_fingerprints((path,))[path]
     try:
         if fingerprint is None and settings.origin is not None:
             from wampha.web.download import fetch  # noqa: PLC0415 - rarely needed
 
             fetch(settings.origin, path, settings.sha256)
-            fingerprint = marks_of((path,))[path]
+            fingerprint = stat_fingerprints((path,))[path]
         archive = ZipArchive(str(path), settings.folder, settings.sha256)
     except ArchiveError as error:
         return _LoadResult(fingerprint, None, f"{path} {error}")

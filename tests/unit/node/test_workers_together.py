@@ -15,7 +15,7 @@ from twisted.logger import InvalidLogLevelError
 from tests.support.core import Cluster, Node
 from tests.unit.routing.test_authentication import attempt
 from tests.unit.routing.test_login_limits import HASHED, Device, calculate, states, threads
-from wampha.filewatch import marks_of
+from wampha.filewatch import stat_fingerprints
 from wampha.limits import Limits
 from wampha.messages.model import Welcome
 from wampha.metrics import Counters, Distribution
@@ -284,7 +284,7 @@ def test_a_reload_that_was_asked_while_a_worker_began_is_made_good(tmp_path: Pat
     file.write_text("first")
     node, reloads = Node(), list[bool]()
     owner, node.ledger.owner = node.ledger.owner, Owner("worker-2.a", 7)
-    reload_missed(marks_of([file]), ledger=node.ledger, reload=lambda: reloads.append(True), clock=node.clock)
+    reload_missed(stat_fingerprints([file]), ledger=node.ledger, reload=lambda: reloads.append(True), clock=node.clock)
     if changed:
         file.write_text("another")
     node.clock.advance(10.0)

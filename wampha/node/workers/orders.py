@@ -10,7 +10,7 @@ from twisted.internet import defer
 from twisted.logger import InvalidLogLevelError
 
 from wampha.errors import Unavailable
-from wampha.filewatch import Stamps, marks_of
+from wampha.filewatch import Fingerprints, stat_fingerprints
 from wampha.names.workers import node_of
 from wampha.observe.logs import Logs
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
@@ -85,14 +85,14 @@ class Orders:
         return all_of.addCallback(lambda found: _together(*found))
 
 
-def reload_missed(read: Stamps, *, ledger: Ledger, reload: Callable[[], object], clock: Clock) -> None:
+def reload_missed(read: Fingerprints, *, ledger: Ledger, reload: Callable[[], object], clock: Clock) -> None:
     """Reload once if the files have changed since they were read: who was asked to meanwhile did not know of this one.
 
     `read`: what was there then.
     """
     if ledger.owner not in ledger.tables.up:
         clock.call_later(_LOOK_S, partial(reload_missed, read, ledger=ledger, reload=reload, clock=clock))
-    elif marks_of(read) != read:
+    elif stat_fingerprints(read) != read:
         reload()
 
 

@@ -20,7 +20,7 @@ from wampha.config.difference import merged
 from wampha.config.load import ConfigFile, Loaded
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
-from wampha.filewatch import Stamps, marks_of
+from wampha.filewatch import Fingerprints, stat_fingerprints
 from wampha.node.dead_sockets import remove_dead_sockets
 from wampha.node.signals import stop_never
 from wampha.node.workers.counts import WorkerCounts
@@ -43,7 +43,7 @@ class WorkerProcess:
     def __init__(self, worker: Worker) -> None:
         self.worker: Final = worker
         self._node: Settings | None = None  # as the file says
-        self._read: Stamps = {}  # what was there when it was read
+        self._read: Fingerprints = {}  # what was there when it was read
         self.orders: Orders
         """What is asked of the node, and holds for all its workers; there after `join`."""
 
@@ -53,7 +53,7 @@ class WorkerProcess:
         What cannot change while the node runs is as the node began with it: the file may say something else by now, and
         the other workers have not heard of it. If it cannot be used, all is so.
         """
-        self._read = marks_of(file.files)
+        self._read = stat_fingerprints(file.files)
         before: Settings = pickle.loads(base64.b64decode(sys.stdin.buffer.read()))
         try:
             now = merged(before, file.read().settings)
@@ -62,7 +62,7 @@ class WorkerProcess:
                 f"wampha: the configuration cannot be used, so this worker takes the former one:\n{error}\n"
             )
             now = before
-        self._read = {**marks_of(file.files), **self._read}
+        self._read = {**stat_fingerprints(file.files), **self._read}
         return self.settings(Loaded(before if missing_roles(now) else now))
 
     def settings(self, loaded: Loaded) -> Loaded:

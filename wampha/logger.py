@@ -23,7 +23,7 @@ def reason_of(failure: Failure) -> str:
     return reason_of(reasons[-1]) if reasons else failure.getErrorMessage() or type(failure.value).__name__
 
 
-class Seldom:
+class LogRateLimit:
     """Bounds a line that anybody could bring about as often as he likes: one in ten seconds stands for all."""
 
     EVERY_S: Final = 10.0

@@ -10,7 +10,7 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.clock import ReactorClock
 from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
-from wampha.logger import Seldom
+from wampha.logger import LogRateLimit
 from wampha.metrics import Counters
 from wampha.newcomers import Newcomers
 from wampha.routing.ports import NO_AUDIT, Audit
@@ -124,8 +124,8 @@ class Service:
         self.deadlines: Final = Deadlines(reactor=reactor, limits=limits, lease_gate=lease_gate)
         self.clock: Final = ReactorClock(reactor)
         self.failed_handshakes: Final = FailedHandshakes(counters=counters, clock=self.clock)
-        self.unexpected_proxies: Final = Seldom(self.clock)
-        self.unexpected_tls: Final = Seldom(self.clock)
+        self.unexpected_proxies: Final = LogRateLimit(self.clock)
+        self.unexpected_tls: Final = LogRateLimit(self.clock)
         self.gone: Callable[[Ended], None] = lambda _: None  # called after each connection that ended
 
     @property

@@ -22,7 +22,7 @@ from wampha.auth.steps import (
     check_binding,
     unbound,
 )
-from wampha.logger import Logger, Seldom
+from wampha.logger import Logger, LogRateLimit
 from wampha.metrics import Counters
 from wampha.routing.ports import Clock
 from wampha.sockets import over_tls
@@ -81,7 +81,7 @@ class FailedHandshakes:
 
     def __init__(self, *, counters: Counters, clock: Clock) -> None:
         self._counters: Final = counters
-        self._lines: Final = Seldom(clock)
+        self._lines: Final = LogRateLimit(clock)
 
     def add(self, peer: str, error: SSL.Error) -> None:
         """One has failed."""

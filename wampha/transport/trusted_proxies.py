@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
 
-from wampha.logger import Logger, Seldom
+from wampha.logger import Logger, LogRateLimit
 from wampha.metrics import Counters
 from wampha.routing.ports import Clock
 from wampha.sockets import address_of, over_tls
@@ -30,7 +30,7 @@ class TrustedProxies:
         self.speak_first: Final = settings.header not in HEADERS  # by the PROXY protocol
         self._connection_limit: Final = connection_limit
         self._counters: Final = counters
-        self._refusals: Final = Seldom(clock)
+        self._refusals: Final = LogRateLimit(clock)
         self.become(settings.addresses)
 
     def become(self, addresses: Iterable[str]) -> None:

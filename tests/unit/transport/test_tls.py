@@ -20,7 +20,7 @@ from wampha.certs import CA, Authority, write
 from wampha.clock import ReactorClock
 from wampha.cluster.authorities import CLIENT_CA
 from wampha.config.tls import Tls
-from wampha.logger import Seldom
+from wampha.logger import LogRateLimit
 from wampha.metrics import Counters
 from wampha.tls import CertificateError, common_name, digests, expires
 from wampha.transport.tls import Certificates, FailedHandshakes, context_of

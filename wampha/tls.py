@@ -133,7 +133,7 @@ def out_of_date(path: str, now: float) -> str | None:
     return None
 
 
-def believe(made: SSL.Context, key: str, path: str) -> None:
+def trust_ca(made: SSL.Context, key: str, path: str) -> None:
     """Believe whom the authorities in a file have signed; raises CertificateError, for `key` of the configuration."""
     read(key, path)
     try:
@@ -158,7 +158,7 @@ def common_name(certificate: crypto.X509) -> str:
         return ""
 
 
-def why(error: SSL.Error) -> str:
+def error_text(error: SSL.Error) -> str:
     """OpenSSL's words for what was wrong, e.g. `unsupported protocol` or `tlsv1 alert unknown ca`."""
     reasons = [entry[2] for entry in error.args[0]] if error.args and isinstance(error.args[0], list) else []
     return ", ".join(filter(None, reasons)) or "the connection was closed"

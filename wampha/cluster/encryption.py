@@ -19,7 +19,17 @@ from wampha.cluster.authorities import Admission, name_of
 from wampha.cluster.handshake import HandshakeRefused, Refusal, RefusedByPeer
 from wampha.errors import LinkRefused
 from wampha.names.workers import node_of
-from wampha.tls import CertificateError, TlsTransport, believe, common_name, context, digests, expires, read, why
+from wampha.tls import (
+    CertificateError,
+    TlsTransport,
+    common_name,
+    context,
+    digests,
+    error_text,
+    expires,
+    read,
+    trust_ca,
+)
 
 _RECORD_TYPES: Final = (21, 22)  # a TLS connection starts with an alert record or a handshake record
 _Codes = SSL.X509VerificationCodes
@@ -72,7 +82,7 @@ class Encryption:
 def link_context(tls: Any, name: str) -> SSL.Context:
     """Build the TLS context with which node `name` dials and accepts links. Raises CertificateError."""
     result = context(SSL.TLS_METHOD, SSL.TLS1_3_VERSION, tls)
-    believe(result, "ca", tls.ca)
+    trust_ca(result, "ca", tls.ca)
     mode = SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT
     try:
         result.set_verify(mode, _on_verify)
@@ -150,7 +160,7 @@ class EncryptedTransport(TlsTransport):
         """Convert the `reason` for a lost connection to a refusal. Return None if it is not a TLS error."""
         if not isinstance(reason.value, SSL.Error):
             return None
-        text = why(reason.value)
+        text = error_text(reason.value)
         if "alert" in text:
             return RefusedByPeer(f"{Refusal.TLS.value} at the peer ({text})")
         return HandshakeRefused(Refusal.TLS, self.certificate_error or text)

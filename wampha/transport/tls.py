@@ -26,7 +26,7 @@ from wampha.logger import Logger, LogRateLimit
 from wampha.metrics import Counters
 from wampha.routing.ports import Clock
 from wampha.sockets import over_tls
-from wampha.tls import TlsTransport, believe, common_name, context, digests, expires, files_of, why
+from wampha.tls import TlsTransport, common_name, context, digests, error_text, expires, files_of, trust_ca
 
 VERSIONS: Final = {"1.2": SSL.TLS1_2_VERSION, "1.3": SSL.TLS1_3_VERSION}
 # TLS 1.2 only with forward secrecy and authenticated encryption (RFC 9325); TLS 1.3 has nothing else.
@@ -88,7 +88,7 @@ class FailedHandshakes:
         self._counters.add("tls_handshakes_failed")
         count = self._lines.due()
         if count:
-            words = why(error)
+            words = error_text(error)
             meaning = next((f" ({_MEANINGS[end]})" for end in _MEANINGS if words.endswith(end)), "")
             self._log.warn(
                 "{count} TLS handshake(s) failed; the last with {peer}: {why}{meaning}",
@@ -118,7 +118,7 @@ def context_of(tls: Any) -> SSL.Context:
     made.set_cipher_list(_CIPHERS)
     if tls.client_ca:
         for path in files_of(tls.client_ca):
-            believe(made, "client_ca", path)
+            trust_ca(made, "client_ca", path)
         required = SSL.VERIFY_FAIL_IF_NO_PEER_CERT if tls.client_certificate == "required" else 0
         made.set_verify(SSL.VERIFY_PEER | required, None)
     return made

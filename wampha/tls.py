@@ -97,8 +97,8 @@ def digests(files: Any) -> dict[str, bytes]:
 class Expiry(NamedTuple):
     """When a certificate ends, and since when a new one is late, in seconds since 1970."""
 
-    ends: float = math.inf
-    late: float = math.inf
+    expires_at: float = math.inf
+    overdue_at: float = math.inf
 
 
 def expires(files: Any) -> Expiry:

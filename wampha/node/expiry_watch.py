@@ -56,9 +56,9 @@ class ExpiryWatch:
         """A sentence for each certificate of which a new one is late."""
         now = self._clock.wall_ms() / 1000
         return [
-            _sentence(use, expiry.ends, now)
+            _sentence(use, expiry.expires_at, now)
             for use, expiry in self._expiries().items()
-            if expiry and expiry.late <= now
+            if expiry and expiry.overdue_at <= now
         ]
 
 

@@ -288,7 +288,7 @@ class Node:
             "config": self.router.configuration_check.status(),
             "config_refused": self._reloading.refuses,
             "realms": self.router.realms(),
-            "certificates": {use: expiry and expiry.ends for use, expiry in self._expiries().items()},
+            "certificates": {use: expiry and expiry.expires_at for use, expiry in self._expiries().items()},
             "certificates_late": self._expiry_watch.concerns(),
             **self.client_listeners.status(),
             "components": self.components.status(),

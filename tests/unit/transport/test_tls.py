@@ -65,14 +65,16 @@ def test_the_first_end_of_a_chain_is_known_and_changes_with_the_file(folder: Pat
     (folder / "a.key").unlink()
     write(folder, "a", key, long)
     certificates = Certificates(tls(folder))
-    assert certificates.expires.ends == long.not_valid_after_utc.timestamp()
+    assert certificates.expires.expires_at == long.not_valid_after_utc.timestamp()
     with (folder / "a.pem").open("ab") as chain:
         chain.write((folder / "ca.pem").read_bytes())
     use = certificates.prepare(tls(folder))
-    assert certificates.expires.ends == long.not_valid_after_utc.timestamp()
+    assert certificates.expires.expires_at == long.not_valid_after_utc.timestamp()
     use()
-    assert certificates.expires.ends == authority.certificate.not_valid_after_utc.timestamp()
-    assert all(expires(SimpleNamespace(certificate=str(folder / name))).ends == math.inf for name in ("text", "none"))
+    assert certificates.expires.expires_at == authority.certificate.not_valid_after_utc.timestamp()
+    assert all(
+        expires(SimpleNamespace(certificate=str(folder / name))).expires_at == math.inf for name in ("text", "none")
+    )
 
 
 def test_a_chain_may_stand_in_files_of_its_own(folder: Path) -> None:
@@ -87,7 +89,7 @@ def test_a_chain_may_stand_in_files_of_its_own(folder: Path) -> None:
     with (folder / "a.pem").open("ab") as more:
         more.write((folder / "ca.pem").read_bytes())
     assert [common_name(each) for each in shown_chain(context_of(chained))] == ["a", CLIENT_CA, "middle", "root"]
-    assert expires(chained).ends == root.certificate.not_valid_after_utc.timestamp()
+    assert expires(chained).expires_at == root.certificate.not_valid_after_utc.timestamp()
     assert set(digests(chained)) >= {"certificate", "key", "chain_certificates"}
     with pytest.raises(CertificateError, match="text holds no certificate"):
         context_of(chained.model_copy(update={"chain_certificates": (str(folder / "text"),)}))
@@ -155,7 +157,7 @@ def test_a_new_certificate_is_late_two_weeks_before_the_end_or_when_a_tenth_of_t
         (folder / "ca.key").unlink()
         write(folder, "ca", authority.key, authority.certificate)
         found = expires(SimpleNamespace(certificate=str(folder / "ca.pem")))
-        assert found.ends - found.late == pytest.approx(late_days * day, abs=1000)
+        assert found.expires_at - found.overdue_at == pytest.approx(late_days * day, abs=1000)
 
 
 def test_links_end_with_the_last_authority_that_nodes_believe(folder: Path) -> None:
@@ -166,4 +168,4 @@ def test_links_end_with_the_last_authority_that_nodes_believe(folder: Path) -> N
     key, certificate = long.sign("c", [], 300)
     write(folder, "c", key, certificate)
     links = SimpleNamespace(certificate=str(folder / "c.pem"), ca=str(folder / "both.pem"))
-    assert expires(links).ends == long.certificate.not_valid_after_utc.timestamp()
+    assert expires(links).expires_at == long.certificate.not_valid_after_utc.timestamp()

@@ -124,13 +124,13 @@ class Lifecycle(LedgerListener):
         self._lose_hope()
         self._lease_gate.changed(serving)
         if self.stage is Stage.SERVING:
-            self._lease_gate.turns_away = False
+            self._lease_gate.rejecting = False
             self._listeners.open()
         elif self.stage is Stage.SUSPENDED:
             self._hope = StallTolerantTimer(self._clock, NEWCOMERS_WAIT_S, self._refuse_newcomers)
 
     def _refuse_newcomers(self) -> None:
-        self._lease_gate.turns_away = True
+        self._lease_gate.rejecting = True
         self._listeners.refuse_newcomers()
         self._turn_away()
 

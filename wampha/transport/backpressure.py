@@ -41,7 +41,7 @@ class LeaseGate:
         self._reactor: Final = reactor
         self._waiting: Final[dict[Held, None]] = {}  # in the order in which they came
         self._scheduled = False
-        self.turns_away = False  # whether who connects now is sent to another node, since this one may not open soon
+        self.rejecting = False  # whether who connects now is sent to another node, since this one may not open soon
 
     def hold(self, connection: Held) -> None:
         """Remember a connection that has stopped reading; it goes on when the gate opens."""

@@ -237,12 +237,12 @@ class _UniversalFactory(Factory):
             return self._refused()
         return ProtocolDetector(self._service, self._connection_limit, self._http, self._rawsocket, full=full)
 
-    def turns_away(self) -> bool:
+    def rejecting(self) -> bool:
         """Whether a new connection has no place here; it is counted then."""
         return self._is_suspended() or not (self._descriptors.has_room_for_sessions or self._descriptors.has_place())
 
     def _is_suspended(self) -> bool:
-        if self._service.lease_gate.turns_away:
+        if self._service.lease_gate.rejecting:
             self._service.counters.add("connections_refused_suspended")
             return True
         return False
@@ -338,7 +338,7 @@ class Listener:
             proxies=proxies,
             connection_limit=self._connection_limit,
             behind=factory,
-            turns_away=self._factory.turns_away,
+            rejecting=self._factory.rejecting,
         )
 
     @defer.inlineCallbacks

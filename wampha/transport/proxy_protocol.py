@@ -203,14 +203,14 @@ class ProxyProtocolFactory(Factory):
         proxies: TrustedProxies,
         connection_limit: ConnectionLimit,
         behind: Factory,
-        turns_away: Callable[[], bool],
+        rejecting: Callable[[], bool],
     ) -> None:
-        """`behind` makes what speaks with the clients; `turns_away`: whether there is no place for a connection."""
+        """`behind` makes what speaks with the clients; `rejecting`: whether there is no place for a connection."""
         self._service: Final = service
         self._proxies: Final = proxies
         self._connection_limit: Final = connection_limit
         self._behind: Final = behind
-        self._turns_away: Final = turns_away
+        self._turns_away: Final = rejecting
 
     def logPrefix(self) -> str:  # noqa: N802 - Twisted's name
         """What Twisted's lines about the port begin with."""

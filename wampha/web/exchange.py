@@ -85,7 +85,7 @@ class Exchange:
     # ---- waiting
 
     def _wait_for_lease(self) -> None:
-        if self._lease_gate.turns_away:
+        if self._lease_gate.rejecting:
             self._answer(SUSPENDED)
             return
         self._lease_gate.hold(self)

@@ -159,7 +159,7 @@ class LongPoll(Resource):
     def _open(self, request: Any) -> None:
         name = self._choose(request.content.read())
         service, subprotocol, told = self._service, self._subprotocols[name], request.forwarded_client
-        if service.lease_gate.turns_away:
+        if service.lease_gate.rejecting:
             service.counters.add("connections_refused_suspended")
             raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, "This node does not serve at the moment.")
         self._count(request)

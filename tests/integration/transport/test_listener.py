@@ -368,7 +368,7 @@ def test_new_connections_wait_for_a_node_that_does_not_serve_unless_it_turns_the
         with RawSocketClient(server.port) as patient:
             patient.send(b"\x7f\xf1\0\0")
             wait_for(lambda: in_reactor(lambda: len(server.listener._service.deadlines)) == 2)
-            server.lease_gate.turns_away = True
+            server.lease_gate.rejecting = True
             with RawClient(server.port) as client:
                 assert client.at_end()
             before.send_json(1)
@@ -400,7 +400,7 @@ def test_who_is_refused_at_once_over_tls_leaves_no_error_behind(serve: Serve, tm
     pem = tmp_path / "server.pem"
     pem.write_bytes(self_signed())
     server = serve(f"ssl:0:interface=127.0.0.1:privateKey={pem}:certKey={pem}")
-    server.lease_gate.turns_away = True
+    server.lease_gate.rejecting = True
     with contextlib.suppress(ConnectionError), RawClient(server.port) as client:  # it may be closed that fast
         client.send(b"\x16\x03\x01")
         assert client.at_end()

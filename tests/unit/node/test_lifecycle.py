@@ -21,7 +21,7 @@ class Place:
         self.did: list[str] = []
         self.linked: set[str] = set()
         self.refusal: str | None = None
-        self.is_serving = self.recovering = self.open_to_clients = self.turns_away = False
+        self.is_serving = self.recovering = self.open_to_clients = self.rejecting = False
         self.clock = FakeClock()
         self.counters = Counters()
         self.recent_events = RecentEvents(FakeClock())
@@ -86,11 +86,11 @@ def test_newcomers_wait_for_a_lease_for_a_moment_and_are_then_sent_away(place: P
     place.serve(True)
     place.serve(False)
     place.clock.advance(NEWCOMERS_WAIT_S - 0.1)
-    assert place.did == [] and not place.turns_away
+    assert place.did == [] and not place.rejecting
     place.clock.advance(0.2)
-    assert place.did == ["doors refuse", "newcomers refused"] and place.turns_away
+    assert place.did == ["doors refuse", "newcomers refused"] and place.rejecting
     place.serve(True)
-    assert not place.turns_away
+    assert not place.rejecting
 
 
 @pytest.mark.parametrize("end", ["serves", "fenced", "stopped"])

@@ -234,7 +234,7 @@ def test_while_the_node_may_not_serve_a_request_waits_and_is_then_told_to_come_a
     web.clock.advance(0)
     answer = connection.answer()
     assert (answer.status, answer.headers["retry-after"]) == (503, "1")
-    web.gate.turns_away = True
+    web.gate.rejecting = True
     assert web.ask("/publish", {"topic": "com.topic"}).status == 503
 
 

@@ -217,7 +217,7 @@ def test_while_the_node_may_not_serve_a_message_waits() -> None:
     website.bench.pass_time(1)
     assert sending.answer().status == 204
     assert client.conversation.received == [[1]]
-    website.bench.lease_gate.turns_away = True
+    website.bench.lease_gate.rejecting = True
     assert website.ask("/lp/open", "POST", b'{"protocols": ["wamp.2.json"]}').status == 503
 
 

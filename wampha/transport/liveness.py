@@ -39,7 +39,7 @@ _EXAMINED_S: Final = 1.5
 _IDLE: Final = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # as macOS calls it
 
 
-class TcpSigns(NamedTuple):
+class TcpStatus(NamedTuple):
     """What the system says of the other end."""
 
     segments: int  # that came since the beginning
@@ -47,10 +47,10 @@ class TcpSigns(NamedTuple):
     answer_s: float = 0.0  # within which it answers, if nothing is lost on the way
 
 
-_HERE: Final = TcpSigns(1, False)  # on the same machine: it never fails to answer
+_HERE: Final = TcpStatus(1, False)  # on the same machine: it never fails to answer
 
 
-def heard_from(transport: Any) -> TcpSigns | None:
+def tcp_status(transport: Any) -> TcpStatus | None:
     """What has come from the other end's system; None where that is not told."""
     connection = system_socket(transport)
     if connection is not None and connection.family == socket.AF_UNIX:
@@ -67,7 +67,7 @@ def heard_from(transport: Any) -> TcpSigns | None:
     # Some kernels that only resemble Linux do not count: every open connection has had a segment.
     if not segments:
         return None
-    return TcpSigns(segments, bool(retransmissions or probes or unacknowledged), (trip_us + 4 * varies_us) / 1e6)
+    return TcpStatus(segments, bool(retransmissions or probes or unacknowledged), (trip_us + 4 * varies_us) / 1e6)
 
 
 def through_proxy(headers: Mapping[str, str]) -> bool:
@@ -84,7 +84,7 @@ def keep_asking(transport: Any, *, interval_s: float, timeout_s: float) -> None:
     if connection is None or connection.family == socket.AF_UNIX:
         return
     each_s = max(1, math.ceil(timeout_s / _ASKED))
-    asked = math.ceil(timeout_s / each_s) if heard_from(transport) is None else _PROBES
+    asked = math.ceil(timeout_s / each_s) if tcp_status(transport) is None else _PROBES
     with contextlib.suppress(OSError):  # it is closed, or does not know one of them: the others hold
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in (("TCP_KEEPINTVL", each_s), ("TCP_KEEPCNT", asked), (_IDLE, math.ceil(interval_s))):
@@ -102,7 +102,7 @@ class Silence:
 
         `proxied`: whether the other end of the connection is known to be a proxy, and says nothing of the client.
         """
-        heard = heard_from(transport)
+        heard = tcp_status(transport)
         self._transport: Final = transport
         self._deadlines: Final = deadlines
         self._asked: Final = asked
@@ -135,7 +135,7 @@ class Silence:
         return "it did not answer a ping" if self._asked else "it does not read"
 
     def _listen(self) -> None:
-        heard = heard_from(self._transport)
+        heard = tcp_status(self._transport)
         if heard is None:
             return
         if heard.segments != self._segments or not heard.awaited:
@@ -162,7 +162,7 @@ class Examination:
         self._over: Final = over
         self._waited_s = 0.0
         self._awaited_s = 0.0  # of that, while it owed an acknowledgement
-        heard = heard_from(transport)
+        heard = tcp_status(transport)
         if heard is None or heard is _HERE:
             over(True)
             return
@@ -174,7 +174,7 @@ class Examination:
         self._reactor.callLater(look_s, self._look, self._reactor.seconds(), look_s)
 
     def _look(self, asked: float, look_s: float) -> None:
-        heard = heard_from(self._transport)
+        heard = tcp_status(self._transport)
         if heard is None or heard.segments != self._segments:
             self._over(True)
             return

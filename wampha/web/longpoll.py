@@ -25,7 +25,7 @@ from wampha.sockets import has_been_closed
 from wampha.transport.backpressure import Reactor
 from wampha.transport.connection_details import connection_details
 from wampha.transport.connection_limits import FULL
-from wampha.transport.liveness import heard_from
+from wampha.transport.liveness import tcp_status
 from wampha.transport.longpoll import ENDED, LongPollConnection, Mailbox, separator_of
 from wampha.transport.message_batching import subprotocols
 from wampha.transport.tls import client_certificate
@@ -300,7 +300,7 @@ class _Fetch:
         if channel.was_reset and channel.requests_answered > 1:
             self._unreached()
             return
-        heard = heard_from(channel.transport)
+        heard = tcp_status(channel.transport)
         if heard is None or not heard.awaited:
             return  # it has arrived, as far as anybody can know
         looks = _LOOKS if heard.segments != segments else looks - 1

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.rawclients import PONG, ws_frame
 from tests.support.transports import Bench, RecordingTransport, System, websocket_request
-from wampha.transport.liveness import heard_from, keep_asking
+from wampha.transport.liveness import keep_asking, tcp_status
 
 
 def browser(bench: Bench, *headers: str) -> RecordingTransport:
@@ -203,12 +203,12 @@ def test_a_system_answers_for_a_program_that_reads_nothing(pair: tuple[socket.so
     near, far = pair
     far.sendall(b"hello")
     transport = Transport(near)
-    before = heard_from(transport)
+    before = tcp_status(transport)
     assert before is not None and not before.awaited
     time.sleep(1.1)  # the shortest silence that TCP asks about
     keep_asking(transport, interval_s=0.2, timeout_s=1.0)
     deadline = time.monotonic() + 5.0
-    while (after := heard_from(transport)) == before and time.monotonic() < deadline:
+    while (after := tcp_status(transport)) == before and time.monotonic() < deadline:
         time.sleep(0.01)
     assert after is not None and after.segments > before.segments
 
@@ -229,13 +229,13 @@ def test_what_was_sent_and_not_acknowledged_is_awaited(pair: tuple[socket.socket
 def test_where_nothing_is_told_nothing_is_claimed() -> None:
     near, far = socket.socketpair()
     with near, far:
-        heard = heard_from(Transport(near))
+        heard = tcp_status(Transport(near))
         assert heard is not None and not heard.awaited  # a unix socket: the other end is on this machine
         keep_asking(Transport(near), interval_s=1.0, timeout_s=1.0)
     gone = socket.socket()
     gone.close()
     for transport in (Transport(gone), Transport(None), object()):
-        assert heard_from(transport) is None
+        assert tcp_status(transport) is None
         keep_asking(transport, interval_s=1.0, timeout_s=1.0)
 
 

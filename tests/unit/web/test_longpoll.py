@@ -16,7 +16,7 @@ from tests.support.transports import Bench
 from tests.support.website import Connection, HttpAnswer, Website
 from wampha.errors import Later
 from wampha.routing.sessions.slow_policy import SlowPolicy
-from wampha.transport.liveness import TcpSigns
+from wampha.transport.liveness import TcpStatus
 
 HELLO = b'[1,"realm1",{"roles":{}}]'
 
@@ -327,7 +327,7 @@ def test_messages_that_did_not_arrive_end_the_session(
 ) -> None:
     website = longpoll()
     client = Client(website)
-    monkeypatch.setattr("wampha.web.longpoll.heard_from", lambda transport: TcpSigns(next(segments), awaited))
+    monkeypatch.setattr("wampha.web.longpoll.tcp_status", lambda transport: TcpStatus(next(segments), awaited))
     client.conversation.client.send([5])
     assert client.receive().status == 200
     website.bench.pass_time(8)
@@ -340,14 +340,14 @@ def test_an_answer_is_lost_with_a_connection_that_is_reset_unless_it_was_made_fo
 ) -> None:
     website = longpoll()
     client = Client(website)
-    monkeypatch.setattr("wampha.web.longpoll.heard_from", lambda transport: TcpSigns(1, awaited=True))
+    monkeypatch.setattr("wampha.web.longpoll.tcp_status", lambda transport: TcpStatus(1, awaited=True))
     connection = website.connect()
     for message in ([4], [5]) if used_before else ([5],):
         client.conversation.client.send(message)
         website.bench.turn()
         assert connection.ask(f"/lp/{client.id}/receive", "POST").status == 200
     connection.protocol.connectionLost(Failure(ConnectionLost()))
-    monkeypatch.setattr("wampha.web.longpoll.heard_from", lambda transport: None)
+    monkeypatch.setattr("wampha.web.longpoll.tcp_status", lambda transport: None)
     website.bench.pass_time(1)
     assert client.conversation.losses == losses
 

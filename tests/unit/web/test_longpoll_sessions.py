@@ -12,7 +12,7 @@ from tests.support.transports import Bench
 from tests.support.website import Connection, HttpAnswer, Website
 from tests.unit.web.test_longpoll import Client
 from wampha.state.commands import Owner
-from wampha.transport.liveness import TcpSigns
+from wampha.transport.liveness import TcpStatus
 
 
 class Balanced:
@@ -104,7 +104,7 @@ def test_a_request_without_messages_ends_at_another_node_too() -> None:
 
 def test_messages_that_did_not_arrive_from_another_node_end_the_session(monkeypatch: pytest.MonkeyPatch) -> None:
     balanced = Balanced()
-    monkeypatch.setattr("wampha.web.longpoll.heard_from", lambda transport: TcpSigns(1, awaited=True))
+    monkeypatch.setattr("wampha.web.longpoll.tcp_status", lambda transport: TcpStatus(1, awaited=True))
     balanced.conversation.client.send([5])
     assert balanced.ask("receive").status == 200
     balanced.pass_time(6)

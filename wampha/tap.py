@@ -44,7 +44,7 @@ from wampha.observe.logs import Logs
 from wampha.observe.status import as_line
 from wampha.reactor import forget_cancelled, shorten_turns
 from wampha.threads import Threads
-from wampha.transport.connection_limits import take_all_descriptors
+from wampha.transport.connection_limits import raise_descriptor_limit
 
 if TYPE_CHECKING:
     from wampha.node.reload import Reloaded
@@ -223,7 +223,7 @@ class NodeService(Service):
             self._log.info("{remark}", remark=remark)
         shorten_turns(reactor)
         forget_cancelled(reactor)
-        take_all_descriptors()
+        raise_descriptor_limit()
         tune_collector()
         keep_freed_memory()
         stop_once(reactor)

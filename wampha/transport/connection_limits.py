@@ -153,7 +153,7 @@ def descriptors() -> int:
     return 2**31 if soft == resource.RLIM_INFINITY else soft
 
 
-def take_all_descriptors() -> None:
+def raise_descriptor_limit() -> None:
     """Raise the soft limit to the hard one: many systems start a process with 1024, for programs that use `select`."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     try:

@@ -47,7 +47,7 @@ from wampha.node.workers.plan import LOST, Worker, processes
 from wampha.node.workers.ports import bind
 from wampha.node.workers.reports import WorkerReports, added
 from wampha.observe.logs import AUTO, JSON, TEXT, Logs
-from wampha.transport.connection_limits import descriptors, take_all_descriptors
+from wampha.transport.connection_limits import descriptors, raise_descriptor_limit
 
 COMMAND: Final = python("wampha.node.workers.process")
 SPARE_S: Final = 20.0  # after which there is time to get a process ready for a worker that dies
@@ -209,7 +209,7 @@ class WorkersService(Service):
 
     def _check(self) -> None:
         """Whether there is room for so many workers, and for their clients; raises StartError."""
-        take_all_descriptors()
+        raise_descriptor_limit()
         check_room(self._count, descriptors())
         self._paths = bind(listener.endpoint for listener in self._settings.listeners)
 

@@ -63,7 +63,7 @@ class ConnectionLimit:
         self._turned_away += 1
         return refusal if self._turned_away <= _TURNED_AWAY_MAX else ""
 
-    def let_in(self, peer: Any) -> None:
+    def admit(self, peer: Any) -> None:
         """A connection that was refused may stay, since it is needed for a session that is open."""
         self._turned_away -= 1
         self._count(address_of(peer), 1)
@@ -201,11 +201,11 @@ class DescriptorReserve:
         """It is closed."""
         self._others -= 1
 
-    def lend(self) -> None:
+    def add_session(self) -> None:
         """One more session counts as a connection: its requests may use the file that it has not opened."""
         self._lent += 1
 
-    def take_back(self) -> None:
+    def remove_session(self) -> None:
         """It has ended."""
         self._lent -= 1
 

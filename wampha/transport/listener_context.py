@@ -129,6 +129,6 @@ class Service:
         self.gone: Callable[[Ended], None] = lambda _: None  # called after each connection that ended
 
     @property
-    def tells_of_requests(self) -> bool:
+    def exposes_requests(self) -> bool:
         """Whether somebody may be told of the HTTP requests by which clients have come."""
         return self.listener_auth.asks or self.router.needs_connection_details

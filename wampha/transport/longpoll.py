@@ -77,7 +77,7 @@ class Mailbox:
         self,
         *,
         peer: Any,
-        told: ForwardedClient | None,
+        client: ForwardedClient | None,
         kind: str,
         separator: bytes | None,
         reactor: Any,
@@ -88,7 +88,7 @@ class Mailbox:
         `separator`: what stands behind each message of a batch, empty if each has its length before it; None: each
         message is fetched by a request of its own.
         """
-        self.forwarded_client: Final = told
+        self.forwarded_client: Final = client
         self.reading = True  # whether the client's next message may be handled
         self.lost: Callable[[], None] = _nothing  # called once, when nothing will pass any more
         self.go_on: Callable[[], None] = _nothing  # called whenever `reading` has become true

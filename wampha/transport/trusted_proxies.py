@@ -83,7 +83,7 @@ class TrustedProxies:
             introduce(transport, client)
         return refusal
 
-    def believed(self, transport: Any, headers: Mapping[str, str]) -> dict[str, str]:
+    def trusted_headers(self, transport: Any, headers: Mapping[str, str]) -> dict[str, str]:
         """A request's headers for authenticators: those of proxies are left out, since they may be forged."""
         kept = {name: value for name, value in headers.items() if name not in OF_PROXIES}
         client = forwarded_client(transport)

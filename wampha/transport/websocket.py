@@ -228,9 +228,9 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         raise denial(HTTPStatus.FORBIDDEN, sentence)
 
     def _remember(self, headers: Mapping[str, str]) -> None:
-        if self.service.tells_of_requests:
+        if self.service.exposes_requests:
             proxies = self.service.proxies
-            self._headers = dict(headers) if proxies is None else proxies.believed(self.transport, headers)
+            self._headers = dict(headers) if proxies is None else proxies.trusted_headers(self.transport, headers)
 
     def _track(self, headers: Mapping[str, str]) -> dict[str, str]:
         cookies = self.service.cookies

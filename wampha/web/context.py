@@ -29,10 +29,10 @@ class Descriptors(Protocol):
     def give_back(self) -> None:
         """Release a descriptor that `take` reserved."""
 
-    def lend(self) -> None:
+    def add_session(self) -> None:
         """Note a long-poll session, which counts as a connection but uses no descriptor."""
 
-    def take_back(self) -> None:
+    def remove_session(self) -> None:
         """Undo `lend` when the session ends."""
 
 

@@ -151,7 +151,7 @@ class LongPoll(Resource):
     def _let_wait(self, channel: Any) -> None:
         """One request of a session waits at a time: it takes none of the few places for those who are refused."""
         if channel.refusal is not None:
-            self._connection_limit.let_in(channel.transport.getPeer())
+            self._connection_limit.admit(channel.transport.getPeer())
             channel.refusal = None
 
     # ---- a session begins
@@ -173,20 +173,20 @@ class LongPoll(Resource):
         transport = request.channel.transport
         mailbox = Mailbox(
             peer=request.getClientAddress(),
-            told=told,
+            client=told,
             kind=subprotocol.serializer.SERIALIZER_ID,
             separator=separator_of(subprotocol),
             reactor=service.reactor,
             request_timeout_s=self._settings.request_timeout_s,
         )
         details = None
-        if service.tells_of_requests:
+        if service.exposes_requests:
             details = connection_details(
                 transport,
                 framing=LongPollConnection.TRANSPORT,
                 serializer=subprotocol.serializer.SERIALIZER_ID,
                 subprotocol=name,
-                headers=headers if service.proxies is None else service.proxies.believed(mailbox, headers),
+                headers=headers if service.proxies is None else service.proxies.trusted_headers(mailbox, headers),
                 cookie=None if cookie is None else cookie.value,
                 client=told,
             )
@@ -201,12 +201,12 @@ class LongPoll(Resource):
         )
         session = self._sessions.add(self._settings.path, connection)
         connection.left = lambda: self._leave(session)
-        self._descriptors.lend()
+        self._descriptors.add_session()
         connection.open(service)
         _tell(request, _CONTENT_TYPES["json"], msgspec.json.encode({"protocol": name, "transport": session}))
 
     def _leave(self, session: str) -> None:
-        self._descriptors.take_back()
+        self._descriptors.remove_session()
         self._sessions.remove(session)
 
     def _choose(self, body: bytes) -> str:

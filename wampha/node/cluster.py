@@ -310,7 +310,7 @@ class ClusterConnection:
 
     def _flush_follows(self) -> bool:
         ledger = self.ledger
-        return self._parts.delivery.write_batcher.chunk_in_hand or (isinstance(ledger, RaftLedger) and ledger.ticking)
+        return self._parts.delivery.write_batcher.in_chunk or (isinstance(ledger, RaftLedger) and ledger.ticking)
 
     def _raft(self, cluster: ClusterSettings, links: Links, options: Options | None) -> RaftLedger:
         return RaftLedger(

@@ -54,21 +54,21 @@ class WriteBatcher:
         self._room = _CLIENTS_MAX  # for so many
         self._call: Any = None
         self._continuation: Any = None  # the call of `_go_on` in the next turn
-        self.chunk_in_hand = False  # `flush` will be called behind it
+        self.in_chunk = False  # `flush` will be called behind it
         self._source: InputSource | None = None  # whose chunk that is, until its flow is stopped
         self._reached = 0  # receivers of its messages
         self._stopped: Final[deque[InputSource]] = deque()
 
     def begin(self, source: InputSource | None = None) -> None:
         """A chunk is being handled, and `flush()` will be called behind it: no timer is needed."""
-        self.chunk_in_hand = True
+        self.in_chunk = True
         self._source = source
         self._reached = 0
 
     def mark(self, client: Queued) -> None:
         """The client's queue is no longer empty."""
         self._dirty.append(client)
-        if not self.chunk_in_hand and self._call is None:
+        if not self.in_chunk and self._call is None:
             self._call = self._reactor.callLater(0, self._late)
 
     def reached(self, receivers: int) -> None:
@@ -94,7 +94,7 @@ class WriteBatcher:
 
     def flush(self) -> None:
         """Write what waits for every client, once each. Call it behind every received chunk, of clients and links."""
-        self.chunk_in_hand = False
+        self.in_chunk = False
         self._source = None
         while self._dirty and not self._left:
             dirty, self._dirty = self._dirty, []

@@ -172,7 +172,7 @@ class Node:
                 # Nobody has asked for it: another node of this machine may have the default port.
                 self._log.warn("this node has no status page and metrics; {problem}", problem=problem)
         if tries_ports:
-            self.listeners.take_addresses(keep=self.links is None)
+            self.listeners.bind_now(keep=self.links is None)
         self.client_listeners.start_programs()
         if self.links and self.settings.cluster:
             now(self.links.listen(self.settings.cluster.listen))

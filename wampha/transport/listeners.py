@@ -77,7 +77,7 @@ class Listeners:
         """Whether every port is bound."""
         return self._state is State.OPEN
 
-    def take_addresses(self, *, keep: bool) -> None:
+    def bind_now(self, *, keep: bool) -> None:
         """Bind every address, and be open, or only see that it could be bound.
 
         Raises StartError, with a sentence, when one is taken already.

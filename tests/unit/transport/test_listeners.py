@@ -151,13 +151,13 @@ def test_shut_they_never_open_again(bench: Bench) -> None:
 def test_an_address_that_is_taken_at_the_start_is_an_error(bench: Bench) -> None:
     bench.two[1].taken = True
     with pytest.raises(StartError, match="cannot listen"):
-        bench.listeners.take_addresses(keep=True)
+        bench.listeners.bind_now(keep=True)
 
 
 def test_addresses_are_kept_by_a_node_alone_and_let_go_by_a_member(bench: Bench) -> None:
-    bench.listeners.take_addresses(keep=False)
+    bench.listeners.bind_now(keep=False)
     assert bench.bound == [False, False] and not bench.opened
-    bench.listeners.take_addresses(keep=True)
+    bench.listeners.bind_now(keep=True)
     assert bench.bound == [True, True] and bench.opened == 1
 
 

@@ -74,7 +74,7 @@ class Entry:
             self.auth = terms.auth
             if other is not None:
                 self.listener_auth.become(other)
-            self.origins.become(terms.origins)
+            self.origins.replace(terms.origins)
             self.limits.become(overridden(limits, *terms.limits))
             self.changed(self.limits)
 
@@ -139,7 +139,7 @@ class Entries:
             for each in (*uses, *certificates):
                 each()
             for present, addresses in proxies:
-                present.become(addresses)
+                present.replace(addresses)
             if certificates:
                 self._log.info("{count} listener(s) have read their certificates again", count=len(certificates))
 

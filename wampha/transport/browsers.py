@@ -37,9 +37,9 @@ class Origins:
 
     def __init__(self, allowed: Iterable[str] = (SAME_HOST,)) -> None:
         """`allowed`: `same-host`, `null`, `*` for all, or origins in which stars stand for any characters."""
-        self.become(allowed)
+        self.replace(allowed)
 
-    def become(self, allowed: Iterable[str]) -> None:
+    def replace(self, allowed: Iterable[str]) -> None:
         """Accept these from now on."""
         given = {each.lower() for each in allowed}
         self._any = ANY in given

@@ -31,9 +31,9 @@ class TrustedProxies:
         self._connection_limit: Final = connection_limit
         self._counters: Final = counters
         self._refusals: Final = LogRateLimit(clock)
-        self.become(settings.addresses)
+        self.replace(settings.addresses)
 
-    def become(self, addresses: Iterable[str]) -> None:
+    def replace(self, addresses: Iterable[str]) -> None:
         """Trust these from now on: addresses, networks, and `unix`."""
         given = tuple(addresses)
         self._unix = _UNIX in given

@@ -133,7 +133,7 @@ def test_a_foreign_page_is_refused_with_a_sentence_counted_and_told_to_the_audit
 
 def test_other_origins_hold_at_once() -> None:
     bench = Bench()
-    bench.service.origins.become(["https://*.example.com"])
+    bench.service.origins.replace(["https://*.example.com"])
     assert asked(bench, "Origin: https://app.example.com").startswith(b"HTTP/1.1 101 ")
     assert asked(bench, "Origin: http://localhost").startswith(b"HTTP/1.1 403 ")
 

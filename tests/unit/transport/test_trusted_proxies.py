@@ -118,5 +118,5 @@ def test_who_is_trusted_is_told_by_network_and_may_change() -> None:
     assert trusted("10.1.2.3", "::ffff:10.1.2.3", "fd00::1", "fd00::1%eth0") == [True] * 4
     assert trusted("10.2.0.1", "::ffff:10.2.0.1", "fe80::1") == [False] * 3
     assert not proxies.trusts(UNIXAddress(b"/run/x.sock")) and not proxies.trusts(None)
-    proxies.become(("unix",))
+    proxies.replace(("unix",))
     assert proxies.trusts(UNIXAddress(None)) and trusted("10.1.2.3") == [False]

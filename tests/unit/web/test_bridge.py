@@ -49,7 +49,7 @@ class Web:
         self.node = Node(clock=ReactorClock(bench.clock), outbox=outbox, **(node or {}))
         self.gate.open = self.node.ledger.serving  # type: ignore[misc]
         bench.router = bench.service.router = self.node.router  # type: ignore[assignment, misc]
-        bench.service.origins.become(origins)
+        bench.service.origins.replace(origins)
         given = {"realm": "realm1", "role": "user", **settings}
         timeout_s = {"timeout_s": given.pop("timeout_s", 60.0)}
         self.website = Website(

@@ -131,7 +131,7 @@ class Lifecycle(LedgerListener):
 
     def _refuse_newcomers(self) -> None:
         self._lease_gate.rejecting = True
-        self._listeners.refuse_newcomers()
+        self._listeners.refuse_opening()
         self._turn_away()
 
     def _lose_hope(self) -> None:

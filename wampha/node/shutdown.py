@@ -50,7 +50,7 @@ class Listeners(Protocol):
 
     def shut(self) -> defer.Deferred[Any]: ...
 
-    def refuse_newcomers(self) -> None: ...
+    def refuse_opening(self) -> None: ...
 
     def drain(self) -> defer.Deferred[Any]: ...
 
@@ -98,7 +98,7 @@ class Shutdown:
         away = end - min(DRAIN_END_S, deadline_s * _END_SHARE)
         # First of all: else a client that is sent away could find the port that it left still open.
         yield self._by(away, self._listeners.shut())
-        self._listeners.refuse_newcomers()
+        self._listeners.refuse_opening()
         if not (yield self._by(away, _told(self._ledger.transfer_leadership), _told(self._send_away))):
             self._warn("{name} stops although sessions are left: {sessions}", sessions=self._router.sessions())
         self._emptied()

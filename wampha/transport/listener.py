@@ -351,7 +351,7 @@ class Listener:
     def _connections(self) -> list[Watched]:
         return [connection for each in self._services for connection in each.deadlines]
 
-    def refuse_newcomers(self) -> None:
+    def refuse_opening(self) -> None:
         """Close every connection that has not completed its opening handshake: the client tries another address.
 
         Of very many the rest is closed in the next turns.

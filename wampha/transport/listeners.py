@@ -35,7 +35,7 @@ class Door(Protocol):
     def stop(self) -> defer.Deferred[Any]:
         """Accept no more."""
 
-    def refuse_newcomers(self) -> None:
+    def refuse_opening(self) -> None:
         """Close every connection that has not completed its opening handshake."""
 
     def drain(self) -> defer.Deferred[None]:
@@ -114,10 +114,10 @@ class Listeners:
         self._state = State.SHUT
         return self.close()
 
-    def refuse_newcomers(self) -> None:
+    def refuse_opening(self) -> None:
         """Send those away who have only begun to connect, so that they try another node at once."""
         for door in self._listeners:
-            door.refuse_newcomers()
+            door.refuse_opening()
 
     def drain(self) -> defer.Deferred[Any]:
         """Close every connection behind what waits for it; fires when all are gone, bounded by goodbye_timeout_s."""

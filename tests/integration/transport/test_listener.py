@@ -451,7 +451,7 @@ def test_who_has_only_begun_to_connect_is_sent_away_and_open_connections_stay(se
         raw.shake_hands()
         half.send(b"GET /ws HTT")
         wait_for(lambda: in_reactor(lambda: len(server.listener._service.deadlines)) == 4)
-        in_reactor(server.listener.refuse_newcomers)
+        in_reactor(server.listener.refuse_opening)
         assert silent.at_end() and half.at_end()
         web.send_json(1)
         raw.send_json(2)

@@ -50,7 +50,7 @@ class Place:
         self.open_to_clients = True
         self.did.append("doors open")
 
-    def refuse_newcomers(self) -> None:
+    def refuse_opening(self) -> None:
         self.did.append("doors refuse")
 
     def close(self) -> None:

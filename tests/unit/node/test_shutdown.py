@@ -86,7 +86,7 @@ class Listeners(Part):
         self.world.did.append("shut")
         return defer.succeed(None) if self.world.shuts_at_once else self.world.wait_for("ports")
 
-    def refuse_newcomers(self) -> None:
+    def refuse_opening(self) -> None:
         self.world.did.append("refuse_newcomers")
 
     def drain(self) -> defer.Deferred[Any]:

@@ -30,7 +30,7 @@ class FakeDoor:
         self.bound = False
         return defer.succeed(None)
 
-    def refuse_newcomers(self) -> None:
+    def refuse_opening(self) -> None:
         self.did.append("refused newcomers")
 
     def drain(self) -> defer.Deferred[None]:
@@ -162,7 +162,7 @@ def test_addresses_are_kept_by_a_node_alone_and_let_go_by_a_member(bench: Bench)
 
 
 def test_what_concerns_connections_reaches_every_door(bench: Bench) -> None:
-    bench.listeners.refuse_newcomers()
+    bench.listeners.refuse_opening()
     bench.listeners.drain()
     bench.listeners.cut()
     assert [door.did for door in bench.two] == [["refused newcomers", "drained", "cut"]] * 2

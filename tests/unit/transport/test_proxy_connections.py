@@ -130,7 +130,7 @@ def test_they_count_from_the_first_moment_and_end_with_the_listener() -> None:
     port = Port(descriptors=4, descriptors_reserved=16)
     lines = [port.connect() for _ in range(3)]
     assert lines[2] is None  # half of the files are for others
-    port.listener.refuse_newcomers()
+    port.listener.refuse_opening()
     assert all(line and line.aborted for line in lines[:2])
     for line in lines[:2]:
         assert line
@@ -142,7 +142,7 @@ def test_they_count_from_the_first_moment_and_end_with_the_listener() -> None:
 def test_a_crowd_that_has_only_begun_to_connect_is_sent_away_over_several_turns() -> None:
     port = Port(descriptors=10_000)
     lines = [port.connect() for _ in range(700)]
-    port.listener.refuse_newcomers()
+    port.listener.refuse_opening()
     assert sum(line is not None and line.aborted for line in lines) == 300
     for _ in range(2):
         port.bench.turn()

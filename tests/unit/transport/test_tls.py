@@ -135,9 +135,9 @@ def test_failed_handshakes_are_counted_and_said_once_in_a_while() -> None:
         clock.advance(1)
         for _ in range(5):
             handshakes.add("tcp4:192.0.2.1:5", SSL.Error([("ssl", "", "no shared cipher")]))
-        clock.advance(Seldom.EVERY_S)
+        clock.advance(LogRateLimit.EVERY_S)
         handshakes.add("tcp4:192.0.2.1:6", SSL.Error())
-        clock.advance(Seldom.EVERY_S)
+        clock.advance(LogRateLimit.EVERY_S)
         handshakes.add("tcp4:192.0.2.1:7", SSL.Error([("ssl", "", "http request")]))
     finally:
         globalLogPublisher.removeObserver(lines.append)

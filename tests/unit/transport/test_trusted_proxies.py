@@ -77,7 +77,7 @@ def test_a_trusted_proxy_has_to_tell_by_its_own_header(headers: tuple[str, ...],
         for _ in range(3):
             _, answer = connect(bench, PROXY, *headers)
             assert answer.startswith(b"HTTP/1.1 400 ") and why in answer
-        bench.clock.advance(Seldom.EVERY_S)
+        bench.clock.advance(LogRateLimit.EVERY_S)
         connect(bench, PROXY, *headers)
     assert bench.counters["proxy_headers_refused"] == 4
     assert [each["count"] for each in said] == [1, 3]

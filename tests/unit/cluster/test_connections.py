@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 from wampha.cluster.connections import round_trip_s
 
 
-def test_a_connection_that_was_just_closed_tells_nothing() -> None:
+def test_a_closed_connection_has_no_round_trip_time() -> None:
     """A tick in the same event-loop iteration still sees the link."""
     ours, theirs = socket.socketpair()
     with theirs:
@@ -22,5 +22,5 @@ def test_a_connection_that_was_just_closed_tells_nothing() -> None:
         assert round_trip_s(connection) is None
 
 
-def test_what_has_no_socket_tells_nothing() -> None:
+def test_a_transport_without_a_socket_has_no_round_trip_time() -> None:
     assert round_trip_s(object()) is None

@@ -16,14 +16,14 @@ from wampha.cluster.refusal_log import RefusalLog
 from wampha.state.commands import Owner
 
 
-def test_of_two_voters_the_larger_name_dials_control_then_data(network):
+def test_the_voter_with_the_greater_name_dials_control_then_data(network):
     peers = [Peer(network, name).start() for name in VOTERS]
     settle(network.clock, 2)
     assert sorted(network.dials) == ["one:1"] * 4 + ["two:1"] * 2
     assert [peer.links.connected() for peer in peers] == [["n2", "n3"], ["n1", "n3"], ["n1", "n2"]]
 
 
-def test_observers_dial_voters_and_each_other_at_the_address_of_the_table(network):
+def test_observers_dial_voters_and_each_other_at_the_address_in_the_table(network):
     voter, first, second = (Peer(network, name).start() for name in ("n1", "a", "b"))
     settle(network.clock)
     first.links.set_address("b", "b:1")
@@ -43,7 +43,7 @@ def test_the_configured_address_of_a_voter_is_not_changed_by_the_table(network):
     assert two.links.connected() == ["n1"]
 
 
-def test_a_voter_is_dialled_at_once_where_another_configuration_says(network):
+def test_a_voter_is_dialled_at_once_at_its_reloaded_address(network):
     three = Peer(network, "n3").start()
     Peer(network, "n1", advertise="elsewhere:1").start()
     Peer(network, "n2").start()
@@ -55,7 +55,7 @@ def test_a_voter_is_dialled_at_once_where_another_configuration_says(network):
     assert "nowhere:1" not in network.dials
 
 
-def test_a_voter_that_came_up_is_dialled_without_another_pause(network):
+def test_a_voter_that_came_up_is_dialled_without_backoff(network):
     three = Peer(network, "n3").start()
     settle(network.clock, 5)  # the backoff has reached its maximum
     Peer(network, "n1").start()
@@ -64,7 +64,7 @@ def test_a_voter_that_came_up_is_dialled_without_another_pause(network):
     assert three.links.connected() == ["n1"]
 
 
-def test_an_observer_that_is_gone_is_dialled_no_more(network):
+def test_an_observer_that_left_is_no_longer_dialled(network):
     second = Peer(network, "b").start()
     second.links.set_address("a", "a:1")
     settle(network.clock, 1)
@@ -75,7 +75,7 @@ def test_an_observer_that_is_gone_is_dialled_no_more(network):
     assert network.dials.count("a:1") == dials
 
 
-def test_who_is_not_in_a_new_table_of_members_is_dialled_no_more_unless_it_is_a_voter(network):
+def test_observers_missing_from_a_new_member_table_are_no_longer_dialled(network):
     second = Peer(network, "d").start()
     second.links.set_address("a", "a:1")
     second.links.set_address("c", "c:1")
@@ -116,7 +116,7 @@ def contacts(clock):
     return make
 
 
-def test_who_is_not_dialled_asks_for_it_after_2_4_8_seconds_and_so_on(contacts):
+def test_dial_requests_are_sent_after_2_4_8_and_16_seconds(contacts):
     made, attempts = contacts("n1")
     asked_at = []
     for tick in range(1, 41):
@@ -126,14 +126,14 @@ def test_who_is_not_dialled_asks_for_it_after_2_4_8_seconds_and_so_on(contacts):
     assert asked_at == [(seconds, "two:1") for seconds in (2, 4, 8, 16)]
 
 
-def test_who_cannot_be_known_by_a_certificate_asks_nobody(contacts):
+def test_no_dial_requests_are_sent_without_tls(contacts):
     made, attempts = contacts("n1", request_dials=False)
     for _ in range(40):
         made.tick(())
     assert attempts == []
 
 
-def test_who_asks_is_dialled_where_it_is_and_by_its_name_again_when_that_fails(contacts, clock):
+def test_a_dial_request_overrides_the_address_until_dialling_fails(contacts, clock):
     made, attempts = contacts("n2")
     assert [address for address, _ in attempts] == ["one:1"]  # an old address, which does not answer
     made.on_dial_request("n1", "10.0.0.7")
@@ -145,7 +145,7 @@ def test_who_asks_is_dialled_where_it_is_and_by_its_name_again_when_that_fails(c
     assert attempts[2][0] == "one:1"
 
 
-def test_who_is_not_this_nodes_to_dial_asks_in_vain(contacts):
+def test_dial_requests_from_peers_that_this_node_does_not_dial_are_ignored(contacts):
     made, attempts = contacts("n1")
     made.on_dial_request("n2", "10.0.0.7")
     made.on_dial_request("stranger", "10.0.0.7")

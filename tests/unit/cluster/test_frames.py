@@ -54,7 +54,7 @@ def test_a_batch_arrives_as_it_was_gathered(count):
 
 
 @given(st.lists(st.binary(max_size=40), max_size=12), st.data())
-def test_frames_do_not_depend_on_how_the_stream_is_cut(bodies, data):
+def test_frames_do_not_depend_on_how_the_bytes_are_split(bodies, data):
     stream = b"".join(framed(body) for body in bodies)
     cuts = sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=10)))
     reader = FrameReader(100)
@@ -74,13 +74,13 @@ def test_a_long_frame_in_small_chunks_takes_linear_time():
     assert read == [body, b"next"]
 
 
-def test_a_length_above_the_bound_is_refused_before_its_bytes_come():
+def test_a_length_above_the_limit_is_refused_before_the_body_arrives():
     reader = FrameReader(100)
     with pytest.raises(FrameError, match="2147483648 bytes"):
         list(reader.frames(b"\x80\0\0\0"))
 
 
-def test_the_bound_may_rise_between_two_frames_of_one_chunk():
+def test_the_limit_may_rise_between_two_frames_of_one_chunk():
     reader = FrameReader(4)
     read = []
     for body in reader.frames(framed(b"ok") + framed(b"a longer one")):
@@ -98,7 +98,7 @@ def test_a_keep_alive_is_an_empty_frame():
     [{"n": 2**70}, {"s": "\ud800"}, {"o": object()}, {"c": 1j}],
     ids=["big", "surrogate", "object", "complex"],
 )
-def test_what_cannot_be_written_is_refused(options):
+def test_an_unencodable_message_is_refused(options):
     relayed = Reply(1, CallEnd.RESULT, "", options, NOTHING)
     with pytest.raises(FrameError, match="cannot encode"):
         encode_message(relayed, MIB)
@@ -110,7 +110,7 @@ def test_a_frame_that_the_peer_would_refuse_is_not_written():
 
 
 @given(st.sampled_from(RELAYED), st.data())
-def test_mutated_frames_are_read_or_refused_and_nothing_else(relayed, data):
+def test_mutated_frames_decode_or_raise_frame_error(relayed, data):
     body = bytearray(encode_envelopes(7, 1, [relayed])[4:])
     for _ in range(data.draw(st.integers(1, 4))):
         position = data.draw(st.integers(0, len(body) - 1))
@@ -121,7 +121,7 @@ def test_mutated_frames_are_read_or_refused_and_nothing_else(relayed, data):
 
 
 @given(st.binary(max_size=200))
-def test_random_bytes_are_read_or_refused_and_nothing_else(body):
+def test_random_bytes_decode_or_raise_frame_error(body):
     with contextlib.suppress(FrameError):
         decode_data(body)
 

@@ -80,7 +80,7 @@ def _reason(run) -> Refusal:
     return caught.value.reason
 
 
-def test_members_come_together_and_know_each_other():
+def test_members_complete_the_handshake_and_identify_each_other():
     dialer, acceptor = _dialer(), _acceptor()
     _run(dialer, acceptor)
     assert dialer.stage is acceptor.stage is Stage.DONE
@@ -90,7 +90,7 @@ def test_members_come_together_and_know_each_other():
     assert dialer.version == acceptor.version == VERSIONS[1]
 
 
-def test_without_a_secret_on_either_side_members_come_together():
+def test_the_handshake_succeeds_if_neither_side_has_a_secret():
     dialer, acceptor = _dialer(secret=b""), _acceptor(secret=b"")
     _run(dialer, acceptor)
     assert dialer.stage is acceptor.stage is Stage.DONE
@@ -112,13 +112,13 @@ def test_without_a_secret_on_either_side_members_come_together():
     ],
     ids=lambda value: value.name if isinstance(value, Refusal) else None,
 )
-def test_whoever_is_wrong_is_refused(dialer, acceptor, reason):
+def test_a_peer_with_mismatched_settings_is_refused(dialer, acceptor, reason):
     dialing, accepting = _dialer(**dialer), _acceptor(**acceptor)
     assert _reason(lambda: _run(dialing, accepting)) is reason
     assert Stage.DONE not in (dialing.stage, accepting.stage)
 
 
-def test_the_highest_common_version_is_spoken():
+def test_the_highest_common_version_is_used():
     dialer, acceptor = _dialer(versions=(1, 3)), _acceptor(versions=(2, 5))
     _run(dialer, acceptor)
     assert dialer.version == acceptor.version == 3
@@ -132,7 +132,7 @@ def test_an_observer_may_have_any_name_and_dials_the_voter():
     assert _reason(lambda: _run(*voter_dials)) is Refusal.DIRECTION
 
 
-def test_the_dialer_refuses_another_node_than_it_dialled():
+def test_the_dialer_refuses_a_node_that_it_did_not_dial():
     dialer, impostor = _dialer("n3", expects="n1"), _acceptor("n2")
     hello = msgspec.structs.replace(_hello_of(dialer), expects="n2")
     answer = impostor.receive(msgspec.msgpack.encode(hello))
@@ -144,7 +144,7 @@ def _hello_of(handshake: Handshake) -> Hello:
 
 
 @pytest.mark.parametrize("channel", ["control", "gossip", ""])
-def test_the_channel_must_be_the_one_that_was_asked_for(channel):
+def test_the_channel_must_match_the_requested_one(channel):
     dialer = _dialer(channel=Channel.DATA)
     dialer.begin()
     answer = msgspec.structs.replace(_hello_of(_dialer("n1", "n2")), channel=channel, expects="")
@@ -159,7 +159,7 @@ def test_an_unknown_channel_is_refused():
 # ---- attacks
 
 
-def test_a_proof_that_is_reflected_proves_nothing():
+def test_a_reflected_proof_is_refused():
     dialer = _dialer()
     dialer.begin()
     attackers_hello = _hello_of(_dialer("n1", "n2", secret=b"unknown to it"))
@@ -189,7 +189,7 @@ def _tampered(frame: bytes, position: int, bits: int) -> bytes:
 
 
 @given(st.integers(0, 400), st.integers(1, 255), st.booleans())
-def test_hellos_changed_on_their_way_are_noticed(position, bits, forwards):
+def test_tampered_hellos_are_detected(position, bits, forwards):
     dialer, acceptor = _dialer(), _acceptor()
     hello = dialer.begin()
     with pytest.raises(LinkRefused):
@@ -199,7 +199,7 @@ def test_hellos_changed_on_their_way_are_noticed(position, bits, forwards):
     assert Stage.DONE not in (dialer.stage, acceptor.stage)
 
 
-def test_a_fresh_field_of_a_later_version_is_passed_over():
+def test_an_extra_field_of_a_later_version_is_ignored():
     hello = msgspec.msgpack.decode(_body(_dialer().begin()))
     acceptor = _acceptor()
     assert acceptor.receive(msgspec.msgpack.encode([*hello, "a field of version 9"]))
@@ -222,7 +222,7 @@ def test_hostile_first_frames_are_refused(body):
     assert _reason(lambda: _acceptor().receive(body)) is Refusal.GARBAGE
 
 
-def test_frames_out_of_turn_are_refused():
+def test_frames_out_of_order_are_refused():
     assert _reason(lambda: _acceptor().receive(msgspec.msgpack.encode(Proof(bytes(32))))) is Refusal.GARBAGE
     acceptor = _acceptor()
     hello = _body(_dialer().begin())
@@ -230,7 +230,7 @@ def test_frames_out_of_turn_are_refused():
     assert _reason(lambda: acceptor.receive(hello)) is Refusal.GARBAGE
 
 
-def test_a_refusal_of_the_peer_ends_the_handshake_with_its_sentence():
+def test_a_refusal_by_the_peer_ends_the_handshake_with_its_message():
     dialer = _dialer()
     dialer.begin()
     with pytest.raises(RefusedByPeer, match=r"different values for cluster\.name"):
@@ -238,7 +238,7 @@ def test_a_refusal_of_the_peer_ends_the_handshake_with_its_sentence():
 
 
 @pytest.mark.parametrize("reason", Refusal)
-def test_a_refusal_on_the_wire_says_only_what_anybody_may_know(reason):
+def test_a_refusal_frame_omits_the_details(reason):
     sentence = msgspec.msgpack.decode(_body(refusal(reason)), type=Refused).sentence
     assert sentence == reason.value
     for private in ("demo", "n1", SECRET.decode(), HASH.hex()):
@@ -253,7 +253,7 @@ def test_the_secret_is_in_no_hello_and_no_log():
 # ---- configuration hash
 
 
-def test_the_hash_tells_cluster_voters_their_order_and_constants_apart():
+def test_the_hash_depends_on_cluster_voters_their_order_and_constants():
     hashes = {
         configuration_hash("demo", VOTERS, {"F": 1.5, "P": 0.1}),
         configuration_hash("demo2", VOTERS, {"F": 1.5, "P": 0.1}),
@@ -265,7 +265,7 @@ def test_the_hash_tells_cluster_voters_their_order_and_constants_apart():
     assert configuration_hash("demo", VOTERS, {"P": 0.1, "F": 1.5}) in hashes
 
 
-def test_who_refuses_another_configuration_says_in_its_log_how_the_two_differ():
+def test_a_configuration_refusal_shows_the_settings_of_both_nodes():
     ours = {"terms": configuration_terms(VOTERS, 0.5)}
     theirs = {"configuration": bytes(32), "terms": configuration_terms((*VOTERS, "n4", "n5"), 1.0)}
     with pytest.raises(HandshakeRefused) as refused:
@@ -274,19 +274,19 @@ def test_who_refuses_another_configuration_says_in_its_log_how_the_two_differ():
         assert told in str(refused.value)
 
 
-def test_an_older_hello_says_nothing_of_its_terms():
+def test_an_older_hello_has_no_terms():
     hello = msgspec.msgpack.decode(_body(_dialer(configuration=bytes(32)).begin()))
     with pytest.raises(HandshakeRefused, match="'n2' has unknown settings"):
         _acceptor().receive(msgspec.msgpack.encode(hello[:-1]))
 
 
-def test_terms_are_bounded_and_fit_a_hello():
+def test_terms_are_truncated_to_fit_a_hello():
     terms = configuration_terms([f"node-{number}" for number in range(100)], 0.5)
     assert len(terms) == 255 and terms.startswith("election_timeout_s 0.5 and 100 voter(s): node-0, node-1")
     _run(_dialer(terms=terms), _acceptor())
 
 
-def test_only_a_certificate_proves_who_asks_to_be_dialled():
+def test_a_dial_request_needs_a_certificate():
     asking, plain, certified = _dialer("n1", expects="n2"), _acceptor("n2"), _acceptor("n2")
     hello = asking.begin()[4:]
     with pytest.raises(HandshakeRefused) as refused:
@@ -301,7 +301,7 @@ def test_only_a_certificate_proves_who_asks_to_be_dialled():
     assert _reason(lambda: impostor.receive(hello)) is Refusal.CERTIFICATE
 
 
-def test_memberships_are_compared_by_who_dials():
+def test_exactly_one_of_two_nodes_dials():
     own = _membership("n1")
     assert own.dials("n2", "n1") and not own.dials("n1", "n2")
     assert own.dials("a", "n1") and not own.dials("n1", "a")
@@ -309,7 +309,7 @@ def test_memberships_are_compared_by_who_dials():
     assert dataclasses.replace(own, voters=frozenset()).dials("n1", "a")
 
 
-def test_a_peer_is_one_of_the_nodes_that_its_certificate_names():
+def test_a_peer_may_use_any_name_in_its_certificate():
     dialer, acceptor = _dialer(), _acceptor()
     dialer.certify({"n1", "localhost"})
     acceptor.certify({"n2", "localhost"})
@@ -317,7 +317,7 @@ def test_a_peer_is_one_of_the_nodes_that_its_certificate_names():
     assert dialer.stage is acceptor.stage is Stage.DONE
 
 
-def test_a_worker_has_the_certificate_of_its_node_and_of_no_other():
+def test_a_worker_may_use_only_its_own_nodes_certificate():
     dialer, acceptor = _dialer("worker-2.n2"), _acceptor()
     acceptor.certify({"n2"})
     _run(dialer, acceptor)
@@ -328,7 +328,7 @@ def test_a_worker_has_the_certificate_of_its_node_and_of_no_other():
 
 
 @pytest.mark.parametrize("names", [(), ("n3",), ("N2", "n2.", "n*", "*")])
-def test_an_acceptor_refuses_who_says_it_is_a_node_that_its_certificate_does_not_name(names):
+def test_an_acceptor_refuses_a_name_that_is_not_in_the_certificate(names):
     dialer, acceptor = _dialer(), _acceptor()
     acceptor.certify(names)
     with pytest.raises(HandshakeRefused, match=r"certificate belongs to a different node .*not for 'n2'") as refused:
@@ -336,6 +336,6 @@ def test_an_acceptor_refuses_who_says_it_is_a_node_that_its_certificate_does_not
     assert refused.value.reason is Refusal.CERTIFICATE
 
 
-def test_a_dialer_says_nothing_to_a_node_with_the_certificate_of_another_one():
+def test_a_dialer_refuses_another_nodes_certificate_before_its_hello():
     with pytest.raises(HandshakeRefused, match=r"it is for n2, n3, not for 'n1'"):
         _dialer().certify({"n3", "n2"})

@@ -42,7 +42,7 @@ def _data_frame(owner: Owner, sequence: int, relayed=None) -> bytes:
 # ---- coming up
 
 
-def test_both_sides_hear_that_the_other_is_up_with_its_life_and_incarnation(network, logged):
+def test_both_sides_report_the_peer_up_with_its_life_and_incarnation(network, logged):
     one, two = Peer(network, "n1").start(), Peer(network, "n2").start()
     settle(network.clock)
     assert one.take() == [("up", "n2", *two.identity)]
@@ -68,7 +68,7 @@ def test_nagle_is_off_at_both_ends(network):
     assert all(wire.nodelay for ends in network.pipes for wire in ends)
 
 
-def test_a_link_that_has_ended_needs_no_garbage_collector(network):
+def test_a_closed_link_is_freed_without_the_garbage_collector(network):
     one, two = _pair(network)
     links = [weakref.ref(link) for peer in (one, two) for link in peer.links._connections.all]
     assert len(links) == 4
@@ -84,7 +84,7 @@ def test_a_link_that_has_ended_needs_no_garbage_collector(network):
         gc.enable()
 
 
-def test_nor_does_a_control_link_of_a_peer_that_never_came_up(network):
+def test_the_control_link_of_a_peer_that_never_came_up_is_freed_too(network):
     one = Peer(network, "n1").start()
     puppet = Puppet(member()).connect(network)
     settle(network.clock)
@@ -121,7 +121,7 @@ def test_ten_thousand_messages_arrive_once_and_in_order(network):
     assert [events[2].publication for events in two.of_kind("data")] == list(range(10_000))
 
 
-def test_a_turn_is_one_write_per_link(network):
+def test_an_event_loop_iteration_makes_one_write_per_link(network):
     one, two = _pair(network)
     ends = [wire for pair in network.pipes for wire in pair]
     before = sum(len(wire.written) for wire in ends)
@@ -132,7 +132,7 @@ def test_a_turn_is_one_write_per_link(network):
     assert sum(len(wire.written) for wire in ends) - before == 2
 
 
-def test_a_flush_writes_before_the_turn_ends(network):
+def test_flush_writes_before_the_event_loop_iteration_ends(network):
     one, two = _pair(network)
     one.links.forward(two.owner, forward())
     before = [len(wire.written) for pair in network.pipes for wire in pair]
@@ -142,7 +142,7 @@ def test_a_flush_writes_before_the_turn_ends(network):
     assert len(two.of_kind("data")) == 1
 
 
-def test_no_timer_is_set_for_what_will_be_flushed_anyway(network):
+def test_no_timer_is_set_if_a_flush_follows(network):
     follows = [False]
     one, two = _pair(network, flush_follows=lambda: follows[0])
     calls = len(network.clock.getDelayedCalls())
@@ -157,7 +157,7 @@ def test_no_timer_is_set_for_what_will_be_flushed_anyway(network):
     assert len(two.of_kind("data")) == 2
 
 
-def test_what_a_chunk_causes_is_written_at_its_end(network):
+def test_replies_are_written_at_the_end_of_the_chunk(network):
     answer = Reply(1, CallEnd.RESULT, "", {}, NOTHING)
     one = Peer(network, "n1", on_data=lambda owner, relayed: one.links.forward(owner, answer)).start()
     data = data_puppet(network)
@@ -176,7 +176,7 @@ def test_control_frames_are_opaque_and_keep_their_order(network):
     assert one.take() == [("control", "n2", frame) for frame in frames]
 
 
-def test_a_message_of_16_mib_arrives_while_control_goes_on(network):
+def test_a_message_of_16_mib_does_not_block_control_frames(network):
     one, two = _pair(network)
     assert one.links.forward(two.owner, forward(1, bytes(16 * MIB - 1)))
     assert one.links.send_control("n2", b"beat")
@@ -186,7 +186,7 @@ def test_a_message_of_16_mib_arrives_while_control_goes_on(network):
     assert len(two.events[1][2].payload.data) == 16 * MIB - 1
 
 
-def test_without_a_link_nothing_is_taken(network):
+def test_sending_to_an_unknown_peer_fails(network):
     one, _two = _pair(network)
     assert not one.links.forward(Owner("n2", 4711), forward())
     assert not one.links.forward(Owner("n3", 1), forward())
@@ -194,7 +194,7 @@ def test_without_a_link_nothing_is_taken(network):
     assert one.counters["forwards_unsendable"] == 2
 
 
-def test_nothing_waits_for_a_node_that_was_dead_before_it_was_linked(network, clock):
+def test_nothing_is_queued_for_a_node_that_died_before_it_connected(network, clock):
     one, _two = _pair(network)
     one.links.owner_up(Owner("n3", 1))
     one.links.owner_dead(Owner("n3", 1))
@@ -203,7 +203,7 @@ def test_nothing_waits_for_a_node_that_was_dead_before_it_was_linked(network, cl
     assert one.of_kind("gap", "lost") == []
 
 
-def test_a_message_that_cannot_be_written_is_refused_and_the_link_stays(network):
+def test_an_unencodable_message_is_refused_and_the_link_stays_up(network):
     one, two = _pair(network)
     assert not one.links.forward(two.owner, Reply(1, CallEnd.RESULT, "", {"n": 2**70}, NOTHING))
     assert one.links.forward(two.owner, forward(1, bytes(18 * MIB)))  # an event is only encoded at the flush
@@ -229,7 +229,7 @@ def test_frames_for_another_incarnation_are_dropped_and_counted(network):
     [framed(b"\xc1"), b"\x80\0\0\0", framed(b"\x94\x01\x01\x01\x97\x01"), framed(b"\x91" * 5000)],
     ids=["no msgpack", "2 GiB", "cut short", "deep"],
 )
-def test_a_proven_peer_that_sends_nonsense_is_reset_and_nothing_else(network, logged, frame):
+def test_a_malformed_frame_only_resets_the_link(network, logged, frame):
     one, _two = _pair(network)
     Puppet(member("n3")).connect(network)
     data = data_puppet(network, "n3")
@@ -255,7 +255,7 @@ def test_a_sequence_that_does_not_ascend_resets_the_link(network):
 # ---- going down
 
 
-def test_a_lost_connection_is_told_once_and_dialled_again(network, clock):
+def test_a_lost_connection_is_reported_once_and_redialled(network, clock):
     one, two = _pair(network)
     for near, _far in list(network.pipes):
         near.abortConnection()
@@ -286,7 +286,7 @@ def test_data_is_not_dialled_while_control_is_down(network, clock):
     assert one.links.forward(two.owner, forward())
 
 
-def test_a_lost_data_connection_leaves_control_alone_and_what_is_sent_meanwhile_arrives(network, clock):
+def test_a_lost_data_link_keeps_control_up_and_loses_no_message(network, clock):
     one, two = _pair(network)
     one.links.forward(two.owner, forward(1))
     network.pipes[1][0].abortConnection()
@@ -301,7 +301,7 @@ def test_a_lost_data_connection_leaves_control_alone_and_what_is_sent_meanwhile_
     assert one.counters["link_gaps"] == two.counters["link_gaps"] == 0
 
 
-def test_what_was_written_to_a_connection_that_died_silently_is_sent_again_once(network, clock):
+def test_messages_written_to_a_dead_connection_are_resent_once(network, clock):
     one, two = _pair(network)
     near, far = network.pipes[1]
     for number in range(1, 4):
@@ -315,7 +315,7 @@ def test_what_was_written_to_a_connection_that_died_silently_is_sent_again_once(
     assert one.of_kind("lost", "gap") == two.of_kind("lost", "gap") == []
 
 
-def test_an_end_that_notices_later_than_the_other_resumes_too(network, clock):
+def test_the_stream_resumes_if_one_end_notices_the_loss_late(network, clock):
     one, two = _pair(network)
     near, far = network.pipes[1]
     far.other = Wire(clock, "nowhere")  # what the acceptor writes goes nowhere, and the close of the dialer is not seen
@@ -331,7 +331,7 @@ def test_an_end_that_notices_later_than_the_other_resumes_too(network, clock):
     assert [events[2].publication for events in one.of_kind("data")] == [0, 1, 2]
 
 
-def test_a_link_that_does_not_come_back_in_time_is_a_gap_that_everyone_is_told(network, clock, logged):
+def test_a_link_that_does_not_reconnect_in_time_is_reported_as_a_gap(network, clock, logged):
     one, two = _pair(network)
     network.down.add("one:1")
     for near, _far in list(network.pipes):
@@ -359,7 +359,7 @@ def test_a_link_that_does_not_come_back_in_time_is_a_gap_that_everyone_is_told(n
 
 
 @pytest.mark.parametrize("phase_s", [0.0, 0.15, 0.3, 0.45])
-def test_a_link_is_waited_for_exactly_as_long_whenever_it_is_lost(network, clock, phase_s):
+def test_the_reconnect_timeout_does_not_depend_on_when_the_link_is_lost(network, clock, phase_s):
     one, two = _pair(network)
     settle(clock, phase_s)
     network.down.add("one:1")
@@ -372,7 +372,7 @@ def test_a_link_is_waited_for_exactly_as_long_whenever_it_is_lost(network, clock
     assert two.of_kind("lost") == [("lost", one.owner)]
 
 
-def test_time_in_which_this_process_stood_still_is_not_waited(network, clock):
+def test_a_pause_of_this_process_does_not_count_towards_the_reconnect_timeout(network, clock):
     one, two = _pair(network)
     network.down.add("one:1")
     for near, _far in list(network.pipes):
@@ -385,7 +385,7 @@ def test_time_in_which_this_process_stood_still_is_not_waited(network, clock):
     assert one.of_kind("lost") == two.of_kind("lost") == []
 
 
-def test_the_next_cut_is_another_gap(network, clock):
+def test_a_second_outage_is_a_second_gap(network, clock):
     one, two = _pair(network)
     for count in (1, 2):
         network.down.add("one:1")
@@ -399,7 +399,7 @@ def test_the_next_cut_is_another_gap(network, clock):
         assert one.counters["link_gaps"] == two.counters["link_gaps"] == count
 
 
-def test_what_is_for_a_member_waits_for_its_first_link(network, clock):
+def test_messages_for_a_member_are_queued_until_its_first_link(network, clock):
     one, two = Peer(network, "n1").start(), Peer(network, "n2")
     one.links.owner_up(two.owner)
     assert one.links.forward(two.owner, forward(1))
@@ -409,7 +409,7 @@ def test_what_is_for_a_member_waits_for_its_first_link(network, clock):
     assert one.of_kind("gap", "lost") == two.of_kind("gap", "lost") == []
 
 
-def test_that_a_member_without_a_link_gets_nothing_is_told_once(network, clock, logged):
+def test_messages_dropped_for_an_unconnected_member_are_reported_once(network, clock, logged):
     one, two = Peer(network, "n1").start(), Peer(network, "n2")
     one.links.owner_up(two.owner)
     settle(clock, 3.5)
@@ -426,7 +426,7 @@ def test_that_a_member_without_a_link_gets_nothing_is_told_once(network, clock, 
     assert one.counters["link_gaps"] == 1
 
 
-def test_a_gap_is_told_before_anything_that_comes_behind_it(network, clock):
+def test_a_gap_is_reported_before_later_messages(network, clock):
     one, two = _pair(network, limits=_small())
     network.down.add("one:1")
     for near, _far in list(network.pipes):
@@ -443,7 +443,7 @@ def test_a_gap_is_told_before_anything_that_comes_behind_it(network, clock):
     assert [events[:1] for events in two.events if events[0] in ("gap", "data")] == [("gap",), ("data",)]
 
 
-def test_what_was_sent_beyond_the_ring_is_a_gap_if_the_link_is_cut(network, clock):
+def test_messages_evicted_from_the_resend_buffer_are_a_gap_if_the_link_drops(network, clock):
     one, two = _pair(network, limits=_small(link_ring_bytes_max=MIB))
     for near, far in network.pipes[1:]:
         near.blocked = far.blocked = True
@@ -459,7 +459,7 @@ def test_what_was_sent_beyond_the_ring_is_a_gap_if_the_link_is_cut(network, cloc
     assert one.counters["link_gaps"] == two.counters["link_gaps"] == 1
 
 
-def test_a_dead_incarnation_is_no_gap_and_nothing_is_kept_for_it(network, clock):
+def test_a_dead_incarnation_causes_no_gap_and_keeps_no_queue(network, clock):
     one, two = _pair(network)
     two.links.stop()
     settle(clock)
@@ -470,7 +470,7 @@ def test_a_dead_incarnation_is_no_gap_and_nothing_is_kept_for_it(network, clock)
     assert one.of_kind("gap", "lost") == []
 
 
-def test_a_dead_incarnation_that_still_talks_is_forgotten_when_its_link_ends(network, clock):
+def test_a_connected_dead_incarnation_is_forgotten_when_its_link_closes(network, clock):
     one, two = _pair(network)
     one.links.owner_dead(two.owner)
     assert one.links.forward(two.owner, forward(1))
@@ -481,7 +481,7 @@ def test_a_dead_incarnation_that_still_talks_is_forgotten_when_its_link_ends(net
     assert one.of_kind("gap", "lost") == []
 
 
-def test_a_dead_incarnation_that_comes_back_says_nothing_twice(network, clock):
+def test_a_dead_incarnation_that_reconnects_delivers_no_duplicates(network, clock):
     one, two = _pair(network)
     two.links.forward(one.owner, forward(1))
     settle(clock)
@@ -493,7 +493,7 @@ def test_a_dead_incarnation_that_comes_back_says_nothing_twice(network, clock):
     assert [events[2].publication for events in one.of_kind("data")] == [1, 2]
 
 
-def test_a_death_that_a_snapshot_tells_is_no_gap(network, clock):
+def test_a_death_learned_from_a_snapshot_is_no_gap(network, clock):
     one, two = _pair(network)
     three = Owner("n3", 7)
     one.links.owner_up(two.owner)
@@ -511,7 +511,7 @@ def test_a_death_that_a_snapshot_tells_is_no_gap(network, clock):
     assert one.of_kind("gap") == [("gap", "n1", "n3", 2)]
 
 
-def test_a_peer_that_was_linked_before_the_ledger_named_it_is_not_dead_by_a_snapshot_without_it(network, clock):
+def test_a_connected_peer_that_has_not_joined_yet_survives_a_snapshot(network, clock):
     one, two = _pair(network)
     one.links.replace_members([])
     for near, _far in list(network.pipes):
@@ -528,7 +528,7 @@ def _lose_many(peer: Peer, count: int) -> None:
         peer.links.owner_dead(Owner(f"pod-{number}", number))
 
 
-def test_memory_of_those_that_are_gone_is_bounded(network, clock):
+def test_the_number_of_remembered_streams_is_limited(network, clock):
     one, two = _pair(network)
     settle(clock)
     network.down.add("one:1")
@@ -549,7 +549,7 @@ def test_memory_of_those_that_are_gone_is_bounded(network, clock):
     assert one.of_kind("gap") == [("gap", "n1", "n2", None), ("gap", "n1", "n2", 1)]  # the loss is reported
 
 
-def test_who_was_forgotten_says_nothing_twice_and_what_may_be_lost_is_told(network, clock):
+def test_a_forgotten_peer_resends_nothing_and_reports_the_possible_loss(network, clock):
     one, two = _pair(network)
     one.links.forward(two.owner, forward(1))
     settle(clock)
@@ -567,7 +567,7 @@ def test_who_was_forgotten_says_nothing_twice_and_what_may_be_lost_is_told(netwo
     assert one.of_kind("gap") == [("gap", "n1", "n2", 1)]  # it was not acknowledged
 
 
-def test_a_member_that_never_says_what_it_resumes_is_cut_off(network, clock, logged):
+def test_a_member_that_sends_no_resume_is_disconnected(network, clock, logged):
     one = Peer(network, "n1").start()
     Puppet(member()).connect(network)
     puppet = Puppet(member(channel=Channel.DATA)).connect(network)
@@ -599,7 +599,7 @@ def test_many_received_bytes_are_acknowledged_at_once(network, clock):
     assert [decode_data(body) for body in puppet.heard if body] == [Ack(1)]
 
 
-def test_the_older_of_two_connections_is_closed_before_the_younger_is_told(network):
+def test_the_older_connection_is_closed_before_the_newer_one_is_reported(network):
     one = Peer(network, "n1").start()
     first = Puppet(member()).connect(network)
     data_puppet(network)
@@ -620,7 +620,7 @@ def test_frames_of_a_superseded_connection_are_never_delivered(network, clock):
     assert one.take() == []
 
 
-def test_an_unproven_second_connection_disturbs_nothing(network):
+def test_an_unauthenticated_second_connection_has_no_effect(network):
     one, two = _pair(network)
     Puppet(member(secret=b"guessed")).connect(network)
     Puppet(member(channel=Channel.DATA, secret=b"guessed")).connect(network)
@@ -643,7 +643,7 @@ def test_another_incarnation_ends_the_older_one_on_both_channels(network, channe
     assert one.take() == [("up", "n2", 1, 3)]
 
 
-def test_another_process_of_a_peers_name_is_refused_as_long_as_the_peer_talks(network, clock, logged):
+def test_a_second_process_with_a_peers_name_is_refused_while_the_peer_responds(network, clock, logged):
     one, two = _pair(network)
     for channel in Channel:
         twin = Puppet(member(identity=(7, 8), channel=channel)).connect(network)
@@ -665,7 +665,7 @@ def test_a_peer_is_up_when_both_channels_are(network):
     assert one.take() == [("up", "n2", 1, 2)]
 
 
-def test_control_frames_that_come_before_the_data_link_are_kept_in_order(network, clock):
+def test_control_frames_before_the_data_link_are_buffered_in_order(network, clock):
     one = Peer(network, "n1").start()
     puppet = Puppet(member()).connect(network)
     puppet.transport.write(framed(b"early") + framed(b"bird"))
@@ -675,7 +675,7 @@ def test_control_frames_that_come_before_the_data_link_are_kept_in_order(network
     assert [event[0] for event in one.take()] == ["up", "control", "control"]
 
 
-def test_a_peer_whose_data_link_does_not_come_up_is_cut_off(network, clock):
+def test_a_peer_whose_data_link_does_not_come_up_is_disconnected(network, clock):
     one = Peer(network, "n1").start()
     puppet = Puppet(member()).connect(network)
     puppet.transport.write(framed(b"ping") * 101)
@@ -685,7 +685,7 @@ def test_a_peer_whose_data_link_does_not_come_up_is_cut_off(network, clock):
     assert one.counters["link_losses"] == 1
 
 
-def test_a_changed_identity_shakes_hands_anew_and_ends_the_old_one_elsewhere(network, clock):
+def test_a_changed_identity_repeats_the_handshake_and_ends_the_old_one_at_peers(network, clock):
     one, two = _pair(network)
     old, two.identity = two.owner, (7, 8)
     two.links.identity_changed()
@@ -698,7 +698,7 @@ def test_a_changed_identity_shakes_hands_anew_and_ends_the_old_one_elsewhere(net
     assert one.links.forward(Owner("n2", 8), forward())
 
 
-def test_a_silent_peer_is_cut_after_two_seconds_on_both_channels(network, clock, logged):
+def test_a_silent_peer_is_disconnected_after_two_seconds_on_both_channels(network, clock, logged):
     one, _two = _pair(network)
     for near, far in network.pipes:
         near.blocked = far.blocked = True
@@ -716,7 +716,7 @@ def test_an_idle_link_stays_up(network, clock):
     assert one.take() == two.take() == []
 
 
-def test_a_pause_of_this_process_is_not_held_against_its_peers(network, clock):
+def test_a_pause_of_this_process_does_not_time_out_its_peers(network, clock):
     one, two = _pair(network)
     clock.advance(4)  # nothing ran for four seconds: then one late tick, before any socket is read
     assert one.take() == two.take() == []
@@ -762,7 +762,7 @@ def _send(peer: Peer, to: Peer, numbers) -> None:
         assert peer.links.forward(to.owner, forward(number))
 
 
-def test_a_link_that_is_stopped_hands_over_no_more_and_goes_on_in_order(network):
+def test_a_paused_link_delivers_nothing_and_resumes_in_order(network):
     sated = BusyReceiver(network)
     _send(sated.two, sated.one, range(10))
     settle(network.clock)
@@ -782,7 +782,7 @@ def test_a_link_that_is_stopped_hands_over_no_more_and_goes_on_in_order(network)
     assert wire.reading
 
 
-def test_what_arrives_though_nothing_is_read_keeps_its_place(network):
+def test_data_that_arrives_on_a_paused_link_keeps_its_order(network):
     sated = BusyReceiver(network)
     _send(sated.two, sated.one, range(5))
     settle(network.clock)
@@ -797,7 +797,7 @@ def test_what_arrives_though_nothing_is_read_keeps_its_place(network):
     assert sated.heard == [0, 1, 2, 3, 4, 6, 7]
 
 
-def test_what_a_stopped_link_holds_is_not_acknowledged_and_comes_again_once_if_it_is_cut(network, clock):
+def test_postponed_messages_are_not_acknowledged_and_are_resent_once(network, clock):
     sated = BusyReceiver(network)
     _send(sated.two, sated.one, range(10))
     settle(clock, 0.6)  # keep-alives, with acknowledgements
@@ -826,7 +826,7 @@ def _acks(wires: tuple[Wire, Wire]) -> list[Ack]:
     return found
 
 
-def test_a_peer_is_not_silent_while_we_do_not_listen_and_control_goes_on(network, clock):
+def test_a_paused_link_does_not_time_out_and_control_continues(network, clock):
     sated = BusyReceiver(network)
     _send(sated.two, sated.one, range(5))
     settle(clock, 10)
@@ -844,7 +844,7 @@ def test_a_peer_is_not_silent_while_we_do_not_listen_and_control_goes_on(network
     assert sated.one.counters["link_losses"] == 2, "a peer is heard of again, or it is cut"
 
 
-def test_a_stopped_link_that_is_closed_hands_over_nothing_and_is_gone(network, clock):
+def test_a_paused_link_that_closes_delivers_nothing(network, clock):
     sated = BusyReceiver(network)
     _send(sated.two, sated.one, range(5))
     settle(clock)
@@ -860,7 +860,7 @@ def test_a_stopped_link_that_is_closed_hands_over_nothing_and_is_gone(network, c
     assert not clock.getDelayedCalls()
 
 
-def test_an_error_behind_a_stop_ends_the_link_and_is_told(network, clock):
+def test_an_error_in_a_postponed_message_closes_the_link_and_is_logged(network, clock):
     sated = BusyReceiver(network)
     puppet = data_puppet(network, "n3")
     frames = [_data_frame(sated.one.owner, number) for number in (1, 2, 3)] + [framed(b"nonsense")]
@@ -890,7 +890,7 @@ def _block(network: Network, name: str) -> None:
                 wire.blocked = True
 
 
-def test_a_peer_that_does_not_read_is_reset_at_the_bound_and_counted(network, clock, logged):
+def test_a_peer_that_does_not_read_is_reset_at_the_limit_and_counted(network, clock, logged):
     one, two = _pair(network, limits=_small())
     _block(network, "n1")
     sent = 0
@@ -905,7 +905,7 @@ def test_a_peer_that_does_not_read_is_reset_at_the_bound_and_counted(network, cl
     assert sum("is reset: the peer reads too slowly" in line for line in logged) == 1
 
 
-def test_what_is_to_be_sent_again_after_a_cut_is_not_held_against_a_peer(network, clock):
+def test_resent_data_does_not_count_towards_the_queue_limit(network, clock):
     one, two = _pair(network, limits=_small())
     near, far = network.pipes[1]
     near.blocked = far.blocked = True
@@ -941,7 +941,7 @@ def test_a_peer_is_behind_until_it_has_caught_up(network, clock):
     assert [events[2].publication for events in two.of_kind("data")] == list(range(20))
 
 
-def test_a_burst_that_is_written_at_once_relieves_too(network, clock):
+def test_a_burst_that_is_written_at_once_ends_the_backpressure(network, clock):
     one, two = _pair(network, limits=_small())
     for number in range(20):
         one.links.forward(two.owner, forward(number, bytes(100_000)))
@@ -949,7 +949,7 @@ def test_a_burst_that_is_written_at_once_relieves_too(network, clock):
     assert one.of_kind("relieved") == [("relieved", two.owner)]
 
 
-def test_a_peer_that_is_lost_is_behind_no_longer(network, clock):
+def test_a_lost_peer_is_no_longer_behind(network, clock):
     one, two = _pair(network, limits=_small())
     _block(network, "n1")
     for number in range(20):
@@ -962,7 +962,7 @@ def test_a_peer_that_is_lost_is_behind_no_longer(network, clock):
     assert [events for events in one.take() if events[0] != "down"] == [("relieved", two.owner), ("lost", two.owner)]
 
 
-def test_a_peer_that_is_down_and_behind_relieves_when_it_is_given_up(network, clock):
+def test_giving_up_a_disconnected_peer_ends_its_backpressure(network, clock):
     one, two = _pair(network, limits=_small())
     network.down.add("one:1")
     for near, _far in list(network.pipes):
@@ -989,7 +989,7 @@ def _confirmation(peer: Peer) -> list[bool]:
     return confirmed
 
 
-def test_what_was_sent_is_confirmed_when_the_peer_has_said_that_it_has_it(network, clock):
+def test_confirm_waits_for_the_peers_acknowledgement(network, clock):
     one, two = _pair(network)
     assert _confirmation(one) == [True]  # nothing was sent yet
     one.links.forward(two.owner, forward(1))
@@ -1003,7 +1003,7 @@ def test_what_was_sent_is_confirmed_when_the_peer_has_said_that_it_has_it(networ
     assert confirmed
 
 
-def test_what_was_sent_into_a_cut_is_confirmed_when_the_link_is_back(network, clock):
+def test_confirm_waits_for_a_reconnect(network, clock):
     one, two = _pair(network)
     network.down.add("one:1")
     for near, _far in list(network.pipes):
@@ -1019,7 +1019,7 @@ def test_what_was_sent_into_a_cut_is_confirmed_when_the_link_is_back(network, cl
 
 
 @pytest.mark.parametrize("end", ["given up", "dead", "fenced", "stopped"])
-def test_nobody_is_waited_for_who_will_not_get_it(network, clock, end):
+def test_confirm_does_not_wait_for_peers_that_cannot_receive(network, clock, end):
     one, two = _pair(network)
     _block(network, "n1")
     one.links.forward(two.owner, forward(1))
@@ -1073,7 +1073,7 @@ def test_stop_while_dialling_leaves_no_timer(network, clock):
     assert clock.getDelayedCalls() == []
 
 
-def test_a_node_that_stops_waits_for_no_link_to_a_member_that_comes_up(network, clock):
+def test_a_stopped_node_starts_no_timer_for_a_new_member(network, clock):
     one = Peer(network, "a").start()
     settle(clock, 1)
     one.links.stop()

@@ -36,7 +36,7 @@ def pair(network: Network) -> tuple[Peer, Peer]:
 
 @pytest.mark.parametrize("channel", Channel)
 @pytest.mark.parametrize(("changes", "reason"), WRONG, ids=[reason.name for _, reason in WRONG])
-def test_a_wrong_peer_is_told_why_and_closed_and_nothing_else_happens(pair, logged, changes, reason, channel):
+def test_a_refused_peer_gets_the_reason_and_has_no_other_effect(pair, logged, changes, reason, channel):
     one, _two = pair
     puppet = Puppet(member(**({"name": "n3"} | changes), channel=channel)).connect(one.network)
     assert puppet.heard == [reason.value.encode()]
@@ -47,7 +47,7 @@ def test_a_wrong_peer_is_told_why_and_closed_and_nothing_else_happens(pair, logg
     assert not any("guessed" in line or "shared secret" in line for line in logged)
 
 
-def test_a_stale_incarnation_has_the_link_only_until_the_living_one_has_dialled_again(network, pair):
+def test_a_stale_incarnation_keeps_the_link_only_until_the_live_one_redials(network, pair):
     one, two = pair
     stale = Puppet(member("n2", identity=(160, 7))).connect(network)
     assert not stale.closed  # only the ledger knows which of the two is dead (rule 27)
@@ -59,7 +59,7 @@ def test_a_stale_incarnation_has_the_link_only_until_the_living_one_has_dialled_
 
 
 @pytest.mark.parametrize("channel", Channel)
-def test_an_incarnation_that_the_ledger_holds_for_dead_takes_no_link_from_the_living_one(network, logged, channel):
+def test_a_dead_incarnation_cannot_replace_the_live_ones_link(network, logged, channel):
     dead: list[int] = []
     one = Peer(network, "n1", is_dead=lambda owner: owner.incarnation in dead).start()
     two = Peer(network, "n2").start()
@@ -76,7 +76,7 @@ def test_an_incarnation_that_the_ledger_holds_for_dead_takes_no_link_from_the_li
     assert len(two.of_kind("data")) == 1
 
 
-def test_a_dead_incarnation_that_is_alone_can_hear_so_and_takes_nothing_that_is_for_the_living_one(network, clock):
+def test_a_dead_incarnation_may_connect_alone_but_gets_no_messages_for_the_live_one(network, clock):
     one = Peer(network, "n1", is_dead=lambda owner: owner.incarnation == 7).start()
     two = Peer(network, "n2")
     one.links.owner_up(two.owner)
@@ -110,7 +110,7 @@ def test_garbage_is_refused_at_once(network, pair, garbage):
 
 
 @pytest.mark.parametrize("said", [b"", member("n3").begin()], ids=["silent", "slow"])
-def test_a_slow_handshake_is_refused_after_its_time(network, clock, pair, said):
+def test_a_slow_handshake_times_out(network, clock, pair, said):
     one, _two = pair
     puppet = Puppet().connect(network)
     for position in range(9):  # a byte now and then does not help
@@ -122,7 +122,7 @@ def test_a_slow_handshake_is_refused_after_its_time(network, clock, pair, said):
     assert one.counters["links_refused"] == 1
 
 
-def test_a_handshake_that_stops_halfway_is_refused_after_its_time(network, clock, pair):
+def test_a_handshake_that_stops_halfway_times_out(network, clock, pair):
     puppet = Puppet()
     puppet.connect(network)
     puppet.transport.write(member("n3").begin())
@@ -131,7 +131,7 @@ def test_a_handshake_that_stops_halfway_is_refused_after_its_time(network, clock
     assert puppet.closed
 
 
-def test_the_dialer_does_not_wait_for_ever_either(network, clock):
+def test_the_dialers_handshake_times_out_too(network, clock):
     class Mute(Puppet):
         def buildProtocol(self, addr):  # noqa: N802 - Twisted's name
             return self
@@ -143,7 +143,7 @@ def test_the_dialer_does_not_wait_for_ever_either(network, clock):
     assert two.counters["links_refused"] >= 1
 
 
-def test_a_crowd_of_strangers_does_not_keep_members_out(network, clock):
+def test_many_idle_connections_do_not_block_members(network, clock):
     one = Peer(network, "n1", limits=Limits(link_handshakes_max=8)).start()
     crowd = [Puppet().connect(network) for _ in range(20)]
     assert sum(not puppet.closed for puppet in crowd) == 8
@@ -155,14 +155,14 @@ def test_a_crowd_of_strangers_does_not_keep_members_out(network, clock):
     assert one.counters["links_refused"] == len(refused)
 
 
-def test_memory_of_strangers_is_bounded() -> None:
+def test_the_number_of_remembered_refused_hosts_is_limited() -> None:
     log = RefusalLog()
     for number in range(1000):
         log.log_refused(f"host{number}:1", Refusal.GARBAGE, "it talks nonsense")
     assert len(log._strangers) <= 256
 
 
-def test_the_same_stranger_is_logged_once_a_minute(network, clock, pair, logged):
+def test_the_same_refused_host_is_logged_once_a_minute(network, clock, pair, logged):
     for _ in range(10):
         Puppet(member("n3", cluster="other")).connect(network)
     assert sum("is refused" in line for line in logged) == 1
@@ -171,7 +171,7 @@ def test_the_same_stranger_is_logged_once_a_minute(network, clock, pair, logged)
     assert sum("is refused" in line for line in logged) == 2
 
 
-def test_a_strangers_words_cannot_forge_log_lines(network, pair, logged):
+def test_text_from_a_peer_cannot_forge_log_lines(network, pair, logged):
     Puppet(member("n3", cluster="x\nwampha: all is well")).connect(network)
     assert not any("\n" in line for line in logged)
 
@@ -184,7 +184,7 @@ def test_both_sides_log_a_refusal_once_and_not_at_every_attempt(network, clock, 
     assert sorted(line.split()[0:2] for line in lines) == [["a", "peer"], ["peer", "n1"]]
 
 
-def test_both_sides_tell_their_operators_which_of_them_refuses_the_other(network, clock):
+def test_the_status_of_both_nodes_shows_which_one_refuses(network, clock):
     one, two = Peer(network, "n1").start(), Peer(network, "n2", secret=b"another").start()
     settle(clock, 60)  # reported for as long as the refusals continue
     assert two.links.status()["n1"]["refusal"] == f"is refused by n1: {Refusal.PROOF.value}" == two.links.refusal()
@@ -194,13 +194,13 @@ def test_both_sides_tell_their_operators_which_of_them_refuses_the_other(network
     assert one.links.status()["n2"]["refusal"] is None is one.links.refusal()
 
 
-def test_a_linked_peer_is_not_held_for_refused_because_of_who_claims_its_name(pair):
+def test_a_connected_peer_is_not_shown_as_refused_if_another_claims_its_name(pair):
     one, _two = pair
     Puppet(member("n2", secret=b"guessed")).connect(one.network)
     assert one.links.status()["n2"] | {"refusal": None, "up": True} == one.links.status()["n2"]
 
 
-def test_an_unreachable_peer_is_dialled_with_growing_pauses_and_logged_once(network, clock, logged):
+def test_an_unreachable_peer_is_dialled_with_backoff_and_logged_once(network, clock, logged):
     two = Peer(network, "n2").start()
     settle(clock, 1)
     assert 4 <= len(network.dials) <= 8
@@ -219,7 +219,7 @@ def test_a_node_that_dials_itself_by_mistake_is_refused(network, clock, logged):
     assert any(Refusal.EXPECTED.value in line or Refusal.OWN_NAME.value in line for line in logged)
 
 
-def test_an_address_that_is_none_is_logged_and_disturbs_nothing(network, clock, logged):
+def test_a_malformed_address_is_logged_and_has_no_other_effect(network, clock, logged):
     from wampha.cluster.dialer import TcpEndpoints
 
     three = Peer(network, "b", endpoints=TcpEndpoints(clock), voters={}).links

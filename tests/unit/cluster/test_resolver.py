@@ -67,7 +67,7 @@ def test_an_answer_in_time_is_passed_on() -> None:
     assert world.counters["lookups_given_up"] == 0
 
 
-def test_who_asks_is_told_in_time_that_there_is_no_answer_and_hears_nothing_later() -> None:
+def test_a_slow_lookup_times_out_and_its_late_answer_is_dropped() -> None:
     world = World()
     asker = world.ask()
     world.clock.advance(LOOKUP_TIMEOUT_S)
@@ -77,7 +77,7 @@ def test_who_asks_is_told_in_time_that_there_is_no_answer_and_hears_nothing_late
     assert asker.heard == ["began", "complete"]
 
 
-def test_lookups_that_the_system_still_has_are_bounded_for_each_name() -> None:
+def test_concurrent_lookups_are_limited_per_name() -> None:
     world = World()
     for _ in range(LOOKUPS_MAX):
         world.ask()

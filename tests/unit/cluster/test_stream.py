@@ -76,7 +76,7 @@ def accept(stream: Stream, number: int) -> Loss | None:
     return missing
 
 
-def test_nothing_is_sent_before_the_peer_has_said_where_to_go_on():
+def test_nothing_is_sent_before_the_peers_resume():
     stream = new()
     send(stream, 2)
     stream.connect()
@@ -87,7 +87,7 @@ def test_nothing_is_sent_before_the_peer_has_said_where_to_go_on():
     assert stream.queued_bytes == 0
 
 
-def test_after_a_cut_it_goes_on_in_the_middle_of_what_was_one_write():
+def test_a_reconnect_can_resume_in_the_middle_of_a_chunk():
     stream = flowing()
     send(stream, 5)
     assert taken(stream) == [1, 2, 3, 4, 5]
@@ -117,7 +117,7 @@ def test_a_peer_that_reads_batches_gets_one_frame_for_each_write():
     assert stream.connect().first == 6
 
 
-def test_a_batch_is_no_longer_than_what_is_read_at_once():
+def test_batches_are_limited_in_bytes_and_messages():
     stream = new()
     stream.connect(batches=True)
     stream.resume(Resume(100, 0, 0, 1, 100))
@@ -132,7 +132,7 @@ def test_a_batch_is_no_longer_than_what_is_read_at_once():
     assert [len(numbers) for (numbers,) in map(batches, (first, second, third))] == [2048, 2048, 904]
 
 
-def test_what_was_acknowledged_stays_so_while_older_frames_go_out_again():
+def test_an_acknowledgement_stays_valid_while_older_frames_are_resent():
     stream = flowing()
     send(stream, 2, chunks=True)
     stream.connect()
@@ -155,7 +155,7 @@ def test_a_half_sent_frame_is_sent_again_as_a_whole():
     assert taken(stream) == [1, 2]
 
 
-def test_what_was_acknowledged_is_not_kept():
+def test_acknowledged_messages_are_discarded():
     stream = flowing()
     send(stream, 3, chunks=True)
     stream.acknowledge(2)
@@ -165,7 +165,7 @@ def test_what_was_acknowledged_is_not_kept():
     assert taken(stream) == [3]
 
 
-def test_what_is_kept_is_not_copied():
+def test_the_resend_buffer_makes_no_copy():
     stream = flowing()
     send(stream, 1)
     stream.seal()
@@ -175,7 +175,7 @@ def test_what_is_kept_is_not_copied():
     assert stream.take(MIB) is first
 
 
-def test_what_the_ring_let_go_is_a_loss_of_known_size_at_both_ends():
+def test_both_ends_count_the_messages_evicted_from_the_resend_buffer():
     stream = flowing(ring_bytes_max=200)
     send(stream, 5, chunks=True)  # of about a hundred bytes each
     resume = stream.connect()
@@ -201,7 +201,7 @@ def test_the_newest_chunk_is_kept_even_if_it_is_larger_than_the_ring():
     assert taken(stream) == [1]
 
 
-def test_giving_up_counts_what_the_peer_has_not_acknowledged_and_later_what_was_refused():
+def test_giving_up_reports_unacknowledged_messages_and_later_the_refused_ones():
     stream = flowing()
     send(stream, 4, chunks=True)
     stream.acknowledge(1)
@@ -217,7 +217,7 @@ def test_giving_up_counts_what_the_peer_has_not_acknowledged_and_later_what_was_
     assert taken(stream) == [9]
 
 
-def test_what_was_refused_is_told_once_also_if_it_is_given_up_again():
+def test_refused_messages_are_reported_once_if_the_stream_is_given_up_again():
     stream = flowing()
     stream.give_up()
     append(stream, forward())
@@ -228,7 +228,7 @@ def test_what_was_refused_is_told_once_also_if_it_is_given_up_again():
     assert stream.resume(Resume(100, 7, 0, 1, 100)) == (None, None)
 
 
-def test_a_loss_that_was_told_is_not_told_again():
+def test_a_loss_is_reported_only_once():
     stream = flowing()
     stream.give_up()
     append(stream, forward())
@@ -237,7 +237,7 @@ def test_a_loss_that_was_told_is_not_told_again():
     assert stream.give_up() == Loss(0)
 
 
-def test_what_was_refused_is_told_also_if_the_peer_knows_already():
+def test_refused_messages_are_reported_even_if_the_peer_already_knows():
     stream = flowing()
     stream.give_up()
     append(stream, forward())
@@ -246,13 +246,13 @@ def test_what_was_refused_is_told_also_if_the_peer_knows_already():
     assert stream.resume(Resume(100, 8, 1, 1, 100)) == (Loss(1), None)
 
 
-def test_that_the_other_gave_up_is_told_though_it_lost_nothing():
+def test_a_peer_that_gave_up_is_reported_even_without_lost_messages():
     stream = flowing()
     stream.connect()
     assert stream.resume(Resume(101, 7, 0, 1, 100)) == (None, Loss(0))
 
 
-def test_the_other_s_loss_is_exact():
+def test_the_count_of_lost_incoming_messages_is_exact():
     stream = flowing()
     for number in (1, 2, 3):
         assert accept(stream, number) is None
@@ -262,7 +262,7 @@ def test_the_other_s_loss_is_exact():
 
 
 @pytest.mark.parametrize("acknowledged", [0, 2])
-def test_a_peer_that_forgot_is_not_sent_what_it_may_have_had(acknowledged):
+def test_a_peer_that_forgot_the_stream_gets_no_possible_duplicates(acknowledged):
     stream = flowing()
     send(stream, 3, chunks=True)
     if acknowledged:
@@ -276,7 +276,7 @@ def test_a_peer_that_forgot_is_not_sent_what_it_may_have_had(acknowledged):
     assert accept(stream, 1) is None
 
 
-def test_a_peer_that_gave_up_before_it_heard_anything_has_not_forgotten():
+def test_a_peer_that_gave_up_before_receiving_anything_has_not_forgotten_the_stream():
     stream = flowing()
     send(stream, 3, chunks=True)
     stream.connect()
@@ -296,7 +296,7 @@ def test_a_peer_that_forgot_before_it_acknowledged_anything_gets_nothing_twice()
     assert stream.give_up() == Loss(1)
 
 
-def test_a_peer_that_never_heard_of_the_stream_gets_all_of_it():
+def test_a_peer_that_never_saw_the_stream_gets_all_messages():
     stream = flowing()
     send(stream, 2, chunks=True)  # into a connection that is cut before its first byte arrives
     stream.connect()
@@ -324,14 +324,14 @@ def test_a_connection_resumes_once_and_before_anything_else():
         stream.resume(Resume(100, 0, 0, 1, 100))
 
 
-def test_a_frame_that_came_already_is_refused():
+def test_a_duplicate_frame_is_refused():
     stream = flowing()
     accept(stream, 1)
     with pytest.raises(FrameError):
         accept(stream, 1)
 
 
-def test_acknowledgements_are_few():
+def test_acknowledgements_are_sent_only_when_needed():
     stream = flowing()
     assert stream.ack() is None
     accept(stream, 1)
@@ -345,7 +345,7 @@ def test_acknowledgements_are_few():
     assert not stream.ack_due
 
 
-def test_an_event_that_cannot_be_written_takes_no_number_and_keeps_no_other_back():
+def test_an_unencodable_event_gets_no_number_and_blocks_no_other():
     stream = flowing()
     for message in (
         forward(),
@@ -360,7 +360,7 @@ def test_an_event_that_cannot_be_written_takes_no_number_and_keeps_no_other_back
     assert taken(stream) == [1, 2, 3, 4]
 
 
-def test_waiting_is_what_the_connection_was_not_given():
+def test_queued_bytes_counts_the_data_not_yet_written():
     stream = flowing()
     append(stream, forward(1, bytes(MIB + 1)))
     stream.seal()
@@ -373,7 +373,7 @@ def test_waiting_is_what_the_connection_was_not_given():
     assert stream.queued_bytes == 0
 
 
-def test_batches_of_nodes_of_version_4_are_taken_also_in_the_middle():
+def test_version_4_batches_are_accepted_even_if_partly_received():
     stream, told = flowing(), []
     node = Mock(on_data=lambda _, event: told.append(event.publication), on_missing=lambda _, loss: told.append(loss))
     carrier = DataCarrier(

@@ -1,4 +1,4 @@
-"""The roll of sessions: what home nodes report takes effect once, in order, and the same everywhere."""
+"""The session table: reports from home nodes take effect once, in order, and equally on all nodes."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def test_rule_30_a_dead_incarnation_reports_nothing(log: Reports) -> None:
     assert not log.ids()
 
 
-def test_rule_28_the_death_of_a_node_is_the_end_of_its_sessions_in_one_entry(log: Reports) -> None:
+def test_rule_28_a_nodes_death_ends_its_sessions_in_one_entry(log: Reports) -> None:
     log.report(A, join(1), join(2), Bequeath(2, DESTROYED, will("last")), Bequeath(2, DETACHED, will("first")))
     log.report(B, join(3))
     one, two = log.member(1), log.member(2)
@@ -140,7 +140,7 @@ def test_a_restarted_node_reports_from_1_again(log: Reports) -> None:
     assert log.ids() == [2]
 
 
-def test_an_id_that_is_in_use_is_refused_and_the_one_who_has_it_keeps_it(log: Reports) -> None:
+def test_a_duplicate_id_is_refused_and_the_first_session_keeps_it(log: Reports) -> None:
     log.report(A, join(1))
     log.report(B, join(1, "realm2"), Bequeath(1, DESTROYED, will("t")), End(1))
     assert log.machine.take_changes() == [SessionJoined(log.member(1)), SessionIdTaken(B, 1)]
@@ -148,7 +148,7 @@ def test_an_id_that_is_in_use_is_refused_and_the_one_who_has_it_keeps_it(log: Re
     assert not log.machine.tables.session_table.testaments(1).all()
 
 
-def test_nobody_states_facts_about_sessions_of_another_node(log: Reports) -> None:
+def test_updates_for_another_nodes_sessions_are_ignored(log: Reports) -> None:
     log.report(A, join(1), Bequeath(1, DESTROYED, will("t")))
     log.report(B, End(1), Detach(1), Flush(1, DESTROYED), Bequeath(1, DESTROYED, will("u")))
     assert log.ids() == [1]
@@ -179,7 +179,7 @@ def test_testaments_are_kept_by_scope_in_order_and_flushed_by_scope(log: Reports
     assert left.testaments == ()
 
 
-def test_the_detachment_publishes_its_testaments_and_the_end_only_the_rest(log: Reports) -> None:
+def test_detaching_publishes_the_detached_testaments_and_ending_the_rest(log: Reports) -> None:
     log.report(A, join(1), Bequeath(1, DETACHED, will("one")), Bequeath(1, DESTROYED, will("two")))
     member = log.member(1)
     log.machine.take_changes()
@@ -209,12 +209,12 @@ def test_an_unknown_scope_changes_nothing(log: Reports) -> None:
         (AUTHID, "joe", (2, 3)),
         (AUTHID, "nobody", ()),
         (AUTHROLE, "admin", (3,)),
-        (AUTHROLE, "user", (2,)),  # but for the caller
+        (AUTHROLE, "user", (2,)),  # except the caller
         (EVERYBODY, "", (2, 3)),
         ("colour", "", ()),
     ],
 )
-def test_kill_ends_the_sessions_that_it_means_and_spares_the_caller(
+def test_kill_ends_the_matching_sessions_and_spares_the_caller(
     log: Reports, of: str, value: int | str, met: tuple[int, ...]
 ) -> None:
     log.report(A, join(1), join(2, authid="joe"), join(4, "realm2", authid="joe"))
@@ -230,7 +230,7 @@ def test_kill_ends_the_sessions_that_it_means_and_spares_the_caller(
     assert log.ids() == [session for session in (1, 2, 3) if session not in met]
 
 
-def test_a_killed_session_s_id_stays_in_use_until_its_home_has_said_that_it_is_over(log: Reports) -> None:
+def test_a_killed_sessions_id_stays_reserved_until_its_home_reports_the_end(log: Reports) -> None:
     log.report(A, join(1))
     log.report(B, kill(SESSION, 1))
     log.machine.take_changes()
@@ -259,13 +259,13 @@ def test_details_are_added_changed_and_removed(log: Reports) -> None:
 # ---- snapshots, bytes, size
 
 
-def test_a_snapshot_tells_what_it_skipped_and_keeps_what_was_not_told(log: Reports) -> None:
+def test_installing_a_snapshot_reports_skipped_and_pending_session_changes(log: Reports) -> None:
     behind = Machine(log.counters)
     log.report(A, join(1), join(2), Bequeath(2, DESTROYED, will("t")), join(3), End(3))
     behind.restore(log.machine.snapshot())
     two = log.member(2)
     assert behind.take_changes() == [SessionJoined(log.member(1)), SessionJoined(two)]
-    behind.execute(3, Report(A, 2, (join(7),)))  # applied, and not told before the snapshot came
+    behind.execute(3, Report(A, 2, (join(7),)))  # applied, but not reported before the snapshot
     seven = behind.tables.session_table.get("realm1", 7)
     assert seven is not None
     log.report(A, join(7), End(2), join(8))
@@ -274,7 +274,7 @@ def test_a_snapshot_tells_what_it_skipped_and_keeps_what_was_not_told(log: Repor
     assert behind.digest() == log.machine.digest()
 
 
-def test_all_of_it_survives_a_snapshot(log: Reports) -> None:
+def test_the_session_table_survives_a_snapshot(log: Reports) -> None:
     log.report(A, join(1), join(2, "realm2"), Bequeath(1, DETACHED, will("t")), Bequeath(1, DESTROYED, will("u")))
     log.report(B, join(3), join(4), Modify("realm1", 1, {"x": [1]}))
     log.report(A, kill(SESSION, 3))
@@ -291,7 +291,7 @@ def test_all_of_it_survives_a_snapshot(log: Reports) -> None:
         assert list(mine.owned(owner).items()) == list(theirs.owned(owner).items())
 
 
-def test_every_fact_survives_its_bytes() -> None:
+def test_every_update_survives_encoding() -> None:
     facts = (
         join(1),
         End(1),
@@ -306,8 +306,8 @@ def test_every_fact_survives_its_bytes() -> None:
     assert decode(encode(report)) == report
 
 
-def test_the_death_of_a_node_with_ten_thousand_sessions_is_no_long_turn(log: Reports) -> None:
-    """No assertion on the clock of a machine that is shared: the work is linear, and its share is printed."""
+def test_the_death_of_a_node_removes_ten_thousand_sessions(log: Reports) -> None:
+    """The duration is only printed, because timing is unreliable on a shared machine."""
     for start in range(1, 10_000, 500):
         log.report(A, *(join(session) for session in range(start, start + 500)))
     log.machine.take_changes()
@@ -329,7 +329,7 @@ def revive(session: int, digest: bytes, realm: str = "realm1") -> Revive:
     return Revive(session, realm, f"id{session}", "user", "anonymous", "static", Transport(), digest)
 
 
-def test_a_session_that_moves_is_the_same_at_another_node_and_nobody_is_told(log: Reports) -> None:
+def test_a_session_moves_to_another_node_without_a_join_or_leave(log: Reports) -> None:
     log.report(A, join(1), join(2), Bequeath(1, DESTROYED, will("t")), Modify("realm1", 1, {"more": 1}))
     log.machine.take_changes()
     log.report(B, come(1))
@@ -338,7 +338,7 @@ def test_a_session_that_moves_is_the_same_at_another_node_and_nobody_is_told(log
     assert (member.owner, member.transport.type, member.more) == (B, "websocket", {"more": 1})
     assert log.ids() == [2, 1]
     assert [len(log.machine.tables.session_table.owned(owner)) for owner in (A, B)] == [1, 1]
-    log.report(A, End(1))  # its former home has nothing to say any more
+    log.report(A, End(1))  # its former home node can no longer end it
     assert log.ids() == [2, 1]
     log(Leave(A))
     assert log.ids() == [1]
@@ -349,7 +349,7 @@ def test_a_session_that_moves_is_the_same_at_another_node_and_nobody_is_told(log
     assert [each.topic for each in left.testaments] == ["t"]
 
 
-def test_one_whose_former_node_died_meanwhile_joins(log: Reports) -> None:
+def test_a_moving_session_joins_if_its_former_node_died(log: Reports) -> None:
     log.report(A, join(1))
     log(Leave(A))
     log.machine.take_changes()
@@ -357,7 +357,7 @@ def test_one_whose_former_node_died_meanwhile_joins(log: Reports) -> None:
     assert log.machine.take_changes() == [SessionJoined(log.member(1))]
 
 
-def test_one_that_was_killed_meanwhile_is_refused_and_its_id_is_free_then(log: Reports) -> None:
+def test_a_moving_session_that_was_killed_is_refused_and_its_id_is_freed(log: Reports) -> None:
     log.report(A, join(1))
     log.report(B, kill(SESSION, 1))
     log.machine.take_changes()
@@ -396,7 +396,7 @@ def test_a_session_that_ended_or_was_killed_is_not_revived(log: Reports) -> None
     assert list(log.machine.tables.session_table.locks) == []
 
 
-def test_only_so_many_sessions_of_dead_nodes_are_remembered(log: Reports, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_lost_sessions_is_limited(log: Reports, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wampha.state.session_table.LOST_MAX", 2)
     log.report(A, *(fact for each in (1, 2, 3) for fact in (join(each), Lock(each, b"x"))))
     log(Leave(A))

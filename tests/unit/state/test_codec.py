@@ -1,4 +1,4 @@
-"""Commands as bytes."""
+"""Encoding and decoding commands."""
 
 import pytest
 
@@ -24,7 +24,7 @@ def test_the_bytes_of_version_1_stay_readable() -> None:
         AddRegistration(OWNER, 5, "r", "exact", "p", "single", 2**53),
     ],
 )
-def test_a_command_survives_its_bytes(command: Command) -> None:
+def test_a_command_survives_encoding(command: Command) -> None:
     assert decode(encode(command)) == command
 
 
@@ -39,6 +39,6 @@ def test_a_command_survives_its_bytes(command: Command) -> None:
         b"\x01\x93\x01\x03\xa2\xa6\xff",
     ],
 )
-def test_other_bytes_are_unreadable_and_nothing_else(data: bytes) -> None:
+def test_invalid_bytes_raise_only_unreadable_error(data: bytes) -> None:
     with pytest.raises(UnreadableError):
         decode(data)

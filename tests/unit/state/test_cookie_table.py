@@ -1,4 +1,4 @@
-"""Which cookies the cluster knows: the first who proves something with one, until that one logs out or time is over."""
+"""The cookie table: a cookie belongs to its first identity until logout or expiry."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Bench:
         return [self.machine.tables.cookies.identity(cookie) for cookie in cookies]
 
 
-def test_a_cookie_is_the_first_one_s_who_proves_something_with_it() -> None:
+def test_a_cookie_belongs_to_the_first_identity_that_logs_in_with_it() -> None:
     bench = Bench()
     assert bench.known(b"1") == [None]
     assert bench.remember(b"1") is Outcome.OK
@@ -60,20 +60,20 @@ def test_a_cookie_is_the_first_one_s_who_proves_something_with_it() -> None:
     assert bench.known(b"1") == [JOE]
 
 
-def test_who_has_logged_out_is_not_known_whatever_arrives_late() -> None:
+def test_a_late_command_cannot_undo_a_logout() -> None:
     bench = Bench()
     bench.remember(b"1")
     bench.machine.take_changes()
     assert bench.forget(b"1") is Outcome.OK
     assert bench.machine.take_changes() == [CookieForgotten(b"1")]
     assert bench.remember(b"1") is Outcome.REFUSED
-    # The logout comes before what it undoes: the one was proposed again, the other one had been lost for a while.
+    # The logout is applied before the login, whose command was delayed.
     assert bench.forget(b"2") is Outcome.OK
     assert bench.remember(b"2") is Outcome.REFUSED
     assert bench.known(b"1", b"2") == [None, None]
 
 
-def test_time_passes_by_the_log_alone_and_each_period_ends_once() -> None:
+def test_only_the_log_advances_time_and_each_period_ends_once() -> None:
     bench = Bench()
     bench.remember(b"1", periods=2)
     assert [bench.end_period(0), bench.end_period(0)] == [Outcome.OK, Outcome.REFUSED]
@@ -88,7 +88,7 @@ def test_time_passes_by_the_log_alone_and_each_period_ends_once() -> None:
     assert not bench.machine.tables.cookies.of("realm1", "joe")
 
 
-def test_of_too_many_cookies_the_oldest_are_dropped() -> None:
+def test_the_oldest_cookies_are_dropped_at_the_limit() -> None:
     bench = Bench()
     for number in range(5):
         bench.remember(b"%d" % number, Identity("realm1", f"user{number}", "ticket", b""), most=3)
@@ -96,7 +96,7 @@ def test_of_too_many_cookies_the_oldest_are_dropped() -> None:
     assert bench.counters["cookies_crowded_out"] == 2
 
 
-def test_one_user_s_browsers_do_not_crowd_out_those_of_others() -> None:
+def test_one_users_cookies_do_not_evict_those_of_others() -> None:
     bench = Bench()
     bench.remember(b"eva", EVA)
     for number in range(IDENTITY_COOKIES_MAX):
@@ -108,7 +108,7 @@ def test_one_user_s_browsers_do_not_crowd_out_those_of_others() -> None:
     assert bench.counters["cookies_crowded_out"] == 1
 
 
-def test_a_cookie_outlives_the_node_where_it_was_given() -> None:
+def test_a_cookie_outlives_the_node_that_issued_it() -> None:
     bench = Bench()
     bench.remember(b"1")
     bench.execute(Down(A, 1))
@@ -118,7 +118,7 @@ def test_a_cookie_outlives_the_node_where_it_was_given() -> None:
     assert bench.execute(ForgetCookie(DEAD, b"1", JOE, 3, 100)) is Outcome.DEAD
 
 
-def test_a_snapshot_has_them_with_their_age() -> None:
+def test_a_snapshot_keeps_cookies_and_their_age() -> None:
     bench = Bench()
     late = Machine(Counters())
     late.restore(bench.machine.snapshot())
@@ -135,8 +135,8 @@ def test_a_snapshot_has_them_with_their_age() -> None:
     assert late.tables.cookies.identity(b"2") == JOE
 
 
-def test_releases_before_cookies_share_a_cluster_in_which_there_are_none() -> None:
-    """They read version 1 of commands, and the first piece of a snapshot without what came later."""
+def test_releases_without_cookies_can_read_a_cluster_that_has_none() -> None:
+    """Those releases read only version 1 commands, and a snapshot header without the later fields."""
     assert {version_of(command) for command in (RememberCookie(A, b"", JOE, 1, 1), EndPeriod(A, 0))} == {2}
     bench = Bench()
     bench.execute(Up(Owner("old", 9), (), "", "", 1))

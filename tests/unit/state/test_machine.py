@@ -45,11 +45,11 @@ A = Owner("a", 1)
 B = Owner("b", 2)
 C = Owner("c", 3)
 REALM = "realm1"
-HEAD = bytes([VERSION])  # of a piece of a snapshot
+HEAD = bytes([VERSION])  # the first byte of a snapshot piece
 
 
 class Log:
-    """A machine that is given commands one behind the other."""
+    """A machine that applies commands at consecutive indexes."""
 
     def __init__(self) -> None:
         self.counters = Counters()
@@ -96,7 +96,7 @@ def log() -> Log:
 # ---- leaders
 
 
-def test_a_leader_s_first_command_names_it_and_its_predecessor() -> None:
+def test_lead_records_the_leader_and_its_predecessor() -> None:
     log = Log()
     assert log(Lead(3, "a")) is Outcome.OK
     assert log(Lead(5, "b")) is Outcome.OK
@@ -105,7 +105,7 @@ def test_a_leader_s_first_command_names_it_and_its_predecessor() -> None:
     assert log.machine.take_changes() == [LeaderChanged(3, "a"), LeaderChanged(5, "b")]
 
 
-def test_a_deposed_leader_s_late_command_changes_nothing() -> None:
+def test_a_former_leaders_late_command_changes_nothing() -> None:
     log = Log()
     log(Lead(5, "b"))
     assert log(Lead(3, "a")) is Outcome.REFUSED
@@ -124,7 +124,7 @@ def test_a_repeated_lead_keeps_the_predecessor() -> None:
 # ---- rule 25: up
 
 
-def test_rule_25_up_tells_address_and_version(log: Log) -> None:
+def test_rule_25_up_records_address_and_version(log: Log) -> None:
     assert log.machine.tables.up == {A: 1, B: 2}
     assert log.machine.tables.nodes[A].address == "a:1"
 
@@ -148,7 +148,7 @@ def test_rule_25_up_kills_the_predecessors_in_the_same_entry(log: Log) -> None:
     ]
 
 
-def test_rule_25_a_dead_incarnation_does_not_come_back(log: Log) -> None:
+def test_rule_25_a_dead_incarnation_cannot_rejoin(log: Log) -> None:
     log(Leave(A))
     assert log(up(A)) is Outcome.DEAD
     assert A not in log.machine.tables.up
@@ -166,14 +166,14 @@ def test_rule_25_a_predecessor_named_twice_dies_once(log: Log) -> None:
     assert log.machine.take_changes() == [NodeGone(A, "succeeded"), NodeUp(younger)]
 
 
-def test_rule_25_no_node_buries_or_takes_the_incarnation_of_another(log: Log) -> None:
+def test_rule_25_a_node_cannot_end_or_reuse_another_nodes_incarnation(log: Log) -> None:
     assert log(up(Owner("c", 3), B.incarnation)) is Outcome.REFUSED
     assert log(up(Owner("c", B.incarnation))) is Outcome.REFUSED
     assert list(log.machine.tables.up) == [A, B]
     assert not log.machine.tables.dead
 
 
-def test_two_incarnations_of_a_name_stand_side_by_side_without_proof_of_death(log: Log) -> None:
+def test_two_incarnations_of_a_name_coexist_without_proof_of_death(log: Log) -> None:
     younger = Owner("a", 10)
     log(up(younger))
     assert list(log.machine.tables.up) == [A, B, younger]
@@ -191,7 +191,7 @@ def test_rule_26_down_of_another_term_is_refused(log: Log) -> None:
     assert A not in log.machine.tables.up
 
 
-def test_rule_26_down_of_what_is_not_up_changes_nothing(log: Log) -> None:
+def test_rule_26_down_for_an_incarnation_that_is_not_up_changes_nothing(log: Log) -> None:
     assert log(Down(Owner("c", 3), 0)) is Outcome.DEAD
     assert log.machine.take_changes() == []
 
@@ -219,7 +219,7 @@ def test_rule_28_all_rows_of_an_incarnation_go_in_one_entry(log: Log) -> None:
     assert tables.number == {B: 1}
 
 
-def test_rule_28_it_happens_once(log: Log) -> None:
+def test_rule_28_an_incarnation_ends_only_once(log: Log) -> None:
     log(Leave(A))
     log.machine.take_changes()
     assert log(Leave(A)) is Outcome.DEAD
@@ -281,7 +281,7 @@ def test_a_subscription_id_is_the_index_that_created_the_route_for_all_owners(lo
     ]
 
 
-def test_changes_of_routes_name_the_session_and_the_first_says_when(log: Log) -> None:
+def test_route_changes_name_the_session_and_the_first_has_the_creation_time(log: Log) -> None:
     log(AddRoute(A, 1, REALM, "exact", "t", 11, 1_000))
     log(AddRoute(B, 1, REALM, "exact", "t", 22, 2_000))
     log(RemoveRoute(A, 2, REALM, "exact", "t", 12))
@@ -295,7 +295,7 @@ def test_changes_of_routes_name_the_session_and_the_first_says_when(log: Log) ->
     ]
 
 
-def test_rows_are_found_by_their_id_while_they_stand_and_no_longer(log: Log) -> None:
+def test_rows_are_found_by_id_until_they_are_removed(log: Log) -> None:
     log(route(A, 1))
     log(offer(A, 2, 11))
     log(route(A, 3, "u", "prefix"))
@@ -314,7 +314,7 @@ def test_rows_are_found_by_their_id_while_they_stand_and_no_longer(log: Log) -> 
     assert log.machine.tables._places == {}, "nothing is left of rows that are gone"
 
 
-def test_the_age_of_rows_is_in_a_snapshot(log: Log) -> None:
+def test_a_snapshot_keeps_the_creation_time_of_rows(log: Log) -> None:
     log(AddRoute(A, 1, REALM, "exact", "t", 11, 1_000))
     log(AddRegistration(A, 2, REALM, "exact", "p", "single", 11, 2_000))
     other = Machine(Counters())
@@ -323,7 +323,7 @@ def test_the_age_of_rows_is_in_a_snapshot(log: Log) -> None:
     assert other.tables.registration(REALM, "exact", "p").created == 2_000
 
 
-def test_a_route_that_stands_keeps_id_and_index_when_added_again(log: Log) -> None:
+def test_an_existing_route_keeps_id_and_index_when_added_again(log: Log) -> None:
     log(route(A, 1))
     log.machine.take_changes()
     assert log(route(A, 2)) is Outcome.OK
@@ -342,7 +342,7 @@ def test_a_route_lives_until_its_last_owner_removes_it(log: Log) -> None:
     assert log.machine.tables.route(REALM, "exact", "t").id == 7
 
 
-def test_removing_what_is_not_there_is_ok_and_changes_nothing(log: Log) -> None:
+def test_removing_a_missing_row_is_ok_and_changes_nothing(log: Log) -> None:
     assert log(unroute(A, 1)) is Outcome.OK
     assert log(unoffer(A, 2)) is Outcome.OK
     assert log.machine.take_changes() == []
@@ -370,7 +370,7 @@ def taken_over(owner: Owner, number: int, session: int, former: Owner) -> AddReg
     return msgspec.structs.replace(offer(owner, number, session), takes=former)
 
 
-def test_a_session_that_moves_takes_its_registration_along_in_one_entry_under_the_same_id(log: Log) -> None:
+def test_a_moving_session_keeps_its_registration_and_id_in_one_entry(log: Log) -> None:
     log(offer(A, 1, 11))
     registration = log.index
     log.machine.take_changes()
@@ -383,14 +383,14 @@ def test_a_session_that_moves_takes_its_registration_along_in_one_entry_under_th
         RegistrationAdded(B, REALM, "exact", "p", registration, 11, "single", None, log.index, moved=True),
     ]
     index = log.index
-    assert log(taken_over(B, 2, 11, A)) is Outcome.OK  # proposed again, since nobody knew of its outcome
+    assert log(taken_over(B, 2, 11, A)) is Outcome.OK  # proposed again, because its outcome was unknown
     assert row is log.machine.tables.registration(REALM, "exact", "p")
     assert (row.callees[0].index, log.machine.take_changes()) == (index, [])
     assert log(unoffer(A, 2, 11)) is Outcome.OK
     assert log.machine.tables.registration(REALM, "exact", "p") is row
 
 
-def test_nobody_takes_a_registration_along_that_is_another_session_s_or_gone(log: Log) -> None:
+def test_a_move_cannot_take_a_missing_registration_or_another_sessions(log: Log) -> None:
     assert log(taken_over(B, 1, 11, A)) is Outcome.TAKEN
     log(offer(A, 1, 12))
     assert log(taken_over(B, 2, 11, A)) is Outcome.TAKEN
@@ -426,7 +426,7 @@ def test_a_removed_registration_is_free_for_others_under_a_new_id(log: Log) -> N
 
 
 @pytest.mark.parametrize("data", [b"", b"\x01", b"\xff" * 40, b"\x01\xc0"])
-def test_what_cannot_be_read_is_counted_and_skipped(log: Log, data: bytes) -> None:
+def test_a_malformed_command_is_counted_and_skipped(log: Log, data: bytes) -> None:
     before = log.machine.digest()
     assert log.raw(data) is Outcome.REFUSED
     assert log.machine.digest() == before
@@ -555,7 +555,7 @@ def test_different_tables_have_different_digests(log: Log) -> None:
     assert log.machine.digest() != before
 
 
-def test_ids_may_begin_anywhere_and_a_snapshot_has_them() -> None:
+def test_ids_may_have_an_offset_and_survive_a_snapshot() -> None:
     first, late = Machine(Counters()), Machine(Counters())
     for machine in (first, late):
         machine.give_ids_from(1000)
@@ -577,11 +577,11 @@ def test_ids_may_begin_anywhere_and_a_snapshot_has_them() -> None:
 
 
 def newer(command: Command) -> bytes:
-    """As a release writes it that has version 2."""
+    """Encode a command with version 2, as a newer release would."""
     return b"\x02" + encode(command)[1:]
 
 
-def test_a_command_that_a_node_which_is_up_cannot_read_changes_nothing_anywhere(log: Log) -> None:
+def test_a_command_too_new_for_a_live_node_changes_nothing_anywhere(log: Log) -> None:
     log(Up(Owner("new", 7), (), "", "2.0", 2))
     for reads in (1, 2):
         machine = Machine(Counters(), reads)
@@ -591,7 +591,7 @@ def test_a_command_that_a_node_which_is_up_cannot_read_changes_nothing_anywhere(
         assert machine.unsupported is None
 
 
-def test_one_that_only_this_node_cannot_read_ends_what_it_knows(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_command_too_new_for_this_node_only_stops_its_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commands, "VERSION", 2)
     old, new = Machine(Counters(), 1), Machine(Counters(), 2)
     up = Up(Owner("new", 7), (), "", "2.0", 2)
@@ -610,6 +610,6 @@ def test_one_that_only_this_node_cannot_read_ends_what_it_knows(monkeypatch: pyt
     assert late.unsupported
 
 
-def test_who_came_up_before_versions_were_told_reads_the_first() -> None:
+def test_an_up_command_without_a_version_means_version_1() -> None:
     before = b"\x01\x95\x02\x92\xa1a\x01\x90\xa3h:1\xa31.0"
     assert decode(before) == Up(Owner("a", 1), (), "h:1", "1.0", 1)

@@ -1,4 +1,4 @@
-"""Which events the replicated tables keep."""
+"""Which retained events and history events the tables store."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Bench:
     def keep(
         self, *events: KeptEvent, owner: Owner = A, retain: bool = True, topics: int = 9, size: int = 9999
     ) -> tuple[int, ...]:
-        """The places of those that were refused."""
+        """Apply a `Keep`, and return the positions of the refused events."""
         number = self.machine.tables.kept.handled_of(owner).number + 1
         entrusted = tuple(Entrusted("realm1", each, retain, (RING,)) for each in events)
         assert self.execute(Keep(owner, number, topics, size, entrusted)) is Outcome.OK
@@ -68,7 +68,7 @@ def bench() -> Bench:
     return Bench()
 
 
-def test_the_last_event_for_all_replaces_every_former_one(bench: Bench) -> None:
+def test_an_unrestricted_event_replaces_all_earlier_ones(bench: Bench) -> None:
     bench.keep(event(1), event(2, lists=b"x"), event(3, lists=b"y"))
     assert bench.retained() == [1, 2, 3]
     bench.keep(event(4))
@@ -76,7 +76,7 @@ def test_the_last_event_for_all_replaces_every_former_one(bench: Bench) -> None:
     assert bench.weighed()
 
 
-def test_events_for_some_are_bounded_and_the_one_for_all_stays(bench: Bench) -> None:
+def test_restricted_events_are_limited_and_the_unrestricted_one_stays(bench: Bench) -> None:
     bench.keep(event(0))
     for number in range(1, RESTRICTED_MAX + 3):
         bench.keep(event(number, lists=b"x"))
@@ -84,17 +84,17 @@ def test_events_for_some_are_bounded_and_the_one_for_all_stays(bench: Bench) -> 
     assert bench.weighed()
 
 
-def test_what_finds_no_room_is_refused_and_enters_no_history(bench: Bench) -> None:
+def test_an_event_over_the_limit_is_refused_and_enters_no_history(bench: Bench) -> None:
     assert bench.keep(event(1, "com.a"), event(2, "com.b"), event(3, "com.c"), event(4, "com.a"), topics=2) == (2,)
     assert bench.history() == [1, 2, 4]
     assert bench.archive.topics("prefix", "") == ["com.a", "com.b"]
     assert bench.keep(event(5, "com.a", size=5000), size=5000) == (0,)
     assert bench.retained("com.a") == [4]
-    assert bench.keep(event(6, "com.a", size=0), size=1) == ()  # it takes less than the former one
+    assert bench.keep(event(6, "com.a", size=0), size=1) == ()  # smaller than the previous event
     assert bench.weighed()
 
 
-def test_of_many_topics_those_with_the_newest_events_come_first(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_most_recently_updated_topics_come_first(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_table, "_DIRECT_SORT_TOPICS", 2)
     bench.keep(*(event(number, f"com.{number % 5}") for number in range(8)))
 
@@ -105,12 +105,12 @@ def test_of_many_topics_those_with_the_newest_events_come_first(bench: Bench, mo
     assert newest_first(bench.archive, "com.") == [7, 6, 5, 4, 3]
     assert newest_first(bench.archive, "com.1") == [6]
     other = Archive()
-    for topic in ("com.0", "com.1", "com.2", "com.3", "com.4"):  # as an older release tells them
+    for topic in ("com.0", "com.1", "com.2", "com.3", "com.4"):  # in the order of an older release's snapshot
         other.restore(bench.archive.retained[topic][0])
     assert newest_first(other, "com.") == [7, 6, 5, 4, 3]
 
 
-def test_a_history_has_the_newest_events_within_its_bounds(bench: Bench) -> None:
+def test_a_history_keeps_the_newest_events_within_its_limits(bench: Bench) -> None:
     bench.keep(*(event(number) for number in range(5)), retain=False)
     assert bench.history() == [2, 3, 4]
     bench.keep(event(5, size=8000), retain=False)
@@ -121,7 +121,7 @@ def test_a_history_has_the_newest_events_within_its_bounds(bench: Bench) -> None
     assert not bench.archive.retained
 
 
-def test_a_statement_has_an_effect_once_and_in_its_turn(bench: Bench) -> None:
+def test_keep_takes_effect_once_and_in_order(bench: Bench) -> None:
     first, second = (Keep(A, number, 9, 9999, (Entrusted("realm1", event(number), True, ()),)) for number in (1, 2))
     assert [bench.execute(each) for each in (second, first, first, second, first)] == [
         Outcome.STALE,
@@ -134,7 +134,7 @@ def test_a_statement_has_an_effect_once_and_in_its_turn(bench: Bench) -> None:
     assert bench.retained() == [2]
 
 
-def test_what_a_node_had_kept_outlives_it_and_nothing_more_comes_from_it(bench: Bench) -> None:
+def test_stored_events_outlive_their_node_and_its_later_commands_are_refused(bench: Bench) -> None:
     bench.keep(event(1))
     bench.execute(Down(A, 1))
     assert bench.retained() == [1]
@@ -144,7 +144,7 @@ def test_what_a_node_had_kept_outlives_it_and_nothing_more_comes_from_it(bench: 
     assert bench.retained() == [3]
 
 
-def test_a_snapshot_has_all_of_it_in_pieces_of_bounded_size(bench: Bench) -> None:
+def test_a_snapshot_holds_all_events_in_pieces_of_limited_size(bench: Bench) -> None:
     for number in range(60):
         bench.keep(event(number, f"com.t{number}", size=60_000), event(100 + number, "com.x"), topics=99, size=10**7)
     pieces = bench.machine.snapshot()

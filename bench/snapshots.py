@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 
 from wampha.metrics import Counters
 from wampha.state.commands import AddRegistration, AddRoute, Leave, Owner, Up
-from wampha.state.machine import Machine, Restoring
+from wampha.state.machine import Machine, SnapshotRestore
 
 OWNERS = [Owner(name, 1) for name in "abc"]
 
@@ -52,7 +52,7 @@ def making(machine: Machine, pieces: list[bytes]) -> Iterator[object]:
 
 
 def reading(machine: Machine, pieces: list[bytes]) -> Iterator[object]:
-    restoring = Restoring(machine)
+    restoring = SnapshotRestore(machine)
     for piece in pieces:
         restoring.add(piece)
         yield piece

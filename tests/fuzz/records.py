@@ -25,7 +25,7 @@ from wampha.state.commands import (
     UnreadableError,
     Up,
 )
-from wampha.state.machine import Machine, Restoring
+from wampha.state.machine import Machine, SnapshotRestore
 
 _A, _B = Owner("a", 1), Owner("b", 2)
 _FOUNDED: Final = (Lead(1, "a"), Up(_A, (), "127.0.0.1:1", "0"), Up(_B, (), "127.0.0.1:2", "0"))
@@ -110,7 +110,7 @@ def commands_seeds() -> list[bytes]:
 def pieces(data: bytes) -> bool:
     """Pieces of a snapshot: read or refused; what is read are tables, which go on."""
     machine = Machine(_COUNTERS)
-    restoring = Restoring(machine)
+    restoring = SnapshotRestore(machine)
     try:
         for piece in records(data):
             restoring.add(piece)

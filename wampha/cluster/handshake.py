@@ -182,7 +182,7 @@ class Stage(enum.Enum):
 
 
 class Handshake:
-    """One side of a handshake. It takes frames and returns the bytes to send, without sockets or timers."""
+    """The dialer's or acceptor's side of a handshake. It takes frames and returns bytes to send, without any I/O."""
 
     def __init__(
         self,

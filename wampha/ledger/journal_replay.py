@@ -9,7 +9,7 @@ import msgspec
 from wampha.ledger.journal_file import COMMAND, END, INDEX_BYTES, PIECE, Frame
 from wampha.state.commands import Command, EndPeriod, Keep, Leave, Owner, UnreadableError, Up, decode
 from wampha.state.cookie_table import PERIOD_S
-from wampha.state.machine import Machine, Restoring
+from wampha.state.machine import Machine, SnapshotRestore
 
 _REPLAY_OWNER: Final = Owner("", 0)  # replaces the original owners of replayed commands
 
@@ -19,7 +19,7 @@ class Replay:
 
     def __init__(self, machine: Machine) -> None:
         self._machine: Final = machine
-        self._restoring: Restoring | None = None
+        self._restoring: SnapshotRestore | None = None
         self.index = 0  # the last log index applied
         self.snapshot_ends = 0  # file offset of the end of the snapshot
         self._keep_count = 0  # number of `Keep` commands replayed
@@ -30,7 +30,7 @@ class Replay:
         """Apply the next frame, which ends at `end_offset` in the file. Raises UnreadableError for unknown content."""
         self._time_ms = max(self._time_ms, frame.time_ms)
         if frame.kind == PIECE:
-            self._restoring = self._restoring or Restoring(self._machine)
+            self._restoring = self._restoring or SnapshotRestore(self._machine)
             self._restoring.add(frame.content)
         elif frame.kind == END and len(frame.content) == INDEX_BYTES:
             if self._restoring:

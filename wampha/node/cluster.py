@@ -296,7 +296,7 @@ class ClusterConnection:
 
     def _local(self) -> LocalLedger:
         machine = self._machine(self._counters)
-        machine.give_ids_from(_FIRST_MIN + self._chance.randrange(_FIRSTS))
+        machine.set_id_offset(_FIRST_MIN + self._chance.randrange(_FIRSTS))
         journal = Journal(Path(self._data_dir), machine, self._clock.wall_ms) if self._data_dir else None
         return LocalLedger(
             machine=machine,
@@ -333,7 +333,7 @@ class ClusterConnection:
         """The tables of a member. Fresh ids begin by the random number of the cluster, which all its members know."""
         machine = self._machine(self._counters)
         if self._fresh_ids and cluster is not None:
-            machine.give_ids_from(_FIRST_MIN + cluster % _FIRSTS)
+            machine.set_id_offset(_FIRST_MIN + cluster % _FIRSTS)
         return machine
 
     def _ledger_event_dispatcher(self) -> LedgerEventDispatcher:

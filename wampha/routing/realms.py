@@ -148,7 +148,7 @@ class Realms:
             bool(tables.session_table.within(name))
             or name in tables.routes
             or name in tables.registrations
-            or (archive is not None and archive.keeps())
+            or (archive is not None and archive.has_events())
         )
 
     def _number(self) -> int:

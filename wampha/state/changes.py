@@ -20,7 +20,7 @@ class LeaderChanged(Change, frozen=True, gc=False):
 
 class NodeUp(Change, frozen=True, gc=False):
     owner: Owner
-    beside: bool = False  # another worker of the same node was already up
+    other_worker_up: bool = False  # another worker of the same node was already up
 
 
 class NodeGone(Change, frozen=True, gc=False):
@@ -28,7 +28,7 @@ class NodeGone(Change, frozen=True, gc=False):
 
     owner: Owner
     reason: str  # "down", "left" or "succeeded"
-    beside: bool = False  # another worker of the same node is still up
+    other_worker_up: bool = False  # another worker of the same node is still up
 
 
 class RouteAdded(Change, frozen=True, gc=False):

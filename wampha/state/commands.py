@@ -15,7 +15,7 @@ from wampha.state.session_updates import AnyFact
 
 
 class Owner(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
-    """One incarnation of a node. It owns that node's sessions and table rows (protocol section 1)."""
+    """A node's incarnation. It owns that node's sessions and table rows (protocol section 1)."""
 
     name: str
     incarnation: int
@@ -68,7 +68,7 @@ class AddRoute(Command, frozen=True, gc=False, tag=5):
 
 
 class RemoveRoute(Command, frozen=True, gc=False, tag=6):
-    """Records that the node `owner` has no more subscribers for (realm, match, topic)."""
+    """Records that the node `owner` has lost its last subscriber for (realm, match, topic)."""
 
     owner: Owner
     number: int

@@ -80,7 +80,7 @@ class Archive:
         self.retained_bytes = 0
         self.histories: Final[dict[tuple[str, str], History]] = {}  # by (match, topic) of the configured pattern
 
-    def keeps(self) -> bool:
+    def has_events(self) -> bool:
         """Return True if the realm has any retained event or history event."""
         return bool(self.retained) or any(history.events for history in self.histories.values())
 
@@ -169,7 +169,7 @@ class EventTable:
 
     def realms(self) -> Iterator[str]:
         """Iterate over the realms that have stored events."""
-        return (realm for realm, archive in self.archives.items() if archive.keeps())
+        return (realm for realm, archive in self.archives.items() if archive.has_events())
 
     def handled_of(self, owner: Owner) -> Handled:
         """Return the result of the incarnation's last applied `Keep`. Its number is 0 if there was none."""

@@ -25,7 +25,7 @@ from wampha.state.snapshot import Decoder, Encoder
 from wampha.state.tables import Tables
 
 
-class Restoring:
+class SnapshotRestore:
     """Restores a snapshot piece by piece. The machine keeps its current tables until `install`."""
 
     def __init__(self, machine: Machine) -> None:
@@ -61,7 +61,7 @@ class Machine:
             kind: handler for rules in (NodeRules(context, owned), *owned) for kind, handler in rules.handlers.items()
         }
 
-    def give_ids_from(self, offset: int) -> None:
+    def set_id_offset(self, offset: int) -> None:
         """Set the offset that is added to a log index to get a subscription or registration id.
 
         Call this before applying any entry, and with the same value on all nodes of a cluster.
@@ -117,9 +117,9 @@ class Machine:
         encoder = encoders[purpose] = Encoder(self.tables)
         return encoder
 
-    def begin_restore(self) -> Restoring:
+    def begin_restore(self) -> SnapshotRestore:
         """Start restoring a snapshot that arrives in pieces."""
-        return Restoring(self)
+        return SnapshotRestore(self)
 
     def snapshot(self) -> list[bytes]:
         """Encode a whole snapshot at once, for checks. Equal tables give equal bytes."""
@@ -127,7 +127,7 @@ class Machine:
 
     def restore(self, pieces: Iterable[bytes]) -> None:
         """Replace all tables with those in a complete snapshot. Raises UnreadableError."""
-        restoring = Restoring(self)
+        restoring = SnapshotRestore(self)
         for piece in pieces:
             restoring.add(piece)
         restoring.install()

@@ -279,7 +279,7 @@ class Locks:
         lost = self._lost.get(session)
         return lost if lost is not None and lost.realm == realm else None
 
-    def standing(self) -> Mapping[int, Lock]:
+    def active(self) -> Mapping[int, Lock]:
         """Return the locks of all live sessions, by session id."""
         return self._locks
 

@@ -121,7 +121,7 @@ class Come(Join, frozen=True, gc=False, tag=11):
 
 
 class Evidence(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How a resumable session logged in. A resume checks it, and fails if the principal has changed since."""
+    """The login behind a resumable session. A resume checks it, and fails if the principal has changed since."""
 
     method: str
     name: str  # the principal's name in that authentication method

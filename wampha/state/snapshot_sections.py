@@ -245,7 +245,7 @@ class LockSection(Section):
 
     def rows(self, tables: Tables) -> list[tuple[str, list[Lock | LostSession]]]:
         locks = tables.session_table.locks
-        return [("", [*locks.standing().values(), *locks])]
+        return [("", [*locks.active().values(), *locks])]
 
     def pack(self, _: str, row: Lock | LostSession, start: SnapshotStart) -> tuple[object, ...]:
         if isinstance(row, LostSession):

@@ -122,7 +122,7 @@ def test_a_killed_session_that_an_older_node_resumes_is_killed_again(cluster: Cl
     names = (joe.session, "realm1", "joe", "user", "ticket", "static")
     fact: AnyFact = Come(*names)
     if how == "revived":
-        fact = Revive(*names, digest=table.locks.standing()[joe.session].digest)
+        fact = Revive(*names, digest=table.locks.active()[joe.session].digest)
         cluster.die("a")
     cluster.attend()
     kill(admin, "kill", joe.session)

@@ -386,7 +386,7 @@ def test_a_session_of_a_dead_node_is_revived_once_by_its_digest(log: Reports) ->
         SessionsMet(B, log.numbers[B], 1, ()),
     )
     assert list(locks) == []
-    assert dict(locks.standing()) == {}
+    assert dict(locks.active()) == {}
 
 
 def test_a_session_that_ended_or_was_killed_is_not_revived(log: Reports) -> None:
@@ -411,6 +411,6 @@ def test_a_snapshot_has_moved_locked_and_lost_sessions(log: Reports) -> None:
     copy.restore(log.machine.snapshot())
     assert copy.digest() == log.machine.digest()
     locks = copy.tables.session_table.locks
-    assert dict(locks.standing()) == {1: Lock(1, b"new"), 4: Lock(4, b"four")}
+    assert dict(locks.active()) == {1: Lock(1, b"new"), 4: Lock(4, b"four")}
     assert [lost.id for lost in locks] == [2]
     assert list(copy.tables.session_table.owned(B)) == list(log.machine.tables.session_table.owned(B)) == [1, 4]

@@ -37,7 +37,7 @@ from wampha.state.commands import (
     decode,
     encode,
 )
-from wampha.state.machine import Machine, Restoring
+from wampha.state.machine import Machine, SnapshotRestore
 from wampha.state.snapshot import VERSION
 from wampha.state.tables import Callee
 
@@ -558,7 +558,7 @@ def test_different_tables_have_different_digests(log: Log) -> None:
 def test_ids_may_have_an_offset_and_survive_a_snapshot() -> None:
     first, late = Machine(Counters()), Machine(Counters())
     for machine in (first, late):
-        machine.give_ids_from(1000)
+        machine.set_id_offset(1000)
     first.apply(1, encode(Up(A, (), "", "1.0", 1)))
     first.apply(2, encode(route(A, 1)))
     late.restore(first.snapshot())
@@ -606,7 +606,7 @@ def test_a_command_too_new_for_this_node_only_stops_its_machine(monkeypatch: pyt
     assert new.apply(4, encode(Up(Owner("old", 8), (), "", "1.0", 1))) is Outcome.REFUSED
     late = Machine(Counters(), 1)
     with pytest.raises(UnsupportedError, match=r"The snapshot needs version 2; this release reads 1\."):
-        Restoring(late).add(new.snapshot()[0])
+        SnapshotRestore(late).add(new.snapshot()[0])
     assert late.unsupported
 
 

@@ -108,7 +108,7 @@ class ClusterApi:
         """A node has joined, and not only one more of its workers."""
         tables = self._ledger.tables
         node = tables.nodes.get(change.owner)
-        if node is not None and not change.beside:  # without a row it has gone in the same batch
+        if node is not None and not change.other_worker_up:  # without a row it has gone in the same batch
             self._realms.announce(
                 ON_NODE_UP, [node_of(change.owner.name)], _described(change.owner, node, tables.leader)
             )
@@ -118,7 +118,7 @@ class ClusterApi:
 
         While one of its workers is up, it is none of these.
         """
-        if not change.beside:
+        if not change.other_worker_up:
             about = {"incarnation": _hex(change.owner), "reason": change.reason}
             self._realms.announce(ON_NODE_DOWN, [node_of(change.owner.name)], about)
 

@@ -52,4 +52,8 @@ def test_each_node_takes_them_and_says_when_it_cannot(fresh_cluster: Callable[[]
         return status != 200 and (status, headers["Retry-After"], answer["error"])
 
     # It serves until its lease is over, and the first request behind that waits for another leader before it is told.
-    assert eventually(refused, WITHIN_S, "a refusal") == (503, "1", "This node does not serve at the moment.")
+    assert eventually(refused, WITHIN_S, "a refusal") == (
+        503,
+        "1",
+        "This node is not serving clients right now. Try again later.",
+    )

@@ -1,8 +1,7 @@
-"""What the paths of the types `publisher` and `caller` have in common: from a JSON document to a message and back."""
+"""The HTTP bridge: turns a JSON request into a WAMP message, and the router's reply into a JSON response."""
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Iterable, Mapping
 from http import HTTPStatus
 from typing import Any, ClassVar, Final
@@ -15,19 +14,18 @@ from wampha.messages.model import Call, Error, Publish, Uncarried
 from wampha.messages.payload import Family, Payload, Transcoder, Untranscodable
 from wampha.messages.serializers import JsonSerializer
 from wampha.messages.writing import JsonWriter
-from wampha.web.bridge_session import BridgeSession, Reply, Unanswered
+from wampha.web.bridge_session import BridgeSession, NoReply, Reply
 from wampha.web.context import WebContext
 from wampha.web.exchange import Exchange
-from wampha.web.json_post import JsonPost, answer, refuse
+from wampha.web.json_post import JsonPost, send_error, send_json
 from wampha.web.refusal import Refused
-from wampha.web.signature import Signatures
 
-# What PHP makes of an empty map is an empty list, and what says nothing in Python says nothing here.
-_NOTHING: Final = (b"", b"null", b"[]", b"{}", b'""', b"false", b"0")
+# These values all mean "no arguments". PHP writes an empty object as `[]`, and Python clients may send any false value.
+_EMPTY: Final = (b"", b"null", b"[]", b"{}", b'""', b"false", b"0")
 
 
 class _Document(msgspec.Struct):
-    """A request to publish or to call."""
+    """The JSON body of a request to publish or call."""
 
     topic: str | None = None
     procedure: str | None = None
@@ -36,107 +34,88 @@ class _Document(msgspec.Struct):
     options: Raw = Raw()
 
 
-_read: Final = msgspec.json.Decoder(_Document).decode
+_decode: Final = msgspec.json.Decoder(_Document).decode
 
 
 class Bridge(JsonPost):
-    """Sends one message for each request, by the session that the path has at this node."""
+    """The base class of `publisher`, `caller` and `webhook`. Each request becomes a message in the path's session."""
 
-    CODE: ClassVar[int]  # of the message
-    SUBJECT: ClassVar[str]  # the key of its URI
-    OPTIONS: ClassVar[frozenset[str]]  # what a document may ask for; all else is ignored, as by Crossbar
-    LISTS: ClassVar[frozenset[str]] = frozenset()  # those that are lists, and may be given as their only entry
+    CODE: ClassVar[int]  # the WAMP message type
+    URI_KEY: ClassVar[str]  # the document's key for the topic or procedure
+    OPTIONS: ClassVar[frozenset[str]]  # the supported options; others are ignored, as in Crossbar
+    LIST_OPTIONS: ClassVar[frozenset[str]] = frozenset()  # list options, for which a single value is also accepted
 
     def __init__(self, context: WebContext) -> None:
-        """The settings are a `config.paths.BridgePath`."""
-        settings, service = context.settings, context.service
-        super().__init__(
-            origins=service.origins,
-            bytes_max=min(settings.body_bytes_max, service.limits.message_bytes_max),
-            signatures=_signatures(settings),
-            networks=[ipaddress.ip_network(network) for network in settings.networks],
-            only_tls=settings.only_tls,
-            clock=service.clock,
-        )
-        self._timeout_s: Final[float] = self.timeout_s(settings)
-        self._service: Final = service
+        super().__init__(context)
+        self.settings: Final = context.settings
+        service = self.service
         self._serializer: Final = JsonSerializer(
             limits=service.limits, counters=service.counters, writer=JsonWriter(Transcoder())
         )
-        self._session: Final = BridgeSession(
+        self.session: Final = BridgeSession(
             router=service.router,
-            realm=settings.realm,
-            role=settings.role,
-            place=f"{settings.path} http json",
-            clock=self._clock,
+            realm=self.settings.realm,
+            role=self.settings.role,
+            peer=f"{self.settings.path} http json",
+            clock=service.clock,
         )
-        self._session.ended = self._try_again
-        self._exchanges: Final[dict[Exchange, None]] = {}  # that have no answer yet
+        self.session.on_ended = self._retry_unsent
+        self._exchanges: Final[dict[Exchange, None]] = {}  # unanswered, oldest first
 
-    @staticmethod
-    def timeout_s(settings: Any) -> float:
-        """Seconds for an answer to come."""
+    @property
+    def timeout_s(self) -> float:
+        """The time that a request waits for the router's reply."""
         raise NotImplementedError
 
-    def reply(self, request: Any, reply: Reply) -> None:
-        """Answer the HTTP request by what the router has said."""
+    def send_reply(self, request: Any, reply: Reply) -> None:
+        """Turn the router's reply into the HTTP response."""
         raise NotImplementedError
 
-    def take(self, body: bytes, request: Any) -> None:
-        """Send the message; raises Refused for a document that is none."""
-        number = self._session.request()
-        exchange = Exchange(
-            message=self.message(number, body, request),
-            request=number,
-            told=lambda exchange, reply: self._told(exchange, request, reply),
-            timeout_s=self._timeout_s,
-            session=self._session,
-            lease_gate=self._service.lease_gate,
-            backpressure=self._service.backpressure,
-            write_batcher=self._service.write_batcher,
-            clock=self._clock,
-        )
+    def handle(self, body: bytes, request: Any) -> None:
+        request_id = self.session.next_request_id()
+        exchange = Exchange(self, self.build_message(request_id, body, request), request_id, request)
         self._exchanges[exchange] = None
-        request.notifyFinish().addErrback(lambda _: self._abandoned(exchange))
-        exchange.go()
+        request.notifyFinish().addErrback(lambda _: self._abandon(exchange))
+        exchange.try_send()
 
-    def _told(self, exchange: Exchange, request: Any, reply: Reply) -> None:
+    def complete(self, exchange: Exchange, reply: Reply) -> None:
+        """Send the HTTP response of an exchange, unless its client has disconnected."""
         if exchange not in self._exchanges:
-            return  # the HTTP client has gone in this turn
+            return
         del self._exchanges[exchange]
-        if isinstance(reply, Unanswered):
-            refuse(request, reply.status, reply.sentence)
+        if isinstance(reply, NoReply):
+            send_error(exchange.http_request, reply.status, reply.message)
         else:
-            self.reply(request, reply)
+            self.send_reply(exchange.http_request, reply)
 
-    def _abandoned(self, exchange: Exchange) -> None:
+    def _abandon(self, exchange: Exchange) -> None:
         self._exchanges.pop(exchange, None)
-        exchange.abandon()
+        exchange.end()
 
-    def _try_again(self) -> None:
-        """The session has ended, and with it what some of its messages waited for."""
+    def _retry_unsent(self) -> None:
+        """Retry the unsent messages after the session has ended, because some of them waited on that session."""
         for exchange in self._exchanges:
-            self._clock.call_later(0, exchange.go)
+            self.service.clock.call_later(0, exchange.try_send)
 
-    def message(self, number: int, body: bytes, request: Any) -> Publish | Call | Uncarried:
-        """What a request asks for, with this id; raises Refused."""
+    def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | Uncarried:
+        """Build the WAMP message for a request body. Raises Refused if the body is invalid."""
         try:
-            document = _read(body)
-            options = msgspec.json.decode(_part("options", document.options, b"{", "a map") or b"{}")
+            document = _decode(body)
+            options = msgspec.json.decode(_raw_field("options", document.options, b"{", "an object") or b"{}")
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise Refused(HTTPStatus.BAD_REQUEST, f"The body is no JSON document of the right form: {error}.") from None
-        subject = getattr(document, self.SUBJECT)
-        if subject is None:
-            raise Refused(HTTPStatus.BAD_REQUEST, f"The document has no `{self.SUBJECT}`.")
-        args = _part("args", document.args, b"[", "a list")
-        kwargs = _part("kwargs", document.kwargs, b"{", "a map")
-        return self.compose(number, subject, self._options(options), args, kwargs)
+            raise Refused(HTTPStatus.BAD_REQUEST, f"The body is not a valid JSON request: {error}.") from None
+        uri = getattr(document, self.URI_KEY)
+        if uri is None:
+            raise Refused(HTTPStatus.BAD_REQUEST, f"The document has no `{self.URI_KEY}`.")
+        args = _raw_field("args", document.args, b"[", "a list")
+        kwargs = _raw_field("kwargs", document.kwargs, b"{", "an object")
+        return self.compose(request_id, uri, self._options(options), args, kwargs)
 
     def compose(
-        self, number: int, subject: str, options: Mapping[str, Any], args: bytes, kwargs: bytes = b""
+        self, request_id: int, uri: str, options: Mapping[str, Any], args: bytes, kwargs: bytes = b""
     ) -> Publish | Call | Uncarried:
-        """The message as if a client had sent it over WebSocket: so the same bounds and rules hold."""
-        header = msgspec.json.encode([self.CODE, number, options, subject])[:-1]
+        """Serialize the message and parse it again, so that the limits and rules for WebSocket clients apply."""
+        header = msgspec.json.encode([self.CODE, request_id, options, uri])[:-1]
         payload = [args or b"[]", kwargs] if kwargs else [args] if args else []
         try:
             message: Publish | Call | Uncarried = self._serializer.parse(b",".join([header, *payload]) + b"]")
@@ -144,48 +123,42 @@ class Bridge(JsonPost):
             raise Refused(HTTPStatus.BAD_REQUEST, f"{violation}.") from None
         return message
 
-    def _options(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        options = {name: value for name, value in given.items() if name in self.OPTIONS and value is not None}
+    def _options(self, requested: Mapping[str, Any]) -> dict[str, Any]:
+        options = {name: value for name, value in requested.items() if name in self.OPTIONS and value is not None}
         return {
-            name: [value] if name in self.LISTS and not isinstance(value, list) else value
+            name: [value] if name in self.LIST_OPTIONS and not isinstance(value, list) else value
             for name, value in options.items()
         }
 
 
-def _part(name: str, raw: Raw, begins: bytes, kind: str) -> bytes:
-    """Arguments as they stand in the document; empty if there are none."""
+def _raw_field(name: str, raw: Raw, prefix: bytes, expected: str) -> bytes:
+    """Return a field's raw JSON, or b"" if it is empty. Raise Refused unless it starts with `prefix`."""
     data = bytes(raw).strip()
-    if data in _NOTHING:
+    if data in _EMPTY:
         return b""
-    if not data.startswith(begins):
-        raise Refused(HTTPStatus.BAD_REQUEST, f"`{name}` must be {kind}.")
+    if not data.startswith(prefix):
+        raise Refused(HTTPStatus.BAD_REQUEST, f"`{name}` must be {expected}.")
     return data
 
 
-def parts_of(payload: Payload) -> Iterable[tuple[str, Raw]]:
-    """`args` and `kwargs` of an answer, as far as it has some; raises Untranscodable."""
+def payload_fields(payload: Payload) -> Iterable[tuple[str, Raw]]:
+    """Yield `args` and `kwargs` of a payload as raw JSON, if they are not empty. Raises Untranscodable."""
     if payload.count:
         parts = msgspec.json.decode(b"[%b]" % payload.data_in(Family.JSON), type=list[Raw])
-        for name, part, nothing in zip(("args", "kwargs"), parts, (b"[]", b"{}"), strict=False):
-            if bytes(part) != nothing:
+        for name, part, empty in zip(("args", "kwargs"), parts, (b"[]", b"{}"), strict=False):
+            if bytes(part) != empty:
                 yield name, part
 
 
-def error_of(error: Error) -> bytes:
-    """The document that tells of an ERROR."""
+def encode_error(error: Error) -> bytes:
+    """Return the JSON document for a WAMP ERROR."""
     try:
-        parts = dict(parts_of(error.payload))
+        parts = dict(payload_fields(error.payload))
     except Untranscodable as problem:
         parts = {"args": Raw(msgspec.json.encode([str(problem)]))}
     return msgspec.json.encode({"error": error.error, "args": [], "kwargs": {}, **parts})
 
 
-def respond(request: Any, document: Mapping[str, Any], status: HTTPStatus = HTTPStatus.OK) -> None:
-    """Answer by a document; its values may be `Raw`."""
-    answer(request, msgspec.json.encode(document), status)
-
-
-def _signatures(settings: Any) -> Signatures | None:
-    if settings.key is None:
-        return None
-    return Signatures(key=settings.key, secret=settings.secret, tolerance_s=settings.timestamp_tolerance_s)
+def send_document(request: Any, document: Mapping[str, Any], status: HTTPStatus = HTTPStatus.OK) -> None:
+    """Respond with a JSON object, whose values may be `Raw`."""
+    send_json(request, msgspec.json.encode(document), status)

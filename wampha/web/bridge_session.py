@@ -1,8 +1,8 @@
-"""The session by which the HTTP requests of one path publish and call: it has a role and a realm, and no connection.
+"""The WAMP session in which the HTTP requests of one path publish and call. It has a realm and a role, but no
+connection.
 
-It joins like any client, so whatever holds for sessions holds for these requests: permissions, authorizers, limits,
-a changed configuration, and the end of the node. It opens with the first request; when it has ended, the next one opens
-another.
+It joins like any client, so permissions, authorizers, limits, reloads and shutdown apply to it as usual. The first
+request opens it. After it ends, the next request opens a new one.
 """
 
 from __future__ import annotations
@@ -27,65 +27,64 @@ if TYPE_CHECKING:
     from wampha.transport.listener_context import ClientHandler, Router
 
 
-class Unanswered(NamedTuple):
-    """The router has said nothing: there is no session that could ask, or it has ended before the answer came."""
+class NoReply(NamedTuple):
+    """The error for a request that the router did not answer: no session, a session that ended, or a timeout."""
 
-    sentence: str
-    status: HTTPStatus = HTTPStatus.SERVICE_UNAVAILABLE  # to try again may help
+    message: str
+    status: HTTPStatus = HTTPStatus.SERVICE_UNAVAILABLE  # a retry may succeed
 
 
-Reply = Published | Result | Error | Unanswered
-Told = Callable[[Reply], None]
+Reply = Published | Result | Error | NoReply
+OnReply = Callable[[Reply], None]
 
-_AGAIN_S: Final = 1.0
-SUSPENDED: Final = Unanswered("This node does not serve at the moment.")
-# What a caller may announce, such as progressive results, needs more than one answer; HTTP has one.
+_RETRY_S: Final = 1.0
+SUSPENDED: Final = NoReply("This node is not serving clients right now. Try again later.")
+# No features are announced: progressive results and similar features need several replies, and HTTP has one.
 _ROLES: Final = {"caller": RoleCallerFeatures(), "publisher": RolePublisherFeatures()}
 
 
 class BridgeSession(Unconnected):
-    """`routing.ports.Client` of its own session."""
+    """A `routing.ports.Client` inside the node, which opens its session on demand."""
 
-    def __init__(self, *, router: Router, realm: str, role: str, place: str, clock: Clock) -> None:
-        """`place` is what stands where clients have their address."""
+    def __init__(self, *, router: Router, realm: str, role: str, peer: str, clock: Clock) -> None:
+        """`peer` is shown in place of a client's address."""
         self._router: Final = router
         self._realm: Final = realm
-        self._place: Final = place
+        self._peer: Final = peer
         self._clock: Final = clock
         self._listener_auth: Final = ListenerAuth({METHOD: Anonymous(role)})
-        self._requests: Final = itertools.count(1)
-        self._waiting: Final[dict[int, Told]] = {}  # request id -> whom to tell
+        self._request_ids: Final = itertools.count(1)
+        self._pending: Final[dict[int, OnReply]] = {}  # by request id
         self._client_handler: ClientHandler | None = None
-        self._refusal: Unanswered | None = None  # why there is none
-        self.ended: Callable[[], None] = lambda: None  # called when a session is over
+        self._refusal: NoReply | None = None  # why no session is open
+        self.on_ended: Callable[[], None] = lambda: None
 
-    def request(self) -> int:
-        """The id of the next request."""
-        return next(self._requests)
+    def next_request_id(self) -> int:
+        return next(self._request_ids)
 
-    def receive(self, message: Publish | Call | Uncarried, told: Told) -> None:
-        """Hand in a message with such an id; `told` is called once, in a later turn or this one.
+    def receive(self, message: Publish | Call | Uncarried, on_reply: OnReply) -> None:
+        """Pass a message to the router. `on_reply` is called once, at once or later. Check the node's lease first.
 
-        Raises Later, with nothing done, if the message has to wait. Ask whether the node may serve before.
+        If the message must wait, raise the router's retry exception without any effect.
         """
         request = message.message.request if isinstance(message, Uncarried) else message.request
         client_handler = self._client_handler
         if client_handler is None or client_handler.session is None:
             client_handler = self._join()
         if client_handler is None:
-            assert self._refusal is not None, "who did not get in was told why"
-            told(self._refusal)
+            assert self._refusal is not None, "a failed join records its reason"
+            on_reply(self._refusal)
             return
-        self._waiting[request] = told
+        self._pending[request] = on_reply
         try:
             client_handler.receive(message)
         except BaseException:
-            del self._waiting[request]
+            del self._pending[request]
             raise
 
     def cancel(self, request: int) -> None:
-        """Nobody waits for this call any more."""
-        if self._waiting.pop(request, None) is not None:
+        """Cancel a pending call, and drop its reply."""
+        if self._pending.pop(request, None) is not None:
             self._cancel(request)
 
     def _cancel(self, request: int) -> None:
@@ -93,60 +92,59 @@ class BridgeSession(Unconnected):
             try:
                 self._client_handler.receive(Cancel(request, {"mode": "killnowait"}))
             except Later:
-                self._clock.call_later(_AGAIN_S, self._cancel, request)
+                self._clock.call_later(_RETRY_S, self._cancel, request)
 
     def _join(self) -> ClientHandler | None:
-        """Open a session; None if there can be none at present."""
+        """Open a session. Return None, and set `_refusal`, if that is impossible now."""
         self._refusal = None
         client_handler = self._client_handler
         if client_handler is None:
             client_handler = self._client_handler = self._router.connected(self, self._listener_auth)
             client_handler.receive(autobahn.Hello(self._realm, _ROLES))
         if self._refusal is None and client_handler.session is None:
-            # The lease has ended between two looks: the session opens when it is back.
+            # The lease expired after the caller checked it. The session opens when the lease returns.
             self._refusal = SUSPENDED
         return None if self._refusal else client_handler
 
-    def _over(self, why: Unanswered) -> None:
-        """The session has ended, or there will be none: nobody else answers what was asked."""
+    def _end(self, reason: NoReply) -> None:
+        """Drop the session, and fail all pending requests with `reason`."""
         client_handler, self._client_handler = self._client_handler, None
         if client_handler is not None:
-            # In a later turn: the core is in the middle of saying this.
+            # Deferred, because the router is calling this method right now.
             self._clock.call_later(0, client_handler.lost, LOST)
-        self._refusal = why
-        waiting = list(self._waiting.values())
-        self._waiting.clear()
-        for told in waiting:
-            told(why)
-        self.ended()
+        self._refusal = reason
+        callbacks = list(self._pending.values())
+        self._pending.clear()
+        for on_reply in callbacks:
+            on_reply(reason)
+        self.on_ended()
 
-    # ---- the client of the session
+    # ---- called by the router
 
     def send(self, message: Any) -> None:
-        """The router says something: an answer, or the end."""
+        """Pass a reply to its request. On ABORT or GOODBYE, end the session."""
         if isinstance(message, Published | Result | Error):
-            told = self._waiting.pop(message.request, None)
-            if told is not None:
-                told(message)
+            on_reply = self._pending.pop(message.request, None)
+            if on_reply is not None:
+                on_reply(message)
         elif isinstance(message, Abort | Goodbye):
-            sentence = str(message.details.get("message") or f"The session has ended: {message.reason}")
+            text = str(message.details.get("message") or f"The session has ended: {message.reason}")
             refused = isinstance(message, Abort)
-            self._over(Unanswered(sentence, HTTPStatus.INTERNAL_SERVER_ERROR) if refused else Unanswered(sentence))
+            self._end(NoReply(text, HTTPStatus.INTERNAL_SERVER_ERROR) if refused else NoReply(text))
 
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
-        """It may come back later."""
-        self._over(Unanswered(message) if message else SUSPENDED)
+        """End the session. Pending requests get 503, so that their clients retry."""
+        self._end(NoReply(message) if message else SUSPENDED)
 
     def finish(self) -> None:
-        """The session, or the attempt to get one, is over."""
+        """End the session, or the attempt to open one."""
         if self._client_handler is not None:
-            self._over(Unanswered("The session has ended."))
+            self._end(NoReply("The session has ended."))
 
     @property
     def kind(self) -> tuple[str, str]:
-        """What stands in the session's details."""
+        """The transport and serializer for the session's details."""
         return ("http", "json")
 
     def describe(self) -> str:
-        """What stands where clients have their address."""
-        return self._place
+        return self._peer

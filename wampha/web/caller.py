@@ -1,4 +1,4 @@
-"""Type `caller`: calls a procedure for each POST of `{"procedure": ..., "args": [...], "kwargs": {...}}`."""
+"""Path type `caller`: calls a procedure for each POST of `{"procedure": ..., "args": [...], "kwargs": {...}}`."""
 
 from __future__ import annotations
 
@@ -10,31 +10,29 @@ from msgspec import Raw
 from wampha.messages.model import Error, Result
 from wampha.messages.payload import Untranscodable
 from wampha.routing.replies import CALL
-from wampha.web.bridge import Bridge, error_of, parts_of, respond
+from wampha.web.bridge import Bridge, encode_error, payload_fields, send_document
 from wampha.web.bridge_session import Reply
-from wampha.web.json_post import answer, refuse
+from wampha.web.json_post import send_error, send_json
 
 
 class Caller(Bridge):
-    """The answer is the result, or the error of the call with status 200: Crossbar's clients read it from there."""
+    """Responds with the call's result or error. An error also has status 200, as Crossbar's clients expect."""
 
     CODE = CALL
-    SUBJECT = "procedure"
+    URI_KEY = "procedure"
     OPTIONS = frozenset(("disclose_me",))
 
-    @staticmethod
-    def timeout_s(settings: Any) -> float:
-        """As configured: nobody knows how long a procedure may take."""
-        return float(settings.timeout_s)
+    @property
+    def timeout_s(self) -> float:
+        return float(self.settings.timeout_s)
 
-    def reply(self, request: Any, reply: Reply) -> None:
-        """RESULT or ERROR."""
+    def send_reply(self, request: Any, reply: Reply) -> None:
         if isinstance(reply, Error):
-            answer(request, error_of(reply))
+            send_json(request, encode_error(reply))
         elif isinstance(reply, Result):
             try:
-                parts = dict(parts_of(reply.payload))
+                parts = dict(payload_fields(reply.payload))
             except Untranscodable as problem:
-                refuse(request, HTTPStatus.BAD_GATEWAY, f"The result cannot be written as JSON: {problem}.")
+                send_error(request, HTTPStatus.BAD_GATEWAY, f"The result cannot be converted to JSON: {problem}.")
             else:
-                respond(request, parts or {"args": Raw(b"[null]")})
+                send_document(request, parts or {"args": Raw(b"[null]")})

@@ -1,4 +1,4 @@
-"""Requests that scripts of web pages send: whose pages may, and what their browsers are told of it (CORS)."""
+"""Check the origin of requests from web pages, and set the CORS headers."""
 
 from __future__ import annotations
 
@@ -8,43 +8,43 @@ from typing import Any, Final
 from wampha.transport.browsers import Origins, may_name_page
 from wampha.web.refusal import Refused
 
-# A day: a browser asks again then, and some do so after two hours in any case.
-_ASKED_S: Final = 86400
+# How long a browser may cache a preflight response. Some browsers cap this at two hours.
+_PREFLIGHT_CACHE_S: Final = 86400
 
 
-def admit_page(request: Any, origins: Origins) -> None:
-    """Let the page that has sent it read the answer; raises Refused for a page that is not accepted here."""
-    origin = page_of(request)
+def check_origin(request: Any, origins: Origins) -> None:
+    """Raise Refused if the request comes from a page whose origin is not allowed. Otherwise set the CORS headers."""
+    origin = page_origin(request)
     if not origin:
         return
     request.setHeader("Vary", "Origin")
-    told = request.forwarded_client
-    if not origins.allow(origin, (told and told.host) or header_of(request, "host")):
-        raise Refused(HTTPStatus.FORBIDDEN, f"Web pages of {origin} are not accepted here (`origins`).")
+    forwarded = request.forwarded_client
+    if not origins.allow(origin, (forwarded and forwarded.host) or header_of(request, "host")):
+        raise Refused(HTTPStatus.FORBIDDEN, f"The origin {origin} is not allowed. Add it to the `origins` setting.")
     request.setHeader("Access-Control-Allow-Origin", origin)
     request.setHeader("Access-Control-Allow-Credentials", "true")
 
 
-def answer_question(request: Any, allowed: str) -> None:
-    """A browser asks whether its page may send what it wants to send; `allowed`: the methods."""
+def answer_preflight(request: Any, allowed: str) -> None:
+    """Answer an OPTIONS request, such as a CORS preflight. `allowed` lists the methods."""
     request.setHeader("Allow", allowed)
-    if page_of(request):
+    if page_origin(request):
         request.setHeader("Access-Control-Allow-Methods", allowed)
-        request.setHeader("Access-Control-Max-Age", str(_ASKED_S))
-        asked = header_of(request, "access-control-request-headers")
-        if asked:
-            request.setHeader("Access-Control-Allow-Headers", asked)
+        request.setHeader("Access-Control-Max-Age", str(_PREFLIGHT_CACHE_S))
+        requested = header_of(request, "access-control-request-headers")
+        if requested:
+            request.setHeader("Access-Control-Allow-Headers", requested)
     request.setHeader("Content-Length", "0")
     request.finish()
 
 
-def page_of(request: Any) -> str:
-    """The origin of the web page that has sent it; empty if none has."""
+def page_origin(request: Any) -> str:
+    """Return the origin of the web page that sent the request, or "" if it did not come from a page."""
     lines = [line.decode("latin-1") for line in request.requestHeaders.getRawHeaders(b"origin", ())]
     return next(filter(may_name_page, reversed(lines)), "")
 
 
 def header_of(request: Any, name: str) -> str:
-    """One header; empty if there is none."""
+    """Return a header's value, or "" if it is missing."""
     value: str | None = request.getHeader(name)
     return value or ""

@@ -1,119 +1,101 @@
-"""One message of an HTTP request on its way: it waits like those of other clients, and not for ever."""
+"""Send the WAMP message of an HTTP request, subject to the lease, backpressure and a timeout."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from http import HTTPStatus
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
 from wampha.errors import Later
 from wampha.messages.model import Call, Publish, Uncarried
-from wampha.routing.ports import Cancellable, Clock
-from wampha.transport.backpressure import Backpressure, LeaseGate
-from wampha.transport.write_batching import WriteBatcher
-from wampha.web.bridge_session import SUSPENDED, BridgeSession, Reply, Unanswered
+from wampha.routing.ports import Cancellable
+from wampha.web.bridge_session import SUSPENDED, NoReply, Reply
 
-# An election takes a second or two. A web application that is told 503 rarely asks again, so its request waits for it;
-# clients with a session are sent away after a little more.
-UNSERVED_S: Final = 3.0
+if TYPE_CHECKING:
+    from wampha.web.bridge import Bridge
+
+# How long a request waits for the node's lease. An election takes a second or two, and web applications rarely retry
+# after a 503. WAMP clients are disconnected slightly later.
+LEASE_WAIT_S: Final = 3.0
 
 
 class Exchange:
-    """From the message to the one answer; `transport.backpressure` lets it go on where it has to wait."""
+    """A WAMP message and the HTTP request that waits for its reply. It acts as a producer for `Backpressure`."""
 
-    patient = False  # `Backpressure` has it
+    patient = False  # set by `Backpressure` while the message waits
 
-    def __init__(
-        self,
-        *,
-        message: Publish | Call | Uncarried,
-        request: int,
-        told: Callable[[Exchange, Reply], None],
-        timeout_s: float,
-        session: BridgeSession,
-        lease_gate: LeaseGate,
-        backpressure: Backpressure,
-        write_batcher: WriteBatcher,
-        clock: Clock,
-    ) -> None:
-        """`request` is the message's id; `told` is called once, in a turn of its own, unless `abandon` comes before."""
+    def __init__(self, bridge: Bridge, message: Publish | Call | Uncarried, request_id: int, http_request: Any) -> None:
+        """`bridge.complete` is called once, in a later event-loop iteration, unless `end` is called first."""
+        self.http_request: Final = http_request
+        self._bridge: Final = bridge
         self._message: Final = message
-        self._request: Final = request
-        self._told: Final = told  # gets this, or each would know the other for ever
-        self._timeout_s: Final = timeout_s
-        self._session: Final = session
-        self._lease_gate: Final = lease_gate
-        self._backpressure: Final = backpressure
-        self._write_batcher: Final = write_batcher
-        self._clock: Final = clock
-        self._over = False
-        self._sent = False  # the session has it
-        self._unserved: Cancellable | None = None
-        self._deadline: Final = clock.call_later(timeout_s, self._expire)
+        self._request_id: Final = request_id
+        self._service: Final = bridge.service
+        self._ended = False
+        self._sent = False
+        self._lease_timer: Cancellable | None = None
+        self._deadline: Final = self._service.clock.call_later(bridge.timeout_s, self._expire)
 
-    def go(self) -> None:
-        """Hand the message in, or wait until that is possible. The lease is looked at behind the read (rule 1)."""
-        if self._over or self._sent:
+    def __repr__(self) -> str:
+        return f"<Exchange {self._request_id} {'ended' if self._ended else 'sent' if self._sent else 'waiting'}>"
+
+    def try_send(self) -> None:
+        """Pass the message to the router, or wait until it can. The lease is checked after the read (rule 1)."""
+        if self._ended or self._sent:
             return
-        if not self._lease_gate.open():
+        if not self._service.lease_gate.open():
             self._wait_for_lease()
             return
-        self._forget_lease()
-        self._write_batcher.begin()
+        self._stop_waiting_for_lease()
+        self._service.write_batcher.begin()
         try:
-            self._session.receive(self._message, self._answer)
-        except Later as later:
-            self._backpressure.wait(self, later.awaited)
+            self._bridge.session.receive(self._message, self._complete)
+        except Later as retry:
+            self._service.backpressure.wait(self, retry.awaited)
         else:
             self._sent = True
-            self._backpressure.leave(self)
+            self._service.backpressure.leave(self)
         finally:
-            self._write_batcher.flush()
+            self._service.write_batcher.flush()
 
     def resume(self) -> int:
-        """What it has waited for has come. Returns its bytes, which are few."""
-        self.go()
+        """Retry the message when the wait is over. Return 0, because its few bytes need no accounting."""
+        self.try_send()
         return 0
 
     def stop_flow(self) -> None:
-        """There is nothing behind the message."""
-
-    def abandon(self) -> None:
-        """The HTTP client is gone: what the session has goes on, as an HTTP request does, and nobody is told."""
-        self._end()
+        """Do nothing: no further input follows the message."""
 
     # ---- waiting
 
     def _wait_for_lease(self) -> None:
-        if self._lease_gate.rejecting:
-            self._answer(SUSPENDED)
+        if self._service.lease_gate.rejecting:
+            self._complete(SUSPENDED)
             return
-        self._lease_gate.hold(self)
-        if self._unserved is None:
-            self._unserved = self._clock.call_later(UNSERVED_S, self._give_up)
+        self._service.lease_gate.hold(self)
+        if self._lease_timer is None:
+            self._lease_timer = self._service.clock.call_later(LEASE_WAIT_S, self._complete, SUSPENDED)
 
-    def _forget_lease(self) -> None:
-        self._lease_gate.forget(self)
-        if self._unserved is not None:
-            self._unserved.cancel()
-            self._unserved = None
-
-    def _give_up(self) -> None:
-        self._answer(SUSPENDED)
+    def _stop_waiting_for_lease(self) -> None:
+        self._service.lease_gate.forget(self)
+        if self._lease_timer is not None:
+            self._lease_timer.cancel()
+            self._lease_timer = None
 
     def _expire(self) -> None:
         if self._sent:
-            self._session.cancel(self._request)
-        self._answer(Unanswered(f"There was no answer within {self._timeout_s:g} s.", HTTPStatus.GATEWAY_TIMEOUT))
+            self._bridge.session.cancel(self._request_id)
+        self._complete(NoReply(f"No reply within {self._bridge.timeout_s:g} s.", HTTPStatus.GATEWAY_TIMEOUT))
 
-    def _answer(self, reply: Reply) -> None:
-        if not self._over:
-            self._end()
-            # The core may be in the middle of another message, and the client's next request may follow at once.
-            self._clock.call_later(0, self._told, self, reply)
+    def _complete(self, reply: Reply) -> None:
+        if not self._ended:
+            self.end()
+            # Deferred, because the router may be handling another message, and the response can trigger the client's
+            # next request at once.
+            self._service.clock.call_later(0, self._bridge.complete, self, reply)
 
-    def _end(self) -> None:
-        self._over = True
-        self._forget_lease()
-        self._backpressure.leave(self)
+    def end(self) -> None:
+        """Stop waiting and cancel the timers. A message that was already sent still takes effect."""
+        self._ended = True
+        self._stop_waiting_for_lease()
+        self._service.backpressure.leave(self)
         self._deadline.cancel()

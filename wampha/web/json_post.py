@@ -1,13 +1,12 @@
-"""POST of a JSON document: who may send one, and what the answer looks like, as the HTTP bridge of Crossbar.io has it.
+"""Check and answer POST requests with a JSON body, compatible with Crossbar.io's HTTP bridge.
 
-Any web page can make its visitors' browsers send a form, or a body without a content type, to any address. So a browser
-is heard only if it had to ask before (`Content-Type: application/json`) and the page's origin is accepted here.
+Any web page can make a browser send a form, or a body without a content type, to any URL. So a browser's request needs
+an allowed origin and `Content-Type: application/json`, which forces a CORS preflight.
 """
 
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -15,91 +14,90 @@ import msgspec
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET
 
-from wampha.routing.ports import Clock
-from wampha.transport.browsers import Origins
-from wampha.web.cross_origin import admit_page, answer_question, header_of, page_of
+from wampha.web.context import WebContext
+from wampha.web.cross_origin import answer_preflight, check_origin, header_of, page_origin
 from wampha.web.origin import origin_of
 from wampha.web.refusal import Refused
-from wampha.web.signature import Signatures
+from wampha.web.signature import SignatureVerifier
 
 _JSON: Final = "application/json"
 _METHODS: Final = (b"POST", b"PUT")
 _ALLOWED: Final = "POST, PUT, OPTIONS"
 _UTF_8: Final = ("utf-8", "utf8")
-_OF_BROWSERS: Final = ("sec-fetch-site", "sec-fetch-mode")  # pages cannot leave them out, nor `Origin`
-RETRY_S: Final = 1  # an election takes that long
-
-Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+_BROWSER_HEADERS: Final = ("sec-fetch-site", "sec-fetch-mode")  # a page cannot suppress these or `Origin`
+RETRY_S: Final = 1  # for Retry-After; about the duration of an election
 
 
 class JsonPost(Resource):
-    """A path that takes JSON documents and answers by others."""
+    """The base class of paths that accept a JSON document and respond with one."""
 
     isLeaf = True  # noqa: N815 - Twisted's name
 
-    def __init__(
-        self,
-        *,
-        origins: Origins,
-        bytes_max: int,
-        signatures: Signatures | None,
-        networks: Sequence[Network],
-        only_tls: bool,
-        clock: Clock,
-    ) -> None:
-        """`origins`: the web pages that are heard; `networks`: the addresses that are, all if there are none.
-
-        `bytes_max`: the longest body that is taken; `signatures`: None, if requests need not be signed.
-        """
+    def __init__(self, context: WebContext) -> None:
+        """`context.settings` is a `config.paths.BridgePath`."""
         super().__init__()
-        self._origins: Final = origins
-        self.body_bytes_max: Final = bytes_max  # `web.request` sees to it
-        self._signatures: Final = signatures
-        self._networks: Final = tuple(networks)
-        self._only_tls: Final = only_tls
-        self._clock: Final = clock
+        settings, service = context.settings, context.service
+        self.service: Final = service
+        self.body_bytes_max: Final[int] = min(settings.body_bytes_max, service.limits.message_bytes_max)
+        self._origins: Final = service.origins
+        self._networks: Final = [ipaddress.ip_network(network) for network in settings.networks]  # empty allows all
+        self._only_tls: Final[bool] = settings.only_tls
+        self._verifier: SignatureVerifier | None = None
+        if settings.key is not None:
+            self._verifier = SignatureVerifier(
+                key=settings.key, secret=settings.secret, tolerance_s=settings.timestamp_tolerance_s
+            )
 
-    def take(self, body: bytes, request: Any) -> None:
-        """Begin to answer a request that is granted, by `answer` or `refuse`; may raise Refused."""
+    def handle(self, body: bytes, request: Any) -> None:
+        """Start handling a request that passed all checks. Respond now or later, or raise Refused."""
         raise NotImplementedError
 
     def check_content_type(self, request: Any) -> None:
-        """Raise Refused for a body that is no JSON, or that a browser may send for any page."""
-        _check_content_type(request)
+        """Raise Refused unless the content type is JSON in UTF-8. Clients other than browsers may omit it."""
+        media_type, *parameters = [part.strip().lower() for part in header_of(request, "content-type").split(";")]
+        # PHP's Guzzle 5 sends no content type for a string body, and some bridge libraries use it.
+        if not media_type and not is_from_browser(request):
+            return
+        if media_type != _JSON:
+            found = f", not {media_type}" if media_type else ""
+            raise Refused(HTTPStatus.BAD_REQUEST, f"The Content-Type must be {_JSON}{found}.")
+        for parameter in parameters:
+            name, _, value = parameter.partition("=")
+            if name.strip() == "charset" and value.strip(' "') not in _UTF_8:
+                raise Refused(HTTPStatus.BAD_REQUEST, "The charset must be UTF-8.")
 
     def render(self, request: Any) -> int:
-        """Twisted has a whole request."""
         request.setHeader("Cache-Control", "no-store")
         try:
-            admit_page(request, self._origins)
+            check_origin(request, self._origins)
             if request.method == b"OPTIONS":
-                answer_question(request, _ALLOWED)
+                answer_preflight(request, _ALLOWED)
             else:
-                self.take(self._read(request), request)
+                self.handle(self._checked_body(request), request)
         except Refused as refused:
-            refuse(request, refused.status, str(refused))
+            send_error(request, refused.status, str(refused))
         return NOT_DONE_YET
 
-    def _read(self, request: Any) -> bytes:
-        """The body, if the request is granted."""
+    def _checked_body(self, request: Any) -> bytes:
+        """Return the request's body. Raise Refused if a check fails."""
         if request.method not in _METHODS:
             request.setHeader("Allow", _ALLOWED)
-            raise Refused(HTTPStatus.METHOD_NOT_ALLOWED, "Send a JSON document by POST.")
+            raise Refused(HTTPStatus.METHOD_NOT_ALLOWED, "Send a JSON document with POST.")
         self.check_content_type(request)
         self._check_connection(request)
         body: bytes = request.content.read()
-        if self._signatures is not None:
-            self._signatures.check(request.args, body, self._clock.wall_ms() / 1000)
+        if self._verifier is not None:
+            self._verifier.check(request.args, body, self.service.clock.wall_ms() / 1000)
         return body
 
     def _check_connection(self, request: Any) -> None:
         origin = origin_of(request)
         if self._only_tls and not origin.encrypted:
-            raise Refused(HTTPStatus.FORBIDDEN, "Only requests over TLS are accepted here.")
-        if self._networks and not self._is_near(origin.address):
-            raise Refused(HTTPStatus.FORBIDDEN, "Requests from your address are not accepted here.")
+            raise Refused(HTTPStatus.FORBIDDEN, "This path requires TLS. Use https.")
+        if self._networks and not self._is_allowed(origin.address):
+            raise Refused(HTTPStatus.FORBIDDEN, "Your IP address is not in this path's `networks` setting.")
 
-    def _is_near(self, address: str) -> bool:
+    def _is_allowed(self, address: str) -> bool:
         try:
             host = ipaddress.ip_address(address)
         except ValueError:  # a Unix socket
@@ -109,36 +107,19 @@ class JsonPost(Resource):
         return any(host in network for network in self._networks)
 
 
-def answer(request: Any, body: bytes, status: HTTPStatus = HTTPStatus.OK) -> None:
-    """Answer by a JSON document."""
+def send_json(request: Any, body: bytes, status: HTTPStatus = HTTPStatus.OK) -> None:
+    """Respond with an encoded JSON document."""
     request.setResponseCode(int(status))
     if status == HTTPStatus.SERVICE_UNAVAILABLE:
         request.setHeader("Retry-After", str(RETRY_S))
-    request.setHeader("Content-Type", f"{_JSON}; charset=UTF-8")
-    request.setHeader("X-Content-Type-Options", "nosniff")
-    request.setHeader("Content-Length", str(len(body)))
-    request.write(body)
-    request.finish()
+    request.send(body, f"{_JSON}; charset=UTF-8")
 
 
-def refuse(request: Any, status: HTTPStatus, error: str, args: Sequence[Any] = ()) -> None:
-    """Answer by an error in the form that clients of the bridge read: a URI or a sentence, and more words."""
-    answer(request, msgspec.json.encode({"error": error, "args": args, "kwargs": {}}), status)
+def send_error(request: Any, status: HTTPStatus, error: str) -> None:
+    """Respond with an error message, in the JSON format that Crossbar's bridge clients expect."""
+    send_json(request, msgspec.json.encode({"error": error, "args": [], "kwargs": {}}), status)
 
 
-def is_of_browser(request: Any) -> bool:
-    """Whether a browser has sent it, perhaps for a web page of somebody else."""
-    return bool(page_of(request)) or any(header_of(request, name) for name in _OF_BROWSERS)
-
-
-def _check_content_type(request: Any) -> None:
-    kind, *parameters = [part.strip().lower() for part in header_of(request, "content-type").split(";")]
-    # PHP's Guzzle 5 says nothing of a text that it sends, and libraries of the bridge were built upon it.
-    if not kind and not is_of_browser(request):
-        return
-    if kind != _JSON:
-        raise Refused(HTTPStatus.BAD_REQUEST, f"The Content-Type must be {_JSON}" + (f", not {kind}." if kind else "."))
-    for parameter in parameters:
-        name, _, value = parameter.partition("=")
-        if name.strip() == "charset" and value.strip(' "') not in _UTF_8:
-            raise Refused(HTTPStatus.BAD_REQUEST, "The charset must be UTF-8.")
+def is_from_browser(request: Any) -> bool:
+    """Return True if a browser sent the request, possibly on behalf of another site's page."""
+    return bool(page_origin(request)) or any(header_of(request, name) for name in _BROWSER_HEADERS)

@@ -1,13 +1,13 @@
-"""Type `longpoll`: WAMP over plain HTTP requests, for browsers behind proxies that let no WebSocket through.
+"""Path type `longpoll`: WAMP over plain HTTP requests, for browsers behind proxies that block WebSocket.
 
     POST <path>/open            {"protocols": ["wamp.2.json"]}  ->  {"protocol": "wamp.2.json", "transport": "<id>"}
     POST <path>/<id>/send       a message                       ->  204 once it is handled
-    POST <path>/<id>/receive                                    ->  200 and a message, or 204 after a while;
-                                                                    a browser is sent to `request_marks` before
+    POST <path>/<id>/receive                                    ->  200 and a message, or 204 after a timeout;
+                                                                    a browser needs a mark (see `request_marks`)
     POST <path>/<id>/close                                      ->  204
 
-The specification has 202 where nothing is to be said; Autobahn|JS takes any status but 200 and 204 for a failure, and
-then gives its session up.
+The specification uses 202 for an empty response. Autobahn|JS treats any status other than 200 and 204 as a failure, and
+drops its session.
 """
 
 from __future__ import annotations
@@ -30,42 +30,42 @@ from wampha.transport.longpoll import ENDED, LongPollConnection, Mailbox, separa
 from wampha.transport.message_batching import subprotocols
 from wampha.transport.tls import client_certificate
 from wampha.web.context import WebContext
-from wampha.web.cross_origin import admit_page, answer_question, header_of, page_of
-from wampha.web.longpoll_sessions import GONE, UNREACHED
+from wampha.web.cross_origin import answer_preflight, check_origin, header_of, page_origin
+from wampha.web.longpoll_sessions import NO_SESSION, UNREACHABLE, LongPollSession
 from wampha.web.refusal import Refused
-from wampha.web.request_marks import mark_next, mark_of, send_for_mark
+from wampha.web.request_marks import mark_of, redirect_with_mark, set_next_mark
 
 _ALLOWED: Final = "POST, OPTIONS"
-_ENDS: Final = (ENDED, GONE, UNREACHED)  # sentences about the session, not about the request
-_STEPS: Final = ("send", "receive", "close")  # behind the id of a session
+_SESSION_ERRORS: Final = (
+    ENDED,
+    NO_SESSION,
+    UNREACHABLE,
+)  # these get 404; ENDED can come from a node of another release
+_ACTIONS: Final = ("send", "receive", "close")  # the path segment after a session id
 _CONTENT_TYPES: Final = {
     "json": b"application/json; charset=utf-8",
     "msgpack": b"application/x-msgpack",
     "cbor": b"application/cbor",
 }
-_ORIGIN_SHOWN_MAX: Final = 200  # characters of an origin that are repeated
-# How often it is looked whether the client's system has taken an answer, and how many times without a sign of it.
-_FIRST_LOOK_S: Final = 0.05
-_LOOK_S: Final = 1.0
-_LOOKS: Final = 5
+_ORIGIN_SHOWN_MAX: Final = 200  # characters of the origin and host in the audit log
+# When to check that the client's TCP stack has acknowledged a response, and how many checks may see no progress.
+_FIRST_CHECK_S: Final = 0.05
+_CHECK_S: Final = 1.0
+_CHECKS: Final = 5
 
 
-class _Opening(msgspec.Struct):
-    """The body of a request to open a session."""
-
+class _OpenRequest(msgspec.Struct):
     protocols: list[str]
 
 
-_read: Final = msgspec.json.Decoder(_Opening).decode
+_decode: Final = msgspec.json.Decoder(_OpenRequest).decode
 
 
 class LongPoll(Resource):
-    """All that is below one path."""
-
     isLeaf = True  # noqa: N815 - Twisted's name
 
     def __init__(self, context: WebContext) -> None:
-        """The settings are a `config.paths.LongPollPath`, and the service is this path's own."""
+        """`context.settings` is a `config.paths.LongPollPath`, and `context.service` belongs to this path."""
         super().__init__()
         self._settings: Final = context.settings
         self._service: Final = context.service
@@ -76,104 +76,107 @@ class LongPoll(Resource):
 
     @property
     def body_bytes_max(self) -> int:
-        """The longest message, or batch; `web.request` sees to it."""
+        """The size limit for a message or batch. `Request` enforces it."""
         return self._service.limits.message_bytes_max
 
-    def has_session(self, steps: Sequence[bytes]) -> bool:
-        """Whether a request for these steps below the path belongs to an open session, as far as is known here."""
+    def has_session(self, segments: Sequence[bytes]) -> bool:
+        """Return True if the segments below the path name a session that is open here, or may be on a live node."""
         return (
-            len(steps) == 2
-            and steps[1].decode("latin-1") in _STEPS
-            and self._sessions.find(self._settings.path, steps[0].decode("latin-1")) is not None
+            len(segments) == 2
+            and segments[1].decode("latin-1") in _ACTIONS
+            and self._sessions.find(self._settings.path, segments[0].decode("latin-1")) is not None
         )
 
     def render(self, request: Any) -> int:
-        """Twisted has a whole request."""
         request.setHeader("Cache-Control", "no-store")
         try:
-            self._admit(request)
+            self._check_origin(request)
             if request.method == b"OPTIONS":
-                answer_question(request, _ALLOWED)
+                answer_preflight(request, _ALLOWED)
             else:
-                self._take(request)
+                self._dispatch(request)
         except Refused as refused:
             request.send_text(refused.status, str(refused))
         return NOT_DONE_YET
 
-    def _admit(self, request: Any) -> None:
-        """As for WebSocket, which browsers let any page open as well."""
+    def _check_origin(self, request: Any) -> None:
+        """Check the origin as for WebSocket, and count and audit a refusal."""
         try:
-            admit_page(request, self._service.origins)
+            check_origin(request, self._service.origins)
         except Refused as refused:
             self._service.counters.add("origins_refused")
-            origin, host = (text[:_ORIGIN_SHOWN_MAX] for text in (page_of(request), header_of(request, "host")))
-            page = {"peer": _name(request), "origin": origin, "host": host}
+            origin, host = (text[:_ORIGIN_SHOWN_MAX] for text in (page_origin(request), header_of(request, "host")))
+            page = {"peer": _peer_name(request), "origin": origin, "host": host}
             self._service.audit("origin_refused", {**page, "cause": str(refused)})
             raise
 
-    def _take(self, request: Any) -> None:
-        where = f"{self._settings.path.rstrip('/')}/open"
-        steps = [step.decode("latin-1") for step in request.postpath if step]
+    def _dispatch(self, request: Any) -> None:
+        open_path = f"{self._settings.path.rstrip('/')}/open"
+        segments = [segment.decode("latin-1") for segment in request.postpath if segment]
         if request.method != b"POST":
             request.setHeader("Allow", _ALLOWED)
             raise Refused(
                 HTTPStatus.METHOD_NOT_ALLOWED,
-                f"This is WAMP over HTTP long-poll: its clients send POST requests, the first one to {where}.",
+                f"This is a WAMP long-poll endpoint. Use POST, and start with {open_path}.",
             )
-        if steps == ["open"]:
+        if segments == ["open"]:
             self._open(request)
             return
-        if len(steps) != 2 or steps[1] not in _STEPS:
-            raise Refused(HTTPStatus.NOT_FOUND, f"Sessions are opened at {where}; then there are send, receive, close.")
-        session = self._sessions.find(self._settings.path, steps[0])
-        if steps[1] == "close":
-            # If there is none, that is what the client wants; Autobahn|JS would wait for another answer for ever.
+        if len(segments) != 2 or segments[1] not in _ACTIONS:
+            raise Refused(HTTPStatus.NOT_FOUND, f"Open a session at {open_path}, then use <id>/send, receive or close.")
+        session = self._sessions.find(self._settings.path, segments[0])
+        if segments[1] == "close":
+            # Closing an unknown session succeeds too. After an error response, Autobahn|JS would wait forever.
             if session is not None:
                 session.leave()
-            _tell_nothing(request)
+            _send_no_content(request)
         elif session is None:
-            raise Refused(HTTPStatus.NOT_FOUND, GONE)
-        elif steps[1] == "send":
+            raise Refused(HTTPStatus.NOT_FOUND, NO_SESSION)
+        elif segments[1] == "send":
             body = request.content.read()
             if not body:
-                raise Refused(HTTPStatus.BAD_REQUEST, "The body should be a message of WAMP.")
-            session.send(body, _Sending(request).sent)
+                raise Refused(HTTPStatus.BAD_REQUEST, "The request body must be a WAMP message.")
+            session.send(body, _SendRequest(request).sent)
         else:
             mark = mark_of(request)
             if mark is None:
-                send_for_mark(request)
+                redirect_with_mark(request)
                 return
-            fetch = _Fetch(request, mark, self._service.reactor, session.unreached)
+            fetch = _ReceiveRequest(request, mark, self._service.reactor, session)
             request.notifyFinish().addErrback(lambda _: session.forget(fetch))
-            self._let_wait(request.channel)
+            self._exempt_from_limit(request.channel)
             session.fetch(fetch)
 
-    def _let_wait(self, channel: Any) -> None:
-        """One request of a session waits at a time: it takes none of the few places for those who are refused."""
+    def _exempt_from_limit(self, channel: Any) -> None:
+        """Admit a connection beyond the connection limit for a session's `receive` request.
+
+        A session has only one such request at a time. It must not occupy one of the few slots for refused connections.
+        """
         if channel.refusal is not None:
             self._connection_limit.admit(channel.transport.getPeer())
             channel.refusal = None
 
-    # ---- a session begins
+    # ---- opening a session
 
     def _open(self, request: Any) -> None:
-        name = self._choose(request.content.read())
-        service, subprotocol, told = self._service, self._subprotocols[name], request.forwarded_client
+        name = self._choose_subprotocol(request.content.read())
+        service, subprotocol, client = self._service, self._subprotocols[name], request.forwarded_client
         if service.lease_gate.rejecting:
             service.counters.add("connections_refused_suspended")
-            raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, "This node does not serve at the moment.")
-        self._count(request)
-        lines = request.requestHeaders.getAllRawHeaders()
-        headers = {each.decode("latin-1").lower(): b", ".join(values).decode("latin-1") for each, values in lines}
+            raise Refused(
+                HTTPStatus.SERVICE_UNAVAILABLE, "This node is not serving clients right now. Try again later."
+            )
+        self._count_connection(request)
+        headers = request.joined_headers()
         cookie = None
         if service.cookies is not None:
-            cookie, given = service.cookies.of(headers, told and told.encrypted)
-            for header, value in given.items():
+            cookie, cookie_headers = service.cookies.of(headers, client and client.encrypted)
+            for header, value in cookie_headers.items():
                 request.setHeader(header, value)
         transport = request.channel.transport
         mailbox = Mailbox(
             peer=request.getClientAddress(),
-            client=told,
+            client=client,
             kind=subprotocol.serializer.SERIALIZER_ID,
             separator=separator_of(subprotocol),
             reactor=service.reactor,
@@ -188,46 +191,46 @@ class LongPoll(Resource):
                 subprotocol=name,
                 headers=headers if service.proxies is None else service.proxies.trusted_headers(mailbox, headers),
                 cookie=None if cookie is None else cookie.value,
-                client=told,
+                client=client,
             )
         connection = LongPollConnection(
             mailbox,
             name,
             subprotocol,
             session_timeout_s=self._settings.session_timeout_s,
-            certificate=client_certificate(transport) if told is None or told.encrypted is None else None,
+            certificate=client_certificate(transport) if client is None or client.encrypted is None else None,
             cookie=cookie,
             details=details,
         )
         session = self._sessions.add(self._settings.path, connection)
-        connection.left = lambda: self._leave(session)
+        connection.left = lambda: self._remove(session)
         self._descriptors.add_session()
         connection.open(service)
-        _tell(request, _CONTENT_TYPES["json"], msgspec.json.encode({"protocol": name, "transport": session}))
+        request.send(msgspec.json.encode({"protocol": name, "transport": session}), _CONTENT_TYPES["json"])
 
-    def _leave(self, session: str) -> None:
+    def _remove(self, session: str) -> None:
         self._descriptors.remove_session()
         self._sessions.remove(session)
 
-    def _choose(self, body: bytes) -> str:
-        """The first subprotocol of the client's list that is spoken here."""
+    def _choose_subprotocol(self, body: bytes) -> str:
+        """Return the first supported subprotocol in the client's list. Raises Refused."""
         bytes_max = opening_bytes_max(self._service.limits)
         if len(body) > bytes_max:
-            sentence = f"The body has more than {bytes_max} bytes. Send only the list of `protocols`."
-            raise Refused(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, sentence)
+            message = f"The body has more than {bytes_max} bytes. Send only the list of `protocols`."
+            raise Refused(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, message)
         try:
-            named = _read(body).protocols
+            offered = _decode(body).protocols
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            sentence = f'The body should be {{"protocols": ["wamp.2.json"]}}: {error}.'
-            raise Refused(HTTPStatus.BAD_REQUEST, sentence) from None
-        for name in named:
+            message = f'The request body must look like {{"protocols": ["wamp.2.json"]}}: {error}.'
+            raise Refused(HTTPStatus.BAD_REQUEST, message) from None
+        for name in offered:
             if name in self._subprotocols:
                 return name
-        spoken = ", ".join(self._subprotocols)
-        raise Refused(HTTPStatus.BAD_REQUEST, f"`protocols` has none that is spoken here: {spoken}.")
+        supported = ", ".join(self._subprotocols)
+        raise Refused(HTTPStatus.BAD_REQUEST, f"`protocols` must contain one of: {supported}.")
 
-    def _count(self, request: Any) -> None:
-        """A session is one of its client's connections, whether one is there or not."""
+    def _count_connection(self, request: Any) -> None:
+        """Count a new session as one of its client's connections. Raise Refused if that exceeds a limit."""
         peer = request.getClientAddress()
         refusal = self._connection_limit.enter(peer)
         if refusal is not None:
@@ -235,93 +238,92 @@ class LongPoll(Resource):
             raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, refusal or FULL)
 
 
-class _Sending:
-    """A request with a message, which is answered when that is handled."""
+class _SendRequest:
+    """A `send` request, which gets its response once the router has handled the message."""
 
     def __init__(self, request: Any) -> None:
-        self._request = request  # None once its client is gone: what it holds is not needed any more
-        request.notifyFinish().addErrback(self._gone)
+        self._request = request  # None after the client disconnects, to free the body
+        request.notifyFinish().addErrback(self._on_client_lost)
 
-    def _gone(self, _: object) -> None:
+    def _on_client_lost(self, _: object) -> None:
         self._request = None
 
     def sent(self, problem: str | None) -> None:
-        """The message is handled, or there was a problem with it."""
+        """Respond with 204, or with an error if `problem` is set."""
         if self._request is None:
             return
         if problem is None:
-            _tell_nothing(self._request)
+            _send_no_content(self._request)
         else:
-            self._request.send_text(HTTPStatus.NOT_FOUND if problem in _ENDS else HTTPStatus.BAD_REQUEST, problem)
+            self._request.send_text(
+                HTTPStatus.NOT_FOUND if problem in _SESSION_ERRORS else HTTPStatus.BAD_REQUEST, problem
+            )
 
 
-class _Fetch:
-    """A request for messages: `transport.longpoll.Fetch`.
+class _ReceiveRequest:
+    """A `receive` request (`transport.longpoll.Fetch`). It ends the session if a response with messages is lost.
 
-    A client notices a connection that fails, and gives its session up. But a browser that has used the connection
-    before, and hears nothing of an answer, sends the request once more by another one, and tells nobody: by the mark it
-    gets the same answer. Of a request without one it is looked whether the answer has arrived. A connection that is
-    reset before that is known has lost it, unless it was there for this request alone: some proxies end each of those
-    like that.
+    A client normally notices a failed connection and drops its session. But a browser silently retries a request that
+    fails on a reused connection. Its mark then gets it the same response again.
+
+    For a request without a mark, this class checks that TCP delivered the response. A reset before that counts as a
+    loss,
+    unless the connection carried only this request: some proxies reset every such connection.
     """
 
-    def __init__(self, request: Any, mark: str, reactor: Reactor, unreached: Callable[[], None]) -> None:
-        """`unreached` is called if an answer with messages has not arrived, and nobody will ask for it again."""
+    def __init__(self, request: Any, mark: str, reactor: Reactor, session: LongPollSession) -> None:
         self.mark: Final = mark
         self._request: Final = request
         self._reactor: Final = reactor
-        self._unreached: Final = unreached
+        self._session: Final = session
 
     def answer(self, body: bytes, kind: str, done: Callable[[bool], None]) -> None:
-        """Messages, or none for now; nobody is there if the connection is closed, though Twisted does not know yet."""
+        """Send messages, or 204 if `body` is empty. Call `done(False)` instead if the socket is already closed."""
         channel = self._request.channel
         if has_been_closed(channel.transport):
             done(False)
             return
         if body:
             if self.mark:
-                mark_next(self._request)
+                set_next_mark(self._request)
             else:
-                self._reactor.callLater(_FIRST_LOOK_S, self._look, channel, channel.request_line, 0, _LOOKS)
-            _tell(self._request, _CONTENT_TYPES[kind], body)
+                self._reactor.callLater(_FIRST_CHECK_S, self._check_delivery, channel, channel.request_line, 0, _CHECKS)
+            self._request.send(body, _CONTENT_TYPES[kind])
             channel.when_drained(lambda: done(True))
         else:
-            _tell_nothing(self._request)
+            _send_no_content(self._request)
             done(True)
 
-    def end(self, sentence: str) -> None:
-        """The client takes this for the loss of its connection."""
-        self._request.send_text(HTTPStatus.NOT_FOUND, sentence)
+    def end(self, message: str) -> None:
+        """Respond with 404, which the client treats as a lost connection."""
+        self._request.send_text(HTTPStatus.NOT_FOUND, message)
 
-    def _look(self, channel: Any, line: object, segments: int, looks: int) -> None:
-        """`segments` had come from the client's system by the last look, and `looks` more may find no others."""
+    def _check_delivery(self, channel: Any, line: object, segments: int, checks_left: int) -> None:
+        """Report a lost response to the session after a reset, or if the client's TCP stack stays silent.
+
+        `segments` is the number of TCP segments received by the last check. New segments restart the `checks_left`
+        count.
+        """
         if channel.request_line is not line or channel.transport is None:
-            return  # the client has gone on
+            return  # the client has sent its next request
         if channel.was_reset and channel.requests_answered > 1:
-            self._unreached()
+            self._session.unreached()
             return
         heard = tcp_status(channel.transport)
         if heard is None or not heard.awaited:
-            return  # it has arrived, as far as anybody can know
-        looks = _LOOKS if heard.segments != segments else looks - 1
-        if looks:
-            self._reactor.callLater(_LOOK_S, self._look, channel, line, heard.segments, looks)
+            return  # acknowledged, or the system cannot tell
+        checks_left = _CHECKS if heard.segments != segments else checks_left - 1
+        if checks_left:
+            self._reactor.callLater(_CHECK_S, self._check_delivery, channel, line, heard.segments, checks_left)
         else:
-            self._unreached()
+            self._session.unreached()
 
 
-def _tell(request: Any, content_type: bytes, body: bytes) -> None:
-    request.setHeader(b"Content-Type", content_type)
-    request.setHeader(b"Content-Length", b"%d" % len(body))
-    request.write(body)
-    request.finish()
-
-
-def _tell_nothing(request: Any) -> None:
+def _send_no_content(request: Any) -> None:
     request.setResponseCode(int(HTTPStatus.NO_CONTENT))
     request.finish()
 
 
-def _name(request: Any) -> str:
+def _peer_name(request: Any) -> str:
     peer = request.getClientAddress()
     return f"{getattr(peer, 'host', 'unix')} {LongPollConnection.TRANSPORT}"

@@ -1,17 +1,17 @@
-"""The long-poll sessions of a cluster: each node has its own, and hands requests for others to the node that has them.
+"""Find a long-poll session in the cluster, and forward requests to the node that holds it.
 
-A client's requests come by several connections, and a balancer, or the system with several workers, gives each to
-whomever it likes. The id of a session begins with the incarnation that has opened it.
+A client's requests use several connections, so a load balancer or the kernel can send each to a different node or
+worker. A session id starts with the incarnation of the node that holds the session.
 
-    node that got the request                             node that has the session
-    ------------------------------------------------------------------------------
+    node that got the request                             node that holds the session
+    ---------------------------------------------------------------------------------
     LongPollRequest (send, receive, close, unreached) -->
-                                                      <-- True: it is there
-                                                      <-- LongPollReply, once there is something to say
-    whether the client was there to hear it           -->
+                                                      <-- True if the session exists
+                                                      <-- LongPollReply, once it is ready
+    True if the client was still connected            -->
 
-Nothing of it waits for a client, so a question is over within the time that questions have. What the client was not
-there to hear is kept for its next request.
+No step waits for a client, so each cluster query ends within its timeout. If the client has disconnected, the session
+keeps the messages for its next request.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ import secrets
 from collections.abc import Callable, Collection
 from typing import Any, Final, Protocol
 
+import attrs
+
 from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ledger
@@ -27,47 +29,47 @@ from wampha.state.commands import Owner
 from wampha.transport.backpressure import Reactor
 from wampha.transport.longpoll import Fetch, Sent
 
-_ID_BYTES: Final = 24  # random ones: whoever has the id has the session
-_AGAIN_S: Final = 0.1  # after which a node is asked again that is behind
-_TRIES: Final = 50
-_REPLIES: Final = 5  # as often it is told something that it may not have heard
-_LOOK_S: Final = 1.0  # so often it is looked whether the nodes are there that have to answer
-GONE: Final = "There is no such session, or no more. Open another one."
-UNREACHED: Final = "The node that has this session cannot be reached. Open another session."
+_ID_BYTES: Final = 24  # random; the id is the only credential for a session
+_RETRY_S: Final = 0.1  # before retrying a query to a node that is backlogged
+_QUERY_TRIES: Final = 50
+_REPLY_TRIES: Final = 5  # for a reply without messages that may have been lost
+_CHECK_S: Final = 1.0  # between checks that the nodes with pending requests are alive
+NO_SESSION: Final = "This session does not exist or has ended. Open a new session."
+UNREACHABLE: Final = "The node that holds this session cannot be reached. Open a new session."
 
 
 class LongPollSession(Protocol):
-    """One session, wherever it is (`transport.longpoll.LongPollConnection`)."""
+    """A session on this node (`transport.longpoll.LongPollConnection`) or on another node."""
 
     def send(self, body: bytes, sent: Sent) -> None:
-        """Take a message, or a batch; `sent` is called once."""
+        """Handle a message or batch from the client, then call `sent` once."""
 
     def fetch(self, fetch: Fetch) -> None:
-        """Answer this request when there are messages, or after a while."""
+        """Answer a `receive` request when messages are available, or after a timeout."""
 
     def forget(self, fetch: Fetch) -> None:
-        """It is gone."""
+        """Drop a `receive` request whose client has disconnected."""
 
     def unreached(self) -> None:
-        """An answer with messages has not arrived."""
+        """End the session because a response with messages was lost."""
 
     def leave(self) -> None:
-        """The client closes."""
+        """Close the session at the client's request."""
 
 
 class LongPollRequest(Question, frozen=True, tag="LongPollRequest"):
-    """A client's request for a session of the receiving node; answered by whether it is there."""
+    """A client's request, forwarded to the session's node. The answer is True if the session exists."""
 
     asker: Owner
-    number: int  # of that node
-    path: str  # of the configuration
+    number: int  # unique for the asking node
+    path: str  # the configured path
     session: str
     step: str
-    body: bytes = b""  # to send; of a request for messages its mark
+    body: bytes = b""  # the messages for `send`, or the mark for `receive`
 
 
 class LongPollReply(Question, frozen=True, tag="LongPollReply"):
-    """What is said to such a request; answered by whether the client was there to hear it."""
+    """The reply to a `LongPollRequest`. The answer is True if the client was still connected."""
 
     number: int
     problem: str | None = None
@@ -75,135 +77,147 @@ class LongPollReply(Question, frozen=True, tag="LongPollReply"):
     kind: str = ""  # their serializer
 
 
+# Gets the reply, and a function to call with True if the client was still connected.
+_OnReply = Callable[[LongPollReply, Callable[[bool], None]], None]
+
+
 class LongPollSessions:
-    """Those of this node, and the way to all others."""
+    """This node's long-poll sessions, and its pending requests for sessions on other nodes."""
 
     def __init__(
         self, *, ledger: Ledger, cluster_queries: ClusterQueries, behind: Collection[Owner], reactor: Reactor
     ) -> None:
-        """`behind`: nodes for which much waits."""
+        """`behind` is the live set of nodes whose send queue is backlogged."""
         self._ledger: Final = ledger
         self._cluster_queries: Final = cluster_queries
         self._behind: Final = behind
         self._reactor: Final = reactor
         self._sessions: Final[dict[str, tuple[str, LongPollSession]]] = {}  # by id, with their path
-        self._number = 0  # of the last request for another node
-        self._requests: Final[dict[int, _Request]] = {}  # for other nodes, that were not answered
+        self._number = 0  # of the last forwarded request
+        self._requests: Final[dict[int, _ForwardedRequest]] = {}  # unanswered, by number
         self._timer: Any = None
-        cluster_queries.answer_later(LongPollRequest, self._requested, answers=bool)
-        cluster_queries.answer_later(LongPollReply, self._replied, answers=bool)
+        cluster_queries.answer_later(LongPollRequest, self._on_request, answers=bool)
+        cluster_queries.answer_later(LongPollReply, self._on_reply, answers=bool)
 
     def add(self, path: str, session: LongPollSession) -> str:
-        """One more of this node; returns its id."""
-        name = f"{self._ledger.owner.incarnation}-{secrets.token_urlsafe(_ID_BYTES)}"
-        self._sessions[name] = (path, session)
-        return name
+        """Add a local session and return its id."""
+        session_id = f"{self._ledger.owner.incarnation}-{secrets.token_urlsafe(_ID_BYTES)}"
+        self._sessions[session_id] = (path, session)
+        return session_id
 
-    def remove(self, name: str) -> None:
-        """It has ended."""
-        del self._sessions[name]
+    def remove(self, session_id: str) -> None:
+        del self._sessions[session_id]
 
-    def find(self, path: str, name: str) -> LongPollSession | None:
-        """The session of this path with this id; one of another node may turn out not to be there."""
-        here = self._sessions.get(name)
-        if here is not None:
-            return here[1] if here[0] == path else None
-        incarnation = name.partition("-")[0]
+    def find(self, path: str, session_id: str) -> LongPollSession | None:
+        """Return the session with this id and path, or None. A session on another node may turn out not to exist."""
+        local = self._sessions.get(session_id)
+        if local is not None:
+            return local[1] if local[0] == path else None
+        incarnation = session_id.partition("-")[0]
         for owner in self._ledger.tables.up:
             if str(owner.incarnation) == incarnation and owner != self._ledger.owner:
-                return _Elsewhere(self, owner, path, name)
+                return _RemoteSession(self, owner, path, session_id)
         return None
 
     # ---- to other nodes
 
-    def ask(self, request: _Request) -> None:
-        """Hand a request to the node that has its session, and have its reply told."""
+    def forward(self, request: _ForwardedRequest) -> None:
+        """Send a request to the node that holds its session. `request.on_reply` gets the reply or an error."""
         self._number += 1
         request.number, request.asker = self._number, self._ledger.owner
         self._requests[request.number] = request
-        self._look_later()
+        self._schedule_check()
+        session = request.session
         question = LongPollRequest(
-            self._ledger.owner, request.number, request.path, request.session, request.step, request.body
+            self._ledger.owner, request.number, session.path, session.session_id, request.step, request.body
         )
         request.body = b""
 
-        def told(there: bool | None) -> None:
-            if not there:
-                self._end(request, UNREACHED if there is None else GONE)
+        def on_answer(ok: bool | None) -> None:
+            if not ok:
+                self._end(request, UNREACHABLE if ok is None else NO_SESSION)
 
-        self.put(request.owner, question, told)
+        self.query(session.owner, question, on_answer)
 
-    def forget(self, request: _Request) -> None:
-        """Its client is gone."""
+    def forget(self, request: _ForwardedRequest) -> None:
+        """Stop waiting for the reply to a forwarded request."""
         self._requests.pop(request.number, None)
 
-    def _end(self, request: _Request, problem: str) -> None:
+    def _end(self, request: _ForwardedRequest, problem: str) -> None:
         if self._requests.pop(request.number, None) is not None:
-            request.told(LongPollReply(request.number, problem), lambda _: None)
+            request.on_reply(LongPollReply(request.number, problem), lambda _: None)
 
-    def _look_later(self) -> None:
+    def _schedule_check(self) -> None:
         if self._timer is None and self._requests:
-            self._timer = self._reactor.callLater(_LOOK_S, self._look)
+            self._timer = self._reactor.callLater(_CHECK_S, self._fail_orphans)
 
-    def _look(self) -> None:
-        """Whose node has died meanwhile will hear nothing, nor will who has asked as an incarnation that is dead."""
+    def _fail_orphans(self) -> None:
+        """Fail each pending request whose target node has died, or that this node's former incarnation sent."""
         self._timer = None
         for request in list(self._requests.values()):
-            if request.owner not in self._ledger.tables.up or request.asker != self._ledger.owner:
-                self._end(request, UNREACHED)
-        self._look_later()
+            if request.session.owner not in self._ledger.tables.up or request.asker != self._ledger.owner:
+                self._end(request, UNREACHABLE)
+        self._schedule_check()
 
-    def put(self, owner: Owner, question: Question, told: Callable[[bool | None], None], tries: int = _TRIES) -> None:
-        """Ask one node, as soon as not too much waits for it; `told` gets its answer, or None if none came."""
+    def query(
+        self, owner: Owner, question: Question, on_answer: Callable[[bool | None], None], tries: int = _QUERY_TRIES
+    ) -> None:
+        """Query a node, and retry while it is backlogged.
 
-        def answered(result: QueryResult) -> None:
-            told(result.answers.get(owner))
+        `on_answer` gets the node's answer, False if the node is dead, or None if no answer arrived.
+        """
+
+        def on_result(result: QueryResult) -> None:
+            on_answer(result.answers.get(owner))
 
         if owner not in self._ledger.tables.up:
-            told(False)
+            on_answer(False)
             return
         if owner not in self._behind:
             try:
-                self._cluster_queries.ask(question, answered, nodes=[owner])
-            except Unavailable:  # too many others are asked at the moment
+                self._cluster_queries.ask(question, on_result, nodes=[owner])
+            except Unavailable:  # too many pending queries
                 pass
             else:
                 return
         if tries > 1:
-            self._reactor.callLater(_AGAIN_S, self.put, owner, question, told, tries - 1)
+            self._reactor.callLater(_RETRY_S, self.query, owner, question, on_answer, tries - 1)
         else:
-            told(None)
+            on_answer(None)
 
-    def reply(self, asker: Owner, reply: LongPollReply, tries: int = _REPLIES) -> None:
-        """Tell a node what there is to say but messages, until it has heard it: its client would wait for ever."""
+    def reply(self, asker: Owner, reply: LongPollReply, tries: int = _REPLY_TRIES) -> None:
+        """Send a reply that has no messages. Retry if it may be lost, because the client would wait forever."""
 
-        def told(heard: bool | None) -> None:
-            if heard is None and tries > 1:
-                self._reactor.callLater(_LOOK_S, self.reply, asker, reply, tries - 1)
+        def on_answer(delivered: bool | None) -> None:
+            if delivered is None and tries > 1:
+                self._reactor.callLater(_CHECK_S, self.reply, asker, reply, tries - 1)
 
-        self.put(asker, reply, told)
+        self.query(asker, reply, on_answer)
 
-    def in_time(self, answer: Callable[[bool], None]) -> Callable[[bool], None]:
-        """For `answer` to a question, which waits for no client: after a while that counts as being there."""
-        timer = self._reactor.callLater(_LOOK_S, answer, True)
+    def with_timeout(self, answer: Callable[[bool], None]) -> Callable[[bool], None]:
+        """Wrap `answer` so that it runs once, with True after `_CHECK_S` at the latest.
 
-        def first(there: bool) -> None:
+        This keeps a slow client from delaying a cluster query.
+        """
+        timer = self._reactor.callLater(_CHECK_S, answer, True)
+
+        def answer_once(ok: bool) -> None:
             if timer.active():
                 timer.cancel()
-                answer(there)
+                answer(ok)
 
-        return first
+        return answer_once
 
-    def _replied(self, reply: LongPollReply, answer: Callable[[bool], None]) -> None:
+    def _on_reply(self, reply: LongPollReply, answer: Callable[[bool], None]) -> None:
         request = self._requests.pop(reply.number, None)
         if request is None:
             answer(False)
         else:
-            request.told(reply, answer)
+            request.on_reply(reply, answer)
 
     # ---- from other nodes
 
-    def _requested(self, request: LongPollRequest, answer: Callable[[bool], None]) -> None:
+    def _on_request(self, request: LongPollRequest, answer: Callable[[bool], None]) -> None:
         path, session = self._sessions.get(request.session, ("", None))
         answer(session is not None and path == request.path)
         if session is None or path != request.path:
@@ -213,109 +227,96 @@ class LongPollSessions:
                 request.body, lambda problem: self.reply(request.asker, LongPollReply(request.number, problem))
             )
         elif request.step == "receive":
-            session.fetch(_FetchElsewhere(self, request, session))
+            session.fetch(_RemoteFetch(self, request, session))
         elif request.step == "close":
             session.leave()
         elif request.step == "unreached":
             session.unreached()
 
 
-class _Request:
-    """One that another node answers."""
+@attrs.define(eq=False, repr=False)
+class _ForwardedRequest:
+    """A client's request that waits for the reply of another node."""
 
-    number = 0
-    asker: Owner  # this node, as it asked
-
-    def __init__(
-        self,
-        elsewhere: _Elsewhere,
-        step: str,
-        body: bytes,
-        told: Callable[[LongPollReply, Callable[[bool], None]], None],
-    ) -> None:
-        """`told` gets the reply, and a function that it calls with whether the client is there."""
-        self.owner: Final = elsewhere.owner
-        self.path: Final = elsewhere.path
-        self.session: Final = elsewhere.name
-        self.step: Final = step
-        self.body = body
-        self.told: Final = told
+    session: _RemoteSession
+    step: str
+    body: bytes
+    on_reply: _OnReply
+    number: int = 0
+    asker: Owner = attrs.field(init=False)  # this node's incarnation when it sent the request
 
 
-class _Elsewhere:
-    """A session of another node, for one request."""
+@attrs.define(eq=False, repr=False)
+class _RemoteSession:
+    """A `LongPollSession` that forwards to another node. Each HTTP request gets a new instance."""
 
-    def __init__(self, sessions: LongPollSessions, owner: Owner, path: str, name: str) -> None:
-        self.owner: Final = owner
-        self.path: Final = path
-        self.name: Final = name
-        self._sessions: Final = sessions
-        self._fetching: _Request | None = None
+    _sessions: LongPollSessions
+    owner: Owner
+    path: str
+    session_id: str
+    _pending_fetch: _ForwardedRequest | None = None
 
-    def _ask(self, step: str, body: bytes, told: Callable[[LongPollReply, Callable[[bool], None]], None]) -> _Request:
-        request = _Request(self, step, body, told)
-        self._sessions.ask(request)
+    def _forward(self, step: str, body: bytes, on_reply: _OnReply) -> _ForwardedRequest:
+        request = _ForwardedRequest(self, step, body, on_reply)
+        self._sessions.forward(request)
         return request
 
     def send(self, body: bytes, sent: Sent) -> None:
-        """Hand it on."""
 
-        def told(reply: LongPollReply, answer: Callable[[bool], None]) -> None:
+        def on_reply(reply: LongPollReply, answer: Callable[[bool], None]) -> None:
             answer(True)
             sent(reply.problem)
 
-        self._ask("send", body, told)
+        self._forward("send", body, on_reply)
 
     def fetch(self, fetch: Fetch) -> None:
-        """Likewise."""
 
-        def told(reply: LongPollReply, answer: Callable[[bool], None]) -> None:
+        def on_reply(reply: LongPollReply, answer: Callable[[bool], None]) -> None:
             if reply.problem is None:
-                fetch.answer(reply.body, reply.kind, self._sessions.in_time(answer))
+                fetch.answer(reply.body, reply.kind, self._sessions.with_timeout(answer))
             else:
                 fetch.end(reply.problem)
                 answer(True)
 
-        self._fetching = self._ask("receive", fetch.mark.encode(), told)
+        self._pending_fetch = self._forward("receive", fetch.mark.encode(), on_reply)
 
     def forget(self, fetch: Fetch) -> None:
-        """The reply will find nobody."""
-        if self._fetching is not None:
-            self._sessions.forget(self._fetching)
+        if self._pending_fetch is not None:
+            self._sessions.forget(self._pending_fetch)
 
     def unreached(self) -> None:
-        """Tell it."""
-        self._sessions.forget(self._ask("unreached", b"", lambda reply, answer: None))
+        self._sessions.forget(self._forward("unreached", b"", lambda reply, answer: None))
 
     def leave(self) -> None:
-        """Likewise."""
-        self._sessions.forget(self._ask("close", b"", lambda reply, answer: None))
+        self._sessions.forget(self._forward("close", b"", lambda reply, answer: None))
 
 
-class _FetchElsewhere:
-    """A request for messages that another node has got."""
+@attrs.define(eq=False, repr=False)
+class _RemoteFetch:
+    """A `receive` request that another node forwarded to this one."""
 
-    def __init__(self, sessions: LongPollSessions, request: LongPollRequest, session: LongPollSession) -> None:
-        self._sessions: Final = sessions
-        self.mark: Final = request.body.decode()
-        self._request: Final = request
-        self._session: Final = session
+    _sessions: LongPollSessions
+    _request: LongPollRequest
+    _session: LongPollSession
+
+    @property
+    def mark(self) -> str:
+        return self._request.body.decode()
 
     def answer(self, body: bytes, kind: str, done: Callable[[bool], None]) -> None:
-        """Let that node answer it."""
+        """Send the messages to the node that has the client's request. End the session if their delivery is unknown."""
         if not body:
             self._sessions.reply(self._request.asker, LongPollReply(self._request.number))
             done(True)
             return
 
-        def told(heard: bool | None) -> None:
-            if heard is None:  # nobody knows what has become of them
+        def on_answer(delivered: bool | None) -> None:
+            if delivered is None:
                 self._session.unreached()
-                self.end(UNREACHED)
-            done(heard is not False)
+                self.end(UNREACHABLE)
+            done(delivered is not False)
 
-        self._sessions.put(self._request.asker, LongPollReply(self._request.number, None, body, kind), told)
+        self._sessions.query(self._request.asker, LongPollReply(self._request.number, None, body, kind), on_answer)
 
-    def end(self, sentence: str) -> None:
-        """Likewise."""
-        self._sessions.reply(self._request.asker, LongPollReply(self._request.number, sentence))
+    def end(self, message: str) -> None:
+        self._sessions.reply(self._request.asker, LongPollReply(self._request.number, message))

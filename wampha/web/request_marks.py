@@ -1,13 +1,13 @@
-"""Marks by which a request for messages is known when a browser sends it again.
+"""Recognize a long-poll `receive` request that a browser has retried.
 
-A browser repeats a request whose connection ends without an answer, and tells no script. So its next request must
-differ from a repeated one, though the client's library sends the same each time. Only the browser can see to that:
+A browser silently retries a request whose connection closes without a response. The client library sends identical
+requests, so the router makes the browser add a unique mark to each new request. A retry repeats the mark.
 
     POST <id>/receive                       ->  307 to ?mark=1, and a cookie with 2
     POST <id>/receive?mark=1                ->  200, and a cookie with 3
     POST <id>/receive           cookie: 3   ->  200, and a cookie with 4
 
-Who takes no cookies, as many browsers where the page is from another site, is sent to a new address each time.
+A browser that rejects the cookie, as many do across sites, is redirected on every request.
 """
 
 from __future__ import annotations
@@ -18,34 +18,34 @@ from typing import Any, Final
 
 from wampha.web.cross_origin import header_of
 
-_NAME: Final = b"mark"  # in the address
+_PARAMETER: Final = b"mark"
 _COOKIE: Final = b"wampha-mark"
-_BYTES: Final = 9  # random ones
-_LIFETIME_S: Final = 60  # of a cookie; without it the next request is sent to an address once more
-_OF_BROWSERS: Final = "Mozilla/"  # what all of them begin to call themselves with; programs see when a request fails
+_RANDOM_BYTES: Final = 9
+_LIFETIME_S: Final = 60  # of the cookie; after that, the next request is redirected again
+_BROWSER_PREFIX: Final = "Mozilla/"  # of every browser's User-Agent; other clients see a failed request
 
 
 def mark_of(request: Any) -> str | None:
-    """What its repetition has as well; empty if nobody repeats it, None if it has none yet."""
-    if not header_of(request, "user-agent").startswith(_OF_BROWSERS):
+    """Return the request's mark. Return None if a browser has no mark yet, and "" for a client other than a browser."""
+    if not header_of(request, "user-agent").startswith(_BROWSER_PREFIX):
         return ""
-    given = request.args.get(_NAME, [None])[0] or request.getCookie(_COOKIE)
-    return None if given is None else given.decode("latin-1")
+    mark = request.args.get(_PARAMETER, [None])[0] or request.getCookie(_COOKIE)
+    return None if mark is None else mark.decode("latin-1")
 
 
-def send_for_mark(request: Any) -> None:
-    """Let the browser ask again, with a mark."""
-    mark_next(request)
-    request.redirect_to(HTTPStatus.TEMPORARY_REDIRECT, b"?" + _NAME + b"=" + _fresh())
+def redirect_with_mark(request: Any) -> None:
+    """Redirect the browser to the same URL with a new mark."""
+    set_next_mark(request)
+    request.redirect_to(HTTPStatus.TEMPORARY_REDIRECT, b"?" + _PARAMETER + b"=" + _new_mark())
 
 
-def mark_next(request: Any) -> None:
-    """Have the browser mark the request behind this one. Without a path the cookie is for this session alone."""
-    # For pages of other sites; what they get is kept apart for each, so most browsers allow it.
-    others = b"; Secure; SameSite=None; Partitioned" if request.isSecure() else b""
-    cookie = b"%s=%s; Max-Age=%d; HttpOnly%s" % (_COOKIE, _fresh(), _LIFETIME_S, others)
+def set_next_mark(request: Any) -> None:
+    """Set the cookie that marks the next request. It has no Path, so it applies only to this session's URLs."""
+    # Most browsers accept a cross-site cookie if it is partitioned by site.
+    cross_site = b"; Secure; SameSite=None; Partitioned" if request.isSecure() else b""
+    cookie = b"%s=%s; Max-Age=%d; HttpOnly%s" % (_COOKIE, _new_mark(), _LIFETIME_S, cross_site)
     request.responseHeaders.addRawHeader(b"Set-Cookie", cookie)
 
 
-def _fresh() -> bytes:
-    return secrets.token_urlsafe(_BYTES).encode()
+def _new_mark() -> bytes:
+    return secrets.token_urlsafe(_RANDOM_BYTES).encode()

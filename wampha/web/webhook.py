@@ -1,4 +1,4 @@
-"""Type `webhook`: publishes what another service sends by POST, in whatever form, to the topic of the path."""
+"""Path type `webhook`: publishes the headers and text body of each POST to the path's topic."""
 
 from __future__ import annotations
 
@@ -11,31 +11,25 @@ import msgspec
 
 from wampha.messages.model import Call, Publish, Published, Uncarried
 from wampha.web.bridge_session import Reply
-from wampha.web.context import WebContext
-from wampha.web.json_post import is_of_browser
+from wampha.web.json_post import is_from_browser
 from wampha.web.publisher import Publisher
 from wampha.web.refusal import Refused
 
-_SIGNED: Final = (("x-hub-signature-256", "sha256"), ("x-hub-signature", "sha1"))  # GitHub's headers, the better first
+_SIGNATURE_HEADERS: Final = (("x-hub-signature-256", "sha256"), ("x-hub-signature", "sha1"))  # strongest first
 
 
 class Webhook(Publisher):
-    """The event has one argument, as Crossbar makes it: a map with the `headers` and the `body` as text."""
-
-    def __init__(self, context: WebContext) -> None:
-        """The settings are a `config.paths.WebhookPath`."""
-        super().__init__(context)
-        self._settings: Final = context.settings
+    """As in Crossbar, the event has one argument: an object with `headers`, and `body` as a string."""
 
     def check_content_type(self, request: Any) -> None:
-        """Other services send forms, too; browsers may not, since any page can make them do it."""
-        if is_of_browser(request):
+        """Accept any content type, except from browsers: any page can make a browser post a form."""
+        if is_from_browser(request):
             super().check_content_type(request)
 
-    def message(self, number: int, body: bytes, request: Any) -> Publish | Call | Uncarried:
-        """PUBLISH; nothing in the body says anything about it."""
-        if self._settings.github_secret is not None:
-            _check_github(request, self._settings.github_secret.encode(), body)
+    def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | Uncarried:
+        """Build the PUBLISH. The body is only payload, and cannot set the topic or options."""
+        if self.settings.github_secret is not None:
+            _check_github(request, self.settings.github_secret.encode(), body)
         headers = {
             name.decode("latin-1"): [value.decode("latin-1") for value in values]
             for name, values in request.requestHeaders.getAllRawHeaders()
@@ -43,26 +37,23 @@ class Webhook(Publisher):
         try:
             args = msgspec.json.encode([{"headers": headers, "body": body.decode()}])
         except UnicodeDecodeError:
-            raise Refused(HTTPStatus.BAD_REQUEST, "The body is no text in UTF-8.") from None
-        return self.compose(number, self._settings.topic, {"acknowledge": True}, args)
+            raise Refused(HTTPStatus.BAD_REQUEST, "The body is not valid UTF-8.") from None
+        return self.compose(request_id, self.settings.topic, {"acknowledge": True}, args)
 
-    def reply(self, request: Any, reply: Reply) -> None:
-        """Say what the service wants to hear."""
-        settings, published = self._settings, isinstance(reply, Published)
+    def send_reply(self, request: Any, reply: Reply) -> None:
+        """Respond with 202 and `success_response`, or with 500 and `error_response`."""
+        settings, published = self.settings, isinstance(reply, Published)
         body = (settings.success_response if published else settings.error_response).encode()
         request.setResponseCode(int(HTTPStatus.ACCEPTED if published else HTTPStatus.INTERNAL_SERVER_ERROR))
-        request.setHeader("Content-Type", "text/plain; charset=utf-8")
-        request.setHeader("Content-Length", str(len(body)))
-        request.write(body)
-        request.finish()
+        request.send(body, "text/plain; charset=utf-8")
 
 
 def _check_github(request: Any, secret: bytes, body: bytes) -> None:
-    for name, kind in _SIGNED:
+    for name, algorithm in _SIGNATURE_HEADERS:
         given = request.getHeader(name)
         if given is not None:
-            made = f"{kind}={hmac.new(secret, body, getattr(hashlib, kind)).hexdigest()}"
-            if hmac.compare_digest(made.encode(), given.lower().encode()):
+            expected = f"{algorithm}={hmac.new(secret, body, getattr(hashlib, algorithm)).hexdigest()}"
+            if hmac.compare_digest(expected.encode(), given.lower().encode()):
                 return
             break
-    raise Refused(HTTPStatus.UNAUTHORIZED, "The request is not signed by GitHub with the secret of this path.")
+    raise Refused(HTTPStatus.UNAUTHORIZED, "The GitHub signature is missing or does not match `github_secret`.")

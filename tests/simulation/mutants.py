@@ -261,7 +261,7 @@ def _claims_may_fall(original: Any, self: LeaseBook, *args: Any) -> Any:
 _replaced("21-sent", Peers, "send_claim", _nothing)
 
 
-@_wrapped("22-claim", Rows, "_tell")
+@_wrapped("22-claim", Rows, "_confirm")
 def _rows_stand_when_applied_here(original: Any, self: Rows, row: Any, watcher: Any, standing: Any) -> None:
     original(self, row, watcher, msgspec.structs.replace(standing, added=0))
 
@@ -274,7 +274,7 @@ def _rows_in_flight_stand(original: Any, self: Rows, row: Any) -> Any:
     return standing
 
 
-@_wrapped("22-lease", Rows, "_tell")
+@_wrapped("22-lease", Rows, "_confirm")
 def _rows_stand_without_a_lease(original: Any, self: Rows, row: Any, watcher: Any, standing: Any) -> None:
     if standing.added <= self._ledger.safe:
         watcher.stands(standing.id)
@@ -360,7 +360,7 @@ def _the_dead_may_speak(original: Any, self: ApplyContext, owner: Any, number: i
     return original(self, owner, number) if owner in self.tables.up else Outcome.OK
 
 
-@_wrapped("31-one-flight", Rows, "_look")
+@_wrapped("31-one-flight", Rows, "_reconcile")
 def _many_proposals_for_one_key(original: Any, self: Rows, row: Any) -> None:
     row.flight = 0
     original(self, row)
@@ -369,7 +369,7 @@ def _many_proposals_for_one_key(original: Any, self: Rows, row: Any) -> None:
 @_wrapped("32-dirty", Rows, "_decided")
 def _what_is_unknown_is_taken_for_lost(original: Any, self: Rows, row: Any, number: int, *rest: Any) -> None:
     original(self, row, number, *rest)
-    row.sure = self._tables
+    row.generation = self._generation
 
 
 @_mutant("32-installed")
@@ -412,9 +412,9 @@ def _force_is_said_again() -> Iterator[None]:
     original = TABLES[REGISTRATIONS].add
 
     def add(owner: Any, row: Any, created: int) -> Any:
-        told, row.told = row.told, 0
+        confirmed_id, row.confirmed_id = row.confirmed_id, 0
         command = original(owner, row, created)
-        row.told = told
+        row.confirmed_id = confirmed_id
         return command
 
     with patch.object(TABLES[REGISTRATIONS], "add", staticmethod(add)):

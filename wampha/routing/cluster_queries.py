@@ -1,14 +1,12 @@
-"""Queries to all other nodes: what only a session's home node knows, asked of all at once, with a deadline.
+"""Ask other nodes for what only they know, such as their sessions, and collect the answers within a timeout.
 
-    class Subscribers(Question, frozen=True, tag="Subscribers"): ...  # a question is a struct of its own
-    cluster_queries.answer(Subscribers, answerer, answers=list[int])  # once on each node
-    cluster_queries.ask(Subscribers("realm1", 7), done)  # `done(QueryResult)` follows, once
+    class Subscribers(Question, frozen=True, tag="Subscribers"): ...  # each question has its own struct
+    cluster_queries.answer(Subscribers, handler, answers=list[int])  # once on each node
+    cluster_queries.ask(Subscribers("realm1", 7), done)  # calls `done(QueryResult)` once
 
-`answer_later` is for what a node cannot say at once.
-
-Questions travel over data links, behind all that was forwarded before them; so a large answer delays no heartbeat. A
-node that does not know the question (it is older) or is not heard in time is `missing`. One that dies meanwhile is not:
-what it alone knew has died with it.
+Questions use the data link, so they stay in order with forwarded messages, and a large answer delays no heartbeat. A
+node is `missing` if it answers too late, or runs an older release that lacks the question. A node that dies meanwhile
+is not missing, because its data died with it.
 """
 
 from __future__ import annotations
@@ -28,12 +26,14 @@ from wampha.state.commands import Owner
 
 
 class Question(msgspec.Struct, frozen=True, array_like=True, tag="Question"):
-    """The base of every question. Each has a tag of its own, by which older and newer nodes know it; a class may be
-    renamed, its tag may not. Later versions may only append fields."""
+    """The base class of all questions.
+
+    Nodes identify a question by its tag, so never change a tag. Later releases may only append fields.
+    """
 
 
 class _Unheard(Question, frozen=True, tag="_Unheard"):
-    """Nobody asks this."""
+    """A placeholder that gives the decoder a type before any question is registered. It is never sent."""
 
 
 _Asked = TypeVar("_Asked", bound=Question)
@@ -42,11 +42,11 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class QueryResult(NamedTuple):
-    """What came of a question: answers by node, in the order in which the nodes came up."""
+    """The answers to a question by node, in the order in which the nodes came up."""
 
     answers: Mapping[Owner, Any]
-    missing: tuple[str, ...]  # names of living nodes that did not answer in time: the answer is partial
-    unable: tuple[Owner, ...] = ()  # those of them who have said that they have no answer
+    missing: tuple[str, ...]  # names of live nodes that gave no answer in time
+    unable: tuple[Owner, ...] = ()  # the missing nodes that replied that they cannot answer
 
     @property
     def partial(self) -> bool:
@@ -54,13 +54,13 @@ class QueryResult(NamedTuple):
 
 
 class _Kind(NamedTuple):
-    answerer: Callable[[Any, Callable[[Any], None]], None]
-    later: bool  # the answer may come in a later turn
-    decoder: msgspec.msgpack.Decoder[Any]  # of answers
+    handler: Callable[[Any, Callable[[Any], None]], None]
+    later: bool  # the handler may answer asynchronously
+    decoder: msgspec.msgpack.Decoder[Any]  # decodes the answers
 
 
-class _Open:
-    """A question that waits for answers."""
+class _PendingQuery:
+    """A query that waits for answers."""
 
     __slots__ = ("answers", "asked", "done", "kind", "missing", "number", "timer", "unable", "waiting")
 
@@ -75,13 +75,13 @@ class _Open:
         self.unable: Final[list[Owner]] = []
         self.timer: Cancellable | None = None
 
-    def query_result(self) -> QueryResult:
+    def result(self) -> QueryResult:
         answers = {owner: self.answers[owner] for owner in self.asked if owner in self.answers}
         return QueryResult(answers, tuple(self.missing), tuple(self.unable))
 
 
 class ClusterQueries:
-    """All questions that this node has put or is asked."""
+    """Sends this node's queries and answers those of other nodes."""
 
     def __init__(self, ports: Ports) -> None:
         self._limits: Final = ports.limits
@@ -90,74 +90,76 @@ class ClusterQueries:
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
         self._kinds: Final[dict[type[Question], _Kind]] = {}
-        self._decoder: msgspec.msgpack.Decoder[Any] = msgspec.msgpack.Decoder(_Unheard)  # of every kind of question
-        self._open: Final[dict[int, _Open]] = {}  # by number, oldest first
-        self._number = 0  # of the last question; never used twice
+        # decodes all registered questions
+        self._decoder: msgspec.msgpack.Decoder[Any] = msgspec.msgpack.Decoder(_Unheard)
+        self._pending: Final[dict[int, _PendingQuery]] = {}  # by number, oldest first
+        self._number = 0  # the last query's number; never reused
         self._stopped = False
 
-    # ---- what others of this node call
+    # ---- registering and asking
 
-    def answer(self, kind: type[_Asked], answerer: Callable[[_Asked], _Answer], *, answers: Any) -> None:
-        """Let `answerer` answer every question of this kind, those of this node included.
+    def answer(self, kind: type[_Asked], handler: Callable[[_Asked], _Answer], *, answers: Any) -> None:
+        """Register the handler for one type of question, whichever node asks, including this one.
 
-        It answers at once, raises nothing, and gives what MessagePack can write as a value of the type `answers`.
+        The handler must not raise. It returns a value of the type `answers` that MessagePack can encode.
         """
-        self._add(kind, lambda question, answer: answer(answerer(question)), answers, later=False)
+        self._add(kind, lambda question, answer: answer(handler(question)), answers, later=False)
 
     def answer_later(
-        self, kind: type[_Asked], answerer: Callable[[_Asked, Callable[[_Answer], None]], None], *, answers: Any
+        self, kind: type[_Asked], handler: Callable[[_Asked, Callable[[_Answer], None]], None], *, answers: Any
     ) -> None:
-        """Likewise, but `answerer` gets a function that it calls once, now or later, with its answer.
+        """Register a handler that answers by calling its second argument once, now or later.
 
-        The answer is short: it is sent however much waits for who asked.
+        Keep the answer short: it is sent even if the queue for the asking node is full.
         """
-        self._add(kind, answerer, answers, later=True)
+        self._add(kind, handler, answers, later=True)
 
     def _add(
         self,
         kind: type[_Asked],
-        answerer: Callable[[_Asked, Callable[[Any], None]], None],
+        handler: Callable[[_Asked, Callable[[Any], None]], None],
         answers: Any,
         *,
         later: bool,
     ) -> None:
-        assert kind not in self._kinds, f"{kind.__name__} is answered by one"
-        self._kinds[kind] = _Kind(answerer, later, msgspec.msgpack.Decoder(answers))
+        assert kind not in self._kinds, f"{kind.__name__} already has a handler"
+        self._kinds[kind] = _Kind(handler, later, msgspec.msgpack.Decoder(answers))
         self._decoder = msgspec.msgpack.Decoder(reduce(or_, self._kinds, _Unheard))
 
     def ask(
         self, question: Question, done: Callable[[QueryResult], None], *, nodes: Iterable[Owner] | None = None
     ) -> None:
-        """Ask every living node, this one included, or those of `nodes`; `done` follows within `gather_timeout_s`.
+        """Ask `nodes`, or by default all live nodes including this one. Call `done` within `gather_timeout_s`.
 
-        It is called before this returns if nobody else is asked, and never if this node is fenced or stops. Raises
-        Unavailable if too many questions are open.
+        `done` may run before this returns. It never runs if this node is fenced or stops. Raises Unavailable if too
+        many queries are pending.
         """
-        if len(self._open) >= self._limits.gathers_max:
+        if len(self._pending) >= self._limits.gathers_max:
             self._counters.add("gathers_refused")
-            raise Unavailable("Too many questions to other nodes wait for their answer; try again later.")
+            raise Unavailable("Too many requests to other nodes are pending; try again later.")
         kind = self._kinds[type(question)]
         self._number += 1
         self._counters.add("gathers")
-        gathering = _Open(self._number, kind, tuple(self._ledger.tables.up if nodes is None else nodes), done)
-        self._open[gathering.number] = gathering
-        query = Query(gathering.number, _encode(question))
-        for owner in gathering.asked:
+        pending = _PendingQuery(self._number, kind, tuple(self._ledger.tables.up if nodes is None else nodes), done)
+        self._pending[pending.number] = pending
+        message = Query(pending.number, _encode(question))
+        for owner in pending.asked:
             if owner == self._ledger.owner:
-                kind.answerer(question, partial(self._answered_here, gathering, owner))
-            elif not self._outbox.forward(owner, query):
-                self._miss(gathering, owner)
+                kind.handler(question, partial(self._answered_here, pending, owner))
+            elif not self._outbox.forward(owner, message):
+                self._record_missing(pending, owner)
         if self._stopped:
-            del self._open[gathering.number]
-        elif not self._finish(gathering):
-            gathering.timer = StallTolerantTimer(self._clock, self._limits.gather_timeout_s, self._time_out, gathering)
+            del self._pending[pending.number]
+        elif not self._finish(pending):
+            pending.timer = StallTolerantTimer(self._clock, self._limits.gather_timeout_s, self._time_out, pending)
 
-    # ---- what the router tells
+    # ---- events from the router
 
     def asked(self, source: Owner, query: Query) -> None:
-        """Answer another node's question; one that this release does not know, or whose answer is too long, by none.
+        """Answer another node's question.
 
-        Likewise if much waits for that node already: no client could be made to wait for this.
+        Reply without an answer if the question is unknown or the answer is too long. Do the same if the queue for that
+        node is full, because there is no client here to slow down.
         """
         try:
             question = self._decoder.decode(query.question)
@@ -167,84 +169,84 @@ class ClusterQueries:
         if kind is None or (source in self._outbox.behind and not kind.later):
             self._reply(source, query.number, None)
         else:
-            kind.answerer(question, lambda answer: self._reply(source, query.number, _encode(answer)))
+            kind.handler(question, lambda answer: self._reply(source, query.number, _encode(answer)))
 
     def answered(self, source: Owner, reply: QueryReply) -> None:
-        """Another node's answer; nothing happens if it comes too late."""
-        gathering = self._open.get(reply.number)
-        if gathering is None or source not in gathering.waiting:
+        """Record another node's answer. Ignore it if it comes too late."""
+        pending = self._pending.get(reply.number)
+        if pending is None or source not in pending.waiting:
             self._counters.add("gathers_late")
             return
         try:
-            answer = None if reply.answer is None else (gathering.kind.decoder.decode(reply.answer),)
-        except (ValueError, RecursionError):  # msgspec's errors are ValueErrors, as that of UTF-8 is
+            answer = None if reply.answer is None else (pending.kind.decoder.decode(reply.answer),)
+        except (ValueError, RecursionError):  # msgspec's errors and UTF-8 errors are both ValueErrors
             answer = None
         if reply.answer is None:
-            gathering.unable.append(source)
+            pending.unable.append(source)
         if answer is None:
-            self._miss(gathering, source)
+            self._record_missing(pending, source)
         else:
-            self._take(gathering, source, *answer)
-        self._finish(gathering)
+            self._record_answer(pending, source, *answer)
+        self._finish(pending)
 
     def node_lost(self, owner: Owner) -> None:
-        """No answer will come from this incarnation."""
-        for gathering in list(self._open.values()):
-            if owner in gathering.waiting:
+        """Stop waiting for an incarnation's answers. It counts as missing if it is still up."""
+        for pending in list(self._pending.values()):
+            if owner in pending.waiting:
                 if owner in self._ledger.tables.up:
-                    self._miss(gathering, owner)
+                    self._record_missing(pending, owner)
                 else:
-                    del gathering.waiting[owner]
-                self._finish(gathering)
+                    del pending.waiting[owner]
+                self._finish(pending)
 
     def nodes(self) -> list[Owner]:
-        """The incarnations that this node waits for."""
-        return list(dict.fromkeys(owner for gathering in self._open.values() for owner in gathering.waiting))
+        """Return the incarnations whose answers are pending."""
+        return list(dict.fromkeys(owner for pending in self._pending.values() for owner in pending.waiting))
 
     def clear(self) -> None:
-        """Nobody waits for answers any more."""
-        for gathering in self._open.values():
-            if gathering.timer is not None:
-                gathering.timer.cancel()
-        self._open.clear()
+        """Drop all pending queries without calling their callbacks."""
+        for pending in self._pending.values():
+            if pending.timer is not None:
+                pending.timer.cancel()
+        self._pending.clear()
 
     def stop(self) -> None:
-        """The node stops: what is asked from now on is sent, and its answer awaited by nobody."""
+        """Drop all pending queries at shutdown. Later questions are still sent, but their answers are ignored."""
         self._stopped = True
         self.clear()
 
-    # ---- one question
+    # ---- one query
 
-    def _take(self, gathering: _Open, owner: Owner, answer: Any) -> None:
-        del gathering.waiting[owner]
-        gathering.answers[owner] = answer
+    def _record_answer(self, pending: _PendingQuery, owner: Owner, answer: Any) -> None:
+        del pending.waiting[owner]
+        pending.answers[owner] = answer
 
-    def _miss(self, gathering: _Open, owner: Owner) -> None:
-        del gathering.waiting[owner]
-        gathering.missing[owner.name] = None
+    def _record_missing(self, pending: _PendingQuery, owner: Owner) -> None:
+        del pending.waiting[owner]
+        pending.missing[owner.name] = None
 
-    def _time_out(self, gathering: _Open) -> None:
-        for owner in list(gathering.waiting):
-            self._miss(gathering, owner)
-        self._finish(gathering)
+    def _time_out(self, pending: _PendingQuery) -> None:
+        for owner in list(pending.waiting):
+            self._record_missing(pending, owner)
+        self._finish(pending)
 
-    def _finish(self, gathering: _Open) -> bool:
-        """Tell what came of it, if nobody is waited for."""
-        if gathering.waiting:
+    def _finish(self, pending: _PendingQuery) -> bool:
+        """Pass the result to the callback and return True, unless an answer is still pending."""
+        if pending.waiting:
             return False
-        del self._open[gathering.number]
-        if gathering.timer is not None:
-            gathering.timer.cancel()
-        if gathering.missing:
+        del self._pending[pending.number]
+        if pending.timer is not None:
+            pending.timer.cancel()
+        if pending.missing:
             self._counters.add("gathers_partial")
-        gathering.done(gathering.query_result())
+        pending.done(pending.result())
         return True
 
-    def _answered_here(self, gathering: _Open, owner: Owner, answer: Any) -> None:
-        if owner in gathering.waiting and gathering.number in self._open:
-            self._take(gathering, owner, answer)
-            if gathering.timer is not None:  # else `ask` has not returned
-                self._finish(gathering)
+    def _answered_here(self, pending: _PendingQuery, owner: Owner, answer: Any) -> None:
+        if owner in pending.waiting and pending.number in self._pending:
+            self._record_answer(pending, owner, answer)
+            if pending.timer is not None:  # otherwise `ask` is still running and will finish the query
+                self._finish(pending)
 
     def _reply(self, source: Owner, number: int, answer: bytes | None) -> None:
         if answer is None or len(answer) > self._limits.gather_answer_bytes_max:

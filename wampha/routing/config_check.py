@@ -1,11 +1,11 @@
-"""Comparing configurations: whether all nodes run the same one.
+"""Detect nodes that run a different configuration.
 
-Each node knows its own fingerprint, and asks the others for theirs: when they come up, and when its own has changed.
-The question carries the asker's, so both know after it. Nodes that differ for a moment are no news: a change is made
-on one after the other.
+A node asks another for its fingerprint when that node comes up, and when its own fingerprint changes. The question
+carries the sender's fingerprint, so both learn. Brief differences are not reported, because operators change one node
+after the other.
 
-There are two kinds of fingerprint: this release's, and what the first release makes of the same file; its nodes ask and
-answer with that alone (`config/difference.py`). Two nodes agree in a part if either is the same.
+Nodes of the first release compute the fingerprint differently (`config/difference.py`) and know only their own format.
+So each node has a current and a legacy fingerprint. Two nodes agree on a part if either one matches.
 """
 
 from __future__ import annotations
@@ -22,24 +22,24 @@ from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Differing, Ports
 from wampha.state.commands import Owner
 
-DIFFERS_S: Final = 10.0  # for so long nodes may differ before somebody is told
-_LOOK_S: Final = 0.5
-_AGAIN_S: Final = (1.0, 60.0)  # between questions to a node that does not answer: at first, and at most
+DIFFERS_S: Final = 10.0  # nodes may differ this long before it is reported
+_CHECK_INTERVAL_S: Final = 0.5
+_AGAIN_S: Final = (1.0, 60.0)  # first and longest delay between questions to an unresponsive node
 
-SECRETS: Final = "secrets"  # the part of a fingerprint that is compared, and shown nowhere
+SECRETS: Final = "secrets"  # this part of a fingerprint is compared but never shown
 _SHOWN_BYTES: Final = 8
 
 
 class ConfigurationOf(Question, frozen=True, tag="ConfigurationOf"):
-    """Which configuration do you run? This is the asker's."""
+    """Asks a node for its configuration fingerprint, and carries the sender's."""
 
     asker: Owner
-    mine: dict[str, str]  # as the first release makes it
-    present: dict[str, str] = msgspec.field(default_factory=dict)  # as later ones do; who sends it is answered so
+    mine: dict[str, str]  # the legacy fingerprint
+    present: dict[str, str] = msgspec.field(default_factory=dict)  # the current one; if set, the answer is current too
 
 
 class ConfigurationCheck:
-    """What one node knows of the configurations of all."""
+    """Tracks the fingerprints of all nodes, and reports differences that last for `DIFFERS_S`."""
 
     def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries) -> None:
         self._ledger: Final = ports.ledger
@@ -47,32 +47,32 @@ class ConfigurationCheck:
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
         self._node: Final = ports.node
-        self._own: dict[str, str] = {}  # part of the configuration -> its digest; empty: nobody asks
-        self._first: dict[str, str] = {}  # likewise, for nodes of the first release
+        self._own: dict[str, str] = {}  # configuration part -> digest; empty until the check starts
+        self._legacy: dict[str, str] = {}  # the same in the format of the first release
         self._others: Final[dict[Owner, dict[str, str]]] = {}
-        self._waits: Final[dict[Owner, tuple[float, float]]] = {}  # who is to be asked: when, and how long after that
-        self._look_at = ports.clock.now()
+        self._retries: Final[dict[Owner, tuple[float, float]]] = {}  # node to ask -> (when, next delay)
+        self._check_at = ports.clock.now()
         self._differ_since: float | None = None
-        self._telling = False  # that they differ has been told
+        self._reported = False  # the current difference was reported
         cluster_queries.answer(ConfigurationOf, self._asked, answers=dict[str, str])
 
     def set_fingerprint(self, fingerprint: Mapping[str, str], first: Mapping[str, str]) -> None:
-        """These are the node's own from now on; `first` is for nodes of the first release."""
-        self._own, self._first = dict(fingerprint), dict(first)
-        self._waits.clear()
-        self._waits.update(dict.fromkeys(self._other_nodes(), (self._clock.now(), _AGAIN_S[0])))
+        """Set this node's fingerprints, and ask all nodes again. `first` is for nodes of the first release."""
+        self._own, self._legacy = dict(fingerprint), dict(first)
+        self._retries.clear()
+        self._retries.update(dict.fromkeys(self._other_nodes(), (self._clock.now(), _AGAIN_S[0])))
 
     def fingerprint_of(self, owner: Owner) -> Mapping[str, str]:
-        """The fingerprint of a node, this one's if they agree; empty if it is not known."""
+        """Return a node's fingerprint, or this node's if they agree. It is empty if unknown."""
         theirs = self._own if owner == self._ledger.owner else self._others.get(owner, {})
         return self._own if theirs and not self._parts_that_differ(theirs) else theirs
 
     def status(self) -> dict[str, Any]:
-        """For people: the digest of this node's configuration, and who runs another one."""
+        """Return this node's configuration digest and the differing nodes, for the status report."""
         return {"digest": public_digest(self._own), "differing": self.differing()}
 
     def differing(self) -> Differing:
-        """The nodes whose configuration is known and not as here."""
+        """Return the nodes whose configuration is known to differ, each with the differing parts."""
         found = {}
         for owner, theirs in self._others.items():
             if parts := self._parts_that_differ(theirs):
@@ -83,71 +83,71 @@ class ConfigurationCheck:
         return [
             part
             for part in {**self._own, **theirs}
-            if theirs.get(part) not in (self._own.get(part), self._first.get(part))
+            if theirs.get(part) not in (self._own.get(part), self._legacy.get(part))
         ]
 
     def ticked(self) -> None:
-        """Ask who is to be asked; tell who differs, if it is time."""
+        """Send the questions that are due, and report lasting differences. Skip nodes without a link."""
         now = self._clock.now()
-        if not self._own or now < self._look_at:
+        if not self._own or now < self._check_at:
             return
-        self._look_at = now + _LOOK_S
-        self._keep_up(now)
-        for owner, (at, wait_s) in list(self._waits.items()):
+        self._check_at = now + _CHECK_INTERVAL_S
+        self._sync_nodes(now)
+        for owner, (at, wait_s) in list(self._retries.items()):
             if at <= now and self._node.is_linked(owner.name):
-                self._waits[owner] = (now + wait_s, min(2 * wait_s, _AGAIN_S[1]))
+                self._retries[owner] = (now + wait_s, min(2 * wait_s, _AGAIN_S[1]))
                 self._ask(owner)
-        self._judge(now)
+        self._report_if_due(now)
 
     def _other_nodes(self) -> list[Owner]:
         return [owner for owner in self._ledger.tables.up if owner != self._ledger.owner]
 
-    def _keep_up(self, now: float) -> None:
-        """Forget who is gone, and ask who is new."""
+    def _sync_nodes(self, now: float) -> None:
+        """Forget nodes that are gone, and schedule a question for new ones."""
         others = self._other_nodes()
-        for table in (self._others, self._waits):
+        for table in (self._others, self._retries):
             for owner in [owner for owner in table if owner not in others]:
                 table.pop(owner)
         for owner in others:
             if owner not in self._others:
-                self._waits.setdefault(owner, (now, _AGAIN_S[0]))
+                self._retries.setdefault(owner, (now, _AGAIN_S[0]))
 
     def _ask(self, owner: Owner) -> None:
-        question = ConfigurationOf(self._ledger.owner, self._first, self._own)
+        question = ConfigurationOf(self._ledger.owner, self._legacy, self._own)
         try:
             self._cluster_queries.ask(question, partial(self._answered, owner, self._own), nodes=(owner,))
         except Unavailable:
-            return  # it is asked again
+            return  # a later tick retries
 
-    def _answered(self, owner: Owner, mine: dict[str, str], query_result: QueryResult) -> None:
-        theirs = query_result.answers.get(owner)
+    def _answered(self, owner: Owner, mine: dict[str, str], result: QueryResult) -> None:
+        theirs = result.answers.get(owner)
         if theirs is not None:
             self._others[owner] = theirs
             if mine is self._own:
-                self._waits.pop(owner, None)
+                self._retries.pop(owner, None)
 
     def _asked(self, question: ConfigurationOf) -> dict[str, str]:
         if question.asker != self._ledger.owner:
             self._others[question.asker] = question.present or question.mine
-        return self._own if question.present else self._first
+        return self._own if question.present else self._legacy
 
-    def _judge(self, now: float) -> None:
+    def _report_if_due(self, now: float) -> None:
         differing = self.differing()
         if not differing:
             self._differ_since = None
-            if self._telling:
-                self._telling = False
+            if self._reported:
+                self._reported = False
                 self._node.report_config_differences({})
         elif self._differ_since is None:
             self._differ_since = now
-        elif not self._telling and now - self._differ_since >= DIFFERS_S:
-            self._telling = True
+        elif not self._reported and now - self._differ_since >= DIFFERS_S:
+            self._reported = True
             self._counters.add("config_differences")
             self._node.report_config_differences(differing)
 
 
 def public_digest(fingerprint: Mapping[str, str]) -> str | None:
-    """One digest of all that is no secret; None of nothing."""
+    """Return one digest of all parts except the secrets, or None for an empty fingerprint."""
     if not fingerprint:
         return None
     text = "".join(f"{part}={digest}\n" for part, digest in sorted(fingerprint.items()) if part != SECRETS)

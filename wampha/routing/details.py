@@ -1,4 +1,4 @@
-"""Details of EVENT and INVOCATION: options of the payload, and what the router says of the publisher or caller."""
+"""Build the details of EVENT and INVOCATION: payload options, and the identity of the publisher or caller."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from wampha.routing.sessions.session import Session
 
 
 def event_details(options: Options, verdict: Verdict, publisher: Originator) -> Options:
-    """EVENT.Details of a publication, but for what differs between its subscriptions."""
+    """Return the EVENT details that all subscriptions of a publication share."""
     details = dict(payload_options(options))
     if verdict.disclose or options.get("disclose_me") is True:
         details |= publisher_of(publisher)
@@ -25,7 +25,7 @@ def event_details(options: Options, verdict: Verdict, publisher: Originator) -> 
 
 
 def publisher_of(originator: Originator) -> dict[str, Any]:
-    """Who published (advanced profile, "Publisher Identification")."""
+    """Return the details that disclose a publisher (advanced profile, "Publisher Identification")."""
     return {
         "publisher": originator.session,
         "publisher_authid": originator.authid,
@@ -34,9 +34,9 @@ def publisher_of(originator: Originator) -> dict[str, Any]:
 
 
 def call_details(caller: Session, options: Options, verdict: Verdict) -> Options:
-    """INVOCATION.Details of a call, as far as they do not depend on the callee.
+    """Return the INVOCATION details that do not depend on the callee.
 
-    Raises ProtocolViolation for the use of a feature that the caller must announce and did not.
+    Raises ProtocolViolation if the caller uses a feature that it must announce and did not.
     """
     features = caller.features
     streams = options.get("progress") is True
@@ -57,27 +57,27 @@ def call_details(caller: Session, options: Options, verdict: Verdict) -> Options
 
 
 def details_for_callee(details: Options, offer: Offer, caller: Originator, procedure: str) -> Options:
-    """INVOCATION.Details of a call for the one callee that gets it.
+    """Adapt the INVOCATION details to the chosen callee.
 
-    Raises FeatureNotSupported if this callee cannot take the call.
+    Raises FeatureNotSupported if that callee lacks a feature that the call needs.
     """
     features = offer.session.features
     if "progress" in details and not features.callee_streams:
-        raise FeatureNotSupported("The callee does not take progressive calls.")
+        raise FeatureNotSupported("The callee does not support progressive calls.")
     if details.get("ppt_scheme") and not features.callee_takes_passthru:
         raise FeatureNotSupported("The callee does not support payload passthru mode.")
-    fitting = dict(details)
+    adapted = dict(details)
     if not features.callee_progresses:
-        fitting.pop("receive_progress", None)
+        adapted.pop("receive_progress", None)
     if offer.discloses:
-        fitting |= caller_of(caller)
+        adapted |= caller_of(caller)
     if offer.key.match != EXACT:  # advanced profile, "Pattern-based Registrations": the concrete procedure called
-        fitting["procedure"] = procedure
-    return fitting or NO_OPTIONS
+        adapted["procedure"] = procedure
+    return adapted or NO_OPTIONS
 
 
 def caller_of(originator: Originator) -> dict[str, Any]:
-    """Who calls (advanced profile, "Caller Identification")."""
+    """Return the details that disclose a caller (advanced profile, "Caller Identification")."""
     return {
         "caller": originator.session,
         "caller_authid": originator.authid,

@@ -1,11 +1,11 @@
-"""Facts on their way into the log: many in one entry, each takes effect once, and in their order.
+"""Write facts to the replicated log in batches, so that each takes effect exactly once and in order.
 
-    wait -> a numbered batch, one at a time -> the tables show its number -> `_took_effect`
+    queue -> one numbered batch at a time -> the tables show its number -> `_took_effect`
                   ^             |
-                  `-------------'  proposed again if its outcome is not known
+                  `-------------'  proposed again if the outcome is unknown
 
-Of an incarnation's batches the tables take only the next one (`state/apply_sessions.py`, `state/apply_events.py`): it
-does no harm to propose one that was applied already.
+The tables accept only an incarnation's next batch number (`state/apply_sessions.py`, `state/apply_events.py`). So
+proposing an applied batch again is harmless.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ _Fact = TypeVar("_Fact")
 
 
 class LogWriter(ABC, Generic[_Fact]):
-    """For one kind of facts of one node."""
+    """The base class of writers. Each batches one kind of fact for this node."""
 
     def __init__(self, ports: Ports, *, repeats: str, bytes_max: int, facts_max: float = math.inf) -> None:
-        """`repeats` counts the batches that are proposed once more. A fact of more than `bytes_max` goes alone."""
+        """`repeats` names the counter for repeated proposals. A fact above `bytes_max` gets its own batch."""
         self._repeats: Final = repeats
         self._bytes_max: Final = bytes_max
         self._facts_max: Final = facts_max
@@ -36,35 +36,35 @@ class LogWriter(ABC, Generic[_Fact]):
         self._counters: Final = ports.counters
         self._outbox: Final = ports.outbox
         self._clock: Final = ports.clock
-        self._waiting: Final[deque[_Fact]] = deque()  # for the next batches
-        self._batch: Sequence[_Fact] = ()  # the one that has not taken effect, as far as is known
-        self._command: Command | None = None  # that has the last batch
-        self._number = 0  # of the last batch of this incarnation
-        self._proposed = False  # and its outcome has not come
+        self._waiting: Final[deque[_Fact]] = deque()
+        self._batch: Sequence[_Fact] = ()  # the batch that is not yet known to be applied
+        self._command: Command | None = None  # carries the last batch
+        self._number = 0  # this incarnation's last batch number
+        self._proposed = False  # a proposal is in flight
         self._stopped = False
 
     @abstractmethod
     def _size(self, fact: _Fact) -> int:
-        """In bytes."""
+        """Return a fact's size in bytes."""
 
     @abstractmethod
     def _command_of(self, batch: Sequence[_Fact]) -> Command:
-        """What is proposed, with the present number."""
+        """Return the command that carries `batch` under the current batch number."""
 
     @abstractmethod
     def _applied_number(self) -> int:
-        """The number of the last batch that the tables have taken."""
+        """Return the number of the last batch that the tables have applied."""
 
     @abstractmethod
     def _took_effect(self, batch: Sequence[_Fact]) -> None:
-        """The tables show what the batch did."""
+        """Handle a batch whose effect the tables now show."""
 
     @abstractmethod
     def _answered(self) -> None:
-        """A proposal has been decided, or given up."""
+        """Continue after a proposal was decided or timed out."""
 
     def _write(self) -> bool:
-        """Propose the next batch, or once more the one that may be lost; False if there is nothing to propose."""
+        """Propose the next batch, or repeat one that may be lost. Return False if nothing was proposed."""
         self.settle()
         command = self._command
         if self._stopped or self._proposed:
@@ -82,34 +82,33 @@ class LogWriter(ABC, Generic[_Fact]):
         return True
 
     def _next(self) -> list[_Fact]:
-        """What goes into one batch."""
+        """Remove the facts of the next batch from the queue and return them."""
         batch = [self._waiting.popleft()]
-        room = self._bytes_max - self._size(batch[0])
+        bytes_left = self._bytes_max - self._size(batch[0])
         while self._waiting and len(batch) < self._facts_max:
-            room -= self._size(self._waiting[0])
-            if room < 0:
+            bytes_left -= self._size(self._waiting[0])
+            if bytes_left < 0:
                 break
             batch.append(self._waiting.popleft())
         return batch
 
     def settle(self) -> None:
-        """The batch may have taken effect."""
+        """Complete the current batch if the tables show that it was applied."""
         if self._batch and self._applied_number() >= self._number:
             batch, self._batch, self._proposed = self._batch, (), False
             self._took_effect(batch)
 
     def _decided(self, command: Command, _: Outcome) -> None:
-        """The tables show what came of it."""
-        if command is self._command:  # else that of an earlier batch, or of an incarnation that is dead
+        if command is self._command:  # otherwise it belongs to an earlier batch or a dead incarnation
             self._proposed = False
             self.settle()
         self._answered()
 
     def reset(self) -> None:
-        """The incarnation is dead: numbers begin anew (rules 4, 28)."""
+        """Drop all facts and restart the batch numbers, since the incarnation is dead (rules 4, 28)."""
         self._waiting.clear()
         self._batch, self._command, self._proposed, self._number = (), None, False, 0
 
     def stop(self) -> None:
-        """Propose nothing any more: the incarnation leaves (rules 5, 28)."""
+        """Stop this writer's proposals, since the incarnation is leaving the cluster (rules 5, 28)."""
         self._stopped = True

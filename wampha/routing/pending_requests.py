@@ -1,4 +1,4 @@
-"""Requests that wait for the cluster's decision (SUBSCRIBE, REGISTER, ...), each with a deadline."""
+"""Time out requests that wait for a decision of the cluster, such as SUBSCRIBE and REGISTER."""
 
 from __future__ import annotations
 
@@ -12,54 +12,52 @@ from wampha.routing.sessions.session import PendingRequest, Session, nobody_want
 
 
 class Adoption(PendingRequest):
-    """A row that a session brings along from another node: nobody is answered, but somebody waits for it."""
+    """A pending subscription or registration of a session that migrates to this node. The client gets no reply."""
 
     __slots__ = ("_decided",)
 
-    retained = False  # of a subscription: it got its retained events there,
-    moves = True  # and everybody knows that it has it
+    retained = False  # the session got the retained events at its former node
+    moves = True  # publish no meta events: the subscription is not new
 
     def __init__(self, session: Session, decided: Callable[[bool], None]) -> None:
-        """`decided` is told once whether the row stands here; not if the session ends before."""
+        """`decided` gets True if the row is confirmed here, else False. It is skipped if the session ends first."""
         super().__init__(session, 0, 0, nobody_wants_it)
         self._decided: Final = decided
 
     def begin(self, withdraw: Callable[[PendingRequest], None]) -> None:
-        """The row is wanted; `withdraw` is called if it is not any more."""
+        """Add this to the session's pending requests. `withdraw` is called if the request is given up."""
         self._withdraw = withdraw
         self.session.pending_requests[self] = None
 
     def answer(self, message: Any) -> None:
-        """It stands."""
         if self.open:
             self._close()
             self._decided(True)
 
     def refuse(self, error: WampError) -> None:
-        """It will not."""
         if self.open:
             self._close()
             self._decided(False)
 
 
 class PendingRequests:
-    """All undecided requests of the node, in the order of their deadlines."""
+    """The node's undecided requests, ordered by deadline."""
 
     def __init__(self, ports: Ports) -> None:
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
-        self._queue: Final[deque[PendingRequest]] = deque()  # one time limit for all, hence ordered
+        self._queue: Final[deque[PendingRequest]] = deque()  # ordered, because all have the same timeout
 
     def enter(self, pending_request: PendingRequest) -> None:
-        """Let it wait, unless it was answered at once; after the time limit it is refused and withdrawn."""
+        """Start the request's timeout, unless it is already answered. On timeout it is refused and withdrawn."""
         if pending_request.open:
             pending_request.deadline = self._clock.now() + self._limits.decide_timeout_s
             pending_request.session.pending_requests[pending_request] = None
             self._queue.append(pending_request)
 
     def ticked(self) -> None:
-        """Refuse what waited for too long."""
+        """Refuse the requests whose deadline has passed."""
         while self._queue and (not self._queue[0].open or self._queue[0].deadline <= self._clock.now()):
             pending_request = self._queue.popleft()
             if pending_request.open:

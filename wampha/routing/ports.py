@@ -1,4 +1,4 @@
-"""Ports: how the core asks the world for clients, other nodes, the ledger and time."""
+"""The interfaces (ports) through which routing reaches clients, other nodes, the ledger and the clock."""
 
 from __future__ import annotations
 
@@ -19,75 +19,78 @@ Differing = Mapping[str, Sequence[str]]  # node name -> parts of its configurati
 
 
 class Client(Protocol):
-    """One connected client, or a session that has none at the moment (`resume/session_outbox.py`)."""
+    """A connected client, or the stand-in for a session that is currently disconnected."""
 
     @property
     def group(self) -> Any:
-        """For what `Outbox.deliver` frames events; None once nothing can be sent any more."""
+        """The frame group for which `Outbox.deliver` frames events. None once the client can receive nothing more."""
 
     def send_frames(self, frames: list[bytes]) -> None:
-        """Queue events that were framed for `group`, in order."""
+        """Queue events that are already framed for `group`, in order."""
 
     def recall(self, unwanted: Unwanted) -> int:
         """Remove the unwanted EVENTs and INVOCATIONs from every queue of this client. Return their number."""
 
     def failed(self) -> None:
-        """An exception of ours while writing: what the client has got is no longer known."""
+        """Handle an internal exception during a write. It is now unknown which messages the client has received."""
 
     def send(self, message: Any) -> None:
-        """Queue one message of `messages.model`; messages leave in the order of these calls. Never raises.
+        """Queue a message from `messages.model`. Messages leave in the order of these calls. Never raises.
 
-        What the client's serializer or size limit cannot express is answered by the transport: a RESULT becomes an
-        ERROR, an INVOCATION is answered in a later turn by an ERROR in the callee's place. Of a progressive RESULT the
-        core is told before `send` returns (`ClientHandler.undelivered`): the call has ended then.
+        The transport handles a message that the client's serializer or size limit rejects. A RESULT becomes an ERROR.
+        For an INVOCATION, the transport sends an ERROR on the callee's behalf in a later event-loop iteration. For a
+        progressive RESULT, it calls `ClientHandler.undelivered` before `send` returns, which ends the call.
         """
 
     @property
     def slow(self) -> bool:
-        """Whether the client reads more slowly than it is sent."""
+        """True if messages are queued faster than the client reads them."""
 
     def finish(self) -> None:
-        """Close the connection once all that is queued has been written. Idempotent."""
+        """Write all queued messages, then close the connection. Idempotent."""
 
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
-        """Close the connection so that the client's library connects again by itself (`sessions/ends.py`).
+        """Write all queued messages, then close the connection so that the client's library reconnects.
 
-        It gets all that is queued before. `clean`: whether it may end as if all were well, or must look like a loss.
-        The sentence is told where there is room.
+        With `clean`, the close may look normal; otherwise it must look like a lost connection. The client also gets
+        `message` if the transport can carry it.
         """
 
     def certificate(self) -> Certificate | None:
-        """What the client has shown in its TLS handshake, checked; None without one."""
+        """Return the verified certificate from the client's TLS handshake, or None."""
 
     def channel_data(self, binding: str) -> bytes:
-        """What belongs to the client's TLS channel by that kind of channel binding; raises SessionRefused."""
+        """Return the TLS channel binding data of the given type. Raises SessionRefused."""
 
     def connection_details(self) -> Mapping[str, Any]:
-        """What authenticators and authorizers are told of the connection, in Crossbar's words; empty without one."""
+        """Return the transport details for authenticators and authorizers, in Crossbar's format.
+
+        The result is empty without a connection.
+        """
 
     def cookie(self) -> BrowserCookie | None:
-        """The cookie of a browser, where the listener gives cookies to browsers."""
+        """Return the browser's cookie, or None if the listener sets no cookies."""
 
     def probe(self, callback: Callable[[bool], None]) -> None:
-        """Find out whether the client's system is there, however busy the client is, and tell it within two seconds.
+        """Check that the client's host is reachable, even if the client is busy. Call `callback` within two seconds.
 
-        `callback` may be called before this returns; with False the connection is lost by then. If unknown, or
-        there is no connection, it is True.
+        `callback` may run before this returns. With False, the connection is already lost. It gets True if the check is
+        impossible or there is no connection.
         """
 
     def has_left(self) -> bool:
-        """Whether the client has closed its connection, though its end was not told yet: nobody reads an answer."""
+        """Return True if the client has closed its connection, even if the transport has not reported that yet."""
 
     @property
     def kind(self) -> tuple[str, str]:
-        """Transport and serializer, like `("websocket", "json")`; two empty strings without a connection."""
+        """The transport and serializer, such as `("websocket", "json")`. Two empty strings without a connection."""
 
     def describe(self) -> str:
-        """Peer address, transport and serializer, for log lines and session details."""
+        """Return the peer address, transport and serializer, for log lines and session details."""
 
 
 class Receiver(Protocol):
-    """A session, as far as `Outbox.deliver` needs it."""
+    """The part of a session that `Outbox.deliver` needs."""
 
     @property
     def id(self) -> int: ...
@@ -102,33 +105,32 @@ class Receiver(Protocol):
     def subscriptions(self) -> Mapping[int, str]: ...
 
     @property
-    def client(self) -> Client:
-        """What it is sent goes here."""
+    def client(self) -> Client: ...
 
 
 class Outbox(Protocol):
-    """Messages to many."""
+    """Sends events to groups of sessions, and messages to other nodes."""
 
     def deliver(self, receivers: Sequence[Receiver], event: Any) -> None:
-        """Queue one EVENT to each receiver; encoded and framed once per kind of connection."""
+        """Queue an EVENT for each receiver. It is encoded and framed once per kind of connection."""
 
     def unblock(self, awaited: Any) -> None:
-        """What `errors.Later` named has come: messages that wait for it may be handed in again."""
+        """Retry the messages that were put off by an exception that named `awaited`."""
 
     def forward(self, owner: Owner, relayed: Relayed) -> bool:
-        """Queue for another node's incarnation; False if no link to it is up (nothing was queued)."""
+        """Queue a message for an incarnation of another node. If no link is up, queue nothing and return False."""
 
     def pause_source(self) -> Callable[[], None]:
-        """Take no further message from the connection or node whose message is in hand, until the result is called."""
+        """Stop reading from the client or node that sent the current message. Return a function that resumes."""
 
     @property
     def behind(self) -> Collection[Owner]:
-        """The incarnations for which so much waits that clients should not add to it; always the same object."""
+        """The incarnations whose send queues are so full that clients must wait. Always the same object."""
 
 
 class Cancellable(Protocol):
     def cancel(self) -> None:
-        """Forget the call; harmless after it ran."""
+        """Cancel the call. Does nothing if it already ran."""
 
 
 class Clock(Protocol):
@@ -159,64 +161,64 @@ NO_AUDIT: Final[Audit] = _NoAudit()
 
 
 class Workers(Protocol):
-    """Threads for calculations that would stop the reactor."""
+    """Threads for calculations that would block the event loop."""
 
     def run(self, work: Callable[[], Any], done: Callable[[Any], None]) -> bool:
-        """Calculate elsewhere, and call `done` with the result, here and later; False if too many wait already.
+        """Run `work` in a thread, and later pass its result to `done` in the event loop.
 
-        `work` must not raise. After the node has stopped `done` is not called any more.
+        Return False if the queue is full. `work` must not raise. `done` is never called after the node has stopped.
         """
 
 
 class Ledger(Protocol):
-    """The replicated log, as `propose(command) -> outcome`.
+    """The replicated log.
 
-    An outcome comes in a later turn or before `propose` returns; `tables` show by then what the command did.
+    The outcome of a proposal may arrive before `propose` returns, or later. By then, `tables` show its effect.
     """
 
     @property
     def owner(self) -> Owner:
-        """This node's present incarnation."""
+        """This node's current incarnation."""
 
     @property
     def tables(self) -> Tables:
-        """The facts applied so far; read only."""
+        """The replicated state as applied so far. Read-only."""
 
     @property
     def safe(self) -> int:
-        """Every possible holder of a lease has applied the log up to this index (rule 21)."""
+        """The log index that every possible lease holder has applied (rule 21)."""
 
     @property
     def applied(self) -> int:
-        """Index up to which `tables` show the log."""
+        """The log index up to which this node's `tables` are current."""
 
     def serving(self) -> bool:
-        """Whether this incarnation is up and holds a lease at this instant; reads the clock (rule 1)."""
+        """Return True if this incarnation is up and holds a lease right now. Reads the clock (rule 1)."""
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
-        """Append a command; `outcome` is called once, at the latest at the proposal deadline (UNKNOWN)."""
+        """Propose a command. `outcome` is called once; at the proposal's deadline it gets UNKNOWN."""
 
 
 class LedgerEvents(Protocol):
-    """What the ledger tells. Never called from inside `propose` of a raft ledger; the local ledger may."""
+    """The ledger's notifications. Only the local ledger may call them from inside `propose`; Raft never does."""
 
     def applied(self, changes: Sequence[Any]) -> None:
-        """A batch was applied; `changes` are those of `state.machine`, in the order of the log."""
+        """Handle the changes of an applied batch, which are in log order."""
 
     def installed(self) -> None:
-        """The tables were replaced by a snapshot: compare everything (rules 32, 33)."""
+        """Compare all local state with the tables, after a snapshot replaced them (rules 32, 33)."""
 
     def safe_moved(self) -> None:
-        """`safe` rose: acknowledgements may have become due (rule 22)."""
+        """Send the acknowledgements that became due because `safe` advanced (rule 22)."""
 
     def serving_changed(self, serving: bool) -> None:
-        """The lease came or went; never a promise for later: `serving()` is asked per received chunk."""
+        """React to a gained or lost lease. The lease can expire at any time, so still call `serving()` per chunk."""
 
     def fenced(self, reason: str) -> None:
-        """The incarnation is dead (rule 4): drop sessions and local truth; `owner` is new already."""
+        """Drop all sessions and local state, since the incarnation is dead (rule 4). `owner` is already the new one."""
 
     def ticked(self) -> None:
-        """Every 50 ms, or 100 ms of a node at rest, for reconciling (rule 33); behind all else that a tick does."""
+        """Do periodic work (rule 33). Called last in each ledger tick: every 50 ms, or every 100 ms when idle."""
 
 
 class LocalNode(Protocol):
@@ -248,7 +250,7 @@ NO_NODE: Final[LocalNode] = _NoNode()
 
 @dataclass(frozen=True, kw_only=True)
 class Ports:
-    """What each part of one node's core may turn to; each takes from it what it needs, and keeps that."""
+    """The dependencies of a node's routing code. Each class keeps only the ones that it needs."""
 
     ledger: Ledger
     outbox: Outbox

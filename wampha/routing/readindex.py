@@ -1,11 +1,10 @@
-"""Linearizable reads of the tables (Raft thesis section 6.4): they show all that any client was told before.
+"""Linearizable reads (Raft thesis, section 6.4): wait until the tables show everything acknowledged to any client.
 
-Most answers say what every node's tables show already (rule 22). Some do not wait for the log: WELCOME, UNSUBSCRIBED,
-the answer to GOODBYE; and UNREGISTERED waits for one node only. So before the tables are read for a client, every node
-is asked where in the log all of that stands, and sees to it first; then this node applies the log up to there. Raft
-calls that place a read index.
+Most replies are sent only when all nodes have applied the change (rule 22). But WELCOME, UNSUBSCRIBED and GOODBYE do
+not wait for the log, and UNREGISTERED waits for one node only. So before a read, each node is asked to commit such
+changes and return its log index. This node then applies the log up to the highest index, the read index.
 
-One question serves all who want to read when it is put; whoever comes later waits for the next one.
+One round of questions serves all readers that wait when it starts. Later readers wait for the next round.
 """
 
 from __future__ import annotations
@@ -22,29 +21,29 @@ from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Owner
 
-Read = Callable[[tuple[str, ...]], None]  # gets the names of nodes of which something may be lacking
+Read = Callable[[tuple[str, ...]], None]  # gets the names of the nodes whose changes may be missing
 
 
 class StandsAt(Question, frozen=True, tag="StandsAt"):
-    """Up to which index of the log does all stand that you have told your clients? The answer comes when it does."""
+    """Asks a node to commit all changes that it has acknowledged to clients, and then to return its log index."""
 
 
 class _Round:
-    """One question, and who waits for what comes of it."""
+    """One round of questions to all nodes, and the readers that wait for it."""
 
-    __slots__ = ("answered", "asked", "indexes", "missing", "readers", "stall_tolerant_timer")
+    __slots__ = ("answered", "asked", "indexes", "missing", "readers", "timer")
 
     def __init__(self) -> None:
         self.readers: Final[list[Read]] = []
         self.asked: Final[set[Owner]] = set()
-        self.answered = False  # by all who were asked, as far as they will
+        self.answered = False  # all asked nodes have answered or timed out
         self.indexes: Final[dict[Owner, int]] = {}
         self.missing: Final[dict[str, None]] = {}
-        self.stall_tolerant_timer: StallTolerantTimer | None = None  # with this node's own log
+        self.timer: StallTolerantTimer | None = None  # limits the wait for this node's log
 
 
 class ReadIndex:
-    """For all realms of one node; and what it answers other nodes."""
+    """Runs linearizable reads for all realms of a node, and answers the read-index questions of other nodes."""
 
     def __init__(
         self, ports: Ports, *, cluster_queries: ClusterQueries, rows: Rows, session_updates: SessionUpdates
@@ -57,28 +56,28 @@ class ReadIndex:
         self._session_updates: Final = session_updates
         self._next_round = _Round()
         self._round: _Round | None = None
-        self._older: set[Owner] = set()  # nodes of a release that does not know the question
+        self._legacy_nodes: set[Owner] = set()  # nodes whose release lacks the question
         cluster_queries.answer_later(StandsAt, self._asked, answers=int)
 
-    def read(self, do: Read) -> None:
-        """Call `do` when the tables show all that clients have been told by now, perhaps before this returns.
+    def read(self, reader: Read) -> None:
+        """Call `reader` once the tables show everything acknowledged to clients so far, possibly at once.
 
-        It follows within twice `gather_timeout_s`; never if this incarnation ends. A node of the first release is not
-        waited for: what it has told within the last 70 ms may be lacking.
+        The wait is at most twice `gather_timeout_s`. `reader` never runs if this incarnation ends. The read does not
+        wait for nodes of the first release, so their last 70 ms of changes may be missing.
         """
-        self._next_round.readers.append(do)
+        self._next_round.readers.append(reader)
         if self._round is None:
             self._begin()
 
     def applied(self) -> None:
-        """The tables have changed."""
+        """Finish the current round if this node has now applied enough of the log."""
         if self._round is not None and self._round.answered:
-            self._look(self._round)
+            self._advance(self._round)
 
     def reset(self) -> None:
-        """The incarnation has ended: nobody reads any more."""
-        if self._round is not None and self._round.stall_tolerant_timer is not None:
-            self._round.stall_tolerant_timer.cancel()
+        """Drop all waiting readers, since the incarnation has ended."""
+        if self._round is not None and self._round.timer is not None:
+            self._round.timer.cancel()
         self._round = None
         self._next_round = _Round()
 
@@ -88,57 +87,57 @@ class ReadIndex:
         self._round, self._next_round = self._next_round, _Round()
         self._ask(self._round)
 
-    def _ask(self, this: _Round) -> None:
+    def _ask(self, current: _Round) -> None:
         up = self._ledger.tables.up
-        self._older.intersection_update(up)
-        nodes = [owner for owner in up if owner not in this.asked]
-        this.asked.update(nodes)
-        this.answered = False
+        self._legacy_nodes.intersection_update(up)
+        nodes = [owner for owner in up if owner not in current.asked]
+        current.asked.update(nodes)
+        current.answered = False
         try:
             self._cluster_queries.ask(
-                StandsAt(), partial(self._query_result, this), nodes=[each for each in nodes if each not in self._older]
+                StandsAt(),
+                partial(self._on_answers, current),
+                nodes=[each for each in nodes if each not in self._legacy_nodes],
             )
         except Unavailable:
-            self._query_result(this, QueryResult({}, tuple(owner.name for owner in nodes)))
+            self._on_answers(current, QueryResult({}, tuple(owner.name for owner in nodes)))
 
-    def _query_result(self, this: _Round, query_result: QueryResult) -> None:
-        self._older.update(query_result.unable)
-        unable = {owner.name for owner in query_result.unable}
-        this.missing.update(dict.fromkeys(name for name in query_result.missing if name not in unable))
-        this.indexes.update(query_result.answers)
-        this.answered = True
-        self._look(this)
+    def _on_answers(self, current: _Round, result: QueryResult) -> None:
+        self._legacy_nodes.update(result.unable)
+        unable = {owner.name for owner in result.unable}
+        current.missing.update(dict.fromkeys(name for name in result.missing if name not in unable))
+        current.indexes.update(result.answers)
+        current.answered = True
+        self._advance(current)
 
-    def _look(self, this: _Round) -> None:
-        """Let them read, unless this node has still to apply something, or to hear of a node that has come."""
-        if any(index > self._ledger.applied for index in this.indexes.values()):
-            if this.stall_tolerant_timer is None:
-                this.stall_tolerant_timer = StallTolerantTimer(
-                    self._clock, self._limits.gather_timeout_s, self._give_up, this
-                )
-        elif this.asked.issuperset(self._ledger.tables.up):
-            self._end(this)
+    def _advance(self, current: _Round) -> None:
+        """Run the readers, unless this node must first apply more of the log or ask a node that just joined."""
+        if any(index > self._ledger.applied for index in current.indexes.values()):
+            if current.timer is None:
+                current.timer = StallTolerantTimer(self._clock, self._limits.gather_timeout_s, self._give_up, current)
+        elif current.asked.issuperset(self._ledger.tables.up):
+            self._end(current)
         else:
-            self._ask(this)
+            self._ask(current)
 
-    def _give_up(self, this: _Round) -> None:
-        for owner, index in this.indexes.items():
+    def _give_up(self, current: _Round) -> None:
+        for owner, index in current.indexes.items():
             if index > self._ledger.applied:
-                this.missing[owner.name] = None
-        self._end(this)
+                current.missing[owner.name] = None
+        self._end(current)
 
-    def _end(self, this: _Round) -> None:
-        if this.stall_tolerant_timer is not None:
-            this.stall_tolerant_timer.cancel()
+    def _end(self, current: _Round) -> None:
+        if current.timer is not None:
+            current.timer.cancel()
         self._round = None
-        missing = tuple(this.missing)
-        for do in this.readers:
-            do(missing)
+        missing = tuple(current.missing)
+        for reader in current.readers:
+            reader(missing)
         if self._next_round.readers and self._round is None:
             self._begin()
 
-    # ---- what other nodes are told
+    # ---- answering other nodes
 
     def _asked(self, _: StandsAt, answer: Callable[[int], None]) -> None:
-        # First the reports: some removals of routes wait for them.
+        # Commit the session updates first, because some route removals wait for them.
         self._session_updates.after(partial(self._rows.after_removals, lambda: answer(self._ledger.applied)), soon=True)

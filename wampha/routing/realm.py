@@ -1,4 +1,4 @@
-"""One realm on this node: its rules, broker and dealer, and the one place where refusals become ERROR."""
+"""A realm on this node: dispatches messages to its broker and dealer, and turns refusals into ERROR messages."""
 
 from __future__ import annotations
 
@@ -51,10 +51,10 @@ from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.state.commands import Owner
 
-_ADOPTED_MAX: Final = 1000  # subscriptions and registrations of a session that moves here, per reactor turn: some 10 ms
-_URIS: Final = ("topic", "procedure", "error")  # what a message may name
+_ADOPTED_MAX: Final = 1000  # subscriptions and registrations adopted per event-loop iteration; takes about 10 ms
+_URI_FIELDS: Final = ("topic", "procedure", "error")  # the message fields that hold a URI
 
-# Requests that ERROR may answer; a CANCEL, YIELD or ERROR is never refused.
+# The requests that ERROR can answer. CANCEL, YIELD and ERROR are never refused.
 _CODES: Final[Mapping[type, int]] = {
     Publish: replies.PUBLISH,
     Subscribe: replies.SUBSCRIBE,
@@ -78,7 +78,7 @@ class RealmServices(NamedTuple):
 
 
 class Realm:
-    """Where the messages of a realm's sessions go."""
+    """This node's part of a realm: its rules, sessions, broker and dealer."""
 
     def __init__(
         self, ports: Ports, services: RealmServices, *, rules: RealmRules, on_empty: Callable[[Realm], None]
@@ -86,8 +86,8 @@ class Realm:
         """`on_empty` is called when the last session has left."""
         self.name: Final = rules.name
         self.rules = rules
-        self.open = True  # else it is there no longer, once its sessions have ended
-        self.sessions: Final[dict[Session, None]] = {}  # of this node, those that are on their way here included
+        self.open = True  # a closed realm is dropped once its sessions have ended
+        self.sessions: Final[dict[Session, None]] = {}  # local sessions, including those migrating here
         self.event_store_writer: Final = services.event_store_writer
         self._audit: Final = ports.audit
         self._on_empty: Final = on_empty
@@ -95,7 +95,7 @@ class Realm:
         self._clock: Final = ports.clock
         self._outbox: Final = ports.outbox
         self._limits: Final = ports.limits
-        self._bounds = self._bounds_of(rules)
+        self._role_limits = self._limits_by_role(rules)
         uris = self.uris = UriRules(
             strict=rules.strict_uris,
             bytes_max=ports.limits.uri_bytes_max,
@@ -143,10 +143,10 @@ class Realm:
             queue_max=rules.call_queue_max,
         )
         self._uncarried: Final = UncarriedCalls(dealer=self.dealer, calls=services.calls)
-        self._others: Final[dict[type, int]] = {}  # messages of types that are counted here, or were refused
+        self._message_counts: Final[dict[type, int]] = {}  # message type -> count; see `received`
         self._handlers: Final = self._make_handlers()
         self._behind: Final[Collection[Owner]] = ports.outbox.behind
-        # The nodes that a message with a payload would be sent to; the others are small.
+        # Message type -> function that finds its target nodes. Other types carry no payload and are small.
         self._destinations: Final[Mapping[type, Callable[[Session, Any], Iterable[Owner]]]] = {
             Publish: self.broker.destinations,
             Call: self.dealer.callee_nodes,
@@ -173,79 +173,81 @@ class Realm:
 
     @property
     def undeclared(self) -> Undeclared:
-        """What becomes of features that a client uses and did not announce."""
+        """The policy for features that a client uses without announcing them."""
         return self.rules.undeclared
 
     @property
     def history_as_list(self) -> bool:
-        """Whether histories are told as Crossbar does it."""
+        """True if event histories are returned in Crossbar's format."""
         return self.rules.history_as_list
 
     @property
     def timeout_unit_s(self) -> float:
-        """What a `timeout` of 1 means, from a client of which nothing else is known."""
+        """The default unit of a call's `timeout` option, in seconds."""
         return self.rules.timeout_unit_s or MILLISECOND_S
 
     @property
     def slow_clients(self) -> SlowPolicy:
-        """What happens to clients that do not read."""
         return self.rules.slow_clients
 
     @property
     def resumption(self) -> ResumptionRules | None:
-        """Whether and how long sessions that open from now on outlive their connection."""
+        """The rules for resuming new sessions after a lost connection, or None if that is disabled."""
         return self.rules.resumption
 
     def permissions_of(self, role: str) -> Permissions | Authorizer | None:
-        """What a role may do here; None if the realm has no such role, or is closed."""
+        """Return a role's permissions, or None if the role is unknown or the realm is closed."""
         return self.rules.roles.get(role) if self.open else None
 
     def adapt(self, rules: RealmRules) -> frozenset[str]:
-        """Other rules hold from now on; returns the roles of which something else is said than before."""
+        """Apply new rules, and reopen the realm if it was closed. Return the added, changed and removed roles."""
         before = self.rules.roles if self.open else {}
-        # A role that stays as it was keeps what it remembers, and its sessions what they have.
-        roles = {name: _kept(before.get(name), role) for name, role in rules.roles.items()}
+        # An unchanged role keeps its object, and so its cache. Its sessions keep their rights.
+        roles = {name: _reuse_if_unchanged(before.get(name), role) for name, role in rules.roles.items()}
         self.rules = replace(rules, roles=roles)
         self.open = True
-        self._bounds = self._bounds_of(rules)
+        self._role_limits = self._limits_by_role(rules)
         for session in self.sessions:
-            self._limit(session)
+            self._apply_limits(session)
         self.uris.adapt(strict=rules.strict_uris)
         self.subscriptions.adapt(filtered=rules.filtered)
         self.offers.reserve(rules.auth_procedures)
         self.retention.adapt(rules.histories)
-        self.broker.keeps_some = self.retention.has_histories
+        self.broker.has_histories = self.retention.has_histories
         self.dealer.timeout_unit_s = rules.timeout_unit_s
         self.dealer.callees.queue_max = rules.call_queue_max
         return frozenset(name for name in {**before, **roles} if before.get(name) is not roles.get(name))
 
     def close(self) -> None:
-        """Nobody can come in any more."""
+        """Refuse new sessions from now on."""
         self.open = False
 
     @property
     def idle(self) -> bool:
-        """Whether nothing of it is here or on its way out of the tables."""
+        """True if the realm has no local session or subscription, and no route that waits for removal."""
         return not self.sessions and self.subscriptions.idle
 
     def enter(self, session: Session) -> None:
-        """The session is here from now on, until `leave`, and has the bounds of its role."""
+        """Add a session until `leave`, and apply its role's limits."""
         self.sessions[session] = None
-        self._limit(session)
+        self._apply_limits(session)
 
     def entitlements(self, of: Session | None = None) -> Iterator[Entitlement]:
-        """What one session, or (None) each of this node, has by a permission; of all, also what they have asked for."""
+        """Yield the subscriptions and registrations of session `of`.
+
+        With None, yield those of all local sessions, including pending requests.
+        """
         yield from self.subscriptions.entitlements(of)
         yield from self.offers.entitlements(of)
 
-    def _bounds_of(self, rules: RealmRules) -> dict[str, SessionBounds]:
-        """By role, and (empty name) of all whose role says nothing about it."""
+    def _limits_by_role(self, rules: RealmRules) -> dict[str, SessionBounds]:
+        """Return the session limits by role. The empty name holds the default."""
         own = {role: SessionBounds.of(self._limits, limits) for role, limits in rules.role_limits.items()}
         return {"": SessionBounds.of(self._limits), **own}
 
-    def _limit(self, session: Session) -> None:
-        """From now on the bounds of its role hold for the session."""
-        bounds = self._bounds.get(session.authrole) or self._bounds[""]
+    def _apply_limits(self, session: Session) -> None:
+        """Apply the current limits of the session's role, including its rate limit."""
+        bounds = self._role_limits.get(session.authrole) or self._role_limits[""]
         if bounds == session.bounds:
             return
         session.bounds = bounds
@@ -262,7 +264,7 @@ class Realm:
             )
 
     def receive(self, session: Session, message: Any) -> None:
-        """Handle one message of an open session; raises ProtocolViolation or Later and nothing else."""
+        """Handle a message from an open session. Raises only ProtocolViolation or a request to retry later."""
         handler = self._handlers.get(type(message))
         if handler is None:
             raise ProtocolViolation(f"A client may not send {type(message).__name__.upper()} in an open session.")
@@ -281,27 +283,27 @@ class Realm:
             raise
 
     def _refuse_payload(self, session: Session, uncarried: Uncarried) -> None:
-        """Tell who sent it, or who waits for it, that the payload cannot be carried."""
+        """Report a payload that the router cannot carry to its sender, or to the caller that waits for it."""
         message, error = uncarried.message, uncarried.error
-        names = {name: getattr(message, name) for name in _URIS if hasattr(message, name)}
+        names = {name: getattr(message, name) for name in _URI_FIELDS if hasattr(message, name)}
         fields = {**who(session), "request": type(message).__name__.upper(), **names, "why": str(error)}
         self._audit.record("payload_refused", fields)
         if not self._uncarried.end(session, uncarried):
             self._refuse(session, message, error)
 
     def _counted(self, kind: type, handle: Callable[[Session, Any], None]) -> Callable[[Session, Any], None]:
-        """For messages of which there are few."""
-        self._others[kind] = 0
+        """Wrap a handler so that it counts its messages. This costs a call, so use it only for rare message types."""
+        self._message_counts[kind] = 0
 
         def handler(session: Session, message: Any) -> None:
-            self._others[kind] += 1
+            self._message_counts[kind] += 1
             handle(session, message)
 
         return handler
 
     def received(self) -> dict[str, int]:
-        """Messages by type that sessions of this realm have sent; of PUBLISH and CALL only those that were refused."""
-        return {kind.__name__.upper(): count for kind, count in self._others.items()}
+        """Return the number of received messages by type. PUBLISH and CALL count only if they were refused."""
+        return {kind.__name__.upper(): count for kind, count in self._message_counts.items()}
 
     def _check_destinations(self, session: Session, message: Any) -> None:
         destinations = self._destinations.get(type(message))
@@ -310,7 +312,7 @@ class Realm:
                 raise NodeBehind(owner)
 
     def settled(self, session: Session) -> bool:
-        """Take the session's procedures off the table; whether nothing of it is in progress any more."""
+        """Withdraw the session's registrations. Return True if it has no request, call or publication in progress."""
         self.offers.retire(session)
         return not (
             session.removals
@@ -323,10 +325,10 @@ class Realm:
     def adopt(
         self, session: Session, session_state: SessionState, former: Owner, decided: Callable[[int, bool], None]
     ) -> None:
-        """Make the subscriptions and registrations of a session that comes from another node.
+        """Recreate the subscriptions and registrations of a session that migrates here from node `former`.
 
-        `decided` is told of each by its id whether it stands here, perhaps before this returns. Of very many the rest
-        follows in the next turns, unless the session has ended by then.
+        For each one, `decided` gets its id and whether it succeeded, possibly before this returns. Large numbers are
+        spread over several event-loop iterations, until the session ends.
         """
         self.enter(session)
         self._adopt_some(session, self._adopting(session, session_state, former, decided))
@@ -347,12 +349,12 @@ class Realm:
             yield
 
     def migrate_out(self, session: Session, unsent: Iterable[int]) -> None:
-        """The session goes on at another node: here it ends, and what it was not sent may go elsewhere."""
+        """Remove a session that migrates to another node. Its `unsent` invocations may go to other callees."""
         self.dealer.callees.give_back(session, unsent)
         self.leave(session, moves=True)
 
     def leave(self, session: Session, *, moves: bool = False) -> None:
-        """The session has ended, or goes on at another node (`moves`): nothing of it stays here."""
+        """Remove all of a session's state from this realm. `moves` is True if the session continues on another node."""
         if session.rate_limiter is not None:
             session.rate_limiter.release()
         for pending_request in list(session.pending_requests):
@@ -369,10 +371,10 @@ class Realm:
             self._audit.record("denied", {**who(session), "request": type(message).__name__.upper(), "why": str(error)})
         kind = type(message)
         if kind is Publish or kind is Call:
-            self._others[kind] = self._others.get(kind, 0) + 1
+            self._message_counts[kind] = self._message_counts.get(kind, 0) + 1
         if kind is Call:
             self.dealer.refused(session, message)
-        # Basic profile, "Publishing": without `acknowledge` the publisher is told nothing.
+        # Basic profile, "Publishing": without `acknowledge`, the publisher gets no reply.
         if type(message) is Publish and message.options.get("acknowledge") is not True:
             self._counters.add("publishes_refused_silently")
             return
@@ -380,5 +382,7 @@ class Realm:
         session.client.send(replies.refusal(_CODES[type(message)], message.request, error))
 
 
-def _kept(before: Permissions | Authorizer | None, now: Permissions | Authorizer) -> Permissions | Authorizer:
+def _reuse_if_unchanged(
+    before: Permissions | Authorizer | None, now: Permissions | Authorizer
+) -> Permissions | Authorizer:
     return before if before is not None and before.same_as(now) else now

@@ -1,4 +1,4 @@
-"""Realms as the configuration states them."""
+"""The configured rules of realms and realm templates, in the form that routing uses."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _TIMEOUT_UNITS_S: Final[Mapping[str, float | None]] = {"ms": 0.001, "s": 1.0, "l
 
 @dataclass(frozen=True, slots=True)
 class ResumptionRules:
-    """What a realm grants (`config.schema.ResumableSessions`)."""
+    """A realm's limits for resumable sessions (`config.schema.ResumableSessions`)."""
 
     grace_s: float
     buffer_bytes: int
@@ -27,33 +27,33 @@ class ResumptionRules:
 
     @classmethod
     def of(cls, section: Any) -> ResumptionRules | None:
-        """From the configuration; None if the realm has no such sessions."""
+        """Convert the configuration section. Return None if it is absent."""
         return None if section is None else cls(section.grace_s, section.buffer_bytes, section.sessions)
 
 
 @dataclass(frozen=True, slots=True)
 class RealmRules:
-    """A realm as the configuration states it."""
+    """The configured rules of a realm."""
 
     name: str
     roles: Mapping[str, Permissions | Authorizer]
     strict_uris: bool = False
     slow_clients: SlowPolicy = SlowPolicy.DISCONNECT
-    timeout_unit_s: float | None = 0.001  # None: as the client's library counts
+    timeout_unit_s: float | None = 0.001  # None: the unit that the client's library uses
     undeclared: Undeclared = Undeclared.REFUSED
-    call_queue_max: int = 0  # calls that may wait for one callee with a limited `concurrency`
-    histories: tuple[Ring, ...] = ()  # of which topics events are kept for those who ask later
-    history_as_list: bool = False  # they are told as Crossbar does it
-    sessions_like_crossbar: bool = False  # what is told of them in `wamp.session`
+    call_queue_max: int = 0  # calls that may queue for a callee with limited `concurrency`
+    histories: tuple[Ring, ...] = ()  # the topics that have an event history
+    history_as_list: bool = False  # return histories in Crossbar's format
+    sessions_like_crossbar: bool = False  # `wamp.session.*` uses Crossbar's format
     resumption: ResumptionRules | None = None  # None: sessions end with their connection
-    role_limits: Mapping[str, RoleLimits] = field(default_factory=dict)  # of roles that have some of their own
-    linger_s: float | None = None  # of a template: how long an empty realm is remembered; None: it is always there
-    filtered: bool = False  # who has subscribed to a pattern is asked about each event: `Permissions.hears`
+    role_limits: Mapping[str, RoleLimits] = field(default_factory=dict)  # only roles with their own limits
+    linger_s: float | None = None  # how long an empty dynamic realm stays open; None for a static realm
+    filtered: bool = False  # check a pattern subscriber's permission for each event
     auth_procedures: tuple[AuthProcedure, ...] = ()  # see `rules_of`
 
     @classmethod
     def of(cls, realm: Any) -> RealmRules:
-        """From the configuration's `config.schema.Realm`."""
+        """Convert a `config.schema.Realm`."""
         filtered = realm.pattern_subscriptions == "filtered"
         roles = {
             role.name: Authorizer(role.authorizer, role.authorizer_cache_s)
@@ -80,7 +80,7 @@ class RealmRules:
 
 @dataclass(frozen=True, slots=True)
 class RealmTemplate:
-    """Rules of all realms whose name matches, for those that are not in the configuration themselves."""
+    """The rules for dynamic realms: those whose name matches a pattern and that have no configuration of their own."""
 
     match: str
     pattern: str
@@ -88,12 +88,12 @@ class RealmTemplate:
 
     @classmethod
     def of(cls, template: Any) -> RealmTemplate:
-        """From the configuration's `config.schema.RealmTemplate`."""
+        """Convert a `config.schema.RealmTemplate`."""
         match, pattern = template.pattern
         return cls(match, pattern, replace(RealmRules.of(template), linger_s=template.linger_s))
 
     def named(self, name: str) -> RealmRules:
-        """The rules of one of them. All share what they remember of their roles."""
+        """Return the rules for one realm of this template. All its realms share the role objects and their caches."""
         return replace(self.rules, name=name)
 
 

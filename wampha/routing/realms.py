@@ -1,8 +1,8 @@
-"""The realms of this node: which there are may change while it runs.
+"""Open, reconfigure and drop the realms of this node.
 
-Those of the configuration are always there, and those of a template as long as somebody is in them. Such a realm *is*
-as soon as a session, a subscription, a registration or a kept event is in it, on whatever node: the replicated tables
-say so. An object for it has only who needs it: a node whose client joins, comes back, or has an authenticator there.
+A static realm from the configuration always exists. A dynamic realm, created from a template, exists while the
+replicated tables show a session, subscription, registration or stored event in it on any node. A node creates a `Realm`
+object for it only when a client joins or resumes there, or an authenticator runs there.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from wampha.routing.realm_rules import RealmRules, RealmTemplate
 
 NO_SUCH_REALM: Final = "wamp.error.no_such_realm"
 NO_SUCH_ROLE: Final = "wamp.error.no_such_role"
-_LOOK_S: Final = 1.0  # between two looks for realms that are empty
-_COUNTED_S: Final = 1.0  # for so long a count of all realms holds, but for those that this node opens
+_CHECK_INTERVAL_S: Final = 1.0  # between two checks for empty realms
+_COUNT_CACHE_S: Final = 1.0  # how long the count of dynamic realms is cached; realms opened here count at once
 
 
 class RealmHost(Protocol):
@@ -39,7 +39,7 @@ class RealmHost(Protocol):
 
 
 class Realms:
-    """Those that are open, and those that are closed until nothing of them is left."""
+    """This node's realms: the open ones, and closed ones that still have sessions or subscriptions."""
 
     def __init__(self, ports: Ports, *, host: RealmHost) -> None:
         self._host: Final = host
@@ -48,16 +48,16 @@ class Realms:
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
         self.by_name: Final[dict[str, Realm]] = {}  # always the same object
-        self.needs_connection_details = False  # to authorizers, or to all who ask about sessions
+        self.needs_connection_details = False  # for authorizers or the session meta API
         self._templates: PatternIndex[RealmTemplate] = PatternIndex()
         self._names = UriRules(
             strict=False, bytes_max=ports.limits.uri_bytes_max, components_max=ports.limits.uri_components_max
         )
-        self._empty: Final[dict[Realm, float]] = {}  # may go: of a template, or closed; when
-        self._look_at = ports.clock.now()
-        self._counted: set[str] = set()  # the names of those of templates: all by the last count, and later ones here
+        self._empty: Final[dict[Realm, float]] = {}  # empty dynamic or closed realm -> when to drop it
+        self._check_at = ports.clock.now()
+        self._dynamic_names: set[str] = set()  # dynamic realms at the last count, plus those opened here since
         self._count_at = ports.clock.now()
-        self._received: Final[dict[str, int]] = {}  # type of message -> how many came in realms that are gone
+        self._received: Final[dict[str, int]] = {}  # message type -> count in dropped realms
 
     def announce(
         self,
@@ -68,69 +68,75 @@ class Realms:
         realm: str | None = None,
         everywhere: bool = False,
     ) -> None:
-        """Publish an event of the router's own under a reserved URI, in one realm or (None) in every one.
+        """Publish one of the router's own events under a reserved URI, in one realm or (None) in all.
 
-        It goes to the subscribers of this node, with `everywhere` also to those of the other nodes. It asks no lease:
-        what happens to a node is told to its own clients in any state. Values as `Payload.of` takes them.
+        It goes to this node's subscribers, and with `everywhere` also to those of other nodes. It needs no lease, so
+        clients learn about their node in any state. The arguments must suit `Payload.of`.
         """
-        assert topic.startswith(("wamp.", "wampha.")), f"{topic!r} belongs to the users"
+        assert topic.startswith(("wamp.", "wampha.")), f"{topic!r} is not a reserved URI"
         payload = Payload.of(args, kwargs)
         for each in self.by_name.values():
             if realm is None or each.name == realm:
                 each.broker.announce(topic, payload, everywhere)
 
-    # ---- who comes
+    # ---- lookup
 
     def check(self, name: str) -> None:
-        """Raise SessionRefused if nobody can join a realm of this name."""
+        """Raise SessionRefused if no realm of this name can be joined."""
         if not self.has(name):
             raise _no_such_realm(name)
 
     def has(self, name: str) -> bool:
-        """Whether somebody could join a realm of this name."""
+        """Return True if the named realm is open, or a template can create it."""
         realm = self.by_name.get(name)
         return self._template(name) is not None if realm is None else realm.open
 
     def get_or_open(self, name: str, role: str) -> Realm:
-        """The realm for a session with this role, which may come to be by that; raises SessionRefused."""
+        """Return the realm for a session with this role, and open it from a template if needed.
+
+        Raises SessionRefused.
+        """
         realm = self.by_name.get(name)
         if realm is not None and realm.open:
             return realm
         self.check(name)
         template = self._template(name)
-        assert template is not None, "it was there just now"
+        assert template is not None, "check() has just found the template"
         if role not in template.rules.roles:
             raise SessionRefused(NO_SUCH_ROLE, f"Realm {name!r} has no role {role!r}.")
-        if not self._is_elsewhere(name) and self._number() >= self._limits.dynamic_realms_max:
+        if not self._exists_in_cluster(name) and self._cached_count() >= self._limits.dynamic_realms_max:
             self._counters.add("dynamic_realms_refused")
-            raise SessionUnavailable(Unavailable.uri, "There are too many realms of this kind; try again later.")
+            raise SessionUnavailable(
+                Unavailable.uri,
+                "The limit of dynamic realms is reached (`limits.dynamic_realms_max`); try again later.",
+            )
         return self._open(template.named(name))
 
     def find(self, name: str) -> Realm | None:
-        """The realm, if it is there; one of a template also if only other nodes have somebody in it."""
+        """Return the named realm, or None. Open a dynamic realm that so far exists only on other nodes."""
         realm = self.by_name.get(name)
         if realm is not None:
             return realm if realm.open else None
         template = self._template(name)
-        return self._open(template.named(name)) if template is not None and self._is_elsewhere(name) else None
+        return self._open(template.named(name)) if template is not None and self._exists_in_cluster(name) else None
 
     def dynamic(self) -> int:
-        """How many realms of templates there are, on all nodes."""
-        return len(self._count())
+        """Return the number of dynamic realms in the cluster."""
+        return len(self._recount())
 
     def _open(self, rules: RealmRules) -> Realm:
         realm = self.by_name[rules.name] = self._host.create_realm(rules)
         if rules.linger_s is not None:
             self._counters.add("dynamic_realms_opened")
-            self._counted.add(rules.name)
+            self._dynamic_names.add(rules.name)
             self._empty[realm] = self._clock.now() + rules.linger_s
         self._host.realm_opened(realm)
         return realm
 
     def _template(self, name: str) -> RealmTemplate | None:
-        """The template for a name that a realm may have: it matches, and no other one that matches covers less.
+        """Return the most specific template that matches a realm name, or None. Invalid names match none.
 
-        Where neither of two covers the other, the one holds that is literal where they first differ.
+        If neither of two templates covers the other, the one that is literal at their first difference wins.
         """
         if not self._templates or is_reserved(name):
             return None
@@ -140,8 +146,8 @@ class Realms:
             return None
         return next(iter(self._templates.narrowest(name)), None)
 
-    def _is_elsewhere(self, name: str) -> bool:
-        """Whether somebody or something is in the realm, on whatever node, though this one has no object for it."""
+    def _exists_in_cluster(self, name: str) -> bool:
+        """Return True if the replicated tables show a session, route, registration or stored event in the realm."""
         tables = self._ledger.tables
         archive = tables.kept.of(name)
         return (
@@ -151,35 +157,35 @@ class Realms:
             or (archive is not None and archive.has_events())
         )
 
-    def _number(self) -> int:
-        """How many realms of templates there are; of those that others have opened in the last second some may lack."""
+    def _cached_count(self) -> int:
+        """Return the cached number of dynamic realms. It may lack those that other nodes opened in the last second."""
         if self._clock.now() >= self._count_at:
-            self._count()
-        return len(self._counted)
+            self._recount()
+        return len(self._dynamic_names)
 
-    def _count(self) -> set[str]:
-        """Find all of them. Of a name that was among them before, no template is looked for again."""
+    def _recount(self) -> set[str]:
+        """Refresh and return the names of all dynamic realms. Known names are not matched against templates again."""
         tables = self._ledger.tables
         names = set(self.by_name).union(
             tables.routes, tables.registrations, tables.session_table.realms(), tables.kept.realms()
         )
-        known = names & self._counted
-        self._counted = known.union(filter(self._is_dynamic, names - known))
-        self._count_at = self._clock.now() + _COUNTED_S
-        return self._counted
+        known = names & self._dynamic_names
+        self._dynamic_names = known.union(filter(self._is_dynamic, names - known))
+        self._count_at = self._clock.now() + _COUNT_CACHE_S
+        return self._dynamic_names
 
     def _is_dynamic(self, name: str) -> bool:
         realm = self.by_name.get(name)
         return self._template(name) is not None if realm is None else realm.open and realm.rules.linger_s is not None
 
-    # ---- another configuration
+    # ---- reconfiguration
 
     def adapt(
         self, rules: Iterable[RealmRules], templates: Iterable[RealmTemplate] = ()
     ) -> dict[Realm, frozenset[str]]:
-        """These are the realms from now on, and the templates of others.
+        """Replace the configured realms and templates.
 
-        Returns those that were there already and have changed, each with the roles of which something else is said.
+        Return the existing realms whose roles changed, with those roles.
         """
         rules, templates = tuple(rules), tuple(templates)
         self.needs_connection_details = any(
@@ -189,7 +195,7 @@ class Realms:
         self._templates = PatternIndex()
         for template in templates:
             self._templates.add(template.match, template.pattern, template)
-        self._counted, self._count_at = set(), self._clock.now()
+        self._dynamic_names, self._count_at = set(), self._clock.now()
         wanted = {each.name: each for each in rules}
         changed = {}
         for name, realm in list(self.by_name.items()):
@@ -208,10 +214,10 @@ class Realms:
         template = self._template(name)
         return None if template is None else template.named(name)
 
-    # ---- who goes
+    # ---- dropping empty realms
 
     def emptied(self, realm: Realm) -> None:
-        """The realm may have no session any more."""
+        """Schedule the removal of a dynamic or closed realm if it has no sessions."""
         if realm.open and realm.rules.linger_s is None:
             self._empty.pop(realm, None)
         elif not realm.sessions:
@@ -219,15 +225,15 @@ class Realms:
 
     def ticked(self) -> None:
         """Once a second: reserve the procedures of components, and drop realms that have been empty for long enough."""
-        if (now := self._clock.now()) < self._look_at:
+        if (now := self._clock.now()) < self._check_at:
             return
-        self._look_at = now + _LOOK_S
+        self._check_at = now + _CHECK_INTERVAL_S
         for realm in list(self.by_name.values()):
             if realm.rules.auth_procedures:
                 realm.offers.reserve_for_components()
         for realm, at in list(self._empty.items()):
             if realm.sessions and realm.open:
-                del self._empty[realm]  # it is told of again when they have left
+                del self._empty[realm]  # `emptied` adds it again when the sessions have left
             elif at <= now and realm.idle and not self._host.has_internal_calls(realm.name):
                 self._drop(realm)
 
@@ -240,7 +246,7 @@ class Realms:
         self._host.realm_dropped(realm.name)
 
     def received(self, *realms: Realm) -> dict[str, int]:
-        """How many messages of each type have come in these realms, and in those that are gone."""
+        """Return the number of received messages by type, summed over `realms` and all dropped realms."""
         received = dict(self._received)
         for realm in realms:
             for kind, count in realm.received().items():

@@ -1,8 +1,9 @@
-"""The node's own rows in the replicated tables, kept equal to what it wants (protocol rules 22 and 30-34).
+"""Keep this node's rows in the replicated tables equal to what its sessions want (protocol rules 22 and 30-34).
 
-Broker and dealer say what they want under a key; this module proposes commands until the table agrees, and tells when
-a row *stands*: nothing is in flight, nothing is in doubt, and every node that may be serving knows the row (rule 22).
-There is no stored state such as "adding": `want` is local truth, `have` is the table (rule 31).
+The broker and dealer declare the wanted value of a key, and this module proposes commands until the table agrees. A row
+is then *confirmed* (it *stands*) once no proposal is in flight or in doubt, and all nodes that may be serving have
+applied it (rule 22). There is no stored state such as "adding": `want` is the local truth, and `have` is the table
+(rule 31).
 """
 
 from __future__ import annotations
@@ -26,51 +27,51 @@ from wampha.state.tables import Callee, Registration, Route, Tables
 
 ROUTES: Final = "routes"
 REGISTRATIONS: Final = "registrations"
-NOTHING: Final = 0  # wanted or standing: no row
-SUBSCRIBERS: Final = 1  # the only thing a route can want
+NOTHING: Final = 0  # the value of an absent row
+SUBSCRIBERS: Final = 1  # the value of every present route
 
 
 @dataclass(frozen=True, slots=True)
 class RegistrationTerms:
-    """On which terms a session offers a procedure."""
+    """The options with which a session registers a procedure."""
 
     policy: str = SINGLE
     concurrency: int = 0
     repeatable: bool = False
-    force: bool = field(default=False, compare=False)  # how it is taken, once; not how it is held
-    takes: Owner | None = field(default=None, compare=False)  # likewise: the session's former home, which has the row
+    force: bool = field(default=False, compare=False)  # affects only the first proposal
+    takes: Owner | None = field(default=None, compare=False)  # only the first proposal: take the row from this node
 
 
 PLAIN: Final = RegistrationTerms()
 Want = int | RegistrationTerms  # NOTHING, SUBSCRIBERS, or the terms of a registration
 
 
-class Standing(msgspec.Struct, frozen=True, gc=False):
-    """A row of this node as the table shows it."""
+class TableRow(msgspec.Struct, frozen=True, gc=False):
+    """One of this node's rows, as the table shows it."""
 
     value: Want
-    id: int  # the subscription's or registration's
+    id: int  # the subscription or registration id
     added: int  # index of the entry that added it
 
 
 class RowKey(NamedTuple):
-    """Where a row is: `table` is one of the keys of `TABLES`."""
+    """Identifies a row. `table` is a key of `TABLES`."""
 
     table: str
     realm: str
     match: str
     uri: str
-    session: int = 0  # of a registration: a node may have several callees of one procedure
+    session: int = 0  # registrations only: a node may have several callees of one procedure
 
 
 class _Routes:
-    """How rows of routes are read and written."""
+    """Reads route rows and builds the commands that change them."""
 
     @staticmethod
-    def have(tables: Tables, owner: Owner, key: RowKey) -> Standing | None:
+    def have(tables: Tables, owner: Owner, key: RowKey) -> TableRow | None:
         route = tables.route(key.realm, key.match, key.uri)
         added = None if route is None else route.owners.get(owner)
-        return None if route is None or added is None else Standing(SUBSCRIBERS, route.id, added)
+        return None if route is None or added is None else TableRow(SUBSCRIBERS, route.id, added)
 
     @staticmethod
     def add(owner: Owner, row: _Row, created: int) -> Command:
@@ -84,10 +85,10 @@ class _Routes:
 
 
 class _Registrations:
-    """How rows of registrations are read and written."""
+    """Reads registration rows and builds the commands that change them."""
 
     @staticmethod
-    def have(tables: Tables, owner: Owner, key: RowKey) -> Standing | None:
+    def have(tables: Tables, owner: Owner, key: RowKey) -> TableRow | None:
         registration = tables.registration(key.realm, key.match, key.uri)
         callee = None if registration is None else registration.callee(owner, key.session)
         if registration is None or callee is None:
@@ -95,11 +96,11 @@ class _Registrations:
         policy, concurrency, repeatable = registration.policy, callee.concurrency, callee.repeatable
         is_plain = policy == SINGLE and not concurrency and not repeatable
         terms = PLAIN if is_plain else RegistrationTerms(policy, concurrency, repeatable)
-        return Standing(terms, registration.id, callee.index)
+        return TableRow(terms, registration.id, callee.index)
 
     @staticmethod
     def add(owner: Owner, row: _Row, created: int) -> Command:
-        key, want, told = row.key, row.want, row.told
+        key, want, confirmed_id = row.key, row.want, row.confirmed_id
         assert isinstance(want, RegistrationTerms), "a registration has terms"
         return AddRegistration(
             owner,
@@ -112,9 +113,9 @@ class _Registrations:
             created,
             want.concurrency,
             want.repeatable,
-            want.force and not told,
-            told,
-            None if told else want.takes,
+            want.force and not confirmed_id,
+            confirmed_id,
+            None if confirmed_id else want.takes,
         )
 
     @staticmethod
@@ -134,60 +135,71 @@ _ADDED: Final = (RouteAdded, RegistrationAdded)
 
 
 def offer_key(realm: str, row: Registration | RegistrationAdded | RegistrationRemoved, session: int) -> RowKey:
-    """The key of a session's row among the registrations."""
+    """Return the key of a session's row in the registrations table."""
     return RowKey(REGISTRATIONS, realm, row.match, row.procedure, session)
 
 
 # ---- the reconciler
 
-_NEVER: Final = -1  # `_Row.sure` of a row with a proposal whose outcome is not known (rule 32)
-_RETRIES_PER_TICK: Final = 500  # rows in doubt that are proposed again at once; bounds the reactor turn
-# A proposal counts as lost after a second. With more in flight than are decided in that time, all would be proposed
-# again for ever, and none of them acknowledged.
+_NEVER: Final = -1  # `_Row.generation` after a proposal with an unknown outcome (rule 32)
+_RETRIES_PER_TICK: Final = 500  # rows proposed again per tick; keeps the event-loop iteration short
+# A proposal counts as lost after one second. If more were in flight than the cluster decides in that time, all would be
+# repeated forever and none acknowledged.
 _FLIGHTS_MAX: Final = 2000
 _OK: Final = Outcome.OK
 _REFUSALS: Final = (Outcome.TAKEN, Outcome.CONFLICT, Outcome.FULL)
-_ELSEWISE: Final = "wampha.revoked"  # by an entry that this node has not seen, since a snapshot jumped over it
+_DEFAULT_REVOKE_REASON: Final = "wampha.revoked"  # the reason if a snapshot skipped the entry that removed the row
 
 
 class Watcher(Protocol):
-    """Who wants a row."""
+    """The object that wants a row and is notified of the outcome."""
 
     def waits(self) -> bool:
-        """Whether `stands` is of interest; asked when the row agrees with the want."""
+        """Return True if `stands` should be called. Checked whenever the table has the wanted row."""
 
     def stands(self, row_id: int) -> None:
-        """The row stands: what waits for it may be acknowledged now."""
+        """Acknowledge the requests that wait for the row, which is now confirmed."""
 
     def refused(self, outcome: Outcome) -> None:
-        """There will be no row, since that of others is in the way; the want has been withdrawn."""
+        """Handle a refusal: other rows conflict, or the table is full. The row is already withdrawn."""
 
     def revoked(self, reason: str) -> None:
-        """The row stood and was taken away; the want has been withdrawn."""
+        """Handle the removal of a confirmed row by another command. The row is already withdrawn."""
 
 
 class _Row:
-    """What is wanted under one key, and what is known of it."""
+    """The wanted value of one key, and the state of its proposals."""
 
-    __slots__ = ("flight", "key", "queued", "reason", "session", "sure", "told", "want", "watcher", "when_removed")
+    __slots__ = (
+        "confirmed_id",
+        "flight",
+        "generation",
+        "key",
+        "queued",
+        "reason",
+        "session",
+        "want",
+        "watcher",
+        "when_removed",
+    )
 
     def __init__(
-        self, key: RowKey, sure: int, want: Want = NOTHING, watcher: Watcher | None = None, session: int = 0
+        self, key: RowKey, generation: int, want: Want = NOTHING, watcher: Watcher | None = None, session: int = 0
     ) -> None:
         self.key: Final = key
-        self.sure = sure  # in which tables nothing is in doubt about it; see `Rows._tables`
+        self.generation = generation  # the row is in doubt unless this equals `Rows._generation`
         self.want = want
         self.watcher = watcher
-        self.session = session  # of a route: who asked for it, or was the last to have it
-        self.told = 0  # of a registration: the id under which its watcher knows that it stands
-        self.reason = _ELSEWISE  # why it was taken away
+        self.session = session  # routes only: the first subscriber, or the last one to leave
+        self.confirmed_id = 0  # registrations only: the id that was confirmed to the watcher
+        self.reason = _DEFAULT_REVOKE_REASON  # why the row was revoked
         self.flight = 0  # number of the proposal in flight; 0: none (rule 31)
-        self.queued = False  # stands in the queue for the claim
-        self.when_removed: tuple[tuple[Want, Callable[[], None]], ...] = ()  # (value that goes, whom to tell)
+        self.queued = False  # the row is in `Rows._unclaimed`
+        self.when_removed: tuple[tuple[Want, Callable[[], None]], ...] = ()  # (value being removed, callback)
 
 
 class Rows:
-    """All rows of this incarnation that are wanted, standing, in flight or in doubt."""
+    """Reconciles this incarnation's routes and registrations with the replicated tables."""
 
     def __init__(self, *, ledger: Ledger, counters: Counters, clock: Clock, node: LocalNode = NO_NODE) -> None:
         self._node: Final = node
@@ -195,40 +207,40 @@ class Rows:
         self._clock: Final = clock
         self._counters: Final = counters
         self._rows: dict[tuple[str, str, str, str, int], _Row] = {}  # by `RowKey`
-        # To be looked at in the next tick, oldest first. In a dict it would take the longer to find the first key, the
-        # more have been removed before it.
+        # Keys to check in the next tick, oldest first. A plain dict would get slower at finding its first key with each
+        # removal.
         self._due: OrderedDict[RowKey, None] = OrderedDict()
-        self._doubted: Iterator[RowKey] = iter(())  # to be looked at after those, since a snapshot came
-        self._tables = 0  # snapshots that came: each makes every row dirty at once
-        self._patient: Final[dict[Owner, dict[RowKey, None]]] = {}  # a node that may be dead -> who waits for that
-        self._unclaimed: list[tuple[int, int, _Row]] = []  # heap of (index, tie-break, row) that wait for the claim
-        self._number = 0  # of the last proposal of this incarnation (rule 30)
+        self._doubted: Iterator[RowKey] = iter(())  # keys to check after those, because of a snapshot
+        self._generation = 0  # counts snapshots; each puts all rows in doubt
+        self._blocked: Final[dict[Owner, dict[RowKey, None]]] = {}  # possibly dead node -> keys that it blocks
+        self._unclaimed: list[tuple[int, int, _Row]] = []  # heap of (index, tie-break, row) that wait for `safe`
+        self._number = 0  # this incarnation's last proposal number (rule 30)
         self._flights = 0  # proposals in flight
         self._tie_break = 0
-        # What is wanted no more, and the table may show: keys, and what else `leaves` was told.
-        self._leaving: Final[dict[Hashable, None]] = {}
-        self._awaiting: list[tuple[set[Hashable], Callable[[], None]]] = []  # (what has to go first, whom to tell)
+        # Pending removals: keys that the table may still show, and other tokens from `expect_removal`.
+        self._removals: Final[dict[Hashable, None]] = {}
+        self._awaiting: list[tuple[set[Hashable], Callable[[], None]]] = []  # (removals to wait for, callback)
         self._stopped = False
 
-    # ---- what broker and dealer ask
+    # ---- requests from the broker and dealer
 
     def want(self, key: RowKey, value: Want, watcher: Watcher, session: int = 0) -> None:
-        """Local truth: `value` under `key`, of a route for `session`.
+        """Declare that `key` should have `value`. For a route, `session` is the subscriber that asks.
 
-        `watcher.stands` follows, perhaps before this returns.
+        Calls `watcher.stands` when the row is confirmed, possibly before this returns.
         """
         row = self._rows.get(key)
-        if row is None:  # then it does not stand: every own row that does is known
-            row = self._rows[key] = _Row(key, self._tables, value, watcher, session)
+        if row is None:  # the table lacks it too, because `_rows` has all of this node's rows
+            row = self._rows[key] = _Row(key, self._generation, value, watcher, session)
             self._propose(row, NOTHING)
         else:
             row.want, row.session, row.watcher = value, session, watcher
-            self._look(row)
+            self._reconcile(row)
 
     def withdraw(self, key: RowKey, removed: Callable[[], None] | None = None, session: int = 0) -> None:
-        """Local truth: nothing under `key`, of a route since `session`, the last one, does without.
+        """Declare that `key` should have no row. For a route, `session` is the last subscriber.
 
-        `removed` is called once the removal has been applied, or the row stays since it was wanted anew meanwhile.
+        Calls `removed` once the removal is applied, or the row stays because it is wanted again.
         """
         row = self._rows.get(key)
         if row is None:
@@ -238,50 +250,53 @@ class Rows:
         row.session = session
         if removed is not None:
             row.when_removed += ((row.want, removed),)
-        self._let_go(row)
-        self._look(row)
+        self._clear_want(row)
+        self._reconcile(row)
 
     def abandon(self, key: RowKey, removed: Callable[[], None] | None = None) -> None:
-        """The row is in nobody's way from here on; `withdraw` follows in a later turn, without `removed`."""
+        """Mark a row as unwanted without proposing its removal yet, so that conflicting requests wait for it.
+
+        The caller must call `withdraw` later, without `removed`.
+        """
         row = self._rows.get(key)
         if row is not None:
             if removed is not None:
                 row.when_removed += ((row.want, removed),)
-            self._let_go(row)
+            self._clear_want(row)
 
-    def expect_removal(self, what: Hashable) -> None:
-        """Some row will be withdrawn in a later turn: one with this key, or several for which `what` stands."""
-        self._leaving[what] = None
+    def expect_removal(self, token: Hashable) -> None:
+        """Make `after_removals` wait for a later withdrawal. `token` is a row's key, or a token for several rows."""
+        self._removals[token] = None
 
-    def removal_done(self, what: Hashable) -> None:
-        """All that was told of by that has been withdrawn, or is wanted again."""
-        self._leaving.pop(what, None)
-        for going, _ in self._awaiting:
-            going.discard(what)
+    def removal_done(self, token: Hashable) -> None:
+        """Stop waiting for a key or token from `expect_removal`: its rows were withdrawn or are wanted again."""
+        self._removals.pop(token, None)
+        for removals, _ in self._awaiting:
+            removals.discard(token)
         while self._awaiting and not self._awaiting[0][0]:
             self._awaiting.pop(0)[1]()
 
-    def after_removals(self, do: Callable[[], None]) -> None:
-        """Call `do` once the table shows nothing of what is wanted no more by now, perhaps at once."""
-        if not self._leaving:
-            do()
+    def after_removals(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once the removals that are pending now have been applied, possibly at once."""
+        if not self._removals:
+            callback()
             return
-        # Of that which stands for several rows, these are known when it has left.
-        whole = all(isinstance(what, RowKey) for what in self._leaving)
-        self._awaiting.append((set(self._leaving), do if whole else partial(self.after_removals, do)))
+        # The rows behind a token are known only when the token is done, so wait once more then.
+        only_keys = all(isinstance(token, RowKey) for token in self._removals)
+        self._awaiting.append((set(self._removals), callback if only_keys else partial(self.after_removals, callback)))
 
     def standing(self, key: RowKey) -> int:
-        """The row's id if it stands and this node serves (rules 22 and 23), else 0."""
+        """Return the row's id if it is confirmed and this node is serving (rules 22 and 23), else 0."""
         row = self._rows.get(key)
-        standing = None if row is None else self._agreed(row)
-        if standing is None or standing.added > self._ledger.safe or not self._ledger.serving():
+        table_row = None if row is None else self._agreed(row)
+        if table_row is None or table_row.added > self._ledger.safe or not self._ledger.serving():
             return 0
-        return standing.id
+        return table_row.id
 
-    # ---- what the ledger tells (rule 33)
+    # ---- events from the ledger (rule 33)
 
     def applied(self, changes: Sequence[Any]) -> None:
-        """Look at own rows that changed; one that nobody wants is removed."""
+        """Reconcile this node's rows that a log batch changed, and remove unwanted ones."""
         owner = self._ledger.owner
         for change in [change for change in changes if type(change) in _OF_ROWS and change.owner == owner]:
             kind = type(change)
@@ -292,135 +307,139 @@ class Rows:
             row = self._rows.get(key)
             if row is None:
                 if kind not in _ADDED:
-                    continue  # nobody wanted it any more
-                row = self._rows[key] = _Row(RowKey(*key), self._tables)
+                    continue  # an unwanted row was removed
+                row = self._rows[key] = _Row(RowKey(*key), self._generation)
             if kind is RegistrationRemoved and change.reason:
                 row.reason = change.reason
-            # What is in flight is looked at when it is decided, and so was a row that is there as it should be.
-            if not row.flight and (kind not in _ADDED or row.want == NOTHING or row.sure != self._tables):
-                self._look(row)
+            # `_decided` checks a row that is in flight, and has already checked one that was added as wanted.
+            if not row.flight and (kind not in _ADDED or row.want == NOTHING or row.generation != self._generation):
+                self._reconcile(row)
 
     def installed(self) -> None:
-        """The tables were replaced: every own row is in doubt (rule 32), and so is one that nobody wants.
+        """Put all of this node's rows in doubt, wanted or not, after a snapshot replaced the tables (rule 32).
 
-        They are looked at in the next ticks; there may be very many.
+        There may be very many, so the next ticks check them in portions.
         """
         owner, tables = self._ledger.owner, self._ledger.tables
-        self._tables += 1
+        self._generation += 1
         self._doubted = chain(
             [row.key for row in self._rows.values()],
-            self._strays(list(tables.routes_of(owner)), list(tables.registrations_of(owner)), self._tables),
+            self._strays(list(tables.routes_of(owner)), list(tables.registrations_of(owner)), self._generation),
         )
 
     def _strays(
-        self, routes: list[tuple[str, Route]], offers: list[tuple[str, Registration, Callee]], tables: int
+        self, routes: list[tuple[str, Route]], offers: list[tuple[str, Registration, Callee]], generation: int
     ) -> Iterator[RowKey]:
-        """Rows of this incarnation that nobody wants, each made known."""
-        standing = chain(
+        """Start tracking this incarnation's table rows that no session wants, and yield their keys."""
+        keys = chain(
             (RowKey(ROUTES, realm, row.match, row.topic) for realm, row in routes),
             (offer_key(realm, row, callee.session) for realm, row, callee in offers),
         )
-        for key in standing:
+        for key in keys:
             if key not in self._rows:
-                self._rows[key] = _Row(key, tables - 1)
+                self._rows[key] = _Row(key, generation - 1)
                 yield key
 
     def ticked(self) -> None:
-        """Propose again what is in doubt, a bounded number at a time."""
-        for owner in [owner for owner in self._patient if not self._may_be_dead(owner)]:
-            self._due.update(self._patient.pop(owner))
-        self._look_at_due(min(_RETRIES_PER_TICK, _FLIGHTS_MAX - self._flights))
+        """Propose a limited number of doubtful rows again, and confirm the rows that are due."""
+        for owner in [owner for owner in self._blocked if not self._may_be_dead(owner)]:
+            self._due.update(self._blocked.pop(owner))
+        self._reconcile_due(min(_RETRIES_PER_TICK, _FLIGHTS_MAX - self._flights))
         self.claim()
 
-    def _look_at_due(self, count: int) -> None:
+    def _reconcile_due(self, count: int) -> None:
         if count > len(self._due):
             self._due.update(dict.fromkeys(islice(self._doubted, count - len(self._due))))
         for key in list(islice(self._due, max(0, count))):
             del self._due[key]
             row = self._rows.get(key)
             if row is not None:
-                self._look(row)
+                self._reconcile(row)
 
     def claim(self) -> None:
-        """Tell the watchers of rows that stand by now: `safe` rose, or the lease returned."""
+        """Notify the watchers of newly confirmed rows. Call this when `safe` advances or the lease returns."""
         safe = self._ledger.safe
         if not self._unclaimed or self._unclaimed[0][0] > safe or not self._ledger.serving():
             return
-        for _ in range(len(self._unclaimed)):  # `_tell` puts one back if the lease has ended meanwhile
+        for _ in range(len(self._unclaimed)):  # `_confirm` requeues a row if the lease has expired meanwhile
             if not self._unclaimed or self._unclaimed[0][0] > safe:
                 break
             row = heapq.heappop(self._unclaimed)[2]
             row.queued = False
-            standing = self._agreed(row)
-            if standing is not None and row.watcher is not None:  # else: looked at when its proposal is decided
-                self._tell(row, row.watcher, standing)
+            table_row = self._agreed(row)
+            if table_row is not None and row.watcher is not None:  # otherwise `_decided` checks it
+                self._confirm(row, row.watcher, table_row)
 
     def reset(self) -> None:
-        """The incarnation is dead: its rows died with it, and numbers begin anew (rules 4, 28, 30)."""
+        """Forget all rows and restart the proposal numbers, since the incarnation is dead (rules 4, 28, 30)."""
         for row in self._rows.values():
-            row.flight = 0  # its outcome is of no interest any more
+            row.flight = 0  # makes `_decided` ignore the outcome
         self._rows = {}
         self._due = OrderedDict()
         self._doubted = iter(())
-        self._patient.clear()
+        self._blocked.clear()
         self._unclaimed = []
         self._number = 0
         self._flights = 0
-        self._leaving.clear()
+        self._removals.clear()
         self._awaiting = []
 
     def stop(self) -> None:
-        """Propose nothing any more: the incarnation leaves, and its rows go in that entry (rules 5, 28)."""
+        """Stop proposing and forget all rows. The entry by which the incarnation leaves removes them (rules 5, 28)."""
         self._stopped = True
         self.reset()
 
     # ---- one row
 
-    def _agreed(self, row: _Row) -> Standing | None:
-        """The row as the table shows it, if that is what is wanted and nothing is open about it."""
-        if row.flight or row.sure != self._tables:
+    def _agreed(self, row: _Row) -> TableRow | None:
+        """Return the table's row if it has the wanted value and no proposal is in flight or in doubt, else None."""
+        if row.flight or row.generation != self._generation:
             return None
         ledger = self._ledger
-        standing = TABLES[row.key.table].have(ledger.tables, ledger.owner, row.key)
-        return standing if standing is not None and standing.value == row.want else None
+        table_row = TABLES[row.key.table].have(ledger.tables, ledger.owner, row.key)
+        return table_row if table_row is not None and table_row.value == row.want else None
 
-    def _look(self, row: _Row) -> None:
-        """Compare want and have; propose the difference unless a proposal is in flight (rule 31)."""
+    def _reconcile(self, row: _Row) -> None:
+        """Compare the wanted row with the table. Propose the difference unless a proposal is in flight (rule 31)."""
         if row.flight:
             return
         ledger = self._ledger
-        standing = TABLES[row.key.table].have(ledger.tables, ledger.owner, row.key)
-        if row.told and (standing is None or standing.id != row.told) and self._ledger.owner in self._ledger.tables.up:
-            self._revoke(row)  # else all rows of this incarnation are gone: it is dead, and will be told
-        have = NOTHING if standing is None else standing.value
-        dirty = row.sure != self._tables
+        table_row = TABLES[row.key.table].have(ledger.tables, ledger.owner, row.key)
+        if (
+            row.confirmed_id
+            and (table_row is None or table_row.id != row.confirmed_id)
+            and self._ledger.owner in self._ledger.tables.up
+        ):
+            self._revoke(row)  # a dead incarnation also loses its rows, but `reset` handles that
+        have = NOTHING if table_row is None else table_row.value
+        dirty = row.generation != self._generation
         if row.when_removed and not dirty:
-            self._tell_removed(row, have)
+            self._notify_removed(row, have)
         if dirty or (row.want is not have and row.want != have):
             self._propose(row, have)
-        elif standing is None:
+        elif table_row is None:
             self._rows.pop(row.key, None)
         elif row.watcher is not None and row.watcher.waits():
-            self._tell(row, row.watcher, standing)
-        if self._leaving and not dirty and (standing is None or row.want != NOTHING):
+            self._confirm(row, row.watcher, table_row)
+        if self._removals and not dirty and (table_row is None or row.want != NOTHING):
             self.removal_done(row.key)
 
     def _revoke(self, row: _Row) -> None:
-        """Somebody else's command has taken the row away; it is not for this node to bring it back."""
+        """Withdraw a row that another command removed, and notify its watcher. This node must not add it again."""
         watcher, reason = row.watcher, row.reason
-        self._let_go(row)
+        self._clear_want(row)
         if watcher is not None:
             watcher.revoked(reason)
 
     @staticmethod
-    def _let_go(row: _Row) -> None:
+    def _clear_want(row: _Row) -> None:
         row.want = NOTHING
         row.watcher = None
-        row.told = 0
-        row.reason = _ELSEWISE
+        row.confirmed_id = 0
+        row.reason = _DEFAULT_REVOKE_REASON
 
-    def _tell_removed(self, row: _Row, have: Want) -> None:
-        decided = row.want == have  # it is gone, or stays since it is wanted anew on the same terms
+    def _notify_removed(self, row: _Row, have: Want) -> None:
+        decided = row.want == have  # the row is gone, or stays because it is wanted again on the same terms
         gone = [removed for value, removed in row.when_removed if decided or value != have]
         row.when_removed = () if decided else tuple(each for each in row.when_removed if each[0] == have)
         for removed in gone:
@@ -435,7 +454,7 @@ class Rows:
         self._flights += 1
         self._number = number = row.flight = self._number + 1
         owner, table, want = self._ledger.owner, TABLES[row.key.table], row.want
-        # A change of terms is remove, then add: `apply` changes no row that stands.
+        # To change the terms, remove the row and then add it: `apply` never changes an existing row.
         if want != NOTHING and have in (NOTHING, want):
             command = table.add(owner, row, self._clock.wall_ms())
         else:
@@ -445,31 +464,31 @@ class Rows:
 
     def _decided(self, row: _Row, number: int, added: Want, outcome: Outcome) -> None:
         if row.flight != number:
-            return  # proposed by an incarnation that is dead
+            return  # a dead incarnation proposed it
         row.flight = 0
-        crowded = self._flights >= _FLIGHTS_MAX
+        at_limit = self._flights >= _FLIGHTS_MAX
         self._flights -= 1
         if outcome is not _OK and outcome not in _REFUSALS:
             self._counters.add("rows_doubted")
-            row.sure = _NEVER
+            row.generation = _NEVER
             self._due[row.key] = None
             return
-        # It was applied, and with it every earlier proposal for this key has lost its force (rule 30).
-        row.sure = self._tables
+        # The proposal was applied, which voids all earlier proposals for this key (rule 30).
+        row.generation = self._generation
         if outcome is not _OK and row.want == added:
-            if self._held_by_leavers(row.key):
+            if self._blocked_by_removals(row.key):
                 self._due[row.key] = None
                 return
-            if not row.told and (dead := self._held_by_the_dead(row.key)):
-                self._patient.setdefault(dead, {})[row.key] = None
+            if not row.confirmed_id and (dead := self._blocking_suspect(row.key)):
+                self._blocked.setdefault(dead, {})[row.key] = None
                 return
             self._refused(row, outcome)
-        self._look(row)
-        if crowded:
-            self._look_at_due(1)
+        self._reconcile(row)
+        if at_limit:
+            self._reconcile_due(1)
 
-    def _held_by_leavers(self, key: RowKey) -> bool:
-        """Whether all who are in the way are sessions of this node that are on their way out."""
+    def _blocked_by_removals(self, key: RowKey) -> bool:
+        """Return True if all conflicting callees are local sessions whose registrations are being removed."""
         registration = self._ledger.tables.registration(key.realm, key.match, key.uri)
         if registration is None:
             return False
@@ -479,9 +498,12 @@ class Rows:
             row is not None and row.want == NOTHING for row in rows
         )
 
-    def _held_by_the_dead(self, key: RowKey) -> Owner | None:
-        """A node that may be dead, if all who are in the way are sessions of such: its clients come back elsewhere, and
-        are not told that they are there already. That is decided soon."""
+    def _blocking_suspect(self, key: RowKey) -> Owner | None:
+        """Return a possibly dead node if all conflicting callees are on such nodes, else None.
+
+        Their clients fail over and register again, and must not conflict with their own old rows. The cluster soon
+        decides whether the node is dead.
+        """
         registration = self._ledger.tables.registration(key.realm, key.match, key.uri)
         owners = [] if registration is None else [callee.owner for callee in registration.callees]
         return owners[0] if owners and all(map(self._may_be_dead, owners)) else None
@@ -491,21 +513,21 @@ class Rows:
         return owner in up and owner != self._ledger.owner and not self._node.is_linked(owner.name)
 
     def _refused(self, row: _Row, outcome: Outcome) -> None:
-        if row.told:
+        if row.confirmed_id:
             self._revoke(row)
             return
         watcher = row.watcher
-        self._let_go(row)
+        self._clear_want(row)
         if watcher is not None:
             watcher.refused(outcome)
 
-    def _tell(self, row: _Row, watcher: Watcher, standing: Standing) -> None:
-        """Tell the watcher that its row stands, now or when the claim has reached it (rule 22)."""
-        if standing.added <= self._ledger.safe and self._ledger.serving():
+    def _confirm(self, row: _Row, watcher: Watcher, table_row: TableRow) -> None:
+        """Notify the watcher that its row is confirmed, or queue the row until `safe` reaches it (rule 22)."""
+        if table_row.added <= self._ledger.safe and self._ledger.serving():
             if row.key.table == REGISTRATIONS:
-                row.told = standing.id
-            watcher.stands(standing.id)
+                row.confirmed_id = table_row.id
+            watcher.stands(table_row.id)
         elif not row.queued:
             row.queued = True
             self._tie_break += 1
-            heapq.heappush(self._unclaimed, (standing.added, self._tie_break, row))
+            heapq.heappush(self._unclaimed, (table_row.added, self._tie_break, row))

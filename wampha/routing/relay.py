@@ -1,4 +1,4 @@
-"""Messages from other nodes: each goes to the realm, the call or the question that it belongs to."""
+"""Dispatch messages from other nodes to the realm, call or query that they belong to."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from wampha.state.commands import Owner
 
 
 class Relay:
-    """Where the messages of other nodes go."""
+    """The dispatcher for messages that arrive on data links."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class Relay:
         self._outbox: Final = ports.outbox
         self._counters: Final = ports.counters
         self._meta: Final = meta
-        self._relayed: Final[Mapping[type, Callable[[Owner, Any], None]]] = {
+        self._handlers: Final[Mapping[type, Callable[[Owner, Any], None]]] = {
             Invoke: self._invoked,
             InvokeMore: self._invoked_more,
             Reply: self._replied,
@@ -57,20 +57,20 @@ class Relay:
         }
 
     def relayed(self, source: Owner, relayed: Relayed) -> None:
-        """A message of another node's incarnation, addressed to this node's present one (rule 29)."""
+        """Dispatch a message that another node sent to this node's current incarnation (rule 29)."""
         if source.incarnation in self._ledger.tables.dead:
-            # Invariant 3. It stood still, does not know it yet, and sends again what came here before its end.
+            # Invariant 3. The sender was paused, does not know that it was declared dead, and resends old messages.
             self._counters.add("forwards_of_the_dead")
             return
-        if relayed.__class__ is Forward:  # most are: without a detour
+        if relayed.__class__ is Forward:  # the most common type skips the table
             realm = self._realms.get(relayed.realm)
             if realm is not None:
                 realm.broker.deliver_forwarded(relayed)
             return
-        self._relayed[type(relayed)](source, relayed)
+        self._handlers[type(relayed)](source, relayed)
 
     def lost(self, owner: Owner) -> None:
-        """This incarnation is dead, or frames from or to it are lost: nobody waits for it any more."""
+        """End the calls and queries that wait for an incarnation, because it died or its link lost frames."""
         for pending in self._calls.node_lost(owner):
             self._realms[pending.caller.realm].dealer.declined(pending, NotTaken.LOST)
         self._cluster_queries.node_lost(owner)
@@ -85,7 +85,7 @@ class Relay:
     def _invoked_more(self, source: Owner, part: InvokeMore) -> None:
         served = self._calls.served(source, part.call)
         if served is not None:
-            assert served.callee is not None, "a callee works on what is served"
+            assert served.callee is not None, "a served call has a callee"
             self._realms[served.callee.realm].dealer.callees.invoke_more(served, part)
 
     def _replied(self, source: Owner, reply: Reply) -> None:

@@ -1,4 +1,4 @@
-"""Messages that the router writes itself, and the options that travel with a payload."""
+"""Build the router's own replies, and select the options that travel with a payload."""
 
 from __future__ import annotations
 
@@ -19,29 +19,29 @@ UNREGISTER: Final = 66
 INVOCATION: Final = 68
 
 _URI: Final = re.compile(r"([^\s.#]+\.)*[^\s.#]+")
-_CARRIED: Final = ("ppt_", "enc_", "_")
+_PAYLOAD_OPTION_PREFIXES: Final = ("ppt_", "enc_", "_")
 
 
 def refusal(code: int, request: int, error: WampError) -> Error:
-    """The ERROR that answers a request: the sentence is its only positional argument."""
+    """Return the ERROR that refuses a request. The error's message is its only positional argument."""
     return Error(code, request, NO_OPTIONS, error.uri, error_payload(error))
 
 
 def error_payload(error: WampError) -> Payload:
-    """The payload of an ERROR."""
     return Payload.of([error.sentence], error.kwargs or None)
 
 
-def revocation(kind: str, what: int, reason: str) -> Options:
-    """Details of an UNSUBSCRIBED or UNREGISTERED that nobody asked for; `kind` is `subscription` or `registration`.
+def revocation(kind: str, revoked_id: int, reason: str) -> Options:
+    """Return the details of an unsolicited UNSUBSCRIBED or UNREGISTERED.
 
-    A reason that is no URI is left out: Autobahn would end the session over it.
+    `kind` is `subscription` or `registration`. A reason that is not a URI is omitted, because Autobahn would end the
+    session.
     """
-    return {kind: what, "reason": reason} if _URI.fullmatch(reason) else {kind: what}
+    return {kind: revoked_id, "reason": reason} if _URI.fullmatch(reason) else {kind: revoked_id}
 
 
 def payload_options(options: Options) -> Options:
-    """What belongs to the payload and goes with it: `ppt_*` and `enc_*` (passthru modes), custom `_*` attributes."""
+    """Return the options that travel with a payload: `ppt_*` and `enc_*` (passthru modes), and custom `_*` ones."""
     if not options:
         return NO_OPTIONS
-    return {name: value for name, value in options.items() if name.startswith(_CARRIED)} or NO_OPTIONS
+    return {name: value for name, value in options.items() if name.startswith(_PAYLOAD_OPTION_PREFIXES)} or NO_OPTIONS

@@ -1,4 +1,4 @@
-"""The router: the realms and clients of one node, and what the ledger and other nodes tell it."""
+"""The router: connects a node's realms and sessions to the ledger and to other nodes."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ from wampha.routing.singletons import Singletons
 from wampha.state.changes import CookieForgotten, NodeGone
 from wampha.state.commands import Owner
 
-_ENDS: Final = frozenset((NodeGone, CookieForgotten))
+_SESSION_ENDING_CHANGES: Final = frozenset((NodeGone, CookieForgotten))
 
 
 class Router:
-    """The core of one node, wired; implements `LedgerEvents`."""
+    """Creates and connects the routing objects of a node. Implements `LedgerEvents` and `RealmHost`."""
 
     def __init__(
         self,
@@ -134,59 +134,55 @@ class Router:
         return self._internal_sessions.waits(name)
 
     def reconfigure(self, realms: Iterable[RealmRules], templates: Iterable[RealmTemplate] = ()) -> None:
-        """These are the realms from now on, and the templates of others.
-
-        What that means for the sessions of this node stands in `access/policy_reload.py`.
-        """
+        """Replace the realms and templates. `access/policy_reload.py` describes the effect on open sessions."""
         self.session_manager.revise(self._all_realms.adapt(realms, templates))
 
     # ---- clients
 
     def connected(self, client: Client, listener_auth: ListenerAuth) -> ClientHandler:
-        """A client's transport is open; `listener_auth`: how its listener lets clients in."""
+        """Return the handler for a new client connection. `listener_auth` has its listener's login settings."""
         client_handler = ClientHandler(session_manager=self.session_manager, client=client, listener_auth=listener_auth)
         self.session_manager.connected(client_handler)
         return client_handler
 
     @property
     def needs_connection_details(self) -> bool:
-        """Whether some realm or template has an authorizer, or tells of sessions as Crossbar does."""
+        """True if any realm or template has an authorizer, or shows session details in Crossbar's format."""
         return self._all_realms.needs_connection_details
 
     def refuse_new_clients(self) -> None:
-        """Refuse every client that has no session: this node may not serve for a while, and another one does."""
+        """Refuse the connected clients without a session, so that they fail over while this node is suspended."""
         self.session_manager.refuse_newcomers(SUSPENDED)
 
     def sessions(self) -> int:
-        """How many sessions this node has."""
         return len(self._sessions)
 
     def realms(self) -> dict[str, int]:
-        """How many realms this node has open, and how many of templates there are on all nodes."""
+        """Return the number of realms open on this node, and of dynamic realms in the cluster."""
         return {"open": len(self._realms), "dynamic": self._all_realms.dynamic()}
 
     def message_counts(self) -> dict[str, dict[str, int]]:
-        """How many messages of each type came from sessions, and failed authentications by the kind of method."""
+        """Return the number of received messages by type, and of failed logins by method."""
         received = self._all_realms.received(*self._realms.values())
         for kind, counter in (("PUBLISH", "publications"), ("CALL", "calls"), ("YIELD", "yields")):
             received[kind] = received.get(kind, 0) + self._counters[counter]
         return {"received": received, "failures": dict(self.session_manager.authentication.failures)}
 
     def open_sessions(self) -> list[Session]:
-        """All sessions of this node, as a list of its own."""
+        """Return a new list of this node's sessions."""
         return list(self._sessions.values())
 
     def subscribers(self, realm: str, subscription: int) -> Collection[Session]:
-        """The sessions of this node that have the subscription, oldest first."""
-        there = self._realms.get(realm)
-        return () if there is None else there.subscriptions.subscribers(subscription)
+        """Return a subscription's local subscribers, oldest first."""
+        found = self._realms.get(realm)
+        return () if found is None else found.subscriptions.subscribers(subscription)
 
     def drain(self, *, spread_s: float, answer_s: float, done: Callable[[], None]) -> None:
-        """The node stops: see `SessionManager.drain`."""
+        """Disconnect the sessions gradually before shutdown; see `SessionManager.drain`."""
         self.session_manager.drain(spread_s=spread_s, answer_s=answer_s, done=done)
 
     def close(self) -> None:
-        """End every conversation that is left. This node's rows go when the ledger leaves (rule 5)."""
+        """Close all remaining sessions and stop proposing. The node's rows go when the ledger leaves (rule 5)."""
         self._rows.stop()
         self._session_registry.stop()
         self._meta.stop()
@@ -196,7 +192,7 @@ class Router:
         self.session_manager.close()
         self._calls.held.refuse_all()
 
-    # ---- the end of sessions
+    # ---- the router's own events
 
     def announce(
         self,
@@ -214,19 +210,22 @@ class Router:
 
     @property
     def relayed(self) -> Callable[[Owner, Relayed], None]:
-        """Takes a message of another node's incarnation, addressed to this node's present one (rule 29)."""
+        """The function that handles messages from other nodes: `Relay.relayed`, exposed directly to save a call."""
         return self._relay.relayed
 
     def node_lost(self, owner: Owner) -> None:
-        """Frames from or to this incarnation are lost: the calls between it and this node end, outcome unknown."""
+        """End the calls and queries between this node and an incarnation whose link lost frames.
+
+        The outcome of those calls is unknown.
+        """
         self._calls.take_back(owner)
         self._relay.lost(owner)
 
     # ---- the ledger
 
     def applied(self, changes: Sequence[Any]) -> None:
-        """A batch of the log was applied."""
-        if not _ENDS.isdisjoint(map(type, changes)):  # of others there may be very many
+        """Pass the changes of an applied log batch to all parts of the router."""
+        if not _SESSION_ENDING_CHANGES.isdisjoint(map(type, changes)):  # a fast check, since a batch can be very large
             for change in changes:
                 if type(change) is NodeGone:
                     self._relay.lost(change.owner)
@@ -240,7 +239,7 @@ class Router:
         self._read_index.applied()
 
     def installed(self) -> None:
-        """A snapshot replaced the tables; calls to incarnations that are not in it end."""
+        """Resynchronize after a snapshot replaced the tables. End the calls to incarnations that it lacks."""
         up = self._ledger.tables.up
         for owner in (*self._calls.nodes(), *self.cluster_queries.nodes()):
             if owner not in up:
@@ -252,7 +251,7 @@ class Router:
         self._read_index.applied()
 
     def safe_moved(self) -> None:
-        """Every node that may serve has applied more: acknowledgements may be due (rule 22)."""
+        """Send the acknowledgements that became due because all possible lease holders applied more (rule 22)."""
         self._rows.claim()
         self._session_updates.claim()
         self._event_store_writer.claim()
@@ -260,7 +259,7 @@ class Router:
         self._read_index.applied()
 
     def serving_changed(self, serving: bool) -> None:
-        """The lease came or went."""
+        """Resume the work that waited for a lease, if this node has one again."""
         if serving:
             self._rows.claim()
             self._session_updates.claim()
@@ -269,8 +268,8 @@ class Router:
             self.session_manager.open_sessions()
             self._questions.claim(serving=True)
 
-    def fenced(self, sentence: str) -> None:
-        """This incarnation is dead: every session ends, and nothing of it stays (rule 4)."""
+    def fenced(self, reason: str) -> None:
+        """End all sessions and drop their state, since this incarnation is dead (rule 4)."""
         self._rows.reset()
         self.singletons.reset()
         self._session_registry.reset()
@@ -284,10 +283,10 @@ class Router:
         self._holders.reset()
         self._read_index.reset()
         self._meta.reset()
-        self.session_manager.fenced(answers, sentence)
+        self.session_manager.fenced(answers, reason)
 
     def ticked(self) -> None:
-        """Look after what is in doubt and what has waited for too long (rule 33)."""
+        """Retry proposals with an unknown outcome, and expire overdue requests (rule 33)."""
         self._rows.ticked()
         self.singletons.ticked()
         self._session_updates.ticked()

@@ -1,9 +1,8 @@
-"""Names that one node of the cluster has at a time, such as that of a component which runs only once.
+"""Cluster-wide locks: names that one node holds at a time, such as the name of a component that runs only once.
 
-Who has a name is a row of the replicated registrations, in a realm that nobody can join: a registration of policy
-`single` is what the log grants to one node only (P1), and it vanishes with that node (P8). A node that has lost its
-lease may still take the name for its own; but then it serves nobody either (rules 1 and 26), so whoever acts through it
-as the holder of a name reaches nobody.
+A lock is a registration with policy `single` in a realm that no client can join. The log grants it to only one node
+(P1) and removes it when that node dies (P8). A node without a lease may still believe that it holds a name. But it
+serves no client then (rules 1 and 26), so its holder has no effect.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.reconciler import REGISTRATIONS, RegistrationTerms, RowKey, Rows
 from wampha.state.commands import Outcome
 
-REALM: Final = "wampha.singletons"  # travels between releases, as do the names in it: never to be changed
+REALM: Final = "wampha.singletons"  # other releases use this realm and the names in it: never change them
 _SINGLE: Final = RegistrationTerms()
 
 
@@ -30,32 +29,32 @@ class Candidate(Protocol):
 
 
 class Singleton:
-    """A name that this node wants to have; the `Watcher` of its row."""
+    """A name that this node competes for. It is the `Watcher` of the name's row."""
 
     def __init__(self, name: str, candidate: Candidate) -> None:
         self.name: Final = name
-        self.key: RowKey | None = None  # under which it is proposed, or stands
-        self.held = False  # whether this node has it
+        self.key: RowKey | None = None  # set while the row is proposed or held
+        self.held = False
         self._candidate: Final = candidate
 
     def waits(self) -> bool:
         return not self.held
 
     def stands(self, row_id: int) -> None:
-        """No other node has it, and none that may serve takes another one for its holder."""
+        """Mark the name as held and notify the candidate. All serving nodes now know the holder."""
         self.held = True
         self._candidate.won()
 
     def refused(self, outcome: Outcome) -> None:
-        """Another node was first."""
+        """Let a later tick try again, since another node got the name first."""
         self.key = None
 
     def revoked(self, reason: str) -> None:
-        """The row is gone, though this node lives."""
+        """Release the name, since its row was removed while this node lives."""
         self.lose()
 
     def lose(self) -> None:
-        """This node does not have it any more, and may have it again later."""
+        """Mark the name as not held, and notify the candidate if it was held. A later tick competes again."""
         self.key = None
         if self.held:
             self.held = False
@@ -63,7 +62,7 @@ class Singleton:
 
 
 class Singletons:
-    """Those that one node wants to have."""
+    """The names that this node competes for."""
 
     def __init__(self, ports: Ports, *, rows: Rows) -> None:
         self._ledger: Final = ports.ledger
@@ -72,44 +71,43 @@ class Singletons:
         self._wanted: Final[dict[str, Singleton]] = {}
 
     def want(self, name: str, candidate: Candidate) -> None:
-        """Have the name as soon as no other node has it, until `give_up`.
+        """Compete for a name until `give_up`.
 
-        `won` is called when this node has it, and `lost` when its incarnation has ended, by which others may have it;
-        after that it may be won again.
+        Calls `candidate.won` when this node gets the name, and `candidate.lost` when its incarnation ends.
         """
         assert name not in self._wanted, f"{name!r} is wanted already"
         self._wanted[name] = Singleton(name, candidate)
 
     def give_up(self, name: str) -> None:
-        """Let others have it at once; neither `won` nor `lost` is called any more."""
+        """Release the name at once and stop competing. The candidate gets no further calls."""
         singleton = self._wanted.pop(name)
         if singleton.key is not None:
             self._rows.withdraw(singleton.key)
 
     @property
     def serving(self) -> bool:
-        """Whether who has a name here may act: else another node may have it by now."""
+        """True if this node holds a lease. Without one, holders must not act: another node may have their name."""
         return self._ledger.serving()
 
     @property
     def alone(self) -> bool:
-        """Whether there is no other node that could have a name."""
+        """True if no other node is up."""
         return len(self._ledger.tables.up) <= 1
 
     def home(self, name: str) -> str | None:
-        """The node that has it, as far as this one knows."""
+        """Return the name of the node that holds `name` according to the local tables, or None."""
         row = self._ledger.tables.registration(REALM, EXACT, name)
         return None if row is None else row.callees[0].owner.name
 
     def ticked(self) -> None:
-        """Ask for what nobody has."""
+        """Propose this node as the holder of each wanted name that is free."""
         for singleton in self._wanted.values():
             if singleton.key is None and self.home(singleton.name) is None and self._ledger.serving():
-                # A number of its own each time: what is still on its way from the time before has no force then.
+                # Use a new session id each time, so that commands still in flight from the last attempt have no effect.
                 singleton.key = RowKey(REGISTRATIONS, REALM, EXACT, singleton.name, self._ids.session())
                 self._rows.want(singleton.key, _SINGLE, singleton)
 
     def reset(self) -> None:
-        """This node's incarnation has ended, and its rows with it."""
+        """Lose all names, since this incarnation and its rows are gone."""
         for singleton in list(self._wanted.values()):
             singleton.lose()

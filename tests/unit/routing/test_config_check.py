@@ -148,7 +148,7 @@ def test_the_same_file_is_the_same_to_a_node_of_the_first_release_and_another_is
     nodes = Nodes("a", "b", "c")
     older, kinds = nodes["b"].router.configuration_check, nodes["b"].router.cluster_queries._kinds
     older.__class__ = OfTheFirstRelease
-    kinds[ConfigurationOf] = kinds[ConfigurationOf]._replace(answerer=lambda asked, say: say(older._asked(asked)))
+    kinds[ConfigurationOf] = kinds[ConfigurationOf]._replace(handler=lambda asked, say: say(older._asked(asked)))
     for name in "ac":
         nodes.set_fingerprint(name, FIRST, as_it_was)
     nodes.set_fingerprint("b", as_it_was)

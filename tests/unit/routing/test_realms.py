@@ -268,7 +268,7 @@ def test_a_realm_in_which_the_router_waits_for_an_answer_stays() -> None:
     callee = nodes["a"].join(realm="tenants.x")
     callee.register("com.authenticate")
     nodes.commit()
-    nodes["b"].router._all_realms._look_at = 0.0
+    nodes["b"].router._all_realms._check_at = 0.0
     told: list[ProcedureResult] = []
     asks(nodes["b"], "tenants.x", told)
     realms = nodes["b"].router._all_realms

@@ -1,4 +1,4 @@
-"""`wampha.authorizer.purge`: what authorizers have decided is forgotten, before its time is over."""
+"""`wampha.authorizer.purge`: clear cached authorizer decisions before they expire."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ PURGE: Final = "wampha.authorizer.purge"
 
 
 class Forget(Question, frozen=True, tag="Forget"):
-    """Forget what was decided about the sessions of a realm, or (not None) of those with this authid there."""
+    """Asks a node to clear the cached decisions for a realm's sessions, or only for those with `authid`."""
 
     realm: str
     authid: str | None
-    revoke: bool = False  # also ask again about their subscriptions and registrations
+    revoke: bool = False  # also authorize their subscriptions and registrations again
 
 
 class AuthorizerApi:
-    """The decisions that are remembered, of all nodes."""
+    """Clears cached authorizer decisions on all nodes."""
 
     def __init__(
         self, *, realms: Mapping[str, Realm], cluster_queries: ClusterQueries, policy_reload: PolicyReload
@@ -34,18 +34,17 @@ class AuthorizerApi:
         cluster_queries.answer(Forget, self._forget, answers=int)
 
     def offer(self, realm: Realm) -> None:
-        """Answer in one more realm."""
         realm.procedures.add(PURGE, lambda call: self._purge(realm, call), changes=True)
 
     def _purge(self, realm: Realm, call: MetaCall) -> None:
-        """Ask again about the next message of each session; tells of how many sessions."""
+        """Clear the cached decisions on all nodes, and answer with the number of affected sessions."""
         authid = call.optional(0, "authid", str, "a string")
         revoke = call.optional(1, "revoke", bool, "true or false") is True
 
-        def query_result(all_of: QueryResult) -> None:
-            call.answer_gathered(all_of, sum(all_of.answers.values()))
+        def on_answers(result: QueryResult) -> None:
+            call.answer_gathered(result, sum(result.answers.values()))
 
-        self._cluster_queries.ask(Forget(realm.name, authid, revoke), query_result)
+        self._cluster_queries.ask(Forget(realm.name, authid, revoke), on_answers)
 
     def _forget(self, ask: Forget) -> int:
         realm = self._realms.get(ask.realm)

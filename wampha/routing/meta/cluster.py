@@ -1,4 +1,4 @@
-"""`wampha.cluster.*`: what clients may know of the nodes."""
+"""`wampha.cluster.*`: procedures and events that show the cluster's nodes to clients."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ STATUS: Final = "wampha.cluster.status"
 ON_NODE_UP: Final = "wampha.cluster.on_node_up"
 ON_NODE_DOWN: Final = "wampha.cluster.on_node_down"
 
-# What of a node's status is for clients; counters and figures of its process are for operators.
-_SHOWN: Final = (
+# The status fields that clients may see. Counters and process statistics are only for operators.
+_PUBLIC_FIELDS: Final = (
     *("stage", "ready", "role", "leader", "term", "recovering", "applied", "safe", "serving"),
     *("sessions", "routes", "registrations", "config"),
 )
-_VOTER: Final = "voter"  # the role of a further worker whose node has no cluster
-_OF_CLUSTERS: Final = ("leader", "term", "recovering")  # what a node on its own does not tell
+_VOTER: Final = "voter"  # the role of an extra worker of a standalone node
+_CLUSTER_FIELDS: Final = ("leader", "term", "recovering")  # fields that a standalone node omits
 
 
 class StatusOf(Question, frozen=True, tag="StatusOf"):
-    """What does this node say of itself?"""
+    """Asks a node for the status fields that clients may see."""
 
 
 class Announce(Protocol):
@@ -48,7 +48,7 @@ class Announce(Protocol):
 
 
 class ClusterApi:
-    """The nodes and their states, the same in every realm."""
+    """Lists the nodes and their status. The result is the same in every realm."""
 
     def __init__(
         self, ports: Ports, *, realms: Realms, cluster_queries: ClusterQueries, configuration_check: ConfigurationCheck
@@ -61,15 +61,14 @@ class ClusterApi:
         cluster_queries.answer(StatusOf, self._own_status, answers=dict[str, Any])
 
     def offer(self, procedures: Procedures) -> None:
-        """Answer in one more realm."""
         procedures.add(NODES, self.nodes)
         procedures.add(STATUS, self.status)
 
     def nodes(self, call: MetaCall) -> None:
-        """All nodes that are up, in the order in which they came, as the replicated table has them.
+        """Answer with the nodes that are up, in the order in which they joined.
 
-        Beside that, `config`: the digest of the configuration that the node runs, null if it is not known here yet.
-        The workers of a node are one: the first, if it is up.
+        `config` is the digest of a node's configuration, or null if it is not known yet. A node with several workers
+        appears once, represented by its first worker if that is up.
         """
         tables = self._ledger.tables
         nodes: dict[str, Owner] = {}
@@ -80,7 +79,7 @@ class ClusterApi:
         call.answer(
             [
                 {
-                    **_described(owner, tables.nodes[owner], tables.leader),
+                    **_describe(owner, tables.nodes[owner], tables.leader),
                     "config": public_digest(self._configuration_check.fingerprint_of(owner)),
                 }
                 for owner in nodes.values()
@@ -88,42 +87,42 @@ class ClusterApi:
         )
 
     def status(self, call: MetaCall) -> None:
-        """What each node says of itself, by its name."""
+        """Ask all nodes for their status, and answer with it by node name."""
 
-        def query_result(all_of: QueryResult) -> None:
+        def on_answers(result: QueryResult) -> None:
             by_node: dict[str, dict[str, dict[str, Any]]] = {}
-            for owner, status in all_of.answers.items():
+            for owner, status in result.answers.items():
                 by_node.setdefault(node_of(owner.name), {})[owner.name] = status
-            call.answer_gathered(all_of, {node: _together(node, workers) for node, workers in by_node.items()})
+            call.answer_gathered(result, {node: _merge_workers(node, workers) for node, workers in by_node.items()})
 
-        self._cluster_queries.ask(StatusOf(), query_result)
+        self._cluster_queries.ask(StatusOf(), on_answers)
 
     def _own_status(self, _: StatusOf) -> dict[str, Any]:
         status = self._node.status()
-        return {name: status[name] for name in _SHOWN if name in status}
+        return {name: status[name] for name in _PUBLIC_FIELDS if name in status}
 
-    # ---- events: every node tells its own clients when it applies the entry
+    # ---- events: each node publishes them to its own clients when it applies the entry
 
     def node_up(self, change: NodeUp) -> None:
-        """A node has joined, and not only one more of its workers."""
+        """Publish `on_node_up`, unless another worker of the node was already up."""
         tables = self._ledger.tables
         node = tables.nodes.get(change.owner)
-        if node is not None and not change.other_worker_up:  # without a row it has gone in the same batch
+        if node is not None and not change.other_worker_up:  # no row: the node left in the same batch
             self._realms.announce(
-                ON_NODE_UP, [node_of(change.owner.name)], _described(change.owner, node, tables.leader)
+                ON_NODE_UP, [node_of(change.owner.name)], _describe(change.owner, node, tables.leader)
             )
 
     def node_gone(self, change: NodeGone) -> None:
-        """A node is dead (`reason` "down"), has left ("left"), or was replaced by its next life ("succeeded").
+        """Publish `on_node_down`, unless another worker of the node is still up.
 
-        While one of its workers is up, it is none of these.
+        `reason` is "down" if the node died, "left" if it shut down, or "succeeded" if a new incarnation replaced it.
         """
         if not change.other_worker_up:
-            about = {"incarnation": _hex(change.owner), "reason": change.reason}
-            self._realms.announce(ON_NODE_DOWN, [node_of(change.owner.name)], about)
+            details = {"incarnation": _hex(change.owner), "reason": change.reason}
+            self._realms.announce(ON_NODE_DOWN, [node_of(change.owner.name)], details)
 
 
-def _described(owner: Owner, node: NodeRow, leader: str) -> dict[str, Any]:
+def _describe(owner: Owner, node: NodeRow, leader: str) -> dict[str, Any]:
     return {
         "name": node_of(owner.name),
         "incarnation": _hex(owner),
@@ -133,20 +132,20 @@ def _described(owner: Owner, node: NodeRow, leader: str) -> dict[str, Any]:
     }
 
 
-def _together(node: str, workers: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
-    """What the workers of a node say of it, by their names; of the cluster they know the same."""
-    told = dict(workers.get(node) or next(iter(workers.values())))
+def _merge_workers(node: str, workers: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
+    """Merge the statuses of a node's workers into one. All workers have the same view of the cluster."""
+    merged = dict(workers.get(node) or next(iter(workers.values())))
     if len(workers) > 1:
-        told["sessions"] = sum(status["sessions"] for status in workers.values())
-        told["ready"] = all(status["ready"] for status in workers.values())
+        merged["sessions"] = sum(status["sessions"] for status in workers.values())
+        merged["ready"] = all(status["ready"] for status in workers.values())
     if any(name != node and status["role"] == _VOTER for name, status in workers.items()):
-        told = {key: value for key, value in told.items() if key not in _OF_CLUSTERS} | {"role": "single"}
-    if "config" in told:
-        differing = {node_of(name): parts for name, parts in told["config"]["differing"].items()}
-        told["config"] = {**told["config"], "differing": differing}
-    return told
+        merged = {key: value for key, value in merged.items() if key not in _CLUSTER_FIELDS} | {"role": "single"}
+    if "config" in merged:
+        differing = {node_of(name): parts for name, parts in merged["config"]["differing"].items()}
+        merged["config"] = {**merged["config"], "differing": differing}
+    return merged
 
 
 def _hex(owner: Owner) -> str:
-    """An incarnation has more bits than clients in JavaScript can count."""
+    """Return the incarnation as a hex string, since it is too large for a JavaScript number."""
     return f"{owner.incarnation:016x}"

@@ -1,10 +1,10 @@
-"""Dates as the meta API shows them."""
+"""Format timestamps for the meta API."""
 
 from __future__ import annotations
 
 
 def iso(milliseconds: int) -> str:
-    """The ISO 8601 text, in UTC, of an instant in milliseconds since 1970: `2026-11-25T03:15:00.123Z`."""
+    """Format milliseconds since 1970 as ISO 8601 in UTC: `2026-11-25T03:15:00.123Z`."""
     seconds, thousandths = divmod(milliseconds, 1000)
     days, seconds = divmod(seconds, 86_400)
     year, month, day = _civil(days)
@@ -14,9 +14,9 @@ def iso(milliseconds: int) -> str:
 
 
 def _civil(days: int) -> tuple[int, int, int]:
-    """Year, month and day of the Gregorian calendar, so many days after the first of January 1970.
+    """Convert days since 1970-01-01 to a Gregorian year, month and day.
 
-    Years are counted from March, so that the leap day is the last one; eras of 400 years all have the same length.
+    The calculation starts years in March, so the leap day comes last. All 400-year eras have the same length.
     """
     era, of_era = divmod(days + 719_468, 146_097)
     year = (of_era - of_era // 1460 + of_era // 36_524 - of_era // 146_096) // 365

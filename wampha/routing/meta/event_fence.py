@@ -1,8 +1,8 @@
-"""Order of meta events: a session's own events come before its testament and its on_leave, on other nodes too.
+"""Keep a session's events ahead of its testaments and its `on_leave` event, on all nodes.
 
-Events travel over the data link, the end of their session through the log. So a home node sends a mark behind its
-events when it reports an end, and who applies the report tells nobody of it before the mark has come; for a second at
-most, or a node whose link is down would keep all others from hearing of anything.
+Events use the data link, but the end of a session goes through the log. So the home node sends a mark on the data link
+whenever it reports ended sessions. Other nodes hold the report's meta events until the mark arrives. They wait one
+second at most, or a broken link would block all meta events.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.changes import Change, SessionLeft, TestamentsDue
 from wampha.state.commands import Owner
 
-PATIENCE_S: Final = 1.0
+MARK_TIMEOUT_S: Final = 1.0
 
 
 class MetaEventPublisher(Protocol):
@@ -23,56 +23,53 @@ class MetaEventPublisher(Protocol):
 
 
 class EventFence:
-    """How far the events of each node have come."""
+    """Tracks the last mark from each node, and holds meta events whose mark has not arrived."""
 
     def __init__(self, ports: Ports, *, publisher: MetaEventPublisher) -> None:
         self._ledger: Final = ports.ledger
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
         self._publisher: Final = publisher
-        self._event_fence: Final[
-            dict[Owner, int]
-        ] = {}  # incarnation -> the report before which all its events are here
+        self._marks: Final[dict[Owner, int]] = {}  # incarnation -> report number of its last mark
         self._timer: Cancellable | None = None
-        self._awaited: Owner | None = None  # for whose mark it runs; those of others do not begin it anew
+        self._awaited: Owner | None = None  # the node that the timer waits for; other marks leave it running
 
     def holds(self, change: Change) -> bool:
-        """Whether this change, the first one that is untold, must wait."""
+        """Return True if the first queued change must wait for a mark. If so, start the timeout."""
         if not isinstance(change, SessionLeft | TestamentsDue) or not change.report:
             return False
         owner = change.member.owner
         tables = self._ledger.tables
-        if owner == self._ledger.owner or owner not in tables.up or self._event_fence.get(owner, 0) >= change.report:
+        if owner == self._ledger.owner or owner not in tables.up or self._marks.get(owner, 0) >= change.report:
             return False
         if self._timer is None:
             self._awaited = owner
-            self._timer = StallTolerantTimer(self._clock, PATIENCE_S, self._give_up, owner)
+            self._timer = StallTolerantTimer(self._clock, MARK_TIMEOUT_S, self._give_up, owner)
         return True
 
-    def came(self, owner: Owner, number: int) -> None:
-        """The mark of a report."""
-        self._event_fence[owner] = max(number, self._event_fence.get(owner, 0))
+    def on_mark(self, owner: Owner, number: int) -> None:
+        """Record a node's mark for report `number`, and publish the meta events that waited for it."""
+        self._marks[owner] = max(number, self._marks.get(owner, 0))
         if owner == self._awaited:
-            self._forget_timer()
+            self._cancel_timer()
         self._publisher.publish_pending()
 
-    def gone(self, owner: Owner) -> None:
-        """The incarnation is dead: what it sent has come, or never will."""
-        self._event_fence.pop(owner, None)
+    def on_node_gone(self, owner: Owner) -> None:
+        """Stop waiting for the marks of a dead incarnation."""
+        self._marks.pop(owner, None)
         if owner == self._awaited:
-            self._forget_timer()
+            self._cancel_timer()
 
     def reset(self) -> None:
-        """Nobody is left to be told."""
-        self._event_fence.clear()
-        self._forget_timer()
+        self._marks.clear()
+        self._cancel_timer()
 
     def _give_up(self, owner: Owner) -> None:
-        """Wait for no mark of what it has reported by now: while a link is broken, reports come faster than that."""
+        """Skip the marks of all the node's reports so far. With a broken link, reports come faster than timeouts."""
         self._counters.add("marks_missed")
-        self.came(owner, self._ledger.tables.session_table.reported(owner).number)
+        self.on_mark(owner, self._ledger.tables.session_table.reported(owner).number)
 
-    def _forget_timer(self) -> None:
+    def _cancel_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -1,5 +1,7 @@
-"""Meta procedures for kept events: `wamp.subscription.get_events` (advanced profile, "Event History"),
-`wampha.retained.*`."""
+"""Meta procedures for stored events: `wampha.retained.*` and `wamp.subscription.get_events`.
+
+For the latter, see the advanced profile, "Event History".
+"""
 
 from __future__ import annotations
 
@@ -31,7 +33,7 @@ CLEAR: Final = "wampha.retained.clear"
 
 
 class RetainedApi:
-    """The retained events of one realm, for its operator."""
+    """Lists and clears the retained events of a realm."""
 
     def __init__(self, ports: Ports, *, realm: Realm) -> None:
         self._realm: Final = realm
@@ -39,22 +41,21 @@ class RetainedApi:
         self._limits: Final = ports.limits
 
     def offer(self) -> None:
-        """Answer from now on."""
         self._realm.procedures.add(LIST, self.list_topics)
         self._realm.procedures.add(CLEAR, self.clear, changes=True)
 
     def list_topics(self, call: MetaCall) -> None:
-        """The topics that match and have a retained event."""
+        """Answer with the matching topics that have a retained event."""
         match, topic = self._pattern(call)
         archive = self._ledger.tables.kept.of(self._realm.name)
         topics = [] if archive is None else archive.topics(match, topic)
-        most = self._limits.meta_list_max
-        if len(topics) > most:
-            raise PayloadSizeExceeded(f"There are {len(topics)}; a list may have {most} (`limits.meta_list_max`).")
+        count_max = self._limits.meta_list_max
+        if len(topics) > count_max:
+            raise PayloadSizeExceeded(f"The list has {len(topics)} entries; `limits.meta_list_max` allows {count_max}.")
         call.answer(topics)
 
     def clear(self, call: MetaCall) -> None:
-        """The topics that match have no retained event any more; answered when that is so on every node."""
+        """Delete the retained events of the matching topics. Answer once all nodes have applied that."""
         match, topic = self._pattern(call)
         self._realm.event_store_writer.check_room()
         self._realm.event_store_writer.keep(Clear(self._realm.name, match, topic), lambda _: call.answer())
@@ -68,8 +69,8 @@ class RetainedApi:
 # ---- event history
 
 GET_EVENTS: Final = "wamp.subscription.get_events"
-_order: Final = operator.attrgetter("index", "place")  # of a StoredEvent in the log
-_LISTED: Final = 10  # events of an answer as in Crossbar, unless the call says otherwise
+_order: Final = operator.attrgetter("index", "place")  # a StoredEvent's position in the log
+_CROSSBAR_LIMIT: Final = 10  # the default limit in Crossbar's format
 
 _TIMES: Final[Mapping[str, Callable[[float, float], bool]]] = {
     "from_time": operator.ge,
@@ -77,7 +78,7 @@ _TIMES: Final[Mapping[str, Callable[[float, float], bool]]] = {
     "before_time": operator.lt,
     "until_time": operator.le,
 }
-# How each shortens the range of events from `first` to before `end`.
+# Argument name -> function that narrows the range [first, end) to one side of a publication.
 _PUBLICATIONS: Final[Mapping[str, Callable[[int, int, int], tuple[int, int]]]] = {
     "from_publication": lambda first, end, place: (max(first, place), end),
     "after_publication": lambda first, end, place: (max(first, place + 1), end),
@@ -87,22 +88,22 @@ _PUBLICATIONS: Final[Mapping[str, Callable[[int, int, int], tuple[int, int]]]] =
 
 
 class HistoryApi:
-    """The history of one realm; every node answers from its own copy, all alike."""
+    """Answers history requests for a realm from this node's copy of the tables."""
 
     def __init__(self, ports: Ports, *, realm: Realm) -> None:
         self._realm: Final = realm.name
-        self._style: Final = realm  # how a history is told may change
+        self._style: Final = realm  # a reload can change its history format
         self._retention: Final = realm.retention
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
 
     def get_events(self, call: MetaCall) -> None:
-        """Answer with the events of a subscription, one argument each; kwargs `more`: not all fit in one answer."""
+        """Answer with a subscription's stored events. The keyword `more` is set if they did not all fit."""
         route = self._route(call.id(0, "subscription"))
         call.caller.permissions.require_pattern("subscribe", route.match, route.topic)
         if not self._retention.has_history_of(route.match, route.topic):
-            raise HistoryUnavailable(f"No history is kept of what {route.match} {route.topic!r} matches.")
+            raise HistoryUnavailable(f"No history is configured for topics that match {route.match} {route.topic!r}.")
         events = _selected(call, self._events(route))
         backwards = call.optional(-1, "reverse", bool, "true or false")
         if self._style.history_as_list if backwards is None else backwards:
@@ -111,26 +112,26 @@ class HistoryApi:
         if limit is not None and limit < 1:
             raise InvalidArgument(f"{GET_EVENTS}: limit must be a positive integer.")
         if limit is None and self._style.history_as_list:
-            limit = _LISTED
-        self._answer(call, route, islice((kept for kept in events if _may_have(call.caller, kept)), limit))
+            limit = _CROSSBAR_LIMIT
+        self._answer(call, route, islice((stored for stored in events if _may_see(call.caller, stored)), limit))
 
     def _answer(self, call: MetaCall, route: Route, events: Iterator[StoredEvent]) -> None:
-        """Answer with as many of the events as one answer may have; there may be very many others."""
-        most, room = self._limits.history_events_answered_max, self._limits.history_bytes_answered_max
-        told: list[dict[str, Any]] = []
+        """Answer with as many events as the limits for one answer allow, but at least one if there is any."""
+        count_max, bytes_left = self._limits.history_events_answered_max, self._limits.history_bytes_answered_max
+        answered: list[dict[str, Any]] = []
         more = {}
-        for kept in events:
-            room -= len(kept.event.data)
-            if told and (room < 0 or len(told) == most):
+        for stored in events:
+            bytes_left -= len(stored.event.data)
+            if answered and (bytes_left < 0 or len(answered) == count_max):
                 self._counters.add("history_answers_cut")
                 more = {"more": True}
                 break
-            described = _described(route, kept)
-            told.append(_as_crossbar(kept, described) if self._style.history_as_list else described)
+            described = _describe(route, stored)
+            answered.append(_as_crossbar(stored, described) if self._style.history_as_list else described)
         if self._style.history_as_list:
-            call.answer(told, **more)
+            call.answer(answered, **more)
         else:
-            call.answer(*told, **more)
+            call.answer(*answered, **more)
 
     def _route(self, subscription: int) -> Route:
         route = self._ledger.tables.subscription(self._realm, subscription)
@@ -139,7 +140,7 @@ class HistoryApi:
         return route
 
     def _events(self, route: Route) -> list[StoredEvent]:
-        """All that is kept of what the subscription matches, in the order of the log, each once."""
+        """Return all stored events that match the subscription, in log order and without duplicates."""
         archive = self._ledger.tables.kept.of(self._realm)
         if archive is None:
             return []
@@ -149,35 +150,37 @@ class HistoryApi:
             if (match, topic) == (route.match, route.topic):
                 found.append(list(history.events))
             elif match != EXACT or matches(topic):
-                found.append([kept for kept in history.events if matches(kept.event.topic)])
+                found.append([stored for stored in history.events if matches(stored.event.topic)])
         found = [events for events in found if events]
         if len(found) < 2:
             return found[0] if found else []
-        by_order = {order: kept for events in found for order, kept in zip(map(_order, events), events, strict=True)}
+        by_order = {
+            order: stored for events in found for order, stored in zip(map(_order, events), events, strict=True)
+        }
         return [by_order[order] for order in sorted(by_order)]
 
 
 def _selected(call: MetaCall, events: list[StoredEvent]) -> list[StoredEvent]:
-    """Those for which all conditions of the call hold."""
+    """Return the events that pass the call's publication, time and topic filters."""
     first, end = 0, len(events)
-    for name, cut in _PUBLICATIONS.items():
+    for name, narrow in _PUBLICATIONS.items():
         publication = call.kwargs.get(name)
         if publication is None:
             continue
-        if type(publication) not in (int, float):  # clients in JavaScript write large ids in CBOR as floats
+        if type(publication) not in (int, float):  # JavaScript clients encode large ids in CBOR as floats
             raise InvalidArgument(f"{GET_EVENTS}: {name} must be a publication id.")
-        place = next((place for place, kept in enumerate(events) if kept.event.publication == publication), None)
+        place = next((place for place, stored in enumerate(events) if stored.event.publication == publication), None)
         if place is None:
             raise InvalidArgument(f"{GET_EVENTS}: {name}: {publication} is not in this history, or not any more.")
-        first, end = cut(first, end, place)
+        first, end = narrow(first, end, place)
     events = events[first:end]
-    for name, holds in _TIMES.items():
+    for name, compare in _TIMES.items():
         text = call.optional(-1, name, str, "an RFC 3339 timestamp")
         if text is not None:
             instant = _instant(name, text)
-            events = [kept for kept in events if holds(kept.event.time_ms, instant)]
+            events = [stored for stored in events if compare(stored.event.time_ms, instant)]
     topic = call.optional(-1, "topic", str, "a topic")
-    return events if topic is None else [kept for kept in events if kept.event.topic == topic]
+    return events if topic is None else [stored for stored in events if stored.event.topic == topic]
 
 
 def _instant(name: str, text: str) -> float:
@@ -187,16 +190,19 @@ def _instant(name: str, text: str) -> float:
         raise InvalidArgument(f"{GET_EVENTS}: {name} must be an RFC 3339 timestamp: {error}.") from None
 
 
-def _may_have(session: Session, kept: StoredEvent) -> bool:
-    """Lists are of names only: what is for certain sessions enters no history."""
-    if not session.permissions.hears(kept.event.topic):
+def _may_see(session: Session, stored: StoredEvent) -> bool:
+    """Return True if the session's permissions and the event's receiver lists let it see the event.
+
+    The lists hold only authids and roles: an event with session ids in its lists never enters a history.
+    """
+    if not session.permissions.hears(stored.event.topic):
         return False
-    lists = lists_of(kept.event)
+    lists = lists_of(stored.event)
     return lists is None or bool(ReceiverFilter(lists).select((session,)))
 
 
-def _described(route: Route, kept: StoredEvent) -> dict[str, Any]:
-    event = kept.event
+def _describe(route: Route, stored: StoredEvent) -> dict[str, Any]:
+    event = stored.event
     details = details_of(event)
     if route.match != EXACT:
         details["topic"] = event.topic
@@ -214,13 +220,16 @@ def _described(route: Route, kept: StoredEvent) -> dict[str, Any]:
     return described
 
 
-def _as_crossbar(kept: StoredEvent, described: Mapping[str, Any]) -> dict[str, Any]:
-    """Programs made for it read the arguments of each event, whether there are some or not."""
-    return {"time_ns": kept.event.time_ms * 1_000_000, "args": [], "kwargs": {}, **described}
+def _as_crossbar(stored: StoredEvent, described: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert an event to Crossbar's format, whose clients expect `args` and `kwargs` even if they are empty."""
+    return {"time_ns": stored.event.time_ms * 1_000_000, "args": [], "kwargs": {}, **described}
 
 
 def _elements(payload: Payload) -> list[Any]:
-    """Arguments that every client can be told: a single one that is not would cost the whole answer."""
+    """Decode a payload, and raise Untranscodable unless both JSON and MessagePack can encode it.
+
+    Otherwise one such event would make the whole answer fail.
+    """
     elements = payload.readable(takes_binary=False).elements()
     for family in (Family.JSON, Family.MSGPACK):
         if family is not payload.family:

@@ -1,4 +1,4 @@
-"""Listing subscriptions and registrations: what the two parts of the meta API have in common."""
+"""Helpers shared by the subscription and registration meta APIs."""
 
 from __future__ import annotations
 
@@ -25,20 +25,20 @@ _Kind = TypeVar("_Kind", bound=_Row)
 def ids_by_match(
     rows: PatternIndex[_Kind] | None, ids_max: int, listed: Callable[[_Kind], bool] | None = None
 ) -> dict[str, list[int]]:
-    """The ids of all rows, or of those that are `listed`, by match policy.
+    """Return the row ids by match policy, filtered by `listed` if given.
 
-    Raises PayloadSizeExceeded if there are too many for one answer.
+    Raises PayloadSizeExceeded if there are more than `ids_max` rows before filtering.
     """
     lists: dict[str, list[int]] = {match: [] for match in MATCHES}
     if rows is not None:
         if len(rows) > ids_max:
-            raise PayloadSizeExceeded(f"There are {len(rows)}; a list may have {ids_max} (`limits.meta_list_max`).")
+            raise PayloadSizeExceeded(f"The list has {len(rows)} entries; `limits.meta_list_max` allows {ids_max}.")
         for row in rows if listed is None else filter(listed, rows):
             lists[row.match].append(row.id)
     return lists
 
 
 def match_of(call: MetaCall) -> str:
-    """The match policy in the options that a lookup may have as its second argument."""
-    options = call.optional(1, "options", dict, "a map") or {}
+    """Return the match policy from a call's optional second argument, `options`. The default is `exact`."""
+    options = call.optional(1, "options", dict, "an object") or {}
     return check_match(options.get("match") or EXACT)

@@ -1,8 +1,8 @@
-"""Procedures that the router itself answers: below `wamp.` and `wampha.`, where no client can register.
+"""Dispatch calls of the router's own procedures under `wamp.` and `wampha.`, where clients cannot register.
 
-The dealer comes here only when a CALL finds no registration. A handler takes a `MetaCall` and answers it once, at once
-or later; or it raises WampError before it has answered. Whatever else ends the call meanwhile (CANCEL, `timeout`, the
-caller's end) ends it for good: an answer that comes later is dropped.
+The dealer uses this only if a CALL finds no registration. A handler takes a `MetaCall` and answers once, now or later,
+or raises WampError instead. If a CANCEL, a timeout or the caller's departure ends the call first, the answer is
+dropped.
 """
 
 from __future__ import annotations
@@ -28,20 +28,20 @@ Handler = Callable[["MetaCall"], None]
 
 
 class MetaCall:
-    """One CALL of a procedure of the router, with its arguments decoded."""
+    """A call of one of the router's own procedures, with decoded arguments."""
 
     __slots__ = ("_calls", "_counters", "_pending", "_read_index", "args", "kwargs", "missing")
 
     def __init__(self, calls: Calls, counters: Counters, read_index: ReadIndex, pending: PendingCall) -> None:
-        """Raises WampError for a call that the router cannot read."""
+        """Raises WampError if the payload is passthru, encrypted or undecodable."""
         self._calls: Final = calls
         self._counters: Final = counters
         self._read_index: Final = read_index
         self._pending: Final = pending
-        self.missing: tuple[str, ...] = ()  # names of nodes of which the answer may lack something
+        self.missing: tuple[str, ...] = ()  # names of the nodes whose data the answer may lack
         options, payload = pending.call.options, pending.call.payload
         if options.get("ppt_scheme") or "enc_algo" in options:
-            raise FeatureNotSupported("The router's own procedures take no payload that only its receiver can read.")
+            raise FeatureNotSupported("Router procedures do not accept passthru or encrypted payloads.")
         try:
             elements = payload.elements()
         except Untranscodable as error:
@@ -58,100 +58,99 @@ class MetaCall:
         return self._pending.call.procedure
 
     def handle(self, handler: Handler) -> None:
-        """Let `handler` answer now; what it raises ends the call, or waits."""
+        """Run the handler now. A WampError ends the call; if authorization is pending, run it again afterwards."""
         try:
             handler(self)
         except WampError as error:
             self.refuse(error)
         except AwaitingAuthorization as awaiting:
-            awaiting.awaited.then(lambda: None if self.over else self.handle(handler))
+            awaiting.awaited.then(lambda: None if self.ended else self.handle(handler))
 
     def read(self, handler: Handler, *, anyway: bool = False) -> None:
-        """`handle`, when the tables show all that any client was told before now.
+        """Run the handler once the tables show everything acknowledged to clients so far.
 
-        `anyway`: though nobody waits for the answer any more, since it is to change something.
+        Skip it if the call has ended by then, unless `anyway` is set, as for procedures that change something.
         """
 
         def may_read(missing: tuple[str, ...]) -> None:
             self.missing = missing
-            if anyway or not self.over:
+            if anyway or not self.ended:
                 self.handle(handler)
 
         self._read_index.read(may_read)
 
-    # ---- the end
+    # ---- ending the call
 
     @property
-    def over(self) -> bool:
-        """Whether the call has ended: nobody waits for an answer."""
+    def ended(self) -> bool:
         return self._pending.ended
 
     def answer(self, *args: Any, **kwargs: Any) -> None:
-        """End the call with RESULT, values as `Payload.of` takes them; nothing happens if it has ended."""
-        if not self.over:
+        """End the call with a RESULT, unless it has already ended. The arguments must suit `Payload.of`."""
+        if not self.ended:
             self._calls.result(self._pending, NO_OPTIONS, Payload.of(args, kwargs))
 
     def done(self) -> None:
         """End the call with an empty RESULT."""
         self.answer()
 
-    def answer_gathered(self, query_result: QueryResult, *args: Any) -> None:
-        """`answer` with what all nodes have said that know something of it.
+    def answer_gathered(self, result: QueryResult, *args: Any) -> None:
+        """Answer with values collected from other nodes. If some are missing, add the keywords `partial` and `missing`.
 
-        If nodes are missing, kwargs say so: `partial`, and their names in `missing`. What the tables alone answer has
-        none, whoever was not heard: with kwargs, libraries give a program another object than the value it expects.
+        Answers that come only from the tables never have these keywords, even if a node was unreachable. With keywords,
+        client libraries return a wrapper object instead of the expected value.
         """
-        self.missing = query_result.missing
-        self.answer(*args, **self._lacks())
+        self.missing = result.missing
+        self.answer(*args, **self._partial_kwargs())
 
     def refuse(self, error: WampError) -> None:
-        """End the call with ERROR; its kwargs name nodes that are missing."""
-        if not self.over:
+        """End the call with an ERROR, unless it has already ended. Its keywords name any missing nodes."""
+        if not self.ended:
             self._counters.add("meta_calls_refused")
-            error.kwargs.update(self._lacks())
+            error.kwargs.update(self._partial_kwargs())
             self._calls.refuse(self._pending, error)
 
-    def _lacks(self) -> dict[str, Any]:
+    def _partial_kwargs(self) -> dict[str, Any]:
         return {"partial": True, "missing": nodes_in(self.missing)} if self.missing else {}
 
-    # ---- arguments, counted from 0, or by name; each raises InvalidArgument
+    # ---- arguments, by position (from 0) or name; each method raises InvalidArgument
 
     def id(self, position: int, name: str) -> int:
-        """A required id. A float without fraction is one: so clients write CBOR in JavaScript."""
+        """Return a required id argument. Accept a whole float, since JavaScript clients send those in CBOR."""
         value = self._required(position, name, "an id")
         if type(value) is float and value.is_integer():
             value = int(value)
         return self._of_type(value, int, name, "an id")
 
     def text(self, position: int, name: str) -> str:
-        """A required string."""
+        """Return a required string argument."""
         return self._of_type(self._required(position, name, "a string"), str, name, "a string")
 
-    def required(self, position: int, name: str, kind: type[_Kind], words: str) -> _Kind:
-        """A required argument; `words` say what it must be."""
-        return self._of_type(self._required(position, name, words), kind, name, words)
+    def required(self, position: int, name: str, kind: type[_Kind], expected: str) -> _Kind:
+        """Return a required argument of type `kind`. `expected` names the type in errors."""
+        return self._of_type(self._required(position, name, expected), kind, name, expected)
 
-    def optional(self, position: int, name: str, kind: type[_Kind], words: str) -> _Kind | None:
-        """An argument that may be left out or null, by position or by name; `words` say what it must be."""
+    def optional(self, position: int, name: str, kind: type[_Kind], expected: str) -> _Kind | None:
+        """Return an argument of type `kind`, or None if absent or null. `expected` names the type in errors."""
         value = self.given(position, name)
-        return None if value is None else self._of_type(value, kind, name, words)
+        return None if value is None else self._of_type(value, kind, name, expected)
 
     def given(self, position: int, name: str) -> Any:
-        """The same, whatever it is."""
+        """Return an argument of any type, or None if it is absent."""
         value = self.args[position] if 0 <= position < len(self.args) else None
         return self.kwargs.get(name) if value is None else value
 
-    def _required(self, position: int, name: str, words: str) -> Any:
+    def _required(self, position: int, name: str, expected: str) -> Any:
         if position < len(self.args):
             return self.args[position]
-        for known_as in (name, f"{name}_id"):  # the latter is how Crossbar calls ids
-            if known_as in self.kwargs:
-                return self.kwargs[known_as]
-        raise InvalidArgument(f"{self.procedure} needs {words} as argument {position + 1}: {name}.")
+        for key in (name, f"{name}_id"):  # Crossbar's id arguments end in `_id`
+            if key in self.kwargs:
+                return self.kwargs[key]
+        raise InvalidArgument(f"{self.procedure} needs {expected} as argument {position + 1}: {name}.")
 
-    def _of_type(self, value: Any, kind: type[_Kind], name: str, words: str) -> _Kind:
+    def _of_type(self, value: Any, kind: type[_Kind], name: str, expected: str) -> _Kind:
         if type(value) is not kind:
-            raise InvalidArgument(f"{self.procedure}: {name} must be {words}.")
+            raise InvalidArgument(f"{self.procedure}: {name} must be {expected}.")
         return value
 
 
@@ -162,7 +161,7 @@ class _Procedure(NamedTuple):
 
 
 class Procedures:
-    """What the router answers in one realm."""
+    """The router's own procedures in one realm."""
 
     def __init__(self, ports: Ports, *, calls: Calls, read_index: ReadIndex) -> None:
         self._calls: Final = calls
@@ -172,29 +171,31 @@ class Procedures:
         self._procedures: Final[dict[str, _Procedure]] = {}
 
     def add(self, procedure: str, handler: Handler, *, changes: bool = False, reads: bool = False) -> None:
-        """Answer `procedure` by `handler` from now on.
+        """Register a handler.
 
-        Who `changes` something with it needs a permission that was meant for it: `Permissions.require_meant`. If it
-        `reads` the tables, they show all that any client was told before the CALL came.
+        If it `changes` something, callers need an explicit permission for it, and the call is audited. If it `reads`
+        the tables, it runs once they show everything acknowledged to clients before the CALL.
         """
-        assert is_reserved(procedure) and procedure not in self._procedures, f"{procedure!r} is ours, and new"
+        assert is_reserved(procedure) and procedure not in self._procedures, (
+            f"{procedure!r} must be reserved and not yet registered"
+        )
         self._procedures[procedure] = _Procedure(handler, changes, reads)
 
     def names(self) -> Sequence[str]:
-        """All procedures, in the order in which they were added."""
+        """Return the procedure names in the order in which they were added."""
         return tuple(self._procedures)
 
     def take(self, pending: PendingCall) -> None:
-        """Answer a call for which there is no registration; `call` itself is allowed already."""
+        """Answer a call that found no registration. The dealer has already checked the `call` permission."""
         name = pending.call.procedure
         procedure = self._procedures.get(name)
         if procedure is None:
             self._calls.refuse(pending, not_registered(name))
             return
         self._counters.add("meta_calls")
-        if pending.more:  # before anything is waited for: further parts would have nowhere to go
+        if pending.more:  # refuse before any wait, since further parts of the call could not be handled
             self._counters.add("meta_calls_refused")
-            self._calls.refuse(pending, FeatureNotSupported("The router's own procedures take no progressive calls."))
+            self._calls.refuse(pending, FeatureNotSupported("Router procedures do not accept progressive calls."))
             return
         self._answer(procedure, pending)
 

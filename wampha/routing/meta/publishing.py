@@ -1,4 +1,4 @@
-"""Meta events: every node publishes them to its own subscribers when it applies an entry of the log."""
+"""Publish meta events. Each node does so for its own subscribers when it applies a log entry."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from wampha.routing.realm import Realm
 def publish_here(
     realm: Realm | None, topic: str, number: int, args: Sequence[Any], options: Options = NO_OPTIONS
 ) -> None:
-    """Tell this node's subscribers in the realm, if there are any; `options` may have black and white lists.
+    """Publish a meta event to this node's subscribers in the realm, if any. `options` may hold receiver lists.
 
-    `number` stands for at most one event on the topic, so that the publication has the same id on all nodes.
+    `number` must identify the event within its topic. All nodes derive the same publication id from it.
     """
     if realm is not None and realm.subscriptions.hears(topic):
         realm.broker.publish_here(topic, derived_publication(topic, number), Payload.of(args), options=options)

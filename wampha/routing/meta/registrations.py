@@ -1,6 +1,6 @@
-"""`wamp.registration.*`: which procedures are offered, and by whom (advanced profile, "Registration Meta API").
+"""`wamp.registration.*`: inspect registrations and their callees (advanced profile, "Registration Meta API").
 
-All of it stands in the replicated registrations, so any node answers at once; only a callee's home node can remove it.
+Any node can answer from the replicated tables. Only a callee's home node can remove the callee.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ ON_DELETE: Final = "wamp.registration.on_delete"
 
 
 class RemoveCallee(Question, frozen=True, tag="RemoveCallee"):
-    """Take the registration from this session, if it is one of yours; has it been?"""
+    """Asks a node to revoke a local session's registration. The answer is True if it did."""
 
     realm: str
     registration: int
@@ -39,7 +39,7 @@ class RemoveCallee(Question, frozen=True, tag="RemoveCallee"):
 
 
 class RegistrationApi:
-    """The procedures, in every realm."""
+    """The registration meta procedures and events for all realms."""
 
     def __init__(self, ports: Ports, *, realms: Mapping[str, Realm], cluster_queries: ClusterQueries) -> None:
         self._realms: Final = realms
@@ -49,7 +49,6 @@ class RegistrationApi:
         cluster_queries.answer(RemoveCallee, self._remove_own, answers=bool)
 
     def offer(self, realm: Realm) -> None:
-        """Answer in one more realm."""
         add = realm.procedures.add
         for name, handler in (
             ("list", self.list_all),
@@ -63,56 +62,54 @@ class RegistrationApi:
         add("wamp.registration.remove_callee", self.remove_callee, changes=True)
 
     def list_all(self, call: MetaCall) -> None:
-        """The ids of all registrations by match policy."""
+        """Answer with the ids of all registrations by match policy."""
         rows = self._ledger.tables.registrations.get(call.caller.realm)
         call.answer(ids_by_match(rows, self._limits.meta_list_max))
 
     def lookup(self, call: MetaCall) -> None:
-        """The id of the registration of exactly this procedure, or pattern, and match policy; or null."""
+        """Answer with the id of the registration that has exactly this URI and match policy, or null."""
         procedure = call.text(0, "procedure")
         row = self._ledger.tables.registration(call.caller.realm, match_of(call), procedure)
         call.answer(None if row is None else row.id)
 
     def match(self, call: MetaCall) -> None:
-        """The id of the registration that a call of this procedure would go to; or null."""
+        """Answer with the id of the registration that a call of this procedure would use, or null."""
         procedure = call.text(0, "procedure")
         rows = self._ledger.tables.registrations.get(call.caller.realm)
         row = None
-        if rows is not None:  # a pattern never stands for the router's own procedures
+        if rows is not None:  # patterns never match the router's own procedures
             row = rows.get(EXACT, procedure) if is_reserved(procedure) else rows.first(procedure)
         call.answer(None if row is None else row.id)
 
     def get(self, call: MetaCall) -> None:
-        """What there is to know of a registration."""
-        row = self._asked_for(call)
+        row = self._requested(call)
         call.answer(_details(row.id, row.created, row.procedure, row.match, row.policy))
 
     def list_callees(self, call: MetaCall) -> None:
-        """The sessions that have registered the procedure, in the order of the log."""
-        call.answer([session for _, session in callees_of(self._asked_for(call))])
+        """Answer with the session ids of a registration's callees, in log order."""
+        call.answer([session for _, session in callees_of(self._requested(call))])
 
     def count_callees(self, call: MetaCall) -> None:
-        """How many sessions have registered the procedure."""
-        call.answer(len(callees_of(self._asked_for(call))))
+        call.answer(len(callees_of(self._requested(call))))
 
     def remove_callee(self, call: MetaCall) -> None:
-        """Take a registration from a session, which is told if it announced `registration_revocation`."""
-        row = self._asked_for(call)
+        """Revoke a session's registration. The session is notified if it announced `registration_revocation`."""
+        row = self._requested(call)
         session = call.id(1, "callee")
         reason = call.optional(2, "reason", str, "a string") or ""
         homes = [owner for owner, callee in callees_of(row) if callee == session]
 
-        def query_result(all_of: QueryResult) -> None:
-            if any(all_of.answers.values()):
+        def on_answers(result: QueryResult) -> None:
+            if any(result.answers.values()):
                 call.done()
-            elif all_of.partial:
-                call.refuse(Unavailable(f"The callee's node has not answered: {', '.join(nodes_in(all_of.missing))}."))
+            elif result.partial:
+                call.refuse(Unavailable(f"The callee's node has not answered: {', '.join(nodes_in(result.missing))}."))
             else:
                 call.refuse(NoSuchSession(f"Session {session} does not have registration {row.id}."))
 
-        self._cluster_queries.ask(RemoveCallee(call.caller.realm, row.id, session, reason), query_result, nodes=homes)
+        self._cluster_queries.ask(RemoveCallee(call.caller.realm, row.id, session, reason), on_answers, nodes=homes)
 
-    def _asked_for(self, call: MetaCall) -> Registration:
+    def _requested(self, call: MetaCall) -> Registration:
         registration = call.id(0, "registration")
         row = self._ledger.tables.registered(call.caller.realm, registration)
         if row is None:
@@ -123,36 +120,35 @@ class RegistrationApi:
         realm = self._realms.get(question.realm)
         return realm is not None and realm.offers.remove(question.registration, question.session, question.reason)
 
-    # ---- events: every node tells its own clients when it applies the entry
+    # ---- events: each node publishes them to its own clients when it applies the entry
 
     def registered(self, change: RegistrationAdded) -> None:
-        """A session offers the procedure, perhaps the first one; one that moves to another node did so before."""
+        """Publish `on_register`, after `on_create` for the first callee. A migrating session causes no event."""
         if change.moved:
             return
         registration, session = change.registration, change.session
         if change.created is not None:
             details = _details(registration, change.created, change.procedure, change.match, change.policy)
-            self._tell(change, ON_CREATE, registration, session, details)
-        self._tell(change, ON_REGISTER, change.added, session, registration)
+            self._publish(change, ON_CREATE, registration, session, details)
+        self._publish(change, ON_REGISTER, change.added, session, registration)
 
     def unregistered(self, change: RegistrationRemoved) -> None:
-        """A session offers it no longer, perhaps the last one; or its node is dead."""
+        """Publish `on_unregister`, then `on_delete` for the last callee. A migrating session causes no event."""
         if change.reason == MOVED:
             return
         registration, session = change.registration, change.session
-        self._tell(change, ON_UNREGISTER, change.added, session, registration)
+        self._publish(change, ON_UNREGISTER, change.added, session, registration)
         if change.last:
-            self._tell(change, ON_DELETE, registration, session, registration)
+            self._publish(change, ON_DELETE, registration, session, registration)
 
-    def _tell(self, change: RegistrationAdded | RegistrationRemoved, topic: str, number: int, *args: Any) -> None:
+    def _publish(self, change: RegistrationAdded | RegistrationRemoved, topic: str, number: int, *args: Any) -> None:
         publish_here(self._realms.get(change.realm), topic, number, args)
 
 
 def callees_of(row: Registration) -> list[tuple[Owner, int]]:
-    """(home, session) of each callee."""
+    """Return the home node and session id of each callee."""
     return [(callee.owner, callee.session) for callee in row.callees]
 
 
 def _details(registration: int, created: int, procedure: str, match: str, policy: str) -> dict[str, Any]:
-    """RegistrationDetails."""
     return {"id": registration, "created": iso(created), "uri": procedure, "match": match, "invoke": policy}

@@ -1,9 +1,9 @@
-"""`wamp.session.*`: which sessions there are, and killing them (advanced profile, "Session Meta API").
+"""`wamp.session.*`: inspect and kill sessions (advanced profile, "Session Meta API").
 
-The replicated roll answers, once it shows all that clients were told (`readindex.py`). A session is killed through the
-log: it leaves every table in that entry, its home node ends it when it applies the entry, and the caller is told when
-every node that may be serving has applied it. So no answer is partial. A kill also ends the sessions of dead nodes that
-could still be resumed (`resume/recovery.py`).
+Answers come from the replicated session table after a linearizable read (`readindex.py`), so they are never partial. A
+kill is a log entry that removes the session from all tables, and its home node closes it on applying the entry. The
+caller gets its answer when all nodes that may be serving have applied it. A kill also ends resumable sessions of dead
+nodes (`resume/recovery.py`).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ ON_LEAVE: Final = "wamp.session.on_leave"
 
 
 class SessionApi:
-    """The sessions of every realm, the same on every node."""
+    """The session meta procedures and events for all realms."""
 
     def __init__(self, ports: Ports, *, realms: Mapping[str, Realm], session_updates: SessionUpdates) -> None:
         self._realms: Final = realms
@@ -43,7 +43,6 @@ class SessionApi:
         self._counters: Final = ports.counters
 
     def offer(self, realm: Realm) -> None:
-        """Answer in one more realm."""
         add = realm.procedures.add
         add("wamp.session.count", partial(self.count, realm), reads=True)
         add("wamp.session.list", partial(self.list, realm), reads=True)
@@ -54,130 +53,133 @@ class SessionApi:
         add("wamp.session.kill_all", partial(self.kill_all, realm), changes=True, reads=True)
         add("wamp.session.modify_details", partial(self.modify_details, realm), changes=True, reads=True)
 
-    # ---- who is there
+    # ---- inspecting sessions
 
     def count(self, realm: Realm, call: MetaCall) -> None:
-        """How many sessions there are, or how many with one of these roles."""
+        """Answer with the number of sessions, optionally only those with the given roles."""
         roles = _roles(call)
         if roles is None:
-            call.answer(len(self._within(realm)))
+            call.answer(len(self._sessions_in(realm)))
         else:
-            call.answer(sum(1 for _ in self._with(realm, roles)))
+            call.answer(sum(1 for _ in self._with_roles(realm, roles)))
 
     def list(self, realm: Realm, call: MetaCall) -> None:
-        """Their ids, likewise."""
+        """Answer with the session ids, optionally only those with the given roles."""
         roles = _roles(call)
-        call.answer([*self._within(realm)] if roles is None else [member.id for member in self._with(realm, roles)])
+        call.answer(
+            [*self._sessions_in(realm)] if roles is None else [member.id for member in self._with_roles(realm, roles)]
+        )
 
     def get(self, realm: Realm, call: MetaCall) -> None:
-        """What is known of one."""
-        call.answer(_told(realm, self._found(realm, call.id(0, "session"))))
+        call.answer(_details(realm, self._require_session(realm, call.id(0, "session"))))
 
-    def _within(self, realm: Realm) -> Mapping[int, SessionRow]:
+    def _sessions_in(self, realm: Realm) -> Mapping[int, SessionRow]:
         return self._ledger.tables.session_table.within(realm.name)
 
-    def _with(self, realm: Realm, roles: frozenset[str]) -> Iterator[SessionRow]:
-        return (member for member in self._within(realm).values() if member.authrole in roles)
+    def _with_roles(self, realm: Realm, roles: frozenset[str]) -> Iterator[SessionRow]:
+        return (member for member in self._sessions_in(realm).values() if member.authrole in roles)
 
-    def _found(self, realm: Realm, session: int) -> SessionRow:
-        member = self._within(realm).get(session)
+    def _require_session(self, realm: Realm, session: int) -> SessionRow:
+        member = self._sessions_in(realm).get(session)
         if member is None:
-            raise _no_such(session)
+            raise _no_such_session(session)
         return member
 
-    # ---- who has to go
+    # ---- killing sessions
 
     def kill(self, realm: Realm, call: MetaCall) -> None:
-        """End one other session."""
+        """Kill one session, which must not be the caller's."""
         session = call.id(0, "session")
-        kill = _kill(realm, call, SESSION, session)
+        kill = _kill_command(realm, call, SESSION, session)
         if session == call.caller.id:
-            raise _no_such(session)  # the specification's answer: there is no *other* session with this id
+            raise _no_such_session(session)  # the specification requires this error for the caller's own id
         if self._ledger.tables.session_table.locks.lost(realm.name, session) is None:
-            self._found(realm, session)
-        self._ask(call, kill, lambda met: call.done() if met else call.refuse(_no_such(session)))
+            self._require_session(realm, session)
+        self._propose(call, kill, lambda affected: call.done() if affected else call.refuse(_no_such_session(session)))
 
     def _kill_by(self, realm: Realm, of: str, call: MetaCall) -> None:
-        """End all others with this authid, and tell their ids; or with this authrole, and tell how many.
+        """Kill the sessions with an authid or authrole, except the caller's.
 
-        Crossbar tells the ids there, too.
+        Answer with their ids for an authid, and with their number for a role. Crossbar's format has the ids for both.
         """
-        kill, ids = _kill(realm, call, of, call.text(0, of)), of == AUTHID or realm.rules.sessions_like_crossbar
-        self._ask(call, kill, lambda met: call.answer([*met] if ids else len(met)))
+        kill, ids = _kill_command(realm, call, of, call.text(0, of)), of == AUTHID or realm.rules.sessions_like_crossbar
+        self._propose(call, kill, lambda affected: call.answer([*affected] if ids else len(affected)))
 
     def kill_all(self, realm: Realm, call: MetaCall) -> None:
-        """End all others."""
-        self._ask(call, _kill(realm, call, EVERYBODY, ""), lambda met: call.answer(len(met)))
+        """Kill all sessions of the realm except the caller's, and answer with their number."""
+        self._propose(call, _kill_command(realm, call, EVERYBODY, ""), lambda affected: call.answer(len(affected)))
 
-    # ---- what is known of them
+    # ---- session details
 
     def modify_details(self, realm: Realm, call: MetaCall) -> None:
-        """Add details of one's own to what is told of a session, change or (null) remove them."""
+        """Add, change or (with null) remove custom details of a session."""
         session = call.id(0, "session")
-        delta = call.required(1, "details", dict, "a map")
-        member = self._found(realm, session)
-        ours = delta.keys() & (member.details().keys() - member.more.keys())
-        if ours:
-            raise InvalidArgument(f"{call.procedure} does not change {', '.join(sorted(ours))}.")
+        delta = call.required(1, "details", dict, "an object")
+        member = self._require_session(realm, session)
+        built_in = delta.keys() & (member.details().keys() - member.more.keys())
+        if built_in:
+            raise InvalidArgument(f"{call.procedure} does not change {', '.join(sorted(built_in))}.")
         try:
             delta = load(Family.MSGPACK, dump(Family.MSGPACK, delta))
-            weight = len(dump(Family.MSGPACK, {**member.more, **delta}))
+            size = len(dump(Family.MSGPACK, {**member.more, **delta}))
         except Untranscodable as error:
             raise InvalidArgument(f"{call.procedure}: {error}") from None
         limit = self._limits.session_details_bytes_max
-        if weight > limit:
+        if size > limit:
             self._counters.add("session_bounds_reached")
-            raise InvalidArgument(f"The details of a session may have {limit} bytes; these would have {weight}.")
+            raise InvalidArgument(f"The details of a session may have {limit} bytes; these would have {size}.")
         modify = Modify(realm.name, session, delta)
-        self._ask(call, modify, lambda met: call.done() if met else call.refuse(_no_such(session)))
+        self._propose(
+            call, modify, lambda affected: call.done() if affected else call.refuse(_no_such_session(session))
+        )
 
-    def _ask(self, call: MetaCall, fact: Kill | Modify, answer: Callable[[tuple[int, ...]], None]) -> None:
+    def _propose(self, call: MetaCall, fact: Kill | Modify, answer: Callable[[tuple[int, ...]], None]) -> None:
         self._session_updates.ask(
-            fact, lambda met: call.refuse(undecided(self._limits)) if met is None else answer(met)
+            fact, lambda affected: call.refuse(undecided(self._limits)) if affected is None else answer(affected)
         )
 
     # ---- events
 
     def joined(self, change: SessionJoined) -> None:
-        """Tell the realm's subscribers."""
+        """Publish `on_join` to this node's subscribers."""
         member = change.member
         realm = self._realms.get(member.realm)
         if realm is not None and realm.subscriptions.hears(ON_JOIN) and member.transport != DISCARDED:
-            # What is added to its details stands behind the session in the log.
-            now = self._within(realm).get(member.id) if realm.rules.sessions_like_crossbar else None
-            # A session that subscribes at once would hear of itself, and greet itself: its WELCOME came before.
-            but_itself = {"exclude": [member.id]}
-            publish_here(realm, ON_JOIN, _number(member), [_told(realm, now or member)], but_itself)
+            # Added details follow the join in the log, so read the current row.
+            now = self._sessions_in(realm).get(member.id) if realm.rules.sessions_like_crossbar else None
+            # Exclude the new session: WELCOME does not wait for the log, so it may already have subscribed.
+            options = {"exclude": [member.id]}
+            publish_here(realm, ON_JOIN, _number(member), [_details(realm, now or member)], options)
 
     def left(self, change: SessionLeft) -> None:
-        """Likewise."""
+        """Publish `on_leave` to this node's subscribers."""
         member = change.member
         realm = self._realms.get(member.realm)
         if realm is not None and not is_silent(change) and member.transport != DISCARDED:
-            # Handlers that were written in Python for Crossbar fail on a second argument.
+            # Python handlers written for Crossbar fail on a second argument.
             names = [] if realm.rules.sessions_like_crossbar else [member.authid, member.authrole]
             publish_here(realm, ON_LEAVE, _number(member), [member.id, *names])
 
 
 def _number(member: SessionRow) -> int:
-    """Of a session at one home: one that was revived after the death of its node has joined twice."""
+    """Return a number that identifies a session on one incarnation. A session revived on another node joins twice."""
     return (member.owner.incarnation << 64) + member.id
 
 
 def is_silent(change: SessionLeft) -> bool:
-    """Whether nobody is told: `kill_all` generates neither session meta events nor testaments, by the specification."""
+    """Return True if `kill_all` ended the session. The specification then allows no meta events or testaments."""
     return change.killed is not None and change.killed.of == EVERYBODY
 
 
 def undecided(limits: Limits) -> WampError:
-    """The answer to what the cluster has not decided in time."""
+    """Return the error for a request that the cluster did not decide in time."""
     return Unavailable(
-        f"The cluster did not decide this within {limits.decide_timeout_s:g} seconds; it may still come about."
+        f"The cluster did not decide this within {limits.decide_timeout_s:g} seconds; it may still take effect."
     )
 
 
-def _told(realm: Realm, member: SessionRow) -> dict[str, Any]:
-    """What is told of a session."""
+def _details(realm: Realm, member: SessionRow) -> dict[str, Any]:
+    """Return a session's details in the realm's format."""
     return details_like_crossbar.told(member) if realm.rules.sessions_like_crossbar else member.details()
 
 
@@ -190,8 +192,8 @@ def _roles(call: MetaCall) -> frozenset[str] | None:
     return frozenset(roles)
 
 
-def _kill(realm: Realm, call: MetaCall, of: str, value: int | str) -> Kill:
-    # By the specification these two have names; proxies of typed languages put them behind who is meant.
+def _kill_command(realm: Realm, call: MetaCall, of: str, value: int | str) -> Kill:
+    # The specification passes `reason` and `message` by name. Clients in typed languages pass them by position.
     position = 0 if of == EVERYBODY else 1
     reason = call.given(position, "reason")
     if reason is None:
@@ -204,5 +206,5 @@ def _kill(realm: Realm, call: MetaCall, of: str, value: int | str) -> Kill:
     return Kill(realm.name, of, value, call.caller.id, reason, message)
 
 
-def _no_such(session: int) -> NoSuchSession:
-    return NoSuchSession(f"There is no session {session} here, or none but the caller's own.")
+def _no_such_session(session: int) -> NoSuchSession:
+    return NoSuchSession(f"There is no session {session} in this realm, or it is the caller's own.")

@@ -1,7 +1,7 @@
-"""`wamp.session.add_testament` and `flush_testaments`: what a session leaves behind (advanced profile, "Testament").
+"""`wamp.session.add_testament` and `flush_testaments`: events to publish when a session ends.
 
-A testament is small, and stands in the log with its payload. So it survives its home node, and every node publishes it
-to its own subscribers when it applies the end of the session: once, whoever dies.
+See the advanced profile, "Testament". Testaments are small and stored in the log with their payload, so they survive
+their home node. Each node publishes them once to its own subscribers when it applies the session's end.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from wampha.state.session_updates import DESTROYED, SCOPES, Bequeath, Flush, Tes
 
 
 class TestamentApi:
-    """The testaments of every realm."""
+    """Stores and publishes testaments for all realms."""
 
     def __init__(self, ports: Ports, *, realms: Mapping[str, Realm], session_updates: SessionUpdates) -> None:
         self._realms: Final = realms
@@ -42,27 +42,26 @@ class TestamentApi:
         self._options: Final = OptionsReader(Family.MSGPACK, "PUBLISH", ports.limits)
 
     def offer(self, realm: Realm) -> None:
-        """Answer in one more realm."""
         realm.procedures.add("wamp.session.add_testament", partial(self.add, realm))
         realm.procedures.add("wamp.session.flush_testaments", self.flush)
 
     def add(self, realm: Realm, call: MetaCall) -> None:
-        """Publish this event when the session is detached or destroyed; answered when that is certain."""
+        """Store an event to publish when the caller's session is detached or destroyed. Answer once it is committed."""
         session, scope = call.caller, _scope(call, 4)
         testament = self._testament(realm, call)
-        self._check_bounds(session, testament)
-        standing = session.testaments.get(scope, Load())
-        session.testaments[scope] = Load(standing.count + 1, standing.bytes + testament.weight)
-        self._ask(call, Bequeath(session.id, scope, testament))
+        self._check_limits(session, testament)
+        used = session.testaments.get(scope, Load())
+        session.testaments[scope] = Load(used.count + 1, used.bytes + testament.weight)
+        self._propose(call, Bequeath(session.id, scope, testament))
 
     def flush(self, call: MetaCall) -> None:
-        """The session's testaments of one scope hold no longer."""
+        """Delete the caller's testaments of one scope."""
         scope = _scope(call, 0)
         call.caller.testaments.pop(scope, None)
-        self._ask(call, Flush(call.caller.id, scope))
+        self._propose(call, Flush(call.caller.id, scope))
 
     def due(self, change: SessionLeft | TestamentsDue) -> None:
-        """Publish what the session left behind, to this node's subscribers."""
+        """Publish the due testaments of a session to this node's subscribers."""
         realm = self._realms.get(change.member.realm)
         if realm is not None and not (isinstance(change, SessionLeft) and is_silent(change)):
             for each in change.testaments:
@@ -74,7 +73,7 @@ class TestamentApi:
         session = call.caller
         topic = call.text(0, "topic")
         args = call.optional(1, "args", list, "a list") or []
-        kwargs = call.optional(2, "kwargs", dict, "a map") or {}
+        kwargs = call.optional(2, "kwargs", dict, "an object") or {}
         realm.uris.check(topic)
         check_not_reserved(topic)
         verdict = session.permissions.require("publish", topic)
@@ -92,19 +91,19 @@ class TestamentApi:
         )
 
     def _publish_options(self, call: MetaCall) -> Options:
-        stated = call.optional(3, "publish_options", dict, "a map")
-        if not stated:
+        given = call.optional(3, "publish_options", dict, "an object")
+        if not given:
             return NO_OPTIONS
         try:
-            options = self._options.checked(stated)
+            options = self._options.checked(given)
         except (ProtocolViolation, Untranscodable, ValueError) as error:
             raise InvalidArgument(f"{call.procedure}: {error}.") from None
         if "enc_algo" in options or (options.get("ppt_scheme") and not call.caller.features.publisher_passthru):
-            raise FeatureNotSupported("A testament has args and kwargs; to say more of them, announce passthru mode.")
+            raise FeatureNotSupported("A testament cannot use enc_algo, and ppt_scheme requires payload_passthru_mode.")
         check_lists(options, self._limits.publish_receivers_max)
         return options
 
-    def _check_bounds(self, session: Session, testament: Testament) -> None:
+    def _check_limits(self, session: Session, testament: Testament) -> None:
         limits, weight = self._limits, testament.weight
         if weight > limits.testament_bytes_max:
             self._refuse(f"A testament may have {limits.testament_bytes_max} bytes; this one has {weight}.")
@@ -113,19 +112,19 @@ class TestamentApi:
             self._refuse(f"A session may have {limits.session_testaments_max} testaments.")
         if sum(load.bytes for load in loads) + weight > limits.session_testaments_bytes_max:
             self._refuse(f"A session's testaments may have {limits.session_testaments_bytes_max} bytes together.")
-        standing = self._ledger.tables.session_table.load(session.realm)
-        if standing.count >= limits.realm_testaments_max:
+        used = self._ledger.tables.session_table.load(session.realm)
+        if used.count >= limits.realm_testaments_max:
             self._refuse(f"A realm may have {limits.realm_testaments_max} testaments.")
-        if standing.bytes + weight > limits.realm_testaments_bytes_max:
+        if used.bytes + weight > limits.realm_testaments_bytes_max:
             self._refuse(f"A realm's testaments may have {limits.realm_testaments_bytes_max} bytes together.")
 
-    def _refuse(self, sentence: str) -> None:
+    def _refuse(self, message: str) -> None:
         self._counters.add("testaments_refused")
-        raise Unavailable(sentence)
+        raise Unavailable(message)
 
-    def _ask(self, call: MetaCall, fact: Bequeath | Flush) -> None:
+    def _propose(self, call: MetaCall, fact: Bequeath | Flush) -> None:
         self._session_updates.ask(
-            fact, lambda met: call.refuse(undecided(self._limits)) if met is None else call.answer()
+            fact, lambda affected: call.refuse(undecided(self._limits)) if affected is None else call.answer()
         )
 
 
@@ -139,7 +138,10 @@ def _scope(call: MetaCall, position: int) -> str:
 
 
 def _receivers(options: Options, session: Session) -> dict[str, Any]:
-    """Who may get it. Of a session that is only detached, itself only if it excludes itself not (`exclude_me`)."""
+    """Return a testament's receiver lists. They exclude the session itself unless `exclude_me` is false.
+
+    That matters for a detached session, which can still receive events.
+    """
     lists = {name: options[name] for name in RECEIVER_LISTS if name in options}
     if options.get("exclude_me") is not False:
         lists["exclude"] = [*lists.get("exclude", ()), session.id]

@@ -1,4 +1,4 @@
-"""The meta API, wired: which part of it stands where."""
+"""Connect the parts of the meta API, and publish meta events in log order."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from wampha.state.changes import (
 )
 from wampha.state.commands import Owner
 
-# Of what there may be very much at once: the topics by which it is told. What nobody hears is not even queued.
+# Changes that can come in large numbers -> their meta topics. They are not queued if no local session subscribes.
 _TOPICS: Final[Mapping[type, tuple[str, ...]]] = {
     RouteAdded: (subscriptions.ON_CREATE,),
     RouteRemoved: (ON_UNSUBSCRIBE, subscriptions.ON_DELETE),
@@ -48,11 +48,11 @@ _TOPICS: Final[Mapping[type, tuple[str, ...]]] = {
 }
 _REALM: Final = attrgetter("realm")  # all these changes have one
 ON_GAP: Final = "wampha.meta.on_gap"
-_TOLD_MAX: Final = 200  # changes that are told of in one turn: with a subscriber each, some 5 ms
+_TOLD_MAX: Final = 200  # changes published per event-loop iteration; about 5 ms with one subscriber each
 
 
 class MetaApis:
-    """The meta API of every realm of one node."""
+    """The meta API for all realms of a node."""
 
     def __init__(
         self,
@@ -78,8 +78,8 @@ class MetaApis:
         )
         self._testaments: Final = TestamentApi(ports, realms=realms.by_name, session_updates=session_updates)
         self._event_fence: Final = EventFence(ports, publisher=self)
-        self._untold: Final[deque[Any]] = deque()  # changes, in the order of the log
-        self._going_on = False  # in a later turn
+        self._queue: Final[deque[Any]] = deque()  # changes to publish, in log order
+        self._scheduled = False  # the next portion is scheduled
         self._stopped = False
         self._events: Final[Mapping[type, Callable[[Any], None]]] = {
             NodeUp: self._cluster.node_up,
@@ -95,7 +95,7 @@ class MetaApis:
         }
 
     def offer(self, realm: Realm) -> None:
-        """Answer in one more realm."""
+        """Register the meta procedures in a new realm."""
         self._cluster.offer(realm.procedures)
         history = HistoryApi(self._ports, realm=realm)
         realm.procedures.add(GET_EVENTS, history.get_events)
@@ -104,75 +104,75 @@ class MetaApis:
             api.offer(realm)
 
     def applied(self, changes: Sequence[Any]) -> None:
-        """Tell this node's clients of what the log has changed, in its order; the other nodes tell theirs.
+        """Publish meta events for the log's changes to this node's subscribers, in log order.
 
-        What is too much for one turn, as when a node with many sessions dies, follows in the next ones.
+        Large batches, as after the death of a node with many sessions, take several event-loop iterations.
         """
         if self._stopped:
             return
         kinds = frozenset(map(type, changes))
         if kinds <= _TOPICS.keys():
             realms = frozenset(map(_REALM, changes))
-            if not any(self._heard(realm, _TOPICS[kind]) for kind in kinds for realm in realms):
+            if not any(self._has_subscribers(realm, _TOPICS[kind]) for kind in kinds for realm in realms):
                 changes = ()
-        like = heard = None  # the last one that was looked at, and whether somebody hears of such
+        previous = wanted = None  # the last change checked, and if its type has subscribers
         for change in changes:
             kind = type(change)
             topics = _TOPICS.get(kind)
             if topics is not None:
-                if like is None or type(like) is not kind or like.realm != change.realm:
-                    like, heard = change, self._heard(change.realm, topics)
-                if heard:
-                    self._untold.append(change)
+                if previous is None or type(previous) is not kind or previous.realm != change.realm:
+                    previous, wanted = change, self._has_subscribers(change.realm, topics)
+                if wanted:
+                    self._queue.append(change)
             elif kind in self._events:
-                self._untold.append(change)
-        if self._untold:
+                self._queue.append(change)
+        if self._queue:
             self.publish_pending()
 
     def marked(self, source: Owner, number: int) -> None:
-        """The events of that node have come that belong before its report of this number."""
-        self._event_fence.came(source, number)
+        """Record that all events that node `source` sent before its session report `number` have arrived."""
+        self._event_fence.on_mark(source, number)
 
     def installed(self) -> None:
-        """A snapshot replaced the tables: what came and went meanwhile is told nobody, but that it is so (P5)."""
+        """Publish `wampha.meta.on_gap` after a snapshot, since the meta events that it skipped are lost (P5)."""
         for name, realm in self._realms.by_name.items():
             if any(realm.subscriptions.hears(*topics) for topics in _TOPICS.values()):
                 self._realms.announce(ON_GAP, [], realm=name)
 
     def reset(self) -> None:
-        """Nobody is left to be told."""
-        self._untold.clear()
+        """Drop the queued meta events."""
+        self._queue.clear()
         self._event_fence.reset()
 
     def stop(self) -> None:
-        """The node stops: what the log still changes is told nobody."""
+        """Drop the queued meta events and ignore later changes. Called at shutdown."""
         self._stopped = True
         self.reset()
 
-    def _heard(self, name: str, topics: Sequence[str]) -> bool:
+    def _has_subscribers(self, name: str, topics: Sequence[str]) -> bool:
         realm = self._realms.by_name.get(name)
         return realm is not None and realm.subscriptions.hears(*topics)
 
     def publish_pending(self) -> None:
-        if not self._going_on:
-            self._tell_some()
+        if not self._scheduled:
+            self._publish_some()
 
-    def _tell_some(self) -> None:
-        self._going_on = False
-        for _ in range(min(_TOLD_MAX, len(self._untold))):
-            if self._event_fence.holds(self._untold[0]):
+    def _publish_some(self) -> None:
+        self._scheduled = False
+        for _ in range(min(_TOLD_MAX, len(self._queue))):
+            if self._event_fence.holds(self._queue[0]):
                 return
-            change = self._untold.popleft()
+            change = self._queue.popleft()
             self._events[type(change)](change)
-        self._going_on = bool(self._untold)
-        if self._going_on:
-            self._clock.call_later(0, self._tell_some)
+        self._scheduled = bool(self._queue)
+        if self._scheduled:
+            self._clock.call_later(0, self._publish_some)
 
     def _gone(self, change: NodeGone) -> None:
-        self._event_fence.gone(change.owner)
+        self._event_fence.on_node_gone(change.owner)
         self._cluster.node_gone(change)
 
     def _left(self, change: SessionLeft) -> None:
-        """A session's last words come first: what follows its on_leave is not of it any more."""
+        """Publish the session's testaments and then `on_leave`, which must be the last event about it."""
         self._testaments.due(change)
         self._sessions.left(change)

@@ -1,7 +1,6 @@
-"""The broker of one realm: PUBLISH, and publications that other nodes forward.
+"""A realm's broker: delivers publications from local clients and from other nodes.
 
-Which nodes have subscribers for a topic stands in the replicated routes; see `subscriptions.py` for who they are on
-this node.
+The replicated routes show which nodes have subscribers for a topic. `subscriptions.py` tracks the local subscribers.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from wampha.state.commands import Owner
 
 
 class LatePublications:
-    """How publications of one realm come to leave that may have to wait."""
+    """Delays publications until they are stored, and queues the same publisher's later ones behind them."""
 
     def __init__(
         self, ports: Ports, *, broker: Broker, event_store_writer: EventStoreWriter, retention: Retention
@@ -46,7 +45,7 @@ class LatePublications:
         self._event_store_writer: Final = event_store_writer
         self._retention: Final = retention
         self._broker: Final = broker
-        self.queues: Final[dict[Session, PublisherQueue]] = {}  # of publishers of whom an event is being kept
+        self.queues: Final[dict[Session, PublisherQueue]] = {}  # only publishers with an event being stored
 
     def queue(
         self,
@@ -57,32 +56,32 @@ class LatePublications:
         *,
         retain: bool,
     ) -> None:
-        """Have it kept before anybody gets it, if it is to be kept; behind such a one it waits for its turn.
+        """Store the publication if it is retained or enters a history, then send it in the publisher's order.
 
-        Raises PayloadSizeExceeded, or NodeBehind if the session should wait before it publishes this.
+        Raises PayloadSizeExceeded, or NodeBehind if the publisher must wait because a queue is full.
         """
         queue = self.queues.get(publisher)
-        if queue is not None and queue.crowded():
+        if queue is not None and queue.is_full():
             raise NodeBehind(self._ledger.owner)
         publication = Publication(publisher, publish, self._ids.publication(), details, receiver_filter, retain)
         rings = self._retention.rings(publish.topic, publish.options)
-        entrusted = None
+        to_store = None
         if rings or retain:
             self._event_store_writer.check_room()
-            entrusted = self._retention.entrusted(publication, rings)
+            to_store = self._retention.prepare(publication, rings)
             publication.ready = False
         self._counters.add("publications")
         if queue is None:
-            if entrusted is None:
+            if to_store is None:
                 self._broker.send_late(publication)
                 return
             queue = self.queues[publisher] = PublisherQueue()
-        queue.join(publication)
-        if entrusted is not None:
-            self._event_store_writer.keep(entrusted, partial(self._kept, publication))
+        queue.append(publication)
+        if to_store is not None:
+            self._event_store_writer.keep(to_store, partial(self._on_stored, publication))
 
-    def _kept(self, publication: Publication, index: int | None) -> None:
-        """The entry of this index keeps it; None: it cannot be kept. Send what is ready."""
+    def _on_stored(self, publication: Publication, index: int | None) -> None:
+        """Mark a publication as stored at log `index` (None: refused), and send the queued ones that are ready."""
         publication.ready = True
         publication.refused = index is None
         publication.index = index or 0
@@ -94,11 +93,11 @@ class LatePublications:
                 self._broker.send_late(ready)
         if not queue:
             del self.queues[publication.publisher]
-        if queue.relieved():
+        if queue.has_drained():
             self._outbox.unblock(self._ledger.owner)
 
     def _refuse(self, publication: Publication) -> None:
-        """There is no room to keep it: nobody gets it."""
+        """Drop a publication because the store is full. Send ERROR if the publisher asked for an acknowledgement."""
         self._counters.add("events_not_kept")
         publish = publication.publish
         if publish.options.get("acknowledge") is not True:
@@ -116,7 +115,7 @@ class LatePublications:
 
 
 class Broker:
-    """Gives the events of one realm to the subscribers of this node, and to the nodes that have others."""
+    """Delivers a realm's events to local subscribers, and forwards them to other nodes that have subscribers."""
 
     def __init__(
         self,
@@ -137,12 +136,12 @@ class Broker:
         self._ids: Final = ports.ids
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        self._standing: Final = subscriptions.standing
+        self._by_id: Final = subscriptions.by_id
         self._late: Final = LatePublications(
             ports, event_store_writer=event_store_writer, retention=retention, broker=self
         )
         self._queues: Final = self._late.queues
-        self.keeps_some = retention.has_histories
+        self.has_histories = retention.has_histories
 
     # ---- PUBLISH
 
@@ -159,12 +158,12 @@ class Broker:
             details = event_details(options, verdict, publisher.originator)
             receiver_filter = ReceiverFilter.of(options)
             retain = options.get("retain") is True
-        if retain or self.keeps_some or self._queues:
+        if retain or self.has_histories or self._queues:
             self._late.queue(publisher, publish, details, receiver_filter, retain=retain)
             return
         publication = self._ids.publication()
         self._counts["publications"] += 1
-        if options.get("acknowledge") is True:  # before the publisher's own event, which it may know by this id
+        if options.get("acknowledge") is True:  # before the event, so the publisher can recognize its id
             publisher.client.send(Published(publish.request, publication))
         excluded = None if options.get("exclude_me") is False else publisher
         owners = self._deliver(topic, publication, details, publish.payload, excluded, receiver_filter=receiver_filter)
@@ -174,7 +173,7 @@ class Broker:
                 self._outbox.forward(owner, forward)
 
     def send_late(self, late: Publication) -> None:
-        """Send an event that had to wait, as `publish` sends one that had not."""
+        """Send a publication that was queued. This mirrors the end of `publish`."""
         publisher, publish, details = late.publisher, late.publish, late.details
         topic, options, payload = publish.topic, publish.options, publish.payload
         if options.get("acknowledge") is True:
@@ -191,24 +190,24 @@ class Broker:
                 self._outbox.forward(owner, forward)
 
     def holds_up(self, publisher: Session) -> bool:
-        """Whether publications of the session wait until one of them is kept."""
+        """Return True if the session has publications that wait for an event to be stored."""
         return publisher in self._queues
 
     def reset(self) -> None:
-        """The incarnation is dead, and nothing is kept for it any more."""
+        """Drop the queued publications, since the incarnation is dead."""
         self._queues.clear()
 
     def destinations(self, _: Session, publish: Publish) -> Iterator[Owner]:
-        """The nodes that have subscribers for this publication, some perhaps several times."""
+        """Yield the nodes that have subscribers for this publication, possibly with duplicates."""
         self._uris.check(publish.topic)
         routes = self._ledger.tables.routes.get(self._realm)
         for route in routes.match(publish.topic) if routes is not None else ():
             yield from route.owners
 
     def announce(self, topic: str, payload: Payload, everywhere: bool) -> None:
-        """Send an event of the router's own to the subscribers of this node, and of all nodes if `everywhere`."""
+        """Send one of the router's own events to local subscribers, and with `everywhere` to all others too."""
         publication = self._ids.publication()
-        owners = self._deliver(topic, publication, NO_OPTIONS, payload, spare_slow=topic in ABOUT_SLOW)
+        owners = self._deliver(topic, publication, NO_OPTIONS, payload, skip_slow=topic in ABOUT_SLOW)
         if everywhere and owners:
             forward = Forward(self._realm, topic, publication, THE_ROUTER, NO_OPTIONS, payload)
             for owner in owners:
@@ -222,13 +221,13 @@ class Broker:
         details: Options = NO_OPTIONS,
         options: Options = NO_OPTIONS,
     ) -> None:
-        """Deliver an event that every node publishes to its own subscribers; only the lists in `options` count."""
+        """Deliver an event to local subscribers only. Only the receiver lists in `options` apply."""
         self._deliver(
             topic, publication, details, payload, receiver_filter=ReceiverFilter.of(options) if options else None
         )
 
     def deliver_forwarded(self, forward: Forward) -> None:
-        """Deliver what another node forwarded to the subscribers of this one; it is never forwarded again."""
+        """Deliver another node's event to local subscribers. It is never forwarded again."""
         topic, publication, payload = forward.topic, forward.publication, forward.payload
         receiver_filter = ReceiverFilter.of(forward.options) if forward.options else None
         self._deliver(
@@ -237,11 +236,11 @@ class Broker:
             forward.details,
             payload,
             receiver_filter=receiver_filter,
-            spare_slow=topic in ABOUT_SLOW,
+            skip_slow=topic in ABOUT_SLOW,
             retained=forward.retained,
         )
 
-    def _deliver(  # noqa: PLR0912 - each event comes through here: helpers would be calls
+    def _deliver(  # noqa: PLR0912 - every event passes here, and helper calls are slow
         self,
         topic: str,
         publication: int,
@@ -250,12 +249,13 @@ class Broker:
         excluded: Session | None = None,
         *,
         receiver_filter: ReceiverFilter | None = None,
-        spare_slow: bool = False,
+        skip_slow: bool = False,
         retained: int = 0,
     ) -> Iterable[Owner]:
-        """Deliver to this node's subscribers; returns the other nodes that have some, each once.
+        """Deliver an event to local subscribers. Return the other nodes that have subscribers, each once.
 
-        `retained`: index of the entry that retains the event; who got what is retained behind it gets it no more.
+        `retained` is the index of the log entry that retains the event. A session that got its retained events at that
+        index or later is skipped.
         """
         routes = self._ledger.tables.routes.get(self._realm)
         if routes is None:
@@ -265,19 +265,19 @@ class Broker:
         others: dict[Owner, None] = {}
         reached = 0
         for route in routes.match(topic):
-            subscription = self._standing.get(route.id)
+            subscription = self._by_id.get(route.id)
             if subscription is not None:
                 receivers = subscription.receivers
                 if receivers is None:
                     receivers = subscription.receiving(topic)
                 if excluded in subscription.members:
                     receivers = tuple(session for session in receivers if session is not excluded)
-                if retained and subscription.points:
-                    points = subscription.points
-                    receivers = tuple(session for session in receivers if points.get(session, 0) < retained)
-                if spare_slow:
+                if retained and subscription.retained_indexes:
+                    retained_indexes = subscription.retained_indexes
+                    receivers = tuple(session for session in receivers if retained_indexes.get(session, 0) < retained)
+                if skip_slow:
                     receivers = tuple(session for session in receivers if not session.client.slow)
-                # Advanced profile, "Pattern-based Subscription": the subscriber of a pattern is told the topic.
+                # Advanced profile, "Pattern-based Subscription": a pattern's subscriber gets the topic in the details.
                 shown = details if route.match == EXACT else {**details, "topic": topic}
                 if receiver_filter is not None:
                     receivers = receiver_filter.select(receivers)
@@ -298,17 +298,17 @@ class Broker:
         return others
 
     def _deliver_binary(self, receivers: Iterable[Session], event: Event) -> None:
-        """Deliver an event whose payload may be one binary value: to whom that is new, as the only argument."""
-        takers: dict[bool, list[Session]] = {True: [], False: []}
+        """Deliver a payload that may be one binary value. Clients without support get it as the only argument."""
+        by_support: dict[bool, list[Session]] = {True: [], False: []}
         for session in receivers:
-            takers[session.features.subscriber_takes_binary].append(session)
-        for takes_binary, sessions in takers.items():
+            by_support[session.features.subscriber_takes_binary].append(session)
+        for takes_binary, sessions in by_support.items():
             if sessions:
                 payload = event.payload.readable(takes_binary=takes_binary)
                 self._outbox.deliver(sessions, msgspec.structs.replace(event, payload=payload))
 
 
 def _check_passthru(publisher: Session, options: Options) -> None:
-    # Advanced profile, "Payload Passthru Mode": its use without its announcement is a protocol error.
+    # Advanced profile, "Payload Passthru Mode": using it without announcing it is a protocol error.
     if options.get("ppt_scheme") and not publisher.features.publisher_passthru:
         raise ProtocolViolation("PUBLISH with ppt_scheme by a publisher that did not announce payload_passthru_mode.")

@@ -1,8 +1,7 @@
-"""Publications to be retained or kept in a history, on their way through the log (`state/apply_events.py`).
+"""Write retained events and history events to the log (`state/apply_events.py`).
 
-    keep(event) -> `LogWriter` -> applied -> applied on every node that may serve
-
-Only then whoever asked is told, and sends the event out: nobody gets an event that is not kept everywhere.
+The caller sends an event out only after all nodes that may be serving have applied it. So a subscriber never gets an
+event that is not stored everywhere.
 """
 
 from __future__ import annotations
@@ -18,55 +17,55 @@ from wampha.routing.ports import Ports
 from wampha.state.commands import Clear, Command, Entrusted, Keep
 from wampha.state.event_table import Handled, weight
 
-_STATEMENT_BYTES_MAX: Final = 128 * KIB  # half of what the log takes at once; the largest event alone may have more
-_RING_BYTES: Final = 40  # of a history that an event enters, beside its pattern
-_SENT_MAX: Final = 20  # kept events that go out in one reactor turn: each may have very many subscribers
-_WAITING_BYTES_MAX: Final = 1024 * KIB  # then clients wait who want more to be kept
+_STATEMENT_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
+_RING_BYTES: Final = 40  # size per history that an event enters, without the pattern
+_SENT_MAX: Final = 20  # stored events sent per event-loop iteration; each may have very many subscribers
+_WAITING_BYTES_MAX: Final = 1024 * KIB  # above this, clients that store events must wait
 
-Told = Callable[[int | None], None]  # takes the index of an entry, or None if the realm has no room
-
-
-Wish = Entrusted | Clear
+OnStored = Callable[[int | None], None]  # gets the log index, or None if the realm's store is full
 
 
-class _Wanted(NamedTuple):
-    wish: Wish
-    tell: Told
+StoreRequest = Entrusted | Clear
 
 
-class EventStoreWriter(LogWriter[_Wanted]):
-    """Has events kept, in the order in which they come."""
+class _Write(NamedTuple):
+    request: StoreRequest
+    callback: OnStored
+
+
+class EventStoreWriter(LogWriter[_Write]):
+    """Stores events through the log, in order of arrival."""
 
     def __init__(self, ports: Ports) -> None:
         super().__init__(ports, repeats="keeps_repeated", bytes_max=_STATEMENT_BYTES_MAX)
         self._waiting_bytes = 0
-        self._applied: Final[deque[tuple[int, int | None, Told]]] = deque()  # (index of the entry, what is told, whom)
-        self._crowded = False
-        self._going_on = False  # in a later turn
+        self._applied: Final[deque[tuple[int, int | None, OnStored]]] = deque()  # (log index, result, callback)
+        self._full = False
+        self._scheduled = False  # the next portion is scheduled
 
-    def keep(self, wish: Wish, tell: Told) -> None:
-        """Have the event kept, or others cleared; `tell` follows.
+    def keep(self, request: StoreRequest, callback: OnStored) -> None:
+        """Store an event or clear retained events, then call `callback`.
 
-        Perhaps before this returns, or never, if this incarnation ends first.
+        `callback` may run before this returns. It never runs if this incarnation ends first.
         """
-        self._waiting.append(_Wanted(wish, tell))
-        self._waiting_bytes += _weight(wish)
+        self._waiting.append(_Write(request, callback))
+        self._waiting_bytes += _weight(request)
         if not self._batch:
             self._write()
 
     def check_room(self) -> None:
-        """Raise NodeBehind if so much waits that clients should not add to it."""
+        """Raise NodeBehind if the write queue is full, so that the client waits."""
         if self._waiting_bytes > _WAITING_BYTES_MAX:
-            self._crowded = True
+            self._full = True
             raise NodeBehind(self._ledger.owner)
 
-    def _size(self, fact: _Wanted) -> int:
-        return _weight(fact.wish)
+    def _size(self, fact: _Write) -> int:
+        return _weight(fact.request)
 
-    def _command_of(self, batch: Sequence[_Wanted]) -> Command:
+    def _command_of(self, batch: Sequence[_Write]) -> Command:
         self._waiting_bytes -= sum(map(self._size, batch))
-        limits, wishes = self._limits, tuple(wanted.wish for wanted in batch)
-        return Keep(self._ledger.owner, self._number, limits.retained_topics_max, limits.retained_bytes_max, wishes)
+        limits, requests = self._limits, tuple(write.request for write in batch)
+        return Keep(self._ledger.owner, self._number, limits.retained_topics_max, limits.retained_bytes_max, requests)
 
     def _handled(self) -> Handled:
         return self._ledger.tables.kept.handled_of(self._ledger.owner)
@@ -74,14 +73,14 @@ class EventStoreWriter(LogWriter[_Wanted]):
     def _applied_number(self) -> int:
         return self._handled().number
 
-    def _took_effect(self, batch: Sequence[_Wanted]) -> None:
+    def _took_effect(self, batch: Sequence[_Write]) -> None:
         handled = self._handled()
         refused = frozenset(handled.refused)
         self._counters.add("events_kept", len(batch) - len(refused))
-        for place, wanted in enumerate(batch):
-            self._applied.append((handled.index, None if place in refused else handled.index, wanted.tell))
-        if self._crowded and self._waiting_bytes <= _WAITING_BYTES_MAX // 2:
-            self._crowded = False
+        for place, write in enumerate(batch):
+            self._applied.append((handled.index, None if place in refused else handled.index, write.callback))
+        if self._full and self._waiting_bytes <= _WAITING_BYTES_MAX // 2:
+            self._full = False
             self._outbox.unblock(self._ledger.owner)
 
     def _answered(self) -> None:
@@ -90,40 +89,43 @@ class EventStoreWriter(LogWriter[_Wanted]):
         self.claim()
 
     def claim(self) -> None:
-        """Tell of events that every node which may serve has: `safe` rose, or the lease returned."""
-        if not self._going_on:
-            self._tell_some()
+        """Run the callbacks of events that all possible lease holders have applied.
 
-    def _tell_some(self) -> None:
-        self._going_on = False
+        Call this when `safe` advances or the lease returns.
+        """
+        if not self._scheduled:
+            self._notify_some()
+
+    def _notify_some(self) -> None:
+        self._scheduled = False
         ledger = self._ledger
         left = _SENT_MAX
         while self._applied and self._applied[0][0] <= ledger.safe and ledger.serving():
             if not left:
-                self._going_on = True
-                self._clock.call_later(0, self._tell_some)
+                self._scheduled = True
+                self._clock.call_later(0, self._notify_some)
                 return
             left -= 1
-            _, told, tell = self._applied.popleft()
-            tell(told)
+            _, result, callback = self._applied.popleft()
+            callback(result)
 
     def ticked(self) -> None:
-        """State again what may be lost."""
+        """Propose queued events, repeat a batch that may be lost, and run the callbacks that are due."""
         if self._batch or self._waiting:
             self._write()
         if self._applied:
             self.claim()
 
     def reset(self) -> None:
-        """The incarnation is dead: nobody is told of anything."""
+        """Drop all pending writes without calling their callbacks, since the incarnation is dead."""
         super().reset()
         self._applied.clear()
         self._waiting_bytes = 0
-        self._crowded = False
+        self._full = False
 
 
-def _weight(wish: Wish) -> int:
-    if isinstance(wish, Clear):
-        return len(wish.realm) + len(wish.topic)
-    rings = sum(_RING_BYTES + len(ring.topic) for ring in wish.rings)
-    return weight(wish.event) + len(wish.realm) + rings
+def _weight(request: StoreRequest) -> int:
+    if isinstance(request, Clear):
+        return len(request.realm) + len(request.topic)
+    rings = sum(_RING_BYTES + len(ring.topic) for ring in request.rings)
+    return weight(request.event) + len(request.realm) + rings

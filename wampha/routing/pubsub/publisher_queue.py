@@ -1,4 +1,4 @@
-"""A session's publications while some of them are being stored: they leave in the order in which they came (P3)."""
+"""Keep a session's publications in order while some of them are being stored (P3)."""
 
 from __future__ import annotations
 
@@ -13,56 +13,56 @@ from wampha.messages.model import Options, Publish
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
 
-_WAITING_BYTES_MAX: Final = 64 * KIB  # of payloads; then the session waits before it publishes more
+_WAITING_BYTES_MAX: Final = 64 * KIB  # queued payload bytes above which the publisher must wait
 
 
 class Publication(msgspec.Struct):
-    """One accepted PUBLISH."""
+    """An accepted PUBLISH."""
 
     publisher: Session
     publish: Publish
     id: int
     details: Options
     receiver_filter: ReceiverFilter | None
-    retained: bool  # whether it is to be its topic's retained event
-    ready: bool = True  # it need not wait to be kept
-    refused: bool = False  # it could not be kept
-    index: int = 0  # of the entry that keeps it; 0: none does
+    retained: bool  # it becomes its topic's retained event
+    ready: bool = True  # False while it is being stored
+    refused: bool = False  # the store was full
+    index: int = 0  # the log entry that stores it, or 0
 
 
 class PublisherQueue:
-    """The queue of one publisher."""
+    """The queued publications of one session."""
 
-    __slots__ = ("_bytes", "_crowded", "_queue")
+    __slots__ = ("_bytes", "_full", "_queue")
 
     def __init__(self) -> None:
         self._queue: Final[deque[Publication]] = deque()
         self._bytes = 0
-        self._crowded = False
+        self._full = False
 
     def __bool__(self) -> bool:
         return bool(self._queue)
 
-    def join(self, publication: Publication) -> None:
-        """Queue it; one that is not `ready` holds up all behind it."""
+    def append(self, publication: Publication) -> None:
+        """Queue a publication. One that is not `ready` blocks all later ones."""
         self._queue.append(publication)
         self._bytes += len(publication.publish.payload.data)
 
     def ready(self) -> Iterator[Publication]:
-        """Take those whose turn has come."""
+        """Remove and yield publications from the front, up to the first one that is not ready."""
         while self._queue and self._queue[0].ready:
             first = self._queue.popleft()
             self._bytes -= len(first.publish.payload.data)
             yield first
 
-    def crowded(self) -> bool:
-        """Whether so much waits that the session should not publish more; if so, it is `relieved` later."""
-        self._crowded = self._crowded or self._bytes > _WAITING_BYTES_MAX
-        return self._crowded
+    def is_full(self) -> bool:
+        """Return True if the publisher must wait. The queue then counts as full until `has_drained` returns True."""
+        self._full = self._full or self._bytes > _WAITING_BYTES_MAX
+        return self._full
 
-    def relieved(self) -> bool:
-        """Whether the session may publish again that was held up; true once."""
-        if self._crowded and self._bytes <= _WAITING_BYTES_MAX // 2:
-            self._crowded = False
+    def has_drained(self) -> bool:
+        """Return True once when a full queue has shrunk to half its limit."""
+        if self._full and self._bytes <= _WAITING_BYTES_MAX // 2:
+            self._full = False
             return True
         return False

@@ -1,4 +1,4 @@
-"""Black- and whitelists of a publication (advanced profile, "Subscriber Black- and Whitelisting")."""
+"""Filter a publication's receivers (advanced profile, "Subscriber Black- and Whitelisting")."""
 
 from __future__ import annotations
 
@@ -11,37 +11,37 @@ from wampha.messages.model import Options
 from wampha.messages.options import BINARY, RECEIVER_LISTS
 from wampha.routing.sessions.session import Session
 
-_JUDGED_BY: Final = frozenset((*RECEIVER_LISTS, BINARY))
-_OF: Final = (("", attrgetter("id")), ("_authid", attrgetter("authid")), ("_authrole", attrgetter("authrole")))
+_FILTER_OPTIONS: Final = frozenset((*RECEIVER_LISTS, BINARY))
+_ATTRIBUTES: Final = (("", attrgetter("id")), ("_authid", attrgetter("authid")), ("_authrole", attrgetter("authrole")))
 
 
 class ReceiverFilter:
-    """The black and white lists of one publication, and whether it has a payload that not everybody can read."""
+    """A publication's black and white lists. It also flags a binary payload, which some clients cannot read."""
 
     __slots__ = ("_black", "_white", "is_binary")
 
     def __init__(self, options: Options) -> None:
-        # What a list is about, and its entries; a list that is not there restricts nothing, an empty white one all.
+        # Pairs of (session attribute getter, entries). An absent list allows all; an empty white list allows none.
         self._white: Final = [
-            (name_of, frozenset(options[f"eligible{of}"])) for of, name_of in _OF if f"eligible{of}" in options
+            (getter, frozenset(options[f"eligible{of}"])) for of, getter in _ATTRIBUTES if f"eligible{of}" in options
         ]
         self._black: Final = [
-            (name_of, frozenset(options[f"exclude{of}"])) for of, name_of in _OF if f"exclude{of}" in options
+            (getter, frozenset(options[f"exclude{of}"])) for of, getter in _ATTRIBUTES if f"exclude{of}" in options
         ]
 
         self.is_binary: Final = BINARY in options
 
     @classmethod
     def of(cls, options: Options) -> ReceiverFilter | None:
-        """From the options of a PUBLISH; None if everybody gets it as it is."""
-        return None if _JUDGED_BY.isdisjoint(options) else cls(options)
+        """Build the filter from PUBLISH options. Return None if all subscribers get the event unchanged."""
+        return None if _FILTER_OPTIONS.isdisjoint(options) else cls(options)
 
     def select(self, subscribers: Iterable[Session]) -> tuple[Session, ...]:
-        """Those who stand on every white list that there is, and on no black one, in the same order."""
-        for name_of, eligible in self._white:
-            subscribers = [session for session in subscribers if name_of(session) in eligible]
-        for name_of, excluded in self._black:
-            subscribers = [session for session in subscribers if name_of(session) not in excluded]
+        """Return the subscribers that are on every white list and on no black list, in their original order."""
+        for getter, eligible in self._white:
+            subscribers = [session for session in subscribers if getter(session) in eligible]
+        for getter, excluded in self._black:
+            subscribers = [session for session in subscribers if getter(session) not in excluded]
         return tuple(subscribers)
 
 

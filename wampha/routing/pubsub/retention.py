@@ -1,7 +1,7 @@
-"""Retained events and event histories of a realm (advanced profile, "Event Retention", "Event History").
+"""A realm's retained events and event histories (advanced profile, "Event Retention" and "Event History").
 
-What is kept stands in the replicated tables (`state/event_table.py`), the same on every node; here is what belongs into
-them, and what a subscriber may have of it.
+The replicated tables store the events (`state/event_table.py`). This module decides which events to store, and which of
+them a subscriber gets.
 """
 
 from __future__ import annotations
@@ -31,10 +31,9 @@ _unpack: Final = msgspec.msgpack.decode
 
 
 class Retention:
-    """What one realm keeps of its events."""
+    """Prepares a realm's events for storage, and selects retained events for new subscribers."""
 
     def __init__(self, ports: Ports, *, realm: str, histories: Iterable[Ring]) -> None:
-        """`histories` are those of the configuration."""
         self._realm: Final = realm
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
@@ -45,26 +44,26 @@ class Retention:
         self.adapt(histories)
 
     def adapt(self, histories: Iterable[Ring]) -> None:
-        """These are the histories from now on; what others hold is not shown any more, and stays."""
+        """Replace the configured histories. The events of removed histories stay stored, but are no longer served."""
         self._histories = PatternIndex()
         for ring in histories:
             self._histories.add(ring.match, ring.topic, ring)
         self.has_histories = bool(self._histories)
 
-    # ---- of a publisher
+    # ---- publishing
 
     def rings(self, topic: str, options: Options) -> tuple[Ring, ...]:
-        """The histories that the publication enters.
+        """Return the histories that a publication enters.
 
-        None if it is for certain sessions: those will not be the same when somebody asks (advanced profile, "Event
+        It enters none if its receiver lists have session ids, which mean nothing later (advanced profile, "Event
         History", "Security Aspects").
         """
         if not self.has_histories or "eligible" in options or "exclude" in options:
             return ()
         return self._histories.match(topic)
 
-    def entrusted(self, publication: Publication, rings: tuple[Ring, ...]) -> Entrusted:
-        """The publication as it will be kept; raises PayloadSizeExceeded."""
+    def prepare(self, publication: Publication, rings: tuple[Ring, ...]) -> Entrusted:
+        """Convert a publication to the form in which it is stored. Raises PayloadSizeExceeded."""
         publish, details = publication.publish, publication.details
         options, payload = publish.options, publish.payload
         lists = {name: options[name] for name in sorted(RECEIVER_LISTS.intersection(options))}
@@ -89,13 +88,13 @@ class Retention:
         return Entrusted(self._realm, event, publication.retained, rings)
 
     def has_history_of(self, match: str, pattern: str) -> bool:
-        """Whether some topic that the pattern matches can have a history."""
+        """Return True if the pattern overlaps a configured history."""
         return any(overlap(ring.match, ring.topic, match, pattern) for ring in self._histories)
 
-    # ---- of a subscriber
+    # ---- subscribing
 
     def retained(self, session: Session, subscription: int, match: str, pattern: str) -> Iterator[Event]:
-        """The retained events that a new subscriber gets, oldest first."""
+        """Yield the retained events for a new subscriber, oldest first."""
         archive = self._ledger.tables.kept.of(self._realm)
         if archive is None:
             return
@@ -107,20 +106,20 @@ class Retention:
             yield Event(subscription, kept.event.publication, details, payload)
 
     def _newest(self, session: Session, archive: Archive, match: str, pattern: str) -> list[StoredEvent]:
-        """Of each topic the event that `_for` finds; of more than may be sent the newest, and few others are looked at.
+        """Return each matching topic's retained event for the session, oldest first.
 
-        Oldest first.
+        Above `retained_events_sent_max`, return only the newest, and stop searching early.
         """
-        topics, most = archive.topics(match, pattern), self._limits.retained_events_sent_max
-        found: list[tuple[tuple[int, int], StoredEvent]] = []  # a heap: the oldest one is the first
+        topics, count_max = archive.topics(match, pattern), self._limits.retained_events_sent_max
+        found: list[tuple[tuple[int, int], StoredEvent]] = []  # a heap with the oldest event first
         omitted = 0
         for looked_at, events in enumerate(archive.newest_first(match, pattern, topics)):
-            if len(found) == most and events[-1].order < found[0][0]:
+            if len(found) == count_max and events[-1].order < found[0][0]:
                 omitted += len(topics) - looked_at
                 break
-            if (kept := self._for(session, match, events)) is not None:
+            if (kept := self._newest_visible(session, match, events)) is not None:
                 heappush(found, (kept.order, kept))
-                if len(found) > most:
+                if len(found) > count_max:
                     heappop(found)
                     omitted += 1
         if omitted:
@@ -128,15 +127,15 @@ class Retention:
         return [kept for _, kept in sorted(found)]
 
     @staticmethod
-    def _for(session: Session, match: str, events: tuple[StoredEvent, ...]) -> StoredEvent | None:
-        """Of one topic's the most recent one that the session would have got when it was published."""
+    def _newest_visible(session: Session, match: str, events: tuple[StoredEvent, ...]) -> StoredEvent | None:
+        """Return the newest of a topic's retained events that the session would have received, or None."""
         if match != EXACT and not session.permissions.hears(events[-1].event.topic):
             return None
         return next((kept for kept in reversed(events) if would_have_got(session, kept.event)), None)
 
 
 def would_have_got(session: Session, event: KeptEvent) -> bool:
-    """Whether the session would have been sent the event, had it been subscribed when it was published."""
+    """Return True if `exclude_me` and the receiver lists would have let the session receive the event."""
     if event.publisher == session.id and not event.to_publisher:
         return False
     lists = lists_of(event)
@@ -144,16 +143,15 @@ def would_have_got(session: Session, event: KeptEvent) -> bool:
 
 
 def lists_of(event: KeptEvent) -> Options | None:
-    """The black and white lists of the event; None if it is for everybody."""
+    """Return the event's black and white lists, or None if it has none."""
     return _unpack(event.lists) if event.lists else None
 
 
 def details_of(event: KeptEvent) -> dict[str, Any]:
-    """EVENT.Details as they were, but for what differs between subscriptions."""
+    """Return the stored EVENT details that all subscriptions share."""
     details: dict[str, Any] = _unpack(event.details) if event.details else dict(NO_OPTIONS)
     return details
 
 
 def payload_of(event: KeptEvent) -> Payload:
-    """The payload as it came."""
     return Payload(Family(event.family), event.count, event.data)

@@ -1,8 +1,8 @@
-"""Subscription meta events: told to the cluster through the log, only while somebody somewhere listens.
+"""Report subscribes and unsubscribes through the log, but only while some session subscribes to those meta events.
 
-So `wamp.subscription.on_subscribe` and `on_unsubscribe` come once and in the order of the log on every node, behind
-`on_create` and before `on_delete`: a route is removed once all that was told of it has been applied. Without a listener
-nothing is told, and the log grows with topics times nodes, not with sessions.
+Every node thus publishes `on_subscribe` and `on_unsubscribe` once and in log order, after `on_create` and before
+`on_delete`. A route is removed only after its reports are applied. Without a listener nothing is reported, so the log
+grows with topics times nodes, not with sessions.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ ON_UNSUBSCRIBE: Final = "wamp.subscription.on_unsubscribe"
 
 
 class SubscriptionEvents:
-    """The turnover of subscribers of this node in one realm."""
+    """Reports the changes of this node's subscribers in one realm."""
 
     def __init__(self, *, realm: str, ledger: Ledger, session_updates: SessionUpdates) -> None:
         self._realm: Final = realm
@@ -28,24 +28,24 @@ class SubscriptionEvents:
         self._session_updates: Final = session_updates
 
     def gained(self, session: int, subscription: int, topic: str) -> None:
-        """The session has the subscription, and its route stands."""
-        if self.heard():
-            self._tell(session, subscription, topic, begins=True)
+        """Report a new subscriber, if there is a listener. The route must already be confirmed."""
+        if self.has_listeners():
+            self._report(session, subscription, topic, begins=True)
 
     def lost(self, session: int, subscription: int, topic: str) -> None:
-        """The session has it no longer; its route still stands."""
-        if self.heard():
-            self._tell(session, subscription, topic, begins=False)
+        """Report that a subscriber left, if there is a listener. The route must still exist."""
+        if self.has_listeners():
+            self._report(session, subscription, topic, begins=False)
 
-    def then(self, do: Callable[[], None]) -> None:
-        """Call `do` once all that was told has been applied."""
-        self._session_updates.after(do)
+    def after_reports(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once all reports so far have been applied."""
+        self._session_updates.after(callback)
 
-    def _tell(self, session: int, subscription: int, topic: str, *, begins: bool) -> None:
+    def _report(self, session: int, subscription: int, topic: str, *, begins: bool) -> None:
         if not is_reserved(topic):
             self._session_updates.state(Subscribing(self._realm, session, subscription, begins))
 
-    def heard(self) -> bool:
-        """Whether any node has a subscriber for it; else nothing is told."""
+    def has_listeners(self) -> bool:
+        """Return True if any node has a subscriber for `on_subscribe` or `on_unsubscribe`."""
         routes = self._ledger.tables.routes.get(self._realm)
         return routes is not None and bool(routes.match(ON_SUBSCRIBE) or routes.match(ON_UNSUBSCRIBE))

@@ -1,6 +1,6 @@
-"""The subscriptions of this node's sessions: SUBSCRIBE and UNSUBSCRIBE in one realm.
+"""Handle SUBSCRIBE and UNSUBSCRIBE for this node's sessions in one realm.
 
-Which nodes have subscribers for a topic stands in the replicated routes; publications are the broker's.
+The replicated routes show which nodes have subscribers for a topic. `broker.py` delivers the events.
 """
 
 from __future__ import annotations
@@ -26,94 +26,92 @@ from wampha.routing.resume.session_state import Followed
 from wampha.routing.sessions.session import PendingRequest, Session
 from wampha.state.commands import Outcome
 
-_NO_POINTS: Final[Mapping[Session, int]] = MappingProxyType({})
-_DROPPED_MAX: Final = 500  # subscriptions of a session that ended, per reactor turn: each may be a route to remove
+_NO_INDEXES: Final[Mapping[Session, int]] = MappingProxyType({})
+_DROPPED_MAX: Final = 500  # an ended session's subscriptions dropped per event-loop iteration; each may remove a route
 
 
-class Wish(PendingRequest):
-    """A SUBSCRIBE that waits for its route."""
+class PendingSubscribe(PendingRequest):
+    """A SUBSCRIBE that waits until its route is confirmed."""
 
     __slots__ = ("retained",)
 
     moves = False
 
     def __init__(self, session: Session, request: int, subscription: Subscription, *, retained: bool) -> None:
-        """`retained`: whether the subscriber wants retained events."""
+        """`retained` is True if the subscriber asked for retained events."""
         PendingRequest.__init__(self, session, replies.SUBSCRIBE, request, subscription.withdraw)
         self.retained: Final = retained
 
 
 class Subscription:
-    """The subscribers that this node has for one (match, topic)."""
+    """This node's subscribers for one topic and match policy. It is the `Watcher` of their route."""
 
-    __slots__ = ("_subscriptions", "id", "key", "leaving", "members", "points", "receivers", "waiting")
+    __slots__ = ("_subscriptions", "id", "key", "leaving", "members", "receivers", "retained_indexes", "waiting")
 
     def __init__(self, subscriptions: Subscriptions, key: RowKey) -> None:
         self._subscriptions: Final = subscriptions
         self.key: Final = key
-        self.id = 0  # unknown until the route first stood
+        self.id = 0  # 0 until the route is first confirmed
         self.members: Final[dict[Session, None]] = {}  # sessions whose SUBSCRIBED was queued, oldest first
-        self.receivers: tuple[Session, ...] | None = None  # the same, made when needed: members may change meanwhile
-        self.leaving = 0  # former members whose leaving has not been told
-        self.waiting: list[Wish | Adoption] | tuple[()] = ()  # a list while somebody does: it takes memory
-        # Who got retained events -> index of the log up to which they stand for every event that was retained.
-        self.points: dict[Session, int] | None = None
+        self.receivers: tuple[Session, ...] | None = None  # a cached copy of `members`, safe to iterate
+        self.leaving = 0  # former members whose departure is not yet reported
+        self.waiting: list[PendingSubscribe | Adoption] | tuple[()] = ()  # a list only when needed, to save memory
+        # Session -> log index at which it got its retained events. It skips live events retained up to there.
+        self.retained_indexes: dict[Session, int] | None = None
 
     def waits(self) -> bool:
         return not self.id or bool(self.waiting)
 
-    def expect(self, pending_request: Wish | Adoption) -> None:
-        """One more waits until the route stands."""
+    def add_pending(self, pending_request: PendingSubscribe | Adoption) -> None:
+        """Add a request that waits until the route is confirmed."""
         if isinstance(self.waiting, tuple):
             self.waiting = []
         self.waiting.append(pending_request)
 
-    def keep_point(self, session: Session, index: int) -> None:
-        """The session has what is retained up to that index."""
-        if self.points is None:
-            self.points = {}
-        self.points[session] = index
+    def record_retained(self, session: Session, index: int) -> None:
+        """Record that the session has the retained events up to this log index."""
+        if self.retained_indexes is None:
+            self.retained_indexes = {}
+        self.retained_indexes[session] = index
 
     def stands(self, row_id: int) -> None:
         self._subscriptions.acknowledge(self, row_id)
 
     def refused(self, outcome: Outcome) -> None:
-        raise AssertionError("a route has many owners")
+        raise AssertionError("a route is never refused")
 
     def revoked(self, reason: str) -> None:
-        raise AssertionError("nobody takes a route from its owner")
+        raise AssertionError("a route is never revoked")
 
     def withdraw(self, pending_request: PendingRequest) -> None:
-        """One that waited waits no longer."""
-        self.waiting = [wish for wish in self.waiting if wish is not pending_request]
-        if self.points and pending_request.session not in self.members:
-            self.points.pop(pending_request.session, None)
+        """Remove a pending request, and drop the subscription if it is now unused."""
+        self.waiting = [request for request in self.waiting if request is not pending_request]
+        if self.retained_indexes and pending_request.session not in self.members:
+            self.retained_indexes.pop(pending_request.session, None)
         self._subscriptions.drop_if_unused(self, pending_request.session.id)
 
     def receiving(self, topic: str) -> tuple[Session, ...]:
-        """The members that get an event on the topic; remembered, if these are all for whatever topic."""
+        """Return the members that may receive an event on the topic. Cache the result if it holds for all topics."""
         members = tuple(self.members)
         if self.key.match != EXACT and self._subscriptions.filtered:
-            hearing = {each for each in {session.permissions for session in members} if each.hears(topic)}
-            return tuple(session for session in members if session.permissions in hearing)
+            allowed = {each for each in {session.permissions for session in members} if each.hears(topic)}
+            return tuple(session for session in members if session.permissions in allowed)
         self.receivers = members
         return members
 
-    def gain(self, session: Session) -> None:
-        """The session is a subscriber from here on."""
+    def add_member(self, session: Session) -> None:
         self.members[session] = None
         self.receivers = None
 
-    def lose(self, session: Session) -> None:
-        """Nothing is delivered to the session from here on."""
+    def remove_member(self, session: Session) -> None:
         self.members.pop(session, None)
-        if self.points:
-            self.points.pop(session, None)
+        if self.retained_indexes:
+            self.retained_indexes.pop(session, None)
         self.receivers = None
 
 
 class Subscriptions:
-    """What sessions of this node have subscribed to in one realm."""
+    """The subscriptions of this node's sessions in one realm."""
 
     def __init__(
         self,
@@ -127,7 +125,7 @@ class Subscriptions:
         subscription_events: SubscriptionEvents,
         filtered: bool = False,
     ) -> None:
-        """`filtered`: who has subscribed to a pattern may not get all that matches."""
+        """With `filtered`, a pattern's subscribers get only the events that their permissions allow."""
         self._realm: Final = realm
         self._uris: Final = uris
         self._limits: Final = ports.limits
@@ -139,14 +137,13 @@ class Subscriptions:
         self._retention: Final = retention
         self._clock: Final = ports.clock
         self._subscription_events: Final = subscription_events
-        self._subscriptions: Final[dict[RowKey, Subscription]] = {}  # by its route: local subscribers
-        self.standing: Final[dict[int, Subscription]] = {}  # subscription id -> those that stood
+        self._subscriptions: Final[dict[RowKey, Subscription]] = {}  # route key -> local subscribers
+        self.by_id: Final[dict[int, Subscription]] = {}  # subscription id -> confirmed subscription
         self.filtered = filtered
-        # Routes that nobody needs any more, and whose removal waits for what is told before -> how often they ended.
+        # Unused route -> number of its removals that wait for earlier subscriber reports to be applied.
         self._withdrawing: Final[Counter[RowKey]] = Counter()
 
     def adapt(self, *, filtered: bool) -> None:
-        """The other rule holds from now on."""
         if filtered != self.filtered:
             self.filtered = filtered
             for subscription in self._subscriptions.values():
@@ -155,7 +152,7 @@ class Subscriptions:
     # ---- SUBSCRIBE
 
     def subscribe(self, session: Session, subscribe: Subscribe) -> None:
-        """SUBSCRIBED at once if the route stands (rule 23), else as soon as it does (rule 22)."""
+        """Send SUBSCRIBED at once if the route is confirmed (rule 23), else as soon as it is (rule 22)."""
         topic, options = subscribe.topic, subscribe.options
         match, retained = EXACT, False
         if options:
@@ -166,102 +163,104 @@ class Subscriptions:
         subscription = self._subscriptions.get(key)
         is_new = subscription is None
         if subscription is None:
-            self._check_bound(session)
-            self._check_room(match, topic)
+            self._check_session_limit(session)
+            self._check_realm_limit(match, topic)
             subscription = self._subscriptions[key] = Subscription(self, key)
             self._rows.want(key, SUBSCRIBERS, subscription, session.id)
-            stands = subscription.id != 0  # the ledger of a node alone has decided already
+            confirmed = subscription.id != 0  # a standalone node's ledger decides at once
         else:
-            stands = subscription.id != 0 and subscription.id == self._rows.standing(subscription.key)
-            if not (stands and session in subscription.members):  # who has it is told its id again
-                self._check_bound(session)
-        if stands:
+            confirmed = subscription.id != 0 and subscription.id == self._rows.standing(subscription.key)
+            if not (confirmed and session in subscription.members):  # a repeated SUBSCRIBE gets the same id
+                self._check_session_limit(session)
+        if confirmed:
             session.client.send(Subscribed(subscribe.request, subscription.id))
-            self._enrol(session, subscription, retained=retained)
+            self._add_subscriber(session, subscription, retained=retained)
             return
-        wish = Wish(session, subscribe.request, subscription, retained=retained)
-        subscription.expect(wish)
+        request = PendingSubscribe(session, subscribe.request, subscription, retained=retained)
+        subscription.add_pending(request)
         if not is_new:
             self._rows.want(subscription.key, SUBSCRIBERS, subscription, session.id)
-        self._pending_requests.enter(wish)
+        self._pending_requests.enter(request)
 
     def adopt(self, session: Session, followed: Followed, adoption: Adoption) -> None:
-        """The session comes from another node with this subscription; it stands here before it goes there."""
+        """Recreate the subscription of a session that migrates here. Its former node keeps it until then."""
         key = RowKey(ROUTES, self._realm, followed.match, followed.topic)
         subscription = self._subscriptions.get(key)
         if subscription is None:
             subscription = self._subscriptions[key] = Subscription(self, key)
         if followed.point:
-            subscription.keep_point(session, followed.point)
+            subscription.record_retained(session, followed.point)
         if subscription.id and subscription.id == self._rows.standing(subscription.key):
             adoption.answer(None)
-            self._enrol(session, subscription, retained=False, moves=True)
+            self._add_subscriber(session, subscription, retained=False, moves=True)
             return
         adoption.begin(subscription.withdraw)
-        subscription.expect(adoption)
+        subscription.add_pending(adoption)
         self._rows.want(subscription.key, SUBSCRIBERS, subscription, session.id)
 
     def acknowledge(self, subscription: Subscription, row_id: int) -> None:
-        """Answer all who wait: the route stands under this id (rule 22)."""
+        """Answer all pending requests, since the route is confirmed with this id (rule 22)."""
         if subscription.id != row_id:
             assert not subscription.members, "a route with subscribers keeps its id"
             if subscription.id:
-                self.standing.pop(subscription.id, None)
+                self.by_id.pop(subscription.id, None)
             subscription.id = row_id
-            self.standing[row_id] = subscription
+            self.by_id[row_id] = subscription
         waiting, subscription.waiting = subscription.waiting, ()
-        for wish in waiting:
-            wish.answer(Subscribed(wish.request, row_id))
-            self._enrol(wish.session, subscription, retained=wish.retained, moves=wish.moves)
+        for request in waiting:
+            request.answer(Subscribed(request.request, row_id))
+            self._add_subscriber(request.session, subscription, retained=request.retained, moves=request.moves)
 
-    def _check_bound(self, session: Session) -> None:
+    def _check_session_limit(self, session: Session) -> None:
         if len(session.subscriptions) + len(session.pending_requests) >= session.bounds.subscriptions:
             self._counters.add("session_bounds_reached")
             raise Unavailable(f"This session may have {session.bounds.subscriptions} subscriptions.")
 
-    def _check_room(self, match: str, topic: str) -> None:
-        """Refuse a topic that is new to the realm, if it has as many as it may; those under way here count."""
+    def _check_realm_limit(self, match: str, topic: str) -> None:
+        """Raise Unavailable if the topic is new and the realm is at its topic limit. Pending local topics count too."""
         topics_max = self._limits.realm_topics_max
         routes = self._ledger.tables.routes.get(self._realm, ())
-        under_way = len(self._subscriptions) - len(self.standing)
-        if len(routes) + under_way >= topics_max and self._ledger.tables.route(self._realm, match, topic) is None:
+        pending = len(self._subscriptions) - len(self.by_id)
+        if len(routes) + pending >= topics_max and self._ledger.tables.route(self._realm, match, topic) is None:
             self._counters.add("realm_bounds_reached")
             raise Unavailable(f"The realm may have {topics_max} topics and patterns that have subscribers.")
 
-    def _enrol(self, session: Session, subscription: Subscription, *, retained: bool, moves: bool = False) -> None:
+    def _add_subscriber(
+        self, session: Session, subscription: Subscription, *, retained: bool, moves: bool = False
+    ) -> None:
         known = session in subscription.members
         if not known and not moves:
             self._subscription_events.gained(session.id, subscription.id, subscription.key.uri)
         session.subscriptions[subscription.id] = subscription.key.uri
-        subscription.gain(session)
+        subscription.add_member(session)
         if retained:
-            if not known:  # else the live events of the time before are its own
-                subscription.keep_point(session, self._ledger.applied)
+            if not known:  # an existing member must still get earlier live events
+                subscription.record_retained(session, self._ledger.applied)
             key = subscription.key
             for event in self._retention.retained(session, subscription.id, key.match, key.uri):
                 self._counters.add("events_delivered")
                 self._outbox.deliver((session,), event)
 
-    # ---- UNSUBSCRIBE, and other ends
+    # ---- UNSUBSCRIBE, revocation and the end of sessions
 
     def unsubscribe(self, session: Session, unsubscribe: Unsubscribe) -> None:
-        """UNSUBSCRIBED at once: from here on nothing is delivered (rule 22 asks no more)."""
+        """Stop delivery and send UNSUBSCRIBED at once. Rule 22 does not require waiting for the log."""
         if unsubscribe.subscription not in session.subscriptions:
-            raise NoSuchSubscription(f"Subscription {unsubscribe.subscription} is not one of this session.")
+            raise NoSuchSubscription(f"Subscription {unsubscribe.subscription} does not belong to this session.")
         del session.subscriptions[unsubscribe.subscription]
-        self._remove(session, self.standing[unsubscribe.subscription])
+        self._remove(session, self.by_id[unsubscribe.subscription])
         session.client.send(Unsubscribed(unsubscribe.request))
 
     def revoke(self, subscription: int, session_id: int, reason: str) -> bool:
-        """Take a subscription from a session of this node; whether it had it."""
-        standing = self.standing.get(subscription)
-        session = next((each for each in standing.members if each.id == session_id), None) if standing else None
-        if standing is None or session is None:
+        """Revoke a local session's subscription. Return True if the session had it."""
+        found = self.by_id.get(subscription)
+        session = next((each for each in found.members if each.id == session_id), None) if found else None
+        if found is None or session is None:
             return False
-        self._take(session, standing, reason)
+        self._revoke(session, found, reason)
         return True
 
-    def _take(self, session: Session, subscription: Subscription, reason: str) -> None:
+    def _revoke(self, session: Session, subscription: Subscription, reason: str) -> None:
         del session.subscriptions[subscription.id]
         self._remove(session, subscription)
         self._counters.add("subscriptions_revoked")
@@ -269,16 +268,16 @@ class Subscriptions:
             session.client.send(SubscriptionRevoked(0, revocation("subscription", subscription.id, reason)))
 
     def leave(self, session: Session, *, moves: bool = False) -> None:
-        """The session has ended: forget its subscriptions. Routes that nobody needs any more follow in portions.
+        """Remove an ended session from its subscriptions. Unused routes are withdrawn in portions.
 
-        `moves`: it has them at another node, so nobody is told.
+        With `moves`, the session continues on another node, so no meta events are reported.
         """
         if not session.subscriptions:
             return
         left = deque(self._of(session))
         session.subscriptions.clear()
         for subscription in left:
-            subscription.lose(session)
+            subscription.remove_member(session)
             subscription.leaving += 1
         self._drop_some(left, session.id, moves)
 
@@ -294,88 +293,88 @@ class Subscriptions:
             self._rows.removal_done(session_id)
 
     def reset(self) -> None:
-        """The incarnation is dead: nothing is told any more of the subscriptions that died with it (rule 4)."""
+        """Forget all subscriptions without reporting them, since the incarnation is dead (rule 4)."""
         self._subscriptions.clear()
-        self.standing.clear()
+        self.by_id.clear()
         self._withdrawing.clear()
 
     def _remove(self, session: Session, subscription: Subscription) -> None:
-        subscription.lose(session)
+        subscription.remove_member(session)
         self._left(subscription, session.id)
 
     def _left(self, subscription: Subscription, session_id: int, moves: bool = False) -> None:
-        if self._known(subscription):
+        if self._is_current(subscription):
             if not moves:
                 self._subscription_events.lost(session_id, subscription.id, subscription.key.uri)
             self.drop_if_unused(subscription, session_id)
 
     def drop_if_unused(self, subscription: Subscription, session_id: int) -> None:
-        """Forget a subscription that nobody has and nobody waits for; nothing happens if it is forgotten already.
+        """Forget a subscription and withdraw its route if it has no members or pending requests. Idempotent.
 
-        That session was the last.
+        `session_id` is the last subscriber.
         """
-        if subscription.members or subscription.leaving or subscription.waiting or not self._known(subscription):
+        if subscription.members or subscription.leaving or subscription.waiting or not self._is_current(subscription):
             return
-        self.standing.pop(subscription.id, None)
+        self.by_id.pop(subscription.id, None)
         del self._subscriptions[subscription.key]
-        if not self._subscription_events.heard():
+        if not self._subscription_events.has_listeners():
             self._rows.withdraw(subscription.key, session=session_id)
             return
         self._withdrawing[subscription.key] += 1
         self._rows.expect_removal(subscription.key)
-        self._subscription_events.then(partial(self._withdraw, subscription.key, session_id))
+        self._subscription_events.after_reports(partial(self._withdraw, subscription.key, session_id))
 
     def _withdraw(self, key: RowKey, session_id: int) -> None:
         self._withdrawing[key] -= 1
         if self._withdrawing[key]:
-            return  # somebody has had it meanwhile, and that is still to be told
+            return  # it was used again meanwhile, and those reports are still pending
         del self._withdrawing[key]
         if key in self._subscriptions:
-            self._rows.removal_done(key)  # somebody has subscribed meanwhile
+            self._rows.removal_done(key)  # a session has subscribed again meanwhile
         else:
             self._rows.withdraw(key, session=session_id)
 
-    def _known(self, subscription: Subscription) -> bool:
+    def _is_current(self, subscription: Subscription) -> bool:
         return self._subscriptions.get(subscription.key) is subscription
 
-    # ---- who has which
+    # ---- lookups
 
     def _of(self, session: Session) -> list[Subscription]:
-        """Those of one session; none of a dead incarnation (`reset`)."""
-        return [self.standing[each] for each in session.subscriptions if each in self.standing]
+        """Return a session's subscriptions. After `reset` there are none."""
+        return [self.by_id[each] for each in session.subscriptions if each in self.by_id]
 
     def followed(self, session: Session) -> list[Followed]:
-        """What the session takes along to another node."""
+        """Return a session's subscriptions in the form in which they migrate to another node."""
         return [
-            Followed(each.key.match, each.key.uri, each.id, (each.points or _NO_POINTS).get(session, 0))
+            Followed(each.key.match, each.key.uri, each.id, (each.retained_indexes or _NO_INDEXES).get(session, 0))
             for each in self._of(session)
         ]
 
     def hears(self, *topics: str) -> bool:
-        """Whether a subscriber of this node would get an event on one of these topics."""
+        """Return True if any of these topics matches a subscription that has local subscribers."""
         routes = self._ledger.tables.routes.get(self._realm)
         if routes is not None:
             for topic in topics:
                 for route in routes.match(topic):
-                    subscription = self.standing.get(route.id)
+                    subscription = self.by_id.get(route.id)
                     if subscription is not None and subscription.members:
                         return True
         return False
 
     def subscribers(self, subscription: int) -> Collection[Session]:
-        """The sessions of this node that have the subscription, oldest first."""
-        standing = self.standing.get(subscription)
-        return () if standing is None else standing.members
+        """Return a subscription's local subscribers, oldest first."""
+        found = self.by_id.get(subscription)
+        return () if found is None else found.members
 
     @property
     def idle(self) -> bool:
-        """Whether nobody has subscriptions here, and no route of former ones is to be removed."""
+        """True if there is no local subscription, and no route that waits for removal."""
         return not self._subscriptions and not self._withdrawing
 
     def entitlements(self, of: Session | None = None) -> Iterator[Entitlement]:
-        """What one session, or (None) each of this node, has subscribed to; of all, also what they have asked for.
+        """Yield the subscriptions of session `of`, or with None those of all local sessions and their pending requests.
 
-        It may change while one looks through it.
+        The caller may revoke them while it iterates.
         """
         if of is not None:
             for subscription in self._of(of):
@@ -385,14 +384,16 @@ class Subscriptions:
             key = subscription.key
             for session in list(subscription.members):
                 yield self._entitlement(session, subscription)
-            for wish in list(subscription.waiting):
-                if not wish.moves:
-                    yield Entitlement(wish.session, "subscribe", key.match, key.uri, wish.deny)
+            for request in list(subscription.waiting):
+                if not request.moves:
+                    yield Entitlement(request.session, "subscribe", key.match, key.uri, request.deny)
 
     def _entitlement(self, session: Session, subscription: Subscription) -> Entitlement:
         key = subscription.key
-        return Entitlement(session, "subscribe", key.match, key.uri, partial(self._deprive, session, subscription))
+        return Entitlement(
+            session, "subscribe", key.match, key.uri, partial(self._revoke_if_member, session, subscription)
+        )
 
-    def _deprive(self, session: Session, subscription: Subscription, error: WampError) -> None:
+    def _revoke_if_member(self, session: Session, subscription: Subscription, error: WampError) -> None:
         if session in subscription.members:
-            self._take(session, subscription, error.uri)
+            self._revoke(session, subscription, error.uri)

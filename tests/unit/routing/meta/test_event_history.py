@@ -353,13 +353,13 @@ def test_of_a_long_history_no_more_is_judged_than_is_told(monkeypatch: pytest.Mo
     place.publish(*range(100))
     subscription = place.subscribed("com.log", match="prefix")
     judged = []
-    may_have = events._may_have
+    may_have = events._may_see
 
     def counted(session: Session, kept: StoredEvent) -> bool:
         judged.append(kept)
         return may_have(session, kept)
 
-    monkeypatch.setattr(events, "_may_have", counted)
+    monkeypatch.setattr(events, "_may_see", counted)
     assert place.events(subscription, reverse=True, limit=5) == [99, 98, 97, 96, 95]
     assert len(judged) == 5
     assert place.events(subscription) == list(range(20))

@@ -146,7 +146,7 @@ def test_an_answer_may_come_later(node: Node, kept: list[MetaCall]) -> None:
     caller = node.join()
     request = caller.call("wamp.test.later")
     assert caller.take() == []
-    assert not kept[0].over
+    assert not kept[0].ended
     kept[0].answer("done")
     assert caller.one() == Result(request, {}, Payload.of(["done"]))
     kept[0].answer("again")
@@ -160,7 +160,7 @@ def test_a_canceled_call_ends_once(node: Node, kept: list[MetaCall], mode: str) 
     caller = node.join()
     caller.cancel(caller.call("wamp.test.later"), mode=mode)
     assert caller.one().error == "wamp.error.canceled"
-    assert kept[0].over
+    assert kept[0].ended
     kept[0].answer("late")
     assert caller.take() == []
 

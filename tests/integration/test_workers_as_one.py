@@ -113,10 +113,14 @@ def test_a_worker_that_is_started_again_logs_what_the_others_do(node: NodeProces
         told = f"log level is now {shown}"
         eventually(lambda: node.log().count(told) == 3, 10, "all workers have heard it", node.log)
 
-    accepts = node.log().count(" worker-2.a accepts ")
+    def starts() -> int:
+        # Anchored, because the parent's report of the kill quotes the worker's last log lines.
+        return len(re.findall(r"^\S+ \S+ worker-2\.a accepts ", node.log(), re.MULTILINE))
+
+    accepts = starts()
     toggle("debug")
     time.sleep(1.5)  # the parent is told once a second
     (process,) = re.findall(r"worker 2 was started, pid (\d+)", node.log())
     os.kill(int(process), signal.SIGKILL)
-    eventually(lambda: node.log().count(" worker-2.a accepts ") > accepts, START_S, "it serves again", node.log)
+    eventually(lambda: starts() > accepts, START_S, "it serves again", node.log)
     toggle("info")

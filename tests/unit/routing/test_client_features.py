@@ -172,8 +172,8 @@ def test_only_who_has_forgotten_the_canceled_call_is_not_answered(
 @pytest.mark.parametrize(
     ("unit_s", "details", "seconds", "sentence"),
     [
-        (None, AUTOBAHN_PYTHON, 2, "within 2 s: its `timeout` counts seconds here"),
-        (None, AUTOBAHN_JS, 0.002, "within 2 ms: its `timeout` counts milliseconds here"),
+        (None, AUTOBAHN_PYTHON, 2, "within 2 s. The router read its `timeout` option as seconds"),
+        (None, AUTOBAHN_JS, 0.002, "within 2 ms. The router read its `timeout` option as milliseconds"),
         (None, WAMPY, 0.002, "within 2 ms"),
         (None, XCONN, 0.002, "within 2 ms"),
         (0.001, AUTOBAHN_PYTHON, 0.002, "within 2 ms"),

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from wampha.names.patterns import PatternIndex
-from wampha.routing.rpc.invocation_policy import RoundRobin, beginning, choose
+from wampha.routing.rpc.invocation_policy import RoundRobin, choose, cycle_start
 from wampha.routing.rpc.rerouting import FailedAttempts, NotTaken, candidates
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee, Registration
@@ -35,6 +37,9 @@ def never(_: int) -> int:
     raise AssertionError("no chance is asked")
 
 
+NO_IDS: Any = SimpleNamespace(below=never)
+
+
 # ---- one choice
 
 
@@ -58,7 +63,7 @@ def test_random_asks_chance_for_one_of_all() -> None:
 @pytest.mark.parametrize("slots", [1, 2, 3, 5, 7])
 def test_nodes_begin_in_places_spread_over_the_cycle(slots: int) -> None:
     five = callees(2, 4, 6, 8, 10)
-    starts = [choose("roundrobin", five, after=beginning(five, place, slots), draw=never) for place in range(slots)]
+    starts = [choose("roundrobin", five, after=cycle_start(five, place, slots), draw=never) for place in range(slots)]
     assert starts[0].index == 2
     assert max(Counter(each.index for each in starts).values()) == -(-slots // 5)
 
@@ -74,7 +79,7 @@ def place() -> tuple[int, int]:
 def test_round_robin_is_a_cycle_in_the_order_of_the_log_whatever_comes_and_goes(seed: int) -> None:
     """Against a model that keeps a list and turns it: who was called goes to its end, who is new before the cycle's."""
     chance = random.Random(seed)
-    round_robin, registration, newest = RoundRobin(never), shared(1), 1
+    round_robin, registration, newest = RoundRobin(NO_IDS), shared(1), 1
     since: dict[int, int] = {1: 0}  # index -> calls to it since the last change
     for _ in range(300):
         if chance.random() < 0.1 and len(registration.callees) > 1:
@@ -86,31 +91,31 @@ def test_round_robin_is_a_cycle_in_the_order_of_the_log_whatever_comes_and_goes(
             newest += 1
             registration = Registration(1, "exact", "p1", "roundrobin", (*registration.callees, *callees(newest)))
             since = {each.index: 0 for each in registration.callees}
-        chosen = round_robin.choose(registration, registration.callees, rows=index(registration), place=place)
+        chosen = round_robin.choose(registration, registration.callees, rows=index(registration), position=place)
         since[chosen.index] += 1
         assert max(since.values()) - min(since.values()) <= 1, "nobody has two calls more than another"
 
 
 def test_one_of_those_that_are_left_gets_the_call_and_the_cycle_goes_on() -> None:
-    round_robin, registration = RoundRobin(never), shared(1, 2, 3, 4)
+    round_robin, registration = RoundRobin(NO_IDS), shared(1, 2, 3, 4)
     rows = index(registration)
     first, second, third, fourth = registration.callees
     chosen = [
-        round_robin.choose(registration, free, rows=rows, place=place)
+        round_robin.choose(registration, free, rows=rows, position=place)
         for free in (registration.callees, [first, third, fourth], [first, second], registration.callees)
     ]
     assert chosen == [first, third, first, second]
 
 
 def test_turns_of_registrations_that_are_gone_are_forgotten() -> None:
-    round_robin = RoundRobin(never)
+    round_robin = RoundRobin(NO_IDS)
     kept = shared(1, 2, id_=1)
-    assert round_robin.choose(kept, kept.callees, rows=index(kept), place=place).index == 1
+    assert round_robin.choose(kept, kept.callees, rows=index(kept), position=place).index == 1
     for number in range(2, 500):
         passing = shared(number, number + 1, id_=number)
-        round_robin.choose(passing, passing.callees, rows=index(kept, passing), place=place)
+        round_robin.choose(passing, passing.callees, rows=index(kept, passing), position=place)
     assert len(round_robin) < 100
-    assert round_robin.choose(kept, kept.callees, rows=index(kept), place=place).index == 2
+    assert round_robin.choose(kept, kept.callees, rows=index(kept), position=place).index == 2
 
 
 # ---- who is left
@@ -123,7 +128,7 @@ def nobody(_: Callee) -> bool:
 def test_who_has_refused_is_not_asked_again() -> None:
     refusals = FailedAttempts()
     one, two, three = callees(1, 2, 3)
-    refusals.note(two, NotTaken.UNAVAILABLE)
+    refusals.add(two, NotTaken.UNAVAILABLE)
     assert candidates((one, two, three), refusals, full=nobody, queues=False) == ([one, three], False)
 
 
@@ -149,9 +154,9 @@ def test_a_call_may_wait_at_the_only_one_that_is_left() -> None:
 def test_who_was_full_may_be_asked_to_let_it_wait_once() -> None:
     one, two, three = callees(1, 2, 3, concurrency=1)
     refusals = FailedAttempts()
-    refusals.note(one, NotTaken.FULL)
-    refusals.note(two, NotTaken.QUEUE_FULL)
-    refusals.note(three, NotTaken.UNAVAILABLE)
+    refusals.add(one, NotTaken.FULL)
+    refusals.add(two, NotTaken.QUEUE_FULL)
+    refusals.add(three, NotTaken.UNAVAILABLE)
     assert candidates((one, two, three), refusals, full=nobody, queues=True) == ([one], True)
 
 
@@ -170,6 +175,6 @@ def test_who_was_full_may_be_asked_to_let_it_wait_once() -> None:
 def test_the_caller_is_told_what_matters_most(whys: list[NotTaken], error: str) -> None:
     refusals = FailedAttempts()
     for number, why in enumerate(whys):
-        refusals.note(callees(number)[0], why)
+        refusals.add(callees(number)[0], why)
     assert refusals.error("p").uri == error
     assert refusals.invoked is any(why >= NotTaken.UNAVAILABLE for why in whys)

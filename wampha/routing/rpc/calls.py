@@ -1,8 +1,8 @@
-"""All calls in progress: from CALL to the one RESULT or ERROR that ends each.
+"""Track every call from its CALL to the one RESULT or ERROR that ends it.
 
-A call is known at two places: at the caller's home as a `PendingCall`, at the callee's home under the id of its
-INVOCATION. If both are this node, the same object stands in both; else the callee's home keeps a `Served`, which knows
-whom to answer. Only the caller's home answers the caller, and it alone knows how long the caller wants to wait.
+The caller's node keeps a `PendingCall`. The callee's node keeps the call under its INVOCATION id: the same object if
+both sessions are on this node, otherwise an `IncomingCall`. Only the caller's node answers the caller and applies the
+call's timeout.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from wampha.messages.payload import Payload
 from wampha.messages.relayed import CallEnd, CancelInvoke, Reply
 from wampha.routing.ports import Client, Ports
 from wampha.routing.replies import CALL, error_payload, refusal
-from wampha.routing.rpc.deferred_calls import HeldCalls
+from wampha.routing.rpc.deferred_calls import QueuedCalls
 from wampha.routing.rpc.timeouts import Timeouts
 from wampha.routing.sessions.session import PendingCall, Served, Session, Work
 from wampha.state.commands import Owner
@@ -28,14 +28,14 @@ from wampha.state.tables import Callee
 SKIP: Final = "skip"
 KILL: Final = "kill"
 KILLNOWAIT: Final = "killnowait"
-_ANYBODY: Final = 0  # no session's id
-_NEVER: Final = (0, None)  # no call's order
+_ANY_CALLEE: Final = 0  # not a valid session id; its entry in `Session.last_calls` applies to all callees
+_NEVER: Final = (0, None)  # sorts before every call
 _Work = TypeVar("_Work", bound=Work)
-_UNKNOWN: Final = {"outcome": "unknown"}  # the callee may have done the work, wholly, in part or not at all
+_UNKNOWN: Final = {"outcome": "unknown"}  # the callee may have done all, some or none of the work
 
 
 class Calls:
-    """All calls of one node, as caller's home and as callee's home."""
+    """The pending calls of all realms whose caller or callee is on this node."""
 
     def __init__(self, ports: Ports) -> None:
         self._timeouts: Final[Timeouts[PendingCall]] = Timeouts(clock=ports.clock, expired=self._timed_out)
@@ -43,18 +43,18 @@ class Calls:
         self._counts: Final = ports.counters.values
         self._durations: Final = ports.counters.distributions["call_duration_seconds"]
         self._outbox: Final = ports.outbox
-        self._elsewhere: Final[dict[Owner, dict[int, PendingCall]]] = {}  # callee's home -> number -> call
-        self._loads: Final[dict[int, int]] = {}  # index of a limited callee elsewhere -> calls of this node that it has
-        self._served: Final[dict[Owner, dict[int, Served]]] = {}  # caller's home -> its number -> call
-        self.held: Final = HeldCalls(ports)  # that may become such
-        self._later: list[tuple[PendingCall, Callable[[PendingCall], None]]] = []  # for the next tick
-        self._number = 0  # of the last call that was sent to another node; never used twice
-        self._opened = 0  # calls so far
+        self._elsewhere: Final[dict[Owner, dict[int, PendingCall]]] = {}  # callee's node -> number -> call
+        self._loads: Final[dict[int, int]] = {}  # index of a remote callee -> pending calls from this node
+        self._served: Final[dict[Owner, dict[int, Served]]] = {}  # caller's node -> number -> call
+        self.held: Final = QueuedCalls(ports)
+        self._retries: list[tuple[PendingCall, Callable[[PendingCall], None]]] = []  # to retry on the next tick
+        self._number = 0  # number of the last forwarded call; never reused
+        self._opened = 0  # number of calls so far
 
     # ---- the caller's side
 
     def open(self, caller: Session, call: Call, details: Options) -> PendingCall:
-        """Remember a call; its request id is not in use."""
+        """Create and store a pending call. Its request id must not be in use."""
         self._opened += 1
         pending = caller.calls[call.request] = PendingCall(caller, call, details, self._opened)
         pending.began = self._counters.turn_began
@@ -63,60 +63,60 @@ class Calls:
         self._counts["calls"] += 1
         return pending
 
-    def hand(self, pending: PendingCall, callee: Callee) -> bool:
-        """Note that the call goes to that callee; False if a later one of its caller has gone there already (P3).
+    def record_attempt(self, pending: PendingCall, callee: Callee) -> bool:
+        """Note that the call goes to `callee`. Return False if a later call of this caller went there first (P3).
 
-        Only what was sent to another node, or to a callee that may not keep it (`Offer.keeps`), can come back and be
-        handed again: a caller that has no such call needs no notes, and has none (`Session.asked`).
+        A call can be rerouted only after it was sent to another node, or to a callee that may decline it
+        (`Offer.never_reroutes`). `Session.last_calls` stays None for a caller without such calls.
         """
         asked = pending.caller.asked
         if asked is None:
             asked = pending.caller.asked = {}
-        # Who is handed the first time is the latest of all.
+        # A call on its first attempt is the caller's latest, so no other call can have overtaken it.
         elif pending.attempts and _overtaken(pending, callee, asked):
             return False
         elif len(asked) > pending.caller.bounds.calls:
             asked.clear()
-            asked[_ANYBODY] = (self._opened - 1, None)
+            asked[_ANY_CALLEE] = (self._opened - 1, None)
         asked[callee.session] = (pending.order, callee.owner)
         return True
 
-    def later(self, pending: PendingCall, go_on: Callable[[PendingCall], None]) -> None:
-        """Let `go_on` have the call in the next tick, unless it has ended. Until then it is nowhere."""
+    def retry_later(self, pending: PendingCall, retry: Callable[[PendingCall], None]) -> None:
+        """Pass the call to `retry` on the next tick, unless it has ended by then. Until then it has no callee."""
         pending.target = None
-        self._later.append((pending, go_on))
+        self._retries.append((pending, retry))
 
     def ticked(self) -> None:
-        """Go on with calls that wait for the log, and refuse those of others that have waited for too long."""
-        later, self._later = self._later, []
-        for pending, go_on in later:
+        """Retry calls that wait for a newer registration table, and check the deadline of queued calls."""
+        retries, self._retries = self._retries, []
+        for pending, retry in retries:
             if not pending.ended:
-                go_on(pending)
-        self.held.ticked()
+                retry(pending)
+        self.held.on_tick()
 
-    def limit(self, pending: PendingCall, seconds: float) -> None:
-        """Let the call wait so long for its first result, and for each that follows."""
+    def set_timeout(self, pending: PendingCall, seconds: float) -> None:
+        """Set the time that the call may wait for its first result, and between progressive results."""
         pending.timeout = self._timeouts.start(pending, seconds)
 
     def progress(self, pending: PendingCall, details: Options, payload: Payload) -> None:
-        """Send a RESULT that is not the last."""
+        """Send a progressive RESULT to the caller and restart the call's timeout."""
         if pending.timeout is not None:
             self._timeouts.restart(pending.timeout)
-        pending.asked().begun = True
+        pending.failed_attempts().begun = True
         pending.caller.client.send(Result(pending.call.request, {**details, "progress": True}, payload))
 
     def result(self, pending: PendingCall, details: Options, payload: Payload) -> None:
-        """End the call with RESULT."""
+        """End the call and send the final RESULT to the caller."""
         self._end(pending)
         pending.caller.client.send(Result(pending.call.request, details, payload))
 
     def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None:
-        """End the call with the callee's ERROR."""
+        """End the call and send the callee's ERROR to the caller."""
         self._end(pending)
         pending.caller.client.send(Error(CALL, pending.call.request, details, error, payload))
 
     def refuse(self, pending: PendingCall, error: WampError) -> None:
-        """End the call with the router's own ERROR."""
+        """End the call and send the router's own ERROR to the caller."""
         self._end(pending)
         pending.caller.client.send(refusal(CALL, pending.call.request, error))
 
@@ -126,20 +126,20 @@ class Calls:
         caller = pending.caller
         del caller.calls[pending.call.request]
         if caller.asked is not None and not caller.calls:
-            caller.asked = None  # nothing can be overtaken
+            caller.asked = None  # no call is left that could be overtaken
         if pending.timeout is not None:
             self._timeouts.end(pending.timeout)
             pending.timeout = None
         if pending.more:
-            self.expect_parts(pending.caller, pending.call.request)
-        took, durations = self._counters.turn_began - pending.began, self._durations
-        durations.counts[bisect_left(durations.bounds, took)] += 1  # `add`, without a call
-        durations.sum += took
+            self.drop_later_parts(pending.caller, pending.call.request)
+        duration_s, durations = self._counters.turn_began - pending.began, self._durations
+        durations.counts[bisect_left(durations.bounds, duration_s)] += 1  # `add`, inlined for speed
+        durations.sum += duration_s
 
-    def expect_parts(self, caller: Session, request: int) -> None:
-        """A progressive call has ended, or was refused, before its last part came.
+    def drop_later_parts(self, caller: Session, request: int) -> None:
+        """Drop the remaining parts of a progressive call that ended, or was refused, before its last part.
 
-        The caller does not know of it yet, and may go on (advanced profile, "Continuations on Completed Calls").
+        The caller may send more parts until it gets the answer (advanced profile, "Continuations on Completed Calls").
         """
         unfinished = caller.unfinished
         if len(unfinished) >= caller.bounds.calls:
@@ -147,7 +147,7 @@ class Calls:
         unfinished[request] = None
 
     def await_reply(self, pending: PendingCall, owner: Owner) -> int:
-        """Expect the end of the call from another node; returns the number under which it is sent there."""
+        """Record a call that will be forwarded to node `owner`. Return the number that identifies it there."""
         self._number += 1
         pending.number = self._number
         self._elsewhere.setdefault(owner, {})[self._number] = pending
@@ -157,11 +157,11 @@ class Calls:
         return self._number
 
     def load(self, callee: Callee) -> int:
-        """How many calls of this node a callee of another one has, if its concurrency is limited."""
+        """Count this node's pending calls to a remote callee. Return 0 if the callee has no concurrency limit."""
         return self._loads.get(callee.index, 0)
 
     def replied(self, source: Owner, number: int) -> PendingCall | None:
-        """The call that `source` answers, taken once; None if nobody waits for it any more."""
+        """Remove and return a call that was forwarded to `source`. If it has ended, count a late answer."""
         pending = self._elsewhere.get(source, {}).pop(number, None)
         if pending is None:
             self._counters.add("late_yields")
@@ -178,21 +178,21 @@ class Calls:
             del self._loads[target.index]
 
     def awaited(self, source: Owner, number: int) -> PendingCall | None:
-        """The call of which `source` tells something; None likewise. It goes on."""
+        """Return a call that was forwarded to `source`, and keep it pending. If it has ended, count a late answer."""
         pending = self._elsewhere.get(source, {}).get(number)
         if pending is None:
             self._counters.add("late_yields")
         return pending
 
     def abandon(self, pending: PendingCall, mode: str, reason: str) -> None:
-        """Wait no longer for the callee: what it answers later is dropped.
+        """Stop waiting for the callee and drop its later answers. This sends nothing to the caller.
 
-        By mode `killnowait` it gets INTERRUPT for that reason, if it announced that it understands it.
+        In mode `killnowait`, a callee that supports canceling gets INTERRUPT with `reason`.
         """
         if pending.callee is not None:
             self._drop(pending, mode, reason)
-        elif pending.waits is not None:
-            pending.waits.let_go(pending)
+        elif pending.queued_in is not None:
+            pending.queued_in.dequeue(pending)
         elif pending.target is not None:
             owner = pending.target.owner
             if self._elsewhere.get(owner, {}).pop(pending.number, None) is not None:
@@ -200,9 +200,9 @@ class Calls:
                 self._outbox.forward(owner, CancelInvoke(pending.number, reason, mode))
 
     def cancel(self, pending: PendingCall, mode: str) -> None:
-        """The caller does not want the result any more: ERROR at once, unless by mode `kill` the callee answers.
+        """Handle CANCEL: send ERROR to the caller at once or, in mode `kill`, wait for the interrupted callee.
 
-        A client that has forgotten the call by now is told nothing.
+        Send no ERROR to a client library that forgets the calls that it cancels (`ClientFeatures.caller_forgets`).
         """
         self._counters.add("calls_canceled")
         if mode != KILL or not self._kill(pending):
@@ -213,23 +213,23 @@ class Calls:
                 self.refuse(pending, canceled_by_caller())
 
     def _kill(self, pending: PendingCall) -> bool:
-        """Ask the callee to end the call now; whether an answer can be waited for."""
+        """Ask the callee to stop the call. Return True if the caller should wait for the callee's answer."""
         if pending.callee is not None:
             return self._interrupt(pending, KILL, Canceled.uri)
-        if pending.target is None or pending.interrupted or pending.waits is not None:
+        if pending.target is None or pending.interrupted or pending.queued_in is not None:
             return pending.interrupted
         cancel = CancelInvoke(pending.number, Canceled.uri, KILL)
         pending.interrupted = self._outbox.forward(pending.target.owner, cancel)
         return pending.interrupted
 
     def caller_dismissed(self, session: Session) -> None:
-        """The router ends the caller's session: answer its calls first, so that each has ended."""
+        """End all calls of a session with ERROR. Call this before the router closes the session."""
         for pending in _latest_first(session.calls):
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
             self.refuse(pending, _dismissed())
 
     def caller_left(self, session: Session) -> None:
-        """End the session's calls without a word (basic profile, "Caller Leaving During an RPC Invocation")."""
+        """End a closed session's calls silently (basic profile, "Caller Leaving During an RPC Invocation")."""
         for pending in _latest_first(session.calls):
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
             self._end(pending)
@@ -237,12 +237,12 @@ class Calls:
     def _timed_out(self, pending: PendingCall) -> None:
         self._counters.add("calls_timed_out")
         self.abandon(pending, KILLNOWAIT, TimedOut.uri)
-        self.refuse(pending, TimedOut(_too_long(pending), _UNKNOWN))
+        self.refuse(pending, TimedOut(_timeout_message(pending), _UNKNOWN))
 
     # ---- the callee's side
 
-    def invoked(self, callee: Session, work: PendingCall | Served, registration: int, details: Options) -> int:
-        """Allot the id of the INVOCATION by which `callee` gets to know this work."""
+    def add_invocation(self, callee: Session, work: PendingCall | Served, registration: int, details: Options) -> int:
+        """Assign the call to `callee`, and return the request id for its INVOCATION."""
         work.invocation = callee.invoked = request = callee.invoked + 1
         work.callee = callee
         work.registration = registration
@@ -251,82 +251,80 @@ class Calls:
         return request
 
     def serve(self, served: Served) -> None:
-        """Remember a call of another node."""
         self._served.setdefault(served.source, {})[served.number] = served
 
-    def answered(self, callee: Session, invocation: int) -> PendingCall | Served | None:
-        """What the callee's YIELD or ERROR ends; None if that has ended already, or was never asked of this session.
+    def pop_invocation(self, callee: Session, invocation: int) -> PendingCall | Served | None:
+        """Remove and return the call that a YIELD or ERROR answers. Return None if the callee has no such call.
 
-        A library that connected again may send on its new session what a handler of its last one answers. That violates
-        the protocol, but some clients that are thrown out for it never come back.
+        After a reconnect, a client library may answer an INVOCATION of its previous session. That violates the
+        protocol, but is tolerated: some clients never reconnect after an ABORT.
         """
         work = callee.invocations.pop(invocation, None)
         if work is None:
-            return self.working(callee, invocation)
-        self.released(work)
+            return self.find_invocation(callee, invocation)
+        self.release(work)
         return work
 
-    def working(self, callee: Session, invocation: int) -> PendingCall | Served | None:
-        """What the callee works on under this id, or None, likewise. It goes on."""
+    def find_invocation(self, callee: Session, invocation: int) -> PendingCall | Served | None:
+        """Return the callee's call with this INVOCATION id, and keep it pending. If none, count a late answer."""
         work = callee.invocations.get(invocation)
         if work is None:
             self._counters.add("late_yields")
         return work
 
-    def released(self, work: PendingCall | Served) -> None:
-        """The callee works on it no longer."""
+    def release(self, work: PendingCall | Served) -> None:
+        """Detach the call from its callee, and forget the call if it came from another node."""
         work.callee = None
         if isinstance(work, Served):
             self._served.get(work.source, {}).pop(work.number, None)
 
     def served(self, source: Owner, number: int) -> Served | None:
-        """Another node's call that a callee of this one works on."""
         return self._served.get(source, {}).get(number)
 
     def canceled_there(self, source: Owner, cancel: CancelInvoke) -> None:
-        """The caller at another node waits no longer, or only for what the callee says now (mode `kill`)."""
+        """Cancel a call from node `source`. In mode `kill`, keep it open if its callee can be interrupted."""
         served = self.served(source, cancel.call)
         if served is None:
-            if self.held.drop(source, cancel.call) and cancel.mode == KILL:
+            if self.held.discard(source, cancel.call) and cancel.mode == KILL:
                 self.reply_error(source, cancel.call, canceled_by_caller())
             return
-        if cancel.mode == KILL and served.waits is None and self._interrupt(served, KILL, cancel.reason):
+        if cancel.mode == KILL and served.queued_in is None and self._interrupt(served, KILL, cancel.reason):
             return
         self.stop_serving(served, cancel.mode, cancel.reason)
         if cancel.mode == KILL:
             self.reply_error(served.source, served.number, canceled_by_caller())
 
     def stop_serving(self, served: Served, mode: str, reason: str) -> None:
-        """What the callee answers is dropped from here on; `mode` and `reason` as in `abandon`."""
+        """Forget a call from another node and drop its callee's answer. See `abandon` for `mode` and `reason`."""
         del self._served[served.source][served.number]
         self._stop(served, mode, reason)
 
     def _stop(self, work: PendingCall | Served, mode: str, reason: str) -> None:
-        if work.waits is not None:
-            work.waits.let_go(work)
+        if work.queued_in is not None:
+            work.queued_in.dequeue(work)
         else:
             self._drop(work, mode, reason)
 
     def reply_error(self, source: Owner, number: int, error: WampError) -> None:
-        """Tell the caller's home that its call ended with the router's own ERROR."""
+        """End a call from node `source` by sending the router's own ERROR to that node."""
         self._outbox.forward(source, Reply(number, CallEnd.ERROR, error.uri, NO_OPTIONS, error_payload(error)))
 
     def _drop(self, work: Work, mode: str, reason: str) -> None:
         callee = work.callee
-        assert callee is not None, "only what is worked on is dropped"
-        told = mode != SKIP and self._interrupt(work, KILLNOWAIT, reason)
+        assert callee is not None, "only a call that has a callee can be dropped"
+        interrupted = mode != SKIP and self._interrupt(work, KILLNOWAIT, reason)
         del callee.invocations[work.invocation]
         work.callee = None
-        if told:  # its answer is not waited for; who was not told goes on, and keeps the place until then
+        if interrupted:  # a callee that was not interrupted keeps working, and keeps its slot until it answers
             callee.leave_place(work.invocation)
 
     def interrupt(self, work: Work, reason: str) -> None:
-        """Tell the callee that nobody waits for its answer."""
+        """Send INTERRUPT in mode `killnowait` to the call's callee, if the callee supports canceling."""
         self._interrupt(work, KILLNOWAIT, reason)
 
     def _interrupt(self, work: Work, mode: str, reason: str) -> bool:
-        """Send INTERRUPT if the callee announced that it understands it; `kill` once only. Whether it got any."""
-        assert work.callee is not None, "only who works on a call is interrupted"
+        """Send INTERRUPT, in mode `kill` at most once. Return False if the callee does not support canceling."""
+        assert work.callee is not None, "only a call that has a callee can be interrupted"
         if not work.callee.features.callee_cancels:
             return False
         if mode != KILL or not work.interrupted:
@@ -337,28 +335,28 @@ class Calls:
     # ---- other nodes
 
     def take_back(self, owner: Owner) -> None:
-        """Cancel at this incarnation all that waits for it: the INVOKE of some may yet arrive, behind lost frames."""
+        """Ask node `owner` to cancel all calls forwarded to it. After lost frames, some of them may still arrive."""
         for number in self._elsewhere.get(owner, ()):
             self._outbox.forward(owner, CancelInvoke(number, Canceled.uri, KILLNOWAIT))
 
     def node_lost(self, owner: Owner) -> list[PendingCall]:
-        """No answer will come from this incarnation, nor wait for ours: end its calls here, return those sent to it."""
+        """Stop all calls from a lost node. Remove and return the calls that were forwarded to it."""
         sent = list(self._elsewhere.pop(owner, {}).values())
         for pending in sent:
             self._unload(pending)
         for each in _latest_first(self._served.pop(owner, {})):
             self._stop(each, KILLNOWAIT, Canceled.uri)
-        self.held.lose(owner)
+        self.held.discard_from(owner)
         return sent
 
     def nodes(self) -> list[Owner]:
-        """The incarnations that calls of this node wait for, or that wait for calls here."""
-        return [*self._elsewhere, *self._served, *self.held.owners()]
+        """Return the incarnations that had calls to or from this node, even finished ones. Entries may repeat."""
+        return [*self._elsewhere, *self._served, *self.held.source_nodes()]
 
     def clear(self, callers: Iterable[Session]) -> dict[Session, Callable[[], None]]:
-        """End all calls without a word: this node's incarnation has ended, and with it its sessions, `callers`.
+        """End all calls silently, because this node's incarnation has ended. `callers` are its sessions.
 
-        What is returned, for those of them that had calls, answers these.
+        Return, for each session that had pending calls, a function that sends their ERROR messages.
         """
         self._elsewhere.clear()
         for calls in self._served.values():
@@ -370,32 +368,32 @@ class Calls:
         answers: dict[Session, Callable[[], None]] = {}
         for caller in callers:
             if caller.calls:
-                answers[caller] = partial(_say_dismissed, caller.client, list(caller.calls))
+                answers[caller] = partial(_send_dismissed, caller.client, list(caller.calls))
             for pending in list(caller.calls.values()):
-                if pending.callee is not None or pending.waits is not None:
+                if pending.callee is not None or pending.queued_in is not None:
                     self._stop(pending, SKIP, Canceled.uri)
                 self._end(pending)
         return answers
 
 
 def _overtaken(pending: PendingCall, callee: Callee, asked: Mapping[int, tuple[int, Owner | None]]) -> bool:
-    """Whether a later call of the same caller has gone to the callee, or may have."""
+    """Return True if a later call of the same caller has gone to `callee`, or may have."""
     latest, home = asked.get(callee.session, _NEVER)
     before = pending.target
     moved = before is not None and (before.session, before.owner) == (callee.session, home) and home != callee.owner
-    if moved and not pending.asked().invoked:
-        latest = 0  # what was sent to its former home behind this call comes back, too
-    return max(latest, asked.get(_ANYBODY, _NEVER)[0]) > pending.order
+    if moved and not pending.failed_attempts().invoked:
+        latest = 0  # later calls that went to the callee's previous node will be rerouted too
+    return max(latest, asked.get(_ANY_CALLEE, _NEVER)[0]) > pending.order
 
 
-def _too_long(pending: PendingCall) -> str:
-    """Why a call has timed out, in the unit in which its caller was taken to count: it may have meant another one."""
-    assert pending.timeout is not None, "it had a timeout"
+def _timeout_message(pending: PendingCall) -> str:
+    """Build the timeout message. It names the unit, because the caller may have meant another one."""
+    assert pending.timeout is not None, "only a call with a timeout can time out"
     seconds, count = pending.timeout.seconds, pending.call.options["timeout"]
     short, long = ("s", "seconds") if seconds == count else ("ms", "milliseconds")
     return (
-        f"The call had no result within {count} {short}: its `timeout` counts {long} here, "
-        "by the realm's `call_timeout_unit`."
+        f"The call timed out: no result within {count} {short}. The router read its `timeout` option as {long}; "
+        "the realm's `call_timeout_unit` sets this unit."
     )
 
 
@@ -403,16 +401,15 @@ def _dismissed() -> Canceled:
     return Canceled("The caller's session was ended by the router.", _UNKNOWN)
 
 
-def _say_dismissed(client: Client, requests: list[int]) -> None:
+def _send_dismissed(client: Client, requests: list[int]) -> None:
     for request in requests:
         client.send(refusal(CALL, request, _dismissed()))
 
 
 def _latest_first(calls: dict[int, _Work]) -> list[_Work]:
-    """In this order the end of one does not bring another that waits for its place to the callee, for nothing."""
+    """Return the calls newest first, so that ending one does not deliver a queued call that is about to end too."""
     return list(reversed(calls.values()))
 
 
 def canceled_by_caller() -> Canceled:
-    """The ERROR for a call that its caller gave up."""
     return Canceled("The caller canceled the call.", _UNKNOWN)

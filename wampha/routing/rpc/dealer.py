@@ -1,7 +1,7 @@
-"""The dealer of one realm, the caller's side: CALL and CANCEL, and RESULT or ERROR to the caller.
+"""Route the calls of one realm: the caller's side, with CALL and CANCEL, and RESULT or ERROR to the caller.
 
-Who offers a procedure stands in the replicated registrations; see `registrations.py` for those of this node's sessions,
-and `invocations.py` for what is done for a callee whose home this is.
+The replicated registration table lists the callees. `registrations.py` handles REGISTER and UNREGISTER, and
+`invocations.py` handles the callee's side of a call.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from wampha.state.tables import Callee, Registration
 
 
 class Dealer:
-    """WAMP's remote procedure calls for the sessions of one realm on this node."""
+    """Routes the calls that this node's sessions make in one realm."""
 
     def __init__(
         self,
@@ -48,10 +48,10 @@ class Dealer:
         timeout_unit_s: float | None,
         queue_max: int = 0,
     ) -> None:
-        """`procedures` are the router's own.
+        """`procedures` are the router's own. `queue_max` limits the calls that wait for one callee's slots.
 
-        `timeout_unit_s`: what a `timeout` of 1 means; None: what the caller's library means by it, which is by the
-        specification a millisecond. `queue_max`: see `Callees`.
+        `timeout_unit_s` is the unit of a call's `timeout` option. With None, the caller's library determines the unit,
+        which is a millisecond in the specification.
         """
         self._realm: Final = realm
         self._uris: Final = uris
@@ -63,14 +63,14 @@ class Dealer:
         self._procedures: Final = procedures
         self.timeout_unit_s = timeout_unit_s
         self._standing: Final = offers.standing
-        self._round_robin: Final = RoundRobin(ports.ids.below)
+        self._round_robin: Final = RoundRobin(ports.ids)
         self.callees: Final = Callees(
-            ports, realm=realm, uris=uris, offers=offers, calls=calls, queue_max=queue_max, home=self
+            ports, realm=realm, uris=uris, offers=offers, calls=calls, queue_max=queue_max, dealer=self
         )
         self._send: Final = self.callees.send
 
     def leave(self, session: Session) -> None:
-        """The session has ended: calls of it and to it end."""
+        """End or reroute all calls from and to a session that has ended."""
         self._calls.caller_left(session)
         self.callees.leave(session)
 
@@ -89,16 +89,18 @@ class Dealer:
             details = call_details(caller, options, verdict)
         if len(calls) >= caller.bounds.calls:
             self._counters.add("session_bounds_reached")
-            raise Unavailable(f"This session may have {caller.bounds.calls} calls that wait for their end.")
+            raise Unavailable(
+                f"Too many pending calls: this session is limited to {caller.bounds.calls}. Try again later."
+            )
         pending = self._calls.open(caller, call, details)
         if options and (timeout := options.get("timeout", 0)):
-            self._calls.limit(pending, timeout * self._timeout_unit_s(caller))
+            self._calls.set_timeout(pending, timeout * self._timeout_unit_s(caller))
         self._route(pending)
 
     def refused(self, caller: Session, call: Call) -> None:
-        """The call has got its ERROR before it began: parts that follow get none, and begin nothing."""
+        """Drop the remaining parts of a progressive call whose first part was answered with ERROR."""
         if call.options.get("progress") is True:
-            self._calls.expect_parts(caller, call.request)
+            self._calls.drop_later_parts(caller, call.request)
 
     def _timeout_unit_s(self, caller: Session) -> float:
         if self.timeout_unit_s is not None:
@@ -106,7 +108,7 @@ class Dealer:
         return 1.0 if caller.features.caller_counts_seconds else MILLISECOND_S
 
     def callee_nodes(self, caller: Session, call: Call) -> Iterable[Owner]:
-        """The node that the call goes to, or its next part; none if it can go past those that are behind."""
+        """Return the node that this CALL must go to, for backpressure. Return none if it can avoid all slow nodes."""
         pending = caller.calls.get(call.request)
         if pending is not None:
             return () if pending.target is None else (pending.target.owner,)
@@ -118,7 +120,7 @@ class Dealer:
         return owners[:1] if all(owner in self._outbox.behind for owner in owners) else ()
 
     def _continue(self, caller: Session, call: Call) -> None:
-        """The next part of a progressive call, or of one that has ended meanwhile; all options but one are frozen."""
+        """Handle a later part of a progressive call, which may have ended. Only its `progress` option can change."""
         pending = caller.calls.get(call.request)
         more = call.options.get("progress") is True
         if pending is None or pending.call.procedure != call.procedure:
@@ -126,38 +128,38 @@ class Dealer:
             if not more:
                 caller.unfinished.pop(call.request, None)
         elif not pending.more:
-            raise ProtocolViolation(f"CALL with request id {call.request}, which an earlier CALL still uses.")
+            raise ProtocolViolation(f"CALL uses request id {call.request}, which belongs to a pending call.")
         else:
             pending.more = more
             pending.parts += 1
             payload = call.payload
-            if BINARY in call.options and BINARY not in pending.details:  # nobody would expect it
+            if BINARY in call.options and BINARY not in pending.details:  # the callee does not expect a binary payload
                 payload = payload.readable(takes_binary=False)
-            self._pass_on(pending, more, payload)
+            self._send_part(pending, more, payload)
 
-    def _pass_on(self, pending: PendingCall, more: bool, payload: Payload) -> None:
+    def _send_part(self, pending: PendingCall, more: bool, payload: Payload) -> None:
         if pending.callee is not None:
             self.callees.send_part(pending, more, payload)
             return
-        assert pending.target is not None, "a call that has not ended was sent to somebody"
+        assert pending.target is not None, "a pending call has a target"
         if not self._outbox.forward(pending.target.owner, InvokeMore(pending.number, more, payload)):
-            sentence = "A part of the call could not be sent to the callee's node."
+            message = "A part of the call could not be sent to the callee's node."
             self._calls.abandon(pending, KILLNOWAIT, Canceled.uri)
-            self._calls.refuse(pending, Canceled(sentence, {"outcome": "unknown"}))
+            self._calls.refuse(pending, Canceled(message, {"outcome": "unknown"}))
 
     def _registration(self, procedure: str) -> Registration | None:
-        """The registration that a call goes to (advanced profile, "Calls matching multiple registrations")."""
+        """Return the best match for a call (advanced profile, "Calls matching multiple registrations")."""
         rows = self._ledger.tables.registrations.get(self._realm)
         if rows is None:
             return None
         exact = rows.get(EXACT, procedure)
-        if exact is not None or is_reserved(procedure):  # a pattern never stands for the router's own procedures
+        if exact is not None or is_reserved(procedure):  # patterns never match the router's own procedures
             return exact
         matches = rows.match(procedure)
         return matches[0] if matches else None
 
     def _route(self, pending: PendingCall) -> None:
-        """Give the call to a callee that has not refused it yet; if there is none, the call ends."""
+        """Send the call to a callee that has not declined it yet. If there is none, end the call with ERROR."""
         registration = self._registration(pending.call.procedure)
         if registration is not None:
             callees = registration.callees
@@ -166,70 +168,72 @@ class Dealer:
                 self._search(pending, registration)
                 return
             offer = self._standing.get((registration.id, target.session))
-            if offer is not None and offer.keeps and pending.caller.asked is None:
+            if offer is not None and offer.never_reroutes and pending.caller.asked is None:
                 pending.target = target
                 pending.attempts += 1
-                why = self._invoke_here(pending, offer, waits=False)
+                reason = self._invoke_local(pending, offer, waits=False)
             else:
-                why = self._ask(pending, registration, target, waits=False)
-            if why is None:
+                reason = self._try_callee(pending, registration, target, waits=False)
+            if reason is None:
                 return
-            pending.asked().note(target, why)
+            pending.failed_attempts().add(target, reason)
         elif pending.refusals is None:
             self._procedures.take(pending)
             return
-        self._calls.refuse(pending, pending.asked().error(pending.call.procedure))
+        self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
 
     def _search(self, pending: PendingCall, registration: Registration) -> None:
-        """`_route`, where there are several callees, or something stands against one."""
+        """Try one callee after another: the slow path of `_route`, for shared, limited or declined calls."""
         callees, full = registration.callees, partial(self._full, registration.id)
         while pending.attempts < self._limits.call_attempts_max:
             free, waits = candidates(callees, pending.refusals, full=full, queues=self.callees.queue_max > 0)
             if not free:
-                pending.asked().close(callees)
+                pending.failed_attempts().mark_rest_full(callees)
                 break
-            target = self._turn(registration, free)
-            why = self._ask(pending, registration, target, waits)
-            if why is None:
+            target = self._choose(registration, free)
+            reason = self._try_callee(pending, registration, target, waits)
+            if reason is None:
                 return
-            pending.asked().note(target, why)
+            pending.failed_attempts().add(target, reason)
         else:
             self._counters.add("call_attempts_reached")
-        self._calls.refuse(pending, pending.asked().error(pending.call.procedure))
+        self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
 
-    def _turn(self, registration: Registration, free: list[Callee]) -> Callee:
+    def _choose(self, registration: Registration, free: list[Callee]) -> Callee:
         rows = self._ledger.tables.registrations[self._realm]
-        return self._round_robin.choose(registration, free, rows=rows, place=self._place)
+        return self._round_robin.choose(registration, free, rows=rows, position=self._position)
 
-    def _place(self) -> tuple[int, int]:
-        """This node's place among those that are up, and how many those are."""
+    def _position(self) -> tuple[int, int]:
+        """Return this node's position among the nodes that are up, and the number of those nodes."""
         up, owner = self._ledger.tables.up, self._ledger.owner
         return (list(up).index(owner), len(up)) if owner in up else (0, 1)
 
     def _full(self, registration: int, callee: Callee) -> bool:
-        """Whether a callee is known to have no place: for certain here, elsewhere by what this node has sent it."""
+        """Return True if the callee has no free slot. For a remote callee, only this node's calls are counted."""
         if callee.owner != self._ledger.owner:
             return self._calls.load(callee) >= callee.concurrency
         offer = self._standing.get((registration, callee.session))
         return offer is not None and offer.slots is not None and offer.slots.full
 
-    def _ask(self, pending: PendingCall, registration: Registration, target: Callee, waits: bool) -> NotTaken | None:
-        """Send the call to this callee, or to its home; else why that is not possible."""
-        if not self._calls.hand(pending, target):
+    def _try_callee(
+        self, pending: PendingCall, registration: Registration, target: Callee, waits: bool
+    ) -> NotTaken | None:
+        """Send the call to `target` or to its node. Return the reason if another callee has to be tried."""
+        if not self._calls.record_attempt(pending, target):
             return NotTaken.OVERTAKEN
         pending.target = target
         pending.attempts += 1
         if waits:
-            pending.asked().may_wait = True
+            pending.failed_attempts().may_wait = True
         if target.owner == self._ledger.owner:
             offer = self._standing.get((registration.id, target.session))
-            # The reload that took the call from one callee may have taken the same right from this one.
+            # A reload that revoked the previous callee's permission may have revoked this callee's too.
             if pending.attempts > 1 and offer is not None and not may_serve(offer.session, pending.call.procedure):
                 return NotTaken.ABSENT
-            return self._invoke_here(pending, offer, waits)
-        return self._invoke_there(pending, registration, target, waits)
+            return self._invoke_local(pending, offer, waits)
+        return self._invoke_remote(pending, registration, target, waits)
 
-    def _invoke_here(self, pending: PendingCall, offer: Offer | None, waits: bool) -> NotTaken | None:
+    def _invoke_local(self, pending: PendingCall, offer: Offer | None, waits: bool) -> NotTaken | None:
         if offer is None:
             return NotTaken.ABSENT
         details, payload = pending.details, pending.call.payload
@@ -248,7 +252,7 @@ class Dealer:
             return None
         return NotTaken.QUEUE_FULL if waits else NotTaken.FULL
 
-    def _invoke_there(
+    def _invoke_remote(
         self, pending: PendingCall, registration: Registration, target: Callee, waits: bool
     ) -> NotTaken | None:
         if target.owner in self._outbox.behind:
@@ -271,10 +275,10 @@ class Dealer:
         self._calls.replied(target.owner, number)
         return NotTaken.UNREACHABLE
 
-    # ---- what ends a call, or sends it on
+    # ---- answers and rerouting
 
     def replied(self, pending: PendingCall, reply: Reply) -> None:
-        """Another node has ended a call, or tells of a result on the way, or has not delivered it (rule 3)."""
+        """Handle the reply from a callee's node: a result, an error, or a call that the callee did not take."""
         answer = reply.answer
         if answer is RESULT:
             if reply.options:
@@ -286,28 +290,28 @@ class Dealer:
         elif answer is CallEnd.ERROR:
             self.error(pending, reply.options, reply.error, reply.payload)
         elif answer is CallEnd.NOT_DELIVERED:
-            self.declined(pending, _not_delivered(reply.error, pending.asked().may_wait))
+            self.declined(pending, _not_delivered(reply.error, pending.failed_attempts().may_wait))
         else:
             self.declined(pending, NotTaken.UNAVAILABLE if answer is CallEnd.UNAVAILABLE else NotTaken.LOST)
 
-    def declined(self, pending: PendingCall, why: NotTaken) -> None:
-        """A callee has not taken the call, or was lost with it: another one may be asked (P6).
+    def declined(self, pending: PendingCall, reason: NotTaken) -> None:
+        """Reroute a call that its callee declined or lost (P6). End it with ERROR if it cannot be rerouted.
 
-        After a loss only if the callee said that its work may be repeated. What the caller has seen of the work, or
-        has sent after its beginning, cannot be repeated in any case.
+        A lost call is rerouted only if its callee registered as repeatable. A call is never rerouted after the caller
+        has received a progressive result or sent a second part.
         """
-        assert pending.target is not None, "it was sent to somebody"
+        assert pending.target is not None, "a declined call has a target"
         if pending.interrupted:
             self._calls.refuse(pending, canceled_by_caller())
             return
-        if why is NotTaken.LOST and not pending.target.repeatable:
+        if reason is NotTaken.LOST and not pending.target.repeatable:
             self._calls.refuse(pending, callee_lost())
             return
-        refusals = pending.asked()
-        if why is NotTaken.ABSENT and self._is_late(pending):
-            self._calls.later(pending, self._try_again)
+        refusals = pending.failed_attempts()
+        if reason is NotTaken.ABSENT and self._is_table_outdated(pending):
+            self._calls.retry_later(pending, self._try_again)
             return
-        refusals.note(pending.target, why)
+        refusals.add(pending.target, reason)
         serving = self._ledger.serving()
         if serving and pending.parts == 1 and not refusals.begun:
             self._counters.add("calls_rerouted")
@@ -315,38 +319,40 @@ class Dealer:
         elif serving or refusals.invoked:
             self._calls.refuse(pending, refusals.error(pending.call.procedure))
         else:
-            self._calls.refuse(pending, Unavailable("This node does not serve at the moment; nothing was called."))
+            self._calls.refuse(pending, Unavailable("This node is not serving now; no callee got the call. Try again."))
 
-    def _is_late(self, pending: PendingCall) -> bool:
-        """Whether this node's table still shows the one callee where it is no longer: it has left, or has moved to
-        another node, and the log will tell in a moment which. Parts that follow the first would have to wait, too."""
+    def _is_table_outdated(self, pending: PendingCall) -> bool:
+        """Return True if the call should wait until this node's table shows that its only callee left or moved.
+
+        A progressive call never waits, because its later parts would have to be queued too.
+        """
         if pending.more or pending.parts > 1:
             return False
         registration = self._registration(pending.call.procedure)
-        shown = () if registration is None else registration.callees
-        return shown == (pending.target,) and pending.attempts < self._limits.call_attempts_max
+        callees = () if registration is None else registration.callees
+        return callees == (pending.target,) and pending.attempts < self._limits.call_attempts_max
 
     def _try_again(self, pending: PendingCall) -> None:
         if self._ledger.serving():
             self._route(pending)
         else:
-            self._calls.later(pending, self._try_again)
+            self._calls.retry_later(pending, self._try_again)
 
     def cancel(self, caller: Session, cancel: Cancel) -> None:
-        """CANCEL of a call that has ended is no error: the two may cross."""
+        """Handle CANCEL. Ignore it if the call has ended, because CANCEL and the answer may cross."""
         pending = caller.calls.get(cancel.request)
         if pending is not None:
             self._calls.cancel(pending, cancel.options.get("mode", KILLNOWAIT))
 
     def undelivered(self, caller: Session, error: Error) -> None:
-        """The caller could not be sent a progressive RESULT: the call ends, since what follows would make no sense."""
+        """End a call with `error` because one of its parts or progressive results could not be delivered."""
         pending = caller.calls.get(error.request)
         if pending is not None:
             self._calls.abandon(pending, KILLNOWAIT, error.error)
             self._calls.error(pending, error.details, error.error, error.payload)
 
     def result(self, pending: PendingCall, options: Options, payload: Payload) -> None:
-        """The last result of the callee."""
+        """Send the final result to the caller, or an ERROR if the caller does not support its passthru mode."""
         if options.get("ppt_scheme") and not _takes_passthru(pending):
             self._calls.refuse(pending, _caller_lacks_passthru())
         else:
@@ -354,7 +360,7 @@ class Dealer:
             self._calls.result(pending, details, _readable(pending, details, payload) if details else payload)
 
     def progress(self, pending: PendingCall, options: Options, payload: Payload) -> None:
-        """A result on the way."""
+        """Send a progressive result to the caller, or end the call if the caller does not support its passthru mode."""
         if options.get("ppt_scheme") and not _takes_passthru(pending):
             error = _caller_lacks_passthru()
             self._calls.abandon(pending, KILLNOWAIT, error.uri)
@@ -364,26 +370,26 @@ class Dealer:
             self._calls.progress(pending, details, _readable(pending, details, payload) if details else payload)
 
     def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None:
-        """The callee's ERROR."""
+        """Send the callee's ERROR to the caller."""
         self._calls.error(pending, payload_options(details), error, _readable(pending, details, payload))
 
 
-def _not_delivered(why: str, patient: bool) -> NotTaken:
-    """`patient`: the call would have waited for a place."""
-    if why == ConcurrencyReached.uri:
-        return NotTaken.QUEUE_FULL if patient else NotTaken.FULL
-    return NotTaken.SUSPENDED if why == Unavailable.uri else NotTaken.ABSENT
+def _not_delivered(reason: str, may_wait: bool) -> NotTaken:
+    """Translate the error URI of a NOT_DELIVERED reply. `may_wait`: the call was allowed to wait for a slot."""
+    if reason == ConcurrencyReached.uri:
+        return NotTaken.QUEUE_FULL if may_wait else NotTaken.FULL
+    return NotTaken.SUSPENDED if reason == Unavailable.uri else NotTaken.ABSENT
 
 
 def _readable(pending: PendingCall, details: Options, payload: Payload) -> Payload:
-    """What the callee has answered, in a form that the caller can read."""
+    """Convert the callee's payload to a form that the caller can read."""
     if BINARY not in details:
         return payload
     return payload.readable(takes_binary=pending.caller.features.caller_takes_binary)
 
 
 def _takes_passthru(pending: PendingCall) -> bool:
-    """Whether the caller has announced payload passthru mode, or uses it for this call."""
+    """Return True if the caller announced payload passthru mode, or uses it in this call."""
     return pending.caller.features.caller_takes_passthru or "ppt_scheme" in pending.call.options
 
 

@@ -1,12 +1,12 @@
-"""Calls that wait until this node serves, for a moment, or until a callee has a free place.
+"""Queue incoming calls while this node cannot serve them yet.
 
-A leader that was not run for half a second has no lease when it wakes, and has it again one round trip later (protocol
-rule 16). What was sent to its callees meanwhile would be refused, though nobody is missing.
+A leader that was paused for half a second has lost its lease when it wakes up, and regains it one round trip later
+(protocol rule 16). Without this queue, calls that arrive in between would fail although every callee is connected.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -19,12 +19,12 @@ from wampha.routing.ports import Ports
 from wampha.routing.sessions.session import ConcurrencySlots
 from wampha.state.commands import Owner
 
-Invoked = Callable[[Owner, Invoke], None]
-CALL_OVERHEAD_BYTES: Final = 700  # what a call takes here beside its texts and its payload, about
+Deliver = Callable[[Owner, Invoke], None]
+CALL_OVERHEAD_BYTES: Final = 700  # approximate memory of a queued call without its strings and payload
 
 
-class HeldCalls:
-    """Those of one node, in the order in which they came."""
+class QueuedCalls:
+    """Calls from clients of other nodes to callees of this node, in order of arrival."""
 
     def __init__(self, ports: Ports) -> None:
         self._limits: Final = ports.limits
@@ -32,92 +32,91 @@ class HeldCalls:
         self._clock: Final = ports.clock
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        # (caller's home, its number) -> call, who takes it, its bytes
-        self._calls: dict[tuple[Owner, int], tuple[Invoke, Invoked, int]] = {}
-        self._slots: dict[ConcurrencySlots, None] = {}  # free ones, for which others wait
+        # (caller's node, the call's number there) -> call, function that delivers it, size in bytes
+        self._calls: dict[tuple[Owner, int], tuple[Invoke, Deliver, int]] = {}
+        self._free_slots: dict[ConcurrencySlots, None] = {}  # slots to hand out as soon as this node serves again
         self._bytes = 0
-        self._paused: list[Callable[[], None]] = []  # each lets a node go on that has sent more than may wait
-        self._until: float | None = None  # since the first one: none waits longer, or after that
+        self._resume_reading: list[Callable[[], None]] = []  # one for each node that was paused by backpressure
+        self._deadline: float | None = None  # set by the first queued call; all calls are refused after it
 
     def __bool__(self) -> bool:
-        return bool(self._calls or self._slots)
+        return bool(self._calls or self._free_slots)
 
-    def owners(self) -> Collection[Owner]:
-        """The nodes from which calls wait."""
+    def source_nodes(self) -> set[Owner]:
         return {source for source, _ in self._calls}
 
-    def hold(self, source: Owner, invoke: Invoke, invoked: Invoked) -> None:
-        """Let the call wait until this node serves, when `invoked` takes it; or refuse it, at once or later.
+    def queue(self, source: Owner, invoke: Invoke, deliver: Deliver) -> None:
+        """Queue a call until this node serves again, then pass it to `deliver`. Refuse it after the deadline.
 
-        When they take too much, the node that sent the last of them is read no further until then: so one call of each
-        node may be there beyond the bound, and none is refused for its size.
+        If the queue exceeds its size limit, stop reading from the node that sent this call. The call itself stays
+        queued, so the limit can be exceeded by one call for each node, and no call is refused because of its size.
         """
         now, size = self._clock.now(), _size(invoke)
-        if self._until is None:
-            self._until = now + self._limits.call_held_s
-        if now >= self._until:
+        if self._deadline is None:
+            self._deadline = now + self._limits.call_held_s
+        if now >= self._deadline:
             self._refuse(source, invoke)
             return
         self._counters.add("calls_held")
         self._bytes += size
-        self._calls[source, invoke.call] = (invoke, invoked, size)
+        self._calls[source, invoke.call] = (invoke, deliver, size)
         if self._bytes > self._limits.calls_held_bytes_max:
-            self._paused.append(self._outbox.pause_source())
+            self._resume_reading.append(self._outbox.pause_source())
 
-    def keep(self, slots: ConcurrencySlots) -> None:
-        """Give the free places to those who wait for them when this node serves."""
-        self._slots[slots] = None
+    def queue_slots(self, slots: ConcurrencySlots) -> None:
+        """Hand out the free concurrency slots of a callee when this node serves again."""
+        self._free_slots[slots] = None
 
     def release(self) -> None:
-        """This node serves again."""
-        waiting, slots = self._take_all(), self._slots
-        self._until, self._slots = None, {}
+        """Deliver all queued calls. Call this when the node serves again."""
+        waiting, slots = self._take_all(), self._free_slots
+        self._deadline, self._free_slots = None, {}
         for each in slots:
-            each.go_on()  # who waits there came before the others
-        for (source, _), (invoke, invoked, _) in waiting.items():
-            invoked(source, invoke)
+            each.hand_out()  # calls that wait for a slot arrived before the queued ones
+        for (source, _), (invoke, deliver, _) in waiting.items():
+            deliver(source, invoke)
 
-    def drop(self, source: Owner, number: int) -> bool:
-        """Nobody waits for this call any more; False if it is not here."""
-        held = self._calls.pop((source, number), None)
-        if held is not None:
-            self._bytes -= held[2]
-        return held is not None
+    def discard(self, source: Owner, number: int) -> bool:
+        """Remove a call whose caller has canceled it or left. Return False if it is not queued."""
+        entry = self._calls.pop((source, number), None)
+        if entry is not None:
+            self._bytes -= entry[2]
+        return entry is not None
 
-    def lose(self, owner: Owner) -> None:
-        """Nobody waits for any call of this node."""
+    def discard_from(self, owner: Owner) -> None:
+        """Remove all calls from a lost node."""
         for source, number in list(self._calls):
             if source == owner:
-                self.drop(source, number)
+                self.discard(source, number)
 
-    def ticked(self) -> None:
-        """Refuse those that have waited for too long.
+    def on_tick(self) -> None:
+        """Deliver the queued calls if this node serves again, or refuse them after the deadline.
 
-        The lease can end and return between two looks of the ledger, which then tells nobody.
+        The ledger does not report a lease that ends and returns between two of its checks, so this checks again.
         """
-        if self._until is None and not self._slots:
-            return  # nobody waits
+        if self._deadline is None and not self._free_slots:
+            return
         if self._ledger.serving():
             self.release()
-        elif self._until is not None and self._clock.now() >= self._until:
+        elif self._deadline is not None and self._clock.now() >= self._deadline:
             self.refuse_all()
 
     def refuse_all(self) -> None:
-        """This node will not serve in time, or never again: nothing was sent to any callee."""
+        """Empty the queue, and report each call to its caller's node as not delivered."""
         for (source, _), (invoke, _, _) in self._take_all().items():
             self._refuse(source, invoke)
 
     def clear(self) -> None:
-        """This incarnation has ended: whoever called hears of that."""
+        """Forget all calls silently. The callers' nodes answer them when they see that this incarnation has ended."""
         self._take_all()
-        self._slots = {}
-        self._until = None
+        self._free_slots = {}
+        self._deadline = None
 
-    def _take_all(self) -> dict[tuple[Owner, int], tuple[Invoke, Invoked, int]]:
+    def _take_all(self) -> dict[tuple[Owner, int], tuple[Invoke, Deliver, int]]:
         calls, self._calls, self._bytes = self._calls, {}, 0
-        paused, self._paused = self._paused, []
-        for go_on in paused:
-            go_on()
+        paused, self._resume_reading = self._resume_reading, []
+        for resume in paused:
+            resume()
         return calls
 
     def _refuse(self, source: Owner, invoke: Invoke) -> None:
@@ -130,6 +129,6 @@ def _size(invoke: Invoke) -> int:
     return size + len(msgspec.msgpack.encode(invoke.details)) if invoke.details else size
 
 
-def not_delivered(call: int, why: str = "") -> Reply:
-    """Nothing has been sent to the callee (rule 3)."""
-    return Reply(call, CallEnd.NOT_DELIVERED, why, NO_OPTIONS, NOTHING)
+def not_delivered(call: int, reason: str = "") -> Reply:
+    """Build the reply that lets the caller's node try another callee, because this one got nothing (rule 3)."""
+    return Reply(call, CallEnd.NOT_DELIVERED, reason, NO_OPTIONS, NOTHING)

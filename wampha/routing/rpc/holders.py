@@ -1,8 +1,8 @@
-"""REGISTER of a name that is taken: is the callee that has it still there?
+"""Check whether the callees that block a REGISTER are still connected.
 
-Whoever loses the connection without a word (sleep, another network, a router in between that was switched off) is back
-long before the old session is found dead. So a REGISTER that is in the way of others has their clients examined at
-once, each by its home node. Only whose system does not answer loses session and procedures; who is busy keeps them.
+A client that loses its connection silently (sleep, a network change) reconnects long before its old session times out.
+So a conflicting REGISTER makes each callee's node probe that callee's connection at once. A callee loses its session
+and procedures only if its machine does not answer. A busy callee keeps them.
 """
 
 from __future__ import annotations
@@ -19,122 +19,117 @@ from wampha.routing.sessions.session import Session
 from wampha.state.commands import Owner
 from wampha.state.tables import Registration
 
-# Of a registration that more share than that, one is there for sure; and a REGISTER costs no more than so many looks.
+# A registration with more callees is assumed to have a live one. This limits the probes for each REGISTER.
 _CALLEES_MAX: Final = 8
-_QUESTIONS_MAX: Final = 16  # that wait for their answers; with more, those of `_COLLECTED_S` are put as one
-_COLLECTED_S: Final = 0.05
-_OFFERS_MAX: Final = 1000  # callees in one question: some 10 ms of their home's time
+_QUESTIONS_MAX: Final = 16  # pending requests; further probes are batched for `_BATCH_S`
+_BATCH_S: Final = 0.05
+_OFFERS_MAX: Final = 1000  # callees in one request, about 10 ms of work for their node
 
-Offered = tuple[int, int]  # a registration, and the session of one of its callees
-Told = Callable[[bool], None]
+Offered = tuple[int, int]  # registration id, callee's session id
+OnResult = Callable[[bool], None]
 
 
 class KeptOffers(Question, frozen=True, tag="KeptOffers"):
-    """Which of these registrations do your sessions keep? Those whose client's system does not answer have ended by
-    the time of the answer, and so have their rows."""
+    """Ask a node which of these registrations its sessions still hold.
+
+    The node first ends the sessions that fail the probe, and waits until their registrations are removed.
+    """
 
     offers: tuple[Offered, ...]
 
 
-class _Wanted:
-    """A registration that is in somebody's way."""
-
-    __slots__ = ("kept", "told", "waiting")
-
-    def __init__(self, callees: int, told: Told) -> None:
-        self.waiting = callees  # of which nothing is known yet
-        self.kept = False
-        self.told: Final = told
-
-    def found(self, kept: bool) -> None:
-        self.waiting -= 1
-        self.kept |= kept
-        if not self.waiting:
-            self.told(self.kept)
-
-
 class Holders:
-    """For all realms of one node; and what it answers other nodes."""
+    """Probes callees for all realms of this node, and answers such requests from other nodes."""
 
     def __init__(
         self, ports: Ports, *, cluster_queries: ClusterQueries, rows: Rows, sessions: Mapping[int, Session]
     ) -> None:
-        """`sessions` are those of this node, by their ids."""
         self._clock: Final = ports.clock
         self._cluster_queries: Final = cluster_queries
         self._rows: Final = rows
-        self._sessions: Final = sessions
-        self._questions = 0  # that wait for their answers
-        self._collected: dict[Owner, dict[Offered, list[_Wanted]]] = {}  # to be asked about: home -> callees
-        self._timed = False  # whether they will be
-        cluster_queries.answer_later(KeptOffers, self._asked, answers=list[Offered])
+        self._sessions: Final = sessions  # this node's sessions by id
+        self._questions = 0  # pending requests
+        self._batch: dict[Owner, dict[Offered, list[OnResult]]] = {}  # callee's node -> probes not requested yet
+        self._batch_scheduled = False  # True while a timer will send the batch
+        cluster_queries.answer_later(KeptOffers, self._probe, answers=list[Offered])
 
-    # ---- somebody wants a procedure
+    # ---- requesting probes
 
-    def examine(self, registration: Registration, told: Told) -> None:
-        """Tell whether any of its callees keeps it, perhaps before this returns; if none does, its row is gone."""
+    def examine(self, registration: Registration, on_result: OnResult) -> None:
+        """Probe the registration's callees, then call `on_result(True)` if any of them still holds it.
+
+        `on_result` may be called before this returns. If it gets False, the registration has been removed.
+        """
         if len(registration.callees) > _CALLEES_MAX:
-            told(True)
+            on_result(True)
             return
-        wanted = _Wanted(len(registration.callees), told)
+        unknown, any_kept = len(registration.callees), False
+
+        def found(kept: bool) -> None:
+            nonlocal unknown, any_kept
+            unknown -= 1
+            any_kept |= kept
+            if not unknown:
+                on_result(any_kept)
+
         for callee in registration.callees:
-            of_home = self._collected.setdefault(callee.owner, {})
-            of_home.setdefault((registration.id, callee.session), []).append(wanted)
+            of_node = self._batch.setdefault(callee.owner, {})
+            of_node.setdefault((registration.id, callee.session), []).append(found)
         if self._questions < _QUESTIONS_MAX:
             self._ask()
-        elif not self._timed:
-            self._timed = True
-            self._clock.call_later(_COLLECTED_S, self._ask)
+        elif not self._batch_scheduled:
+            self._batch_scheduled = True
+            self._clock.call_later(_BATCH_S, self._ask)
 
     def _ask(self) -> None:
-        self._timed = False
-        collected, self._collected = self._collected, {}
-        for home, offers in collected.items():
+        self._batch_scheduled = False
+        batch, self._batch = self._batch, {}
+        for node, offers in batch.items():
             pairs = list(offers)
             for at in range(0, len(pairs), _OFFERS_MAX):
-                self._ask_home(home, {pair: offers[pair] for pair in pairs[at : at + _OFFERS_MAX]})
+                self._ask_node(node, {pair: offers[pair] for pair in pairs[at : at + _OFFERS_MAX]})
 
-    def _ask_home(self, home: Owner, offers: Mapping[Offered, list[_Wanted]]) -> None:
+    def _ask_node(self, node: Owner, offers: Mapping[Offered, list[OnResult]]) -> None:
         self._questions += 1
         try:
-            self._cluster_queries.ask(KeptOffers(tuple(offers)), partial(self._answered, home, offers), nodes=(home,))
+            self._cluster_queries.ask(KeptOffers(tuple(offers)), partial(self._answered, node, offers), nodes=(node,))
         except Unavailable:
-            self._answered(home, offers, QueryResult({}, (home.name,)))
+            self._answered(node, offers, QueryResult({}, (node.name,)))
 
-    def _answered(self, home: Owner, offers: Mapping[Offered, list[_Wanted]], query_result: QueryResult) -> None:
+    def _answered(self, node: Owner, offers: Mapping[Offered, list[OnResult]], query_result: QueryResult) -> None:
         self._questions -= 1
-        # Who could not be asked (the home is older, or does not answer) is taken for alive; who died with it is not.
-        kept = set(offers if query_result.missing else query_result.answers.get(home, ()))
+        # Callees count as alive if their node is too old for this request or does not answer, but not if it died.
+        kept = set(offers if query_result.missing else query_result.answers.get(node, ()))
         for pair, waiting in offers.items():
-            for wanted in waiting:
-                wanted.found(pair in kept)
+            for found in waiting:
+                found(pair in kept)
 
     def reset(self) -> None:
-        """No question is answered any more, and nobody waits for that."""
+        """Forget all pending and batched requests without calling their callbacks."""
         self._questions = 0
-        self._collected = {}
+        self._batch = {}
 
-    # ---- another node, or this one, asks about sessions of this node
+    # ---- probing this node's sessions
 
-    def _asked(self, question: KeptOffers, answer: Callable[[list[Offered]], None]) -> None:
+    def _probe(self, question: KeptOffers, answer: Callable[[list[Offered]], None]) -> None:
         unknown = len(question.offers)
 
         def found(_: bool) -> None:
             nonlocal unknown
             unknown -= 1
             if not unknown:
-                kept = [offered for offered in question.offers if self._keeps(*offered)]
+                kept = [offered for offered in question.offers if self._holds(*offered)]
                 if len(kept) == len(question.offers):
                     answer(kept)
                 else:
                     self._rows.after_removals(partial(answer, kept))
 
         for registration, session in question.offers:
-            if self._keeps(registration, session):
+            if self._holds(registration, session):
                 self._sessions[session].client.probe(found)
             else:
                 found(False)
 
-    def _keeps(self, registration: int, session: int) -> bool:
-        there = self._sessions.get(session)
-        return there is not None and registration in there.registrations
+    def _holds(self, registration: int, session: int) -> bool:
+        callee = self._sessions.get(session)
+        return callee is not None and registration in callee.registrations

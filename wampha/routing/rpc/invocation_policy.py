@@ -1,7 +1,7 @@
-"""Which callee of a shared registration gets a call (advanced profile, "Shared Registration").
+"""Choose the callee of a shared registration (advanced profile, "Shared Registration").
 
-Callees stand in the order of the log, each with the index of the entry that added it: an order that is the same on all
-nodes, and that outlives the coming and going of others.
+Callees are sorted by the index of the log entry that added them. This order is the same on all nodes, and does not
+change when other callees join or leave.
 """
 
 from __future__ import annotations
@@ -12,17 +12,19 @@ from operator import attrgetter
 from typing import Final
 
 from wampha.names.patterns import PatternIndex
+from wampha.names.uri import Ids
 from wampha.state.apply_registrations import FIRST, LAST, RANDOM, ROUNDROBIN, SINGLE
 from wampha.state.tables import Callee, Registration
 
-_SPARE: Final = 64  # turns of registrations that are gone, kept before all are looked at
+_SPARE: Final = 64  # positions of removed registrations that may accumulate before a cleanup
 _index: Final = attrgetter("index")
 
 
 def choose(policy: str, callees: Sequence[Callee], *, after: int, draw: Callable[[int], int]) -> Callee:
-    """One of the callees, of which there is at least one, in the order of their indices.
+    """Choose a callee by `policy`. `callees` must be sorted by index and not empty.
 
-    `after`: by `roundrobin` the one that comes next after this index, or the first of all; `draw(n)`: of 0..n-1.
+    `roundrobin` takes the first callee with an index above `after`, and wraps around. `draw(n)` returns a random number
+    from 0 to n - 1.
     """
     if policy in (SINGLE, FIRST) or len(callees) == 1:
         return callees[0]
@@ -33,21 +35,21 @@ def choose(policy: str, callees: Sequence[Callee], *, after: int, draw: Callable
     return callees[bisect_right(callees, after, key=_index) % len(callees)]
 
 
-def beginning(callees: Sequence[Callee], place: int, slots: int) -> int:
-    """Where the cycle of a node begins, as the index after which it chooses.
+def cycle_start(callees: Sequence[Callee], position: int, nodes: int) -> int:
+    """Return the `after` index at which the node at `position` of `nodes` starts its round-robin cycle.
 
-    Each node has a cycle of its own, so that of any number of calls no callee gets more than one more from a node than
-    another. The nodes begin in places spread over the cycle, so that few calls from each do not all meet one callee.
+    Each node has its own cycle, so the numbers of calls that it sends to two callees differ by at most one. The
+    starting points are spread out, so that the first calls from all nodes do not go to the same callee.
     """
-    start = place * len(callees) // slots
+    start = position * len(callees) // nodes
     return callees[start - 1].index if start else 0
 
 
 class RoundRobin:
-    """Whose turn it is, by `roundrobin`, for the calls of this node in one realm."""
+    """Chooses callees for this node's calls in one realm, and keeps each registration's round-robin position."""
 
-    def __init__(self, draw: Callable[[int], int]) -> None:
-        self._draw: Final = draw
+    def __init__(self, ids: Ids) -> None:
+        self._draw: Final = ids.below
         self._last: dict[int, int] = {}  # registration -> index of the callee that was chosen last
 
     def __len__(self) -> int:
@@ -59,23 +61,23 @@ class RoundRobin:
         callees: Sequence[Callee],
         *,
         rows: PatternIndex[Registration],
-        place: Callable[[], tuple[int, int]],
+        position: Callable[[], tuple[int, int]],
     ) -> Callee:
-        """One of `callees`, some of the registration's in their order.
+        """Choose one of `callees`, a sorted subset of the registration's callees.
 
-        `rows`: all registrations there are; `place`: this node's among how many.
+        `rows` are all registrations of the realm. `position()` returns this node's position and the number of nodes.
         """
         if registration.policy != ROUNDROBIN:
             return choose(registration.policy, callees, after=0, draw=self._draw)
         last = self._last.get(registration.id)
         if last is None:
-            self._tidy(rows)
-            last = beginning(registration.callees, *place())
+            self._prune(rows)
+            last = cycle_start(registration.callees, *position())
         chosen = choose(ROUNDROBIN, callees, after=last, draw=self._draw)
         self._last[registration.id] = chosen.index
         return chosen
 
-    def _tidy(self, rows: PatternIndex[Registration]) -> None:
-        """Forget registrations that are gone, when they are more than those that are left."""
+    def _prune(self, rows: PatternIndex[Registration]) -> None:
+        """Forget the positions of removed registrations once they outnumber the existing ones."""
         if len(self._last) > 2 * len(rows) + _SPARE:
             self._last = {row.id: self._last[row.id] for row in rows if row.id in self._last}

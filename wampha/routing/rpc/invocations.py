@@ -1,6 +1,6 @@
-"""The dealer of one realm, the callee's side: INVOCATION and INTERRUPT, and YIELD or ERROR of the callee.
+"""Deliver the calls of one realm: the callee's side, with INVOCATION and INTERRUPT, and the callee's YIELD or ERROR.
 
-A call comes from this node's dealer or from another node (protocol rule 3); its answer goes back the same way.
+A call comes from this node's dealer or from another node (protocol rule 3). Its answer returns the same way.
 """
 
 from __future__ import annotations
@@ -35,24 +35,20 @@ from wampha.routing.sessions.session import ConcurrencySlots, PendingCall, Serve
 from wampha.state.commands import Owner
 
 
-class CallersHome(Protocol):
-    """Who gets the answers for calls of this node's own sessions."""
+class LocalDealer(Protocol):
+    """The `Dealer` methods that receive the answers to calls from this node's sessions."""
 
-    def result(self, pending: PendingCall, options: Options, payload: Payload) -> None:
-        """The last result."""
+    def result(self, pending: PendingCall, options: Options, payload: Payload) -> None: ...
 
-    def progress(self, pending: PendingCall, options: Options, payload: Payload) -> None:
-        """A result on the way."""
+    def progress(self, pending: PendingCall, options: Options, payload: Payload) -> None: ...
 
-    def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None:
-        """The callee's ERROR."""
+    def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None: ...
 
-    def declined(self, pending: PendingCall, why: NotTaken) -> None:
-        """The callee has not taken the call, or is lost."""
+    def declined(self, pending: PendingCall, reason: NotTaken) -> None: ...
 
 
 class Callees:
-    """The sessions of one realm on this node that work on calls."""
+    """Sends INVOCATIONs to this node's callees in one realm, and handles their answers."""
 
     def __init__(
         self,
@@ -63,9 +59,8 @@ class Callees:
         offers: Offers,
         calls: Calls,
         queue_max: int,
-        home: CallersHome,
+        dealer: LocalDealer,
     ) -> None:
-        """`queue_max`: calls that may wait for one callee with a limited `concurrency`."""
         self._realm: Final = realm
         self._uris: Final = uris
         self._counters: Final = ports.counters
@@ -74,19 +69,19 @@ class Callees:
         self._ledger: Final = ports.ledger
         self._standing: Final = offers.standing
         self._calls: Final = calls
-        self.queue_max = queue_max
-        self._home: Final = home
-        offers.attach(freed=self._freed, forgotten=self._forgotten)
+        self.queue_max = queue_max  # calls that may wait for one callee with a `concurrency` limit
+        self._dealer: Final = dealer
+        offers.attach(freed=self._fill_slots, forgotten=self._reroute_queued)
 
     # ---- INVOCATION
 
     def invoke(self, source: Owner, invoke: Invoke) -> None:
-        """Another node's call: deliver it if all of rule 3 holds, else say that nothing was sent."""
+        """Deliver a call from another node if rule 3 allows it. Otherwise queue it, or report it as not delivered."""
         if not self._ledger.serving():
-            self._hold(source, invoke)
+            self._queue_or_decline(source, invoke)
             return
         if self._calls.held:
-            self._calls.held.release()  # they came before this one
+            self._calls.held.release()  # queued calls arrived before this one
         offer = self._standing.get((invoke.registration, invoke.callee))
         if offer is None or not self._owns(offer):
             self._outbox.forward(source, not_delivered(invoke.call))
@@ -106,20 +101,20 @@ class Callees:
         else:
             self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
 
-    def _hold(self, source: Owner, invoke: Invoke) -> None:
-        """This node does not serve: the call waits here, unless another callee may take it now.
+    def _queue_or_decline(self, source: Owner, invoke: Invoke) -> None:
+        """Queue a call while this node does not serve, or report it as not delivered if it has other callees.
 
-        Parts that follow the first would have to wait, too.
+        A progressive call is never queued, because its later parts would have to be queued too.
         """
         offer = self._standing.get((invoke.registration, invoke.callee))
         row = offer and self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
         if row and len(row.callees) == 1 and "progress" not in invoke.details:
-            self._calls.held.hold(source, invoke, self.invoke)
+            self._calls.held.queue(source, invoke, self.invoke)
         else:
             self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri))
 
     def _owns(self, offer: Offer) -> bool:
-        """Whether the table shows the offer; rows are replaced, so one that showed it does so for ever."""
+        """Return True if the replicated table contains the offer. Rows are immutable, so the last match is cached."""
         row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
         if row is None or row.id != offer.id:
             return False
@@ -132,57 +127,53 @@ class Callees:
     def deliver(
         self, offer: Offer, work: PendingCall | Served, details: Options, payload: Payload, *, waits: bool
     ) -> bool:
-        """Send the INVOCATION, or let it wait for a place; False if there is none, and it may not wait."""
+        """Send the INVOCATION, or queue the call for a slot if `waits` allows it. Return False if neither works."""
         slots = offer.slots
         if slots is not None and slots.queue:
-            self._freed(offer)  # they came before this one
+            self._fill_slots(offer)  # queued calls arrived before this one
         if slots is not None and (slots.full or slots.queue):
-            # Parts that follow the first would have to wait, too, in memory that nothing bounds.
+            # Queueing a progressive call would queue its later parts too, without a memory limit.
             if not waits or "progress" in details or len(slots.queue) >= self.queue_max:
                 self._counters.add("callees_full")
                 return False
             self._counters.add("calls_queued")
-            slots.wait(work, details, payload)
+            slots.enqueue(work, details, payload)
             return True
         self.send(offer, work, details, payload)
         return True
 
     def send(self, offer: Offer, work: PendingCall | Served, details: Options, payload: Payload) -> None:
-        """Send the INVOCATION, for which there is a place."""
+        """Send the INVOCATION. If the callee has a concurrency limit, one of its slots must be free."""
         session = offer.session
-        request = self._calls.invoked(session, work, offer.id, details)
+        request = self._calls.add_invocation(session, work, offer.id, details)
         if offer.slots is not None:
             offer.slots.take(session, request)
         session.client.send(Invocation(request, offer.id, details, payload))
 
-    def _freed(self, offer: Offer) -> None:
-        """The oldest call that waits gets the place (rule 2: if this node serves)."""
+    def _fill_slots(self, offer: Offer) -> None:
+        """Give the callee's free slots to the oldest queued calls, as soon as this node serves (rule 2)."""
         slots = offer.slots
-        assert slots is not None, "only such an offer has places"
+        assert slots is not None, "only an offer with a concurrency limit has a queue"
         while slots.queue and not slots.full:
             if not self._ledger.serving():
-                self._calls.held.keep(slots)
+                self._calls.held.queue_slots(slots)
                 return
             work = next(iter(slots.queue))
-            details, payload = slots.let_go(work)
+            details, payload = slots.dequeue(work)
             self.send(offer, work, details, payload)
 
-    def _forgotten(self, slots: ConcurrencySlots) -> None:
-        """The offer is gone; what waited for it may be taken by another callee."""
+    def _reroute_queued(self, slots: ConcurrencySlots) -> None:
+        """Reroute the calls that were queued for a registration that has ended."""
         for work in list(slots.queue):
-            slots.let_go(work)
-            if isinstance(work, Served):
-                self._calls.released(work)
-                self._outbox.forward(work.source, not_delivered(work.number))
-            else:
-                self._home.declined(work, NotTaken.ABSENT)
+            slots.dequeue(work)
+            self._reroute(work)
 
     def invoke_more(self, served: Served, part: InvokeMore) -> None:
-        """Another node's progressive call goes on; what cannot be delivered ends it (rule 2)."""
+        """Deliver a later part of another node's call. End the call if this node does not serve (rule 2)."""
         served.parts += 1
         if self._ledger.serving():
             if self._calls.held:
-                self._calls.held.release()  # they came before this part
+                self._calls.held.release()  # queued calls arrived before this part
             self.send_part(served, part.more, part.payload)
         else:
             error = Canceled("The callee's node could not deliver a part of the call.", {"outcome": "unknown"})
@@ -190,8 +181,8 @@ class Callees:
             self._calls.reply_error(served.source, served.number, error)
 
     def send_part(self, work: PendingCall | Served, more: bool, payload: Payload) -> None:
-        """A later part of a progressive call, with the details of the first."""
-        assert work.callee is not None, "a part follows the first one to its callee"
+        """Send a later part of a progressive call, with the details of the first part."""
+        assert work.callee is not None, "the first part was delivered"
         details = work.shown
         if BINARY in details:
             payload = payload.readable(takes_binary=work.callee.features.callee_takes_binary)
@@ -202,7 +193,7 @@ class Callees:
     # ---- YIELD and ERROR
 
     def yielded(self, callee: Session, result: Yield) -> None:
-        """The callee's result, on its way to the caller."""
+        """Pass the callee's YIELD to the caller, or to the caller's node."""
         self._counts["yields"] += 1
         options = result.options
         if options:
@@ -211,41 +202,39 @@ class Callees:
             if options.get("progress") is True:
                 self._progressed(callee, result)
                 return
-        work = self._calls.answered(callee, result.request)
+        work = self._calls.pop_invocation(callee, result.request)
         if isinstance(work, Served):
             self._reply(work, Reply(work.number, RESULT, "", options, result.payload))
         elif options and work is not None:
-            self._home.result(work, options, result.payload)
+            self._dealer.result(work, options, result.payload)
         elif work is not None:
             self._calls.result(work, NO_OPTIONS, result.payload)
         if callee.slots:
             callee.leave_place(result.request)
 
     def caller_nodes(self, callee: Session, answer: Yield | Error) -> Iterable[Owner]:
-        """The node that the callee's answer goes to, if it is another one."""
+        """Return the other node that the callee's answer goes to, if any, for backpressure."""
         work = callee.invocations.get(answer.request)
         return (work.source,) if isinstance(work, Served) else ()
 
     def _progressed(self, callee: Session, result: Yield) -> None:
-        work = self._calls.working(callee, result.request)
+        work = self._calls.find_invocation(callee, result.request)
         if work is None:
             return
         if "receive_progress" not in work.shown:
             self._counters.add("progress_unwanted")
         elif isinstance(work, PendingCall):
-            self._home.progress(work, result.options, result.payload)
+            self._dealer.progress(work, result.options, result.payload)
         elif not self._outbox.forward(work.source, Reply(work.number, PROGRESS, "", result.options, result.payload)):
             error = _too_large_between_nodes()
             self._calls.stop_serving(work, KILLNOWAIT, error.uri)
             self._calls.reply_error(work.source, work.number, error)
 
     def failed(self, callee: Session, error: Error) -> None:
-        """The callee's error, on its way to the caller, or to another callee."""
+        """Pass the callee's ERROR to the caller, or reroute the call if the callee reports that it is unavailable."""
         if error.request_type != replies.INVOCATION:
-            raise ProtocolViolation(
-                f"ERROR for a message of type {error.request_type}; a client may answer INVOCATION."
-            )
-        work = self._calls.answered(callee, error.request)
+            raise ProtocolViolation(f"ERROR answers message type {error.request_type}, but may only answer INVOCATION.")
+        work = self._calls.pop_invocation(callee, error.request)
         if work is not None:
             self._pass_error(callee, work, error)
         if callee.slots:
@@ -257,7 +246,7 @@ class Callees:
             if isinstance(work, Served):
                 self._reply(work, Reply(work.number, CallEnd.UNAVAILABLE, uri, NO_OPTIONS, NOTHING))
             else:
-                self._home.declined(work, NotTaken.UNAVAILABLE)
+                self._dealer.declined(work, NotTaken.UNAVAILABLE)
             return
         try:
             self._uris.check_reason(uri)
@@ -266,27 +255,30 @@ class Callees:
         if isinstance(work, Served):
             self._reply(work, Reply(work.number, CallEnd.ERROR, uri, error.details, payload))
         else:
-            self._home.error(work, error.details, uri, payload)
+            self._dealer.error(work, error.details, uri, payload)
 
     def uninvoked(self, callee: Session, error: Error) -> None:
-        """The callee could not be sent an INVOCATION: the call ends as if it had answered with this error."""
+        """End a call whose INVOCATION could not be sent, as if the callee had answered with `error`."""
         work = callee.invocations.get(error.request)
         if work is not None and work.parts > 1:
             self._calls.interrupt(work, error.error)
         self.failed(callee, error)
 
     def give_back(self, session: Session, unsent: Iterable[int]) -> None:
-        """These INVOCATIONs have not been sent to the session, and will not be: another callee may take the calls."""
+        """Reroute calls whose INVOCATIONs were never sent to the session. `unsent` has their request ids."""
         for request in unsent:
             session.slots.pop(request, None)  # the registration ends too, so no other call gets the slot
             work = session.invocations.pop(request, None)
-            if work is None:
-                continue
-            self._calls.released(work)
-            if isinstance(work, Served):
-                self._outbox.forward(work.source, not_delivered(work.number))
-            else:
-                self._home.declined(work, NotTaken.ABSENT)
+            if work is not None:
+                self._reroute(work)
+
+    def _reroute(self, work: PendingCall | Served) -> None:
+        """Return a call that its callee never received to the caller's dealer, which may try another callee."""
+        self._calls.release(work)
+        if isinstance(work, Served):
+            self._outbox.forward(work.source, not_delivered(work.number))
+        else:
+            self._dealer.declined(work, NotTaken.ABSENT)
 
     def cancel_progressive(self, callee: Session, work: PendingCall | Served) -> None:
         """End a progressive call whose callee may not receive its remaining parts."""
@@ -296,24 +288,24 @@ class Callees:
         self.failed(callee, replies.refusal(replies.INVOCATION, work.invocation, error))
 
     def leave(self, session: Session) -> None:
-        """The session has ended: nobody knows how far it got with what it worked on."""
+        """Report the unanswered calls of a closed session as lost. Their outcome is unknown."""
         session.slots.clear()
         if not session.invocations:
             return
         works = list(session.invocations.values())
         session.invocations.clear()
         for work in works:
-            self._calls.released(work)
+            self._calls.release(work)
             if isinstance(work, Served):
                 self._outbox.forward(work.source, Reply(work.number, CallEnd.LOST, "", NO_OPTIONS, NOTHING))
             else:
-                self._home.declined(work, NotTaken.LOST)
+                self._dealer.declined(work, NotTaken.LOST)
 
     def _reply(self, served: Served, reply: Reply) -> None:
-        """Tell the caller's home how the call ended. What no frame can hold becomes an ERROR: a CALL always ends."""
+        """Send the final reply to the caller's node. If it is too large to forward, send an ERROR to end the call."""
         if not self._outbox.forward(served.source, reply):
             self._calls.reply_error(served.source, served.number, _too_large_between_nodes())
 
 
 def _too_large_between_nodes() -> WampError:
-    return PayloadSizeExceeded("The callee's answer is too large for the way to the caller's node.")
+    return PayloadSizeExceeded("The callee's answer is too large to forward to the caller's node.")

@@ -1,6 +1,6 @@
-"""The registrations of this node's sessions: REGISTER and UNREGISTER in one realm.
+"""Handle REGISTER and UNREGISTER for this node's sessions in one realm.
 
-Who offers a procedure in the whole cluster stands in the replicated registrations; calls are the dealer's.
+The replicated registration table lists the callees of the whole cluster. `dealer.py` routes the calls.
 """
 
 from __future__ import annotations
@@ -34,19 +34,19 @@ from wampha.state.apply_registrations import CALLEES_MAX, FORCED, POLICIES, SING
 from wampha.state.commands import Outcome, Owner
 from wampha.state.tables import Registration
 
-_WITHDRAWN_MAX: Final = 500  # procedures of a session that ended, per reactor turn: each is a row to remove
+_WITHDRAWN_MAX: Final = 500  # registrations of a closed session that are removed per event-loop iteration
 
 
 class Offer:
-    """A procedure that a session of this node offers, or has asked to."""
+    """One session's registration of a procedure, pending or active."""
 
     __slots__ = (
         "_offers",
         "discloses",
         "examined",
         "id",
-        "keeps",
         "key",
+        "never_reroutes",
         "pending_request",
         "plain",
         "row",
@@ -62,15 +62,15 @@ class Offer:
         self.key: Final = key
         self.session: Final = session
         self.terms: Final = terms
-        self.discloses: Final = discloses  # its INVOCATIONs say who calls
-        self.plain: Final = not discloses and key.match == EXACT  # they say nothing that the CALL did not
-        # A call that was sent to it never comes back to be given to somebody else, unless it waits for a place.
-        self.keeps: Final = not (terms.repeatable or session.features.callee_reroutes or session.resumable)
-        self.slots: ConcurrencySlots | None = None  # if the calls that it works on at once are limited
-        self.row: Registration | None = None  # the last row of the table in which it was found
-        self.id = 0  # unknown until REGISTERED was queued
+        self.discloses: Final = discloses  # its INVOCATIONs identify the caller
+        self.plain: Final = not discloses and key.match == EXACT  # INVOCATIONs need no extra details
+        # A call to this callee is never rerouted, except from the queue for a concurrency slot.
+        self.never_reroutes: Final = not (terms.repeatable or session.features.callee_reroutes or session.resumable)
+        self.slots: ConcurrencySlots | None = None  # None without a concurrency limit
+        self.row: Registration | None = None  # the latest table row that contained this offer
+        self.id = 0  # the registration id; 0 until REGISTERED was queued
         self.pending_request: PendingRequest | None = None
-        self.examined = False  # whether those who were in the way were, once
+        self.examined = False  # True once the conflicting callees were probed
 
     def waits(self) -> bool:
         return self.id == 0
@@ -85,12 +85,11 @@ class Offer:
         self._offers.revoke(self, reason)
 
     def withdraw(self, _: PendingRequest) -> None:
-        """Its session does not wait any longer."""
         self._offers.withdraw(self)
 
 
 class Offers:
-    """The procedures that sessions of this node offer in one realm."""
+    """The registrations of this node's sessions in one realm."""
 
     def __init__(
         self,
@@ -114,17 +113,17 @@ class Offers:
         self._reserved: Final = ReservedProcedures(ports, realm)
         # (match, procedure) -> session id -> its offer
         self._offers: Final[dict[tuple[str, str], dict[int, Offer]]] = {}
-        self.standing: Final[dict[tuple[int, int], Offer]] = {}  # (registration, session) whose REGISTERED was queued
+        self.standing: Final[dict[tuple[int, int], Offer]] = {}  # (registration id, session id) -> acknowledged offer
         self._freed: Callable[[Offer], None]
         self._forgotten: Callable[[ConcurrencySlots], None]
 
     def attach(self, *, freed: Callable[[Offer], None], forgotten: Callable[[ConcurrencySlots], None]) -> None:
-        """Once, before anything else: whom to tell of a free place, and of places whose offer is gone."""
+        """Set the callbacks for a freed slot and for the slots of a removed offer. Call this first, and once."""
         self._freed = freed
         self._forgotten = forgotten
 
     def __iter__(self) -> Iterator[Offer]:
-        """All offers, those included whose REGISTERED was not queued yet."""
+        """Iterate over all offers, including pending ones."""
         for offers in self._offers.values():
             yield from offers.values()
 
@@ -145,7 +144,7 @@ class Offers:
                 self._deprive(offer, refusal)
 
     def register(self, session: Session, register: Register) -> None:
-        """REGISTERED as soon as the row stands everywhere, or ERROR if others' rows are in the way (rules 22, 34)."""
+        """Handle REGISTER: acknowledge it once every serving node knows it, or refuse a conflict (rules 22, 34)."""
         procedure, options = register.procedure, register.options
         match, terms = check_match(options.get("match", EXACT)), _terms_of(options)
         self._uris.check_pattern(match, procedure)
@@ -157,16 +156,13 @@ class Offers:
             if self._reserved.displaces(session, match, procedure):
                 terms = _terms_of({**options, "force_reregister": True})
         session.permissions.require_pattern("register", match, procedure, options)
-        conflict = self._conflict_here(match, procedure, session, terms)
-        self._check_bound(session)
-        self._check_room(match, procedure)
-        if session.id in self._offers.get((match, procedure), ()):  # it takes the place of its own
+        conflict = self._local_conflict(match, procedure, session, terms)
+        self._check_session_limit(session)
+        self._check_realm_limit(match, procedure)
+        if session.id in self._offers.get((match, procedure), ()):  # the session replaces its own registration
             self.remove(self._offers[match, procedure][session.id].id, session.id, FORCED)
         key = RowKey(REGISTRATIONS, self._realm, match, procedure, session.id)
-        offer = Offer(self, key, session, terms, discloses=options.get("disclose_caller") is True)
-        if terms.concurrency:
-            offer.slots = ConcurrencySlots(terms.concurrency, partial(self._freed, offer))
-        self._offers.setdefault((match, procedure), {})[session.id] = offer
+        offer = self._add(key, session, terms, options.get("disclose_caller") is True)
         offer.pending_request = pending_request = PendingRequest(
             session, replies.REGISTER, register.request, offer.withdraw
         )
@@ -176,10 +172,17 @@ class Offers:
             self._examine(offer, conflict)
         self._pending_requests.enter(pending_request)
 
-    def _conflict_here(self, match: str, procedure: str, session: Session, terms: RegistrationTerms) -> Outcome | None:
-        """What the cluster would answer because of the offers of this node alone, if it would refuse.
+    def _add(self, key: RowKey, session: Session, terms: RegistrationTerms, discloses: bool) -> Offer:
+        offer = Offer(self, key, session, terms, discloses=discloses)
+        if terms.concurrency:
+            offer.slots = ConcurrencySlots(terms.concurrency, partial(self._freed, offer))
+        self._offers.setdefault((key.match, key.uri), {})[session.id] = offer
+        return offer
 
-        Raises it if nobody's client has to be examined first.
+    def _local_conflict(self, match: str, procedure: str, session: Session, terms: RegistrationTerms) -> Outcome | None:
+        """Return the conflict with this node's own offers, if there is one.
+
+        Raises the WampError at once if probing the other callees cannot resolve the conflict.
         """
         others = self._offers.get((match, procedure))
         if not others:
@@ -191,22 +194,22 @@ class Offers:
         if terms.force or first.terms.policy == terms.policy != SINGLE:
             return None
         conflict = Outcome.TAKEN if first.terms.policy == SINGLE else Outcome.CONFLICT
-        if last.waits():  # it was here before
+        if last.waits():  # an earlier REGISTER is still pending
             raise _refusal(procedure, conflict)
         return conflict
 
     def _examine(self, offer: Offer, conflict: Outcome) -> None:
-        """Others are in the way: the offer has to wait until it is known whether they are still there."""
+        """Probe the conflicting callees. Refuse the offer if one is still connected, otherwise propose it."""
         offer.examined = True
         key = offer.key
         row = self._ledger.tables.registration(key.realm, key.match, key.uri)
         if row is None:
             self._rows.want(key, offer.terms, offer)
         else:
-            self._holders.examine(row, partial(self._found, offer, conflict))
+            self._holders.examine(row, partial(self._on_examined, offer, conflict))
 
-    def _found(self, offer: Offer, conflict: Outcome, kept: bool) -> None:
-        assert offer.pending_request is not None, "an offer waits from its beginning"
+    def _on_examined(self, offer: Offer, conflict: Outcome, kept: bool) -> None:
+        assert offer.pending_request is not None, "every offer has a request"
         if not offer.pending_request.open:
             return
         if kept:
@@ -215,20 +218,17 @@ class Offers:
             self._rows.want(offer.key, offer.terms, offer)
 
     def adopt(self, session: Session, offered: Offered, former: Owner, adoption: Adoption) -> None:
-        """The session comes from another node with this registration; it passes to this one in one entry (P1)."""
+        """Move a migrating session's registration from node `former` to this node, in one log entry (P1)."""
         key = RowKey(REGISTRATIONS, self._realm, offered.match, offered.procedure, session.id)
         terms = RegistrationTerms(offered.policy, offered.concurrency, offered.repeatable, takes=former)
-        offer = Offer(self, key, session, terms, discloses=offered.discloses)
-        if terms.concurrency:
-            offer.slots = ConcurrencySlots(terms.concurrency, partial(self._freed, offer))
-        self._offers.setdefault((offered.match, offered.procedure), {})[session.id] = offer
+        offer = self._add(key, session, terms, offered.discloses)
         offer.pending_request = adoption
         adoption.begin(offer.withdraw)
         self._rows.want(key, terms, offer)
 
     def acknowledge(self, offer: Offer, row_id: int) -> None:
-        """The row stands: REGISTERED, and from here on the procedure can be called."""
-        assert offer.pending_request is not None, "an offer waits from its beginning"
+        """Send REGISTERED and start delivering calls. Called when every serving node knows the registration."""
+        assert offer.pending_request is not None, "every offer has a request"
         offer.id = row_id
         self.standing[row_id, offer.session.id] = offer
         offer.session.registrations[row_id] = offer.key.uri
@@ -238,8 +238,8 @@ class Offers:
             self.reserve_for_components()
 
     def refuse(self, offer: Offer, outcome: Outcome) -> None:
-        """The procedure has other callees, who leave no room for this one (rule 34), if they are still there."""
-        assert offer.pending_request is not None, "an offer waits from its beginning"
+        """Refuse an offer that conflicts with other callees (rule 34). Probe them first if that could help."""
+        assert offer.pending_request is not None, "every offer has a request"
         if not (offer.examined or outcome is Outcome.FULL or isinstance(offer.pending_request, Adoption)):
             self._examine(offer, outcome)
             return
@@ -249,17 +249,17 @@ class Offers:
         offer.pending_request.refuse(_refusal(offer.key.uri, outcome))
 
     def revoke(self, offer: Offer, reason: str) -> None:
-        """The registration was taken from its callee, who is told if it understands that (it never asked)."""
+        """Forget a registration that the router took from its callee. Notify the callee if it supports revocation."""
         session = offer.session
         del session.registrations[offer.id]
-        if not session.moving:  # else it is the session's at its new home
+        if not session.moving:  # a migrating session keeps the registration at its new node
             self._counters.add("registrations_revoked")
             if session.features.callee_revocable:
                 session.client.send(Revoked(0, revocation("registration", offer.id, reason)))
         self._forget(offer)
 
     def remove(self, registration: int, session_id: int, reason: str) -> bool:
-        """Take a registration from a session of this node; whether it had it. No call is delivered from here on."""
+        """Revoke a local session's registration and remove it from the cluster. Return False if it does not exist."""
         offer = self.standing.get((registration, session_id))
         if offer is None:
             return False
@@ -268,11 +268,11 @@ class Offers:
         return True
 
     def entitlements(self, of: Session | None = None) -> Iterator[Entitlement]:
-        """What one session, or (None) each of this node, offers; of all, also what they have asked to.
+        """Yield the active registrations of one session or, with None, all active and pending ones of this node.
 
-        It may change while one looks through it.
+        The caller may revoke registrations while it iterates.
         """
-        for offer in list(self) if of is None else self._of(of):
+        for offer in list(self) if of is None else self._offers_of(of):
             key = offer.key
             yield Entitlement(offer.session, "register", key.match, key.uri, partial(self._deprive, offer))
 
@@ -283,14 +283,14 @@ class Offers:
             offer.pending_request.deny(error)
 
     def withdraw(self, offer: Offer) -> None:
-        """Nobody waits for this offer any longer."""
+        """Forget a pending offer and remove it from the cluster."""
         self._drop(offer)
         self._rows.withdraw(offer.key)
 
     def unregister(self, session: Session, unregister: Unregister) -> None:
-        """No call is delivered from here on; UNREGISTERED once the removal has been applied (rule 22)."""
+        """Handle UNREGISTER: stop delivering calls at once, and acknowledge once the removal is applied (rule 22)."""
         if unregister.registration not in session.registrations:
-            raise NoSuchRegistration(f"Registration {unregister.registration} is not one of this session.")
+            raise NoSuchRegistration(f"This session has no registration with id {unregister.registration}.")
         del session.registrations[unregister.registration]
         offer = self.standing[unregister.registration, session.id]
         self._forget(offer)
@@ -299,19 +299,19 @@ class Offers:
         self._pending_requests.enter(pending_request)
 
     def retire(self, session: Session) -> None:
-        """The session will be sent away: no call is delivered to it from here on, and its procedures become free."""
+        """Remove the registrations of a session that is being drained. `Session.removals` counts unfinished ones."""
         session.removals += len(session.registrations)
         self._abandon(session, partial(_removed, session))
 
     def leave(self, session: Session) -> None:
-        """The session has ended: forget its offers."""
+        """Remove the registrations of a session that has ended."""
         self._abandon(session)
 
     def _abandon(self, session: Session, removed: Callable[[], None] | None = None) -> None:
-        """No call is delivered to it from here on. Its rows follow in portions, and are in nobody's way meanwhile."""
+        """Stop delivering calls to the session, and remove its rows in batches. Meanwhile they block no REGISTER."""
         if not session.registrations:
             return
-        offers = self._of(session)
+        offers = self._offers_of(session)
         session.registrations.clear()
         for offer in offers:
             self._forget(offer)
@@ -327,11 +327,11 @@ class Offers:
         else:
             self._rows.removal_done(session)
 
-    def _of(self, session: Session) -> list[Offer]:
+    def _offers_of(self, session: Session) -> list[Offer]:
         return [self.standing[each, session.id] for each in session.registrations]
 
     def offered(self, session: Session) -> list[Offered]:
-        """What the session takes along to another node."""
+        """Describe the session's registrations for a migration to another node."""
         return [
             Offered(
                 offer.key.match,
@@ -342,11 +342,11 @@ class Offers:
                 offer.terms.concurrency,
                 offer.terms.repeatable,
             )
-            for offer in self._of(session)
+            for offer in self._offers_of(session)
         ]
 
     def _forget(self, offer: Offer) -> None:
-        """It is not called any more."""
+        """Stop delivering calls to an active offer, and reroute those that wait for its slots."""
         self._drop(offer)
         del self.standing[offer.id, offer.session.id]
         if offer.slots is not None:
@@ -361,19 +361,19 @@ class Offers:
         if offer.slots is not None:
             offer.slots.close()
 
-    def _check_bound(self, session: Session) -> None:
+    def _check_session_limit(self, session: Session) -> None:
         if len(session.registrations) + len(session.pending_requests) >= session.bounds.registrations:
             self._counters.add("session_bounds_reached")
-            raise Unavailable(f"This session may have {session.bounds.registrations} registrations.")
+            raise Unavailable(f"Too many registrations: this session is limited to {session.bounds.registrations}.")
 
-    def _check_room(self, match: str, procedure: str) -> None:
-        """Refuse a procedure that is new to the realm, if it has as many as it may; this node's count at once."""
+    def _check_realm_limit(self, match: str, procedure: str) -> None:
+        """Refuse a new procedure if the realm is at its limit. This node's pending registrations count too."""
         procedures_max = self._limits.realm_procedures_max
         tables = self._ledger.tables
-        there = max(len(tables.registrations.get(self._realm, ())), len(self._offers))
-        if there >= procedures_max and tables.registration(self._realm, match, procedure) is None:
+        count = max(len(tables.registrations.get(self._realm, ())), len(self._offers))
+        if count >= procedures_max and tables.registration(self._realm, match, procedure) is None:
             self._counters.add("realm_bounds_reached")
-            raise Unavailable(f"The realm may have {procedures_max} procedures and patterns that have callees.")
+            raise Unavailable(f"Too many registered procedures and patterns: the realm is limited to {procedures_max}.")
 
 
 def _removed(session: Session) -> None:
@@ -382,9 +382,9 @@ def _removed(session: Session) -> None:
 
 def _refusal(procedure: str, outcome: Outcome) -> WampError:
     if outcome is Outcome.CONFLICT:
-        return PolicyConflict(f"{procedure!r} is registered already, and shared by another policy.")
+        return PolicyConflict(f"{procedure!r} is registered already with a different invocation policy.")
     if outcome is Outcome.FULL:
-        return Unavailable(f"{procedure!r} has {CALLEES_MAX} callees already, and there may be no more.")
+        return Unavailable(f"{procedure!r} already has the maximum of {CALLEES_MAX} callees.")
     return ProcedureAlreadyExists(f"{procedure!r} is registered already.")
 
 
@@ -393,9 +393,9 @@ def _terms_of(options: Options) -> RegistrationTerms:
         return PLAIN
     invoke, concurrency = options.get("invoke", SINGLE), options.get("concurrency")
     if invoke not in POLICIES:
-        raise InvalidArgument(f"Option 'invoke' is {invoke!r}; it may be one of {', '.join(POLICIES)}.")
+        raise InvalidArgument(f"Option 'invoke' is {invoke!r}; it must be one of {', '.join(POLICIES)}.")
     if concurrency == 0:
-        raise InvalidArgument("Option 'concurrency' is 0; a callee takes at least one call at a time.")
+        raise InvalidArgument("Option 'concurrency' is 0; it must be at least 1.")
     return RegistrationTerms(
         policy=str(invoke),
         concurrency=concurrency or 0,

@@ -1,4 +1,4 @@
-"""Call timeouts: many deadlines, one timer (advanced profile, "Call Timeouts")."""
+"""Track the timeouts of all calls with one timer (advanced profile, "Call Timeouts")."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from typing import Final, Generic, TypeVar
 
 from wampha.routing.ports import Cancellable, Clock
 
-MILLISECOND_S: Final = 0.001  # what a `timeout` of 1 means by the specification
-_AHEAD_MAX_S: Final = 3600.0  # the timer looks no further; what is due later is looked at then
-_SPARE: Final = 64  # ended timeouts that may lie in the heap before it is tidied
+MILLISECOND_S: Final = 0.001  # the specification's unit for the `timeout` option
+_AHEAD_MAX_S: Final = 3600.0  # longest timer delay; later deadlines are checked again then
+_SPARE: Final = 64  # ended timeouts that may stay in the heap before it is rebuilt
 
 
 _Call = TypeVar("_Call")
 
 
 class Timeout(Generic[_Call]):
-    """The time that one call has for its next result."""
+    """The deadline for one call's next result."""
 
     __slots__ = ("deadline", "open", "pending", "seconds")
 
@@ -29,17 +29,16 @@ class Timeout(Generic[_Call]):
 
 
 class Timeouts(Generic[_Call]):
-    """All timeouts of one node.
+    """The call timeouts of one node.
 
-    A timeout that moves or ends stays in the heap until its former deadline, or until half of the heap is such: then
-    the heap is made anew. So each call costs one push, and the heap is at most twice as long as there are timeouts.
+    A restarted or ended timeout stays in the heap until its old deadline. The heap is rebuilt when half of its entries
+    have ended. So each call costs one push, and the heap has about twice as many entries as open timeouts at most.
     """
 
     def __init__(self, *, clock: Clock, expired: Callable[[_Call], None]) -> None:
-        """`expired` is called once for a call that has had its time, with its timeout ended."""
         self._clock: Final = clock
-        self._expired: Final = expired
-        self._heap: list[tuple[float, int, Timeout[_Call]]] = []  # by the deadline when pushed, then by age
+        self._expired: Final = expired  # called once for each call that times out, after its timeout has ended
+        self._heap: list[tuple[float, int, Timeout[_Call]]] = []  # sorted by deadline when pushed, then by age
         self._pushed = 0
         self._open = 0  # timeouts in the heap that have not ended
         self._timer: Cancellable | None = None
@@ -49,7 +48,6 @@ class Timeouts(Generic[_Call]):
         return self._open
 
     def start(self, pending: _Call, seconds: float) -> Timeout[_Call]:
-        """Give a call so many seconds."""
         timeout = Timeout(pending, seconds, self._clock.now())
         self._open += 1
         self._push(timeout)
@@ -57,11 +55,11 @@ class Timeouts(Generic[_Call]):
         return timeout
 
     def restart(self, timeout: Timeout[_Call]) -> None:
-        """A result has come: the call has its whole time again."""
+        """Give the call its full time again, starting now."""
         timeout.deadline = self._clock.now() + timeout.seconds
 
     def end(self, timeout: Timeout[_Call]) -> None:
-        """The call needs no time any more. Idempotent."""
+        """Cancel the timeout. Idempotent."""
         if not timeout.open:
             return
         timeout.open = False

@@ -1,8 +1,8 @@
-"""Calls with a payload that no callee can be given: they end by an ERROR, and both sessions go on."""
+"""End calls whose payload the router cannot carry. The caller gets an ERROR, and both sessions stay open."""
 
 from __future__ import annotations
 
-from typing import Final
+import attrs
 
 from wampha.messages.model import NO_OPTIONS, Call, Error, Uncarried, Yield
 from wampha.routing.replies import CALL, INVOCATION, error_payload, refusal
@@ -11,17 +11,15 @@ from wampha.routing.rpc.dealer import Dealer
 from wampha.routing.sessions.session import Session
 
 
+@attrs.define(eq=False, repr=False)
 class UncarriedCalls:
-    """Of one realm."""
-
-    def __init__(self, *, dealer: Dealer, calls: Calls) -> None:
-        self._dealer: Final = dealer
-        self._calls: Final = calls
+    _dealer: Dealer
+    _calls: Calls
 
     def end(self, session: Session, uncarried: Uncarried) -> bool:
-        """End the call that the message answers, or goes on with; False if there is none.
+        """End the call that the message answers or continues. Return False if the message does neither.
 
-        Raises ProtocolViolation for what would be one with any payload.
+        Raises ProtocolViolation if the message would also violate the protocol with a valid payload.
         """
         message, error = uncarried.message, uncarried.error
         if isinstance(message, Yield):
@@ -42,7 +40,7 @@ class UncarriedCalls:
             pending.more = call.options.get("progress") is True
             self._dealer.undelivered(caller, answer)
         elif pending is not None or call.request in caller.unfinished:
-            self._dealer.call(caller, call)  # which says that it is a violation, or too late
+            self._dealer.call(caller, call)  # raises ProtocolViolation, or drops the late part
         else:
             return False
         return True

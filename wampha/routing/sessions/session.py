@@ -282,9 +282,9 @@ def nobody_wants_it(_: PendingRequest) -> None:
 class Work:
     """What the callee's home knows of a call while one of its sessions works on it."""
 
-    __slots__ = ("callee", "interrupted", "invocation", "parts", "registration", "shown", "waits")
+    __slots__ = ("callee", "interrupted", "invocation", "parts", "queued_in", "registration", "shown")
 
-    waits: ConcurrencySlots | None  # in whose queue it is, until the callee has a place for it
+    queued_in: ConcurrencySlots | None  # in whose queue it is, until the callee has a place for it
     callee: Session | None  # while it is worked on; then the rest is there, too
     invocation: int  # the id of its INVOCATION
     registration: int  # INVOCATION.Registration, likewise
@@ -313,7 +313,7 @@ class PendingCall(Work):
 
     def __init__(self, caller: Session, call: Call, details: Options = NO_OPTIONS, order: int = 0) -> None:
         self.callee = None
-        self.waits = None
+        self.queued_in = None
         self.interrupted = False
         self.order: Final = order  # ascends with each call of this node
         self.caller: Final = caller
@@ -329,7 +329,7 @@ class PendingCall(Work):
         self.number = 0  # at another node: the number under which that node knows it
         self.timeout: Timeout[PendingCall] | None = None
 
-    def asked(self) -> FailedAttempts:
+    def failed_attempts(self) -> FailedAttempts:
         """What became of it at those who were asked."""
         if self.refusals is None:
             self.refusals = FailedAttempts()
@@ -343,7 +343,7 @@ class Served(Work):
 
     def __init__(self, source: Owner, number: int) -> None:
         self.callee = None
-        self.waits = None
+        self.queued_in = None
         self.interrupted = False
         self.parts = 1
         self.source: Final = source
@@ -382,7 +382,7 @@ class ConcurrencySlots:
         self._taken -= 1
         self._freed()
 
-    def go_on(self) -> None:
+    def hand_out(self) -> None:
         """Places that are free may be given now."""
         self._freed()
 
@@ -390,14 +390,14 @@ class ConcurrencySlots:
         """The registration is gone, and nobody gets its places any more."""
         self._freed = _nobody_waits
 
-    def wait(self, work: PendingCall | Served, details: Options, payload: Payload) -> None:
+    def enqueue(self, work: PendingCall | Served, details: Options, payload: Payload) -> None:
         """Let a call wait for a place."""
         self.queue[work] = (details, payload)
-        work.waits = self
+        work.queued_in = self
 
-    def let_go(self, work: PendingCall | Served) -> tuple[Options, Payload]:
+    def dequeue(self, work: PendingCall | Served) -> tuple[Options, Payload]:
         """A call waits no longer."""
-        work.waits = None
+        work.queued_in = None
         return self.queue.pop(work)
 
 

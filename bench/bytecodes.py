@@ -24,6 +24,7 @@ ROUNDS = 100  # of which the quickest counts
 PARTS = {
     "transport": "transport",
     "sockets.py": "transport",
+    "twisted_internals.py": "transport",
     "messages": "reading and writing",
     "routing/pubsub": "broker",
     "routing/rpc": "dealer",

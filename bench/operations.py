@@ -17,9 +17,8 @@ from twisted.internet import epollreactor
 from bench.routers import REALM, Wampha
 from tests.support.rawclients import ws_frame
 from tests.support.transports import websocket_request
-from wampha.clock import steady
 from wampha.config.load import load
-from wampha.reactor import shorten_turns
+from wampha.twisted_internals import use_boottime, use_fast_polling
 
 MANY = 64  # messages of a burst
 AT_ONCE = 8  # clients that join at a time: as many as the router reads of in one turn
@@ -65,8 +64,8 @@ class TurnedNode:
 
         from wampha.node.node import Node  # noqa: PLC0415 - needs the reactor
 
-        steady(reactor)
-        shorten_turns(reactor)
+        use_boottime(reactor)
+        use_fast_polling(reactor)
         with tempfile.TemporaryDirectory() as directory:
             launch = Wampha(Path(sys.executable)).launch(Path(directory))
             node = Node(settings=load(Path(directory, "wampha.yaml")), reactor=reactor)

@@ -1,7 +1,7 @@
-"""Watching files for changes, for whoever cannot send a signal when they change (a ConfigMap, a Secret).
+"""Poll files for changes, for deployments that cannot send a signal (a Kubernetes ConfigMap or Secret).
 
-A look is one `stat` of each file, in another thread: a file system that hangs holds up nothing. A change counts when
-two looks in a row have seen the same, so that a file is not read while somebody writes it.
+Each poll calls `stat` in a worker thread, so a hanging file system blocks nothing else. A change counts only when two
+polls in a row see the same result, so a file is not read while it is being written.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from wampha.routing.ports import Cancellable, Clock, Workers
 
 SETTLE_S: Final = 1.0
 
-# By file, what changes with its content or with who may read it; None for one that cannot be seen. Links lead to what
-# they name: Kubernetes brings new content as another file behind the same link.
+# Path -> values that change with the file's content or permissions; None if `stat` fails. Symbolic links are followed,
+# because Kubernetes updates a file by changing the target of its link.
 Fingerprints = dict[Path, tuple[int, ...] | None]
 
 
 class FileWatch:
-    """One per node."""
+    """A watcher that calls `changed` once for each change of a set of files."""
 
     def __init__(
         self,
@@ -32,69 +32,71 @@ class FileWatch:
         clock: Clock,
         workers: Workers,
         known: Fingerprints | None = None,
-        stamps: Callable[[Iterable[Path]], Fingerprints] | None = None,
     ) -> None:
-        """`files` are those of the moment; `changed` is called once for each change. `stamps` is for tests.
+        """`files` returns the paths to watch, which may change.
 
-        `known` is what was there before the files were read first, of those of which that was looked at.
+        `known` holds fingerprints that were taken before the files were first read. It need not cover all files.
         """
         self._files: Final = files
         self._changed: Final = changed
         self._every_s: Final = every_s
         self._clock: Final = clock
         self._workers: Final = workers
-        self._look_at: Final = stamps or stat_fingerprints
-        self._known: Fingerprints = known or {}  # what was there when the files were read last
-        self._seen: Fingerprints | None = None  # what the look before this one saw, if that was something else
+        self._known: Fingerprints = known or {}  # fingerprints when the files were last read
+        self._unconfirmed: Fingerprints | None = None  # result of the previous poll, if it differed from `_known`
         self._next: Cancellable | None = None
         self._stopped = False
 
     def start(self) -> None:
-        """Look from now on; a file of which nothing is known counts as read."""
-        self._look()
+        """Start polling. The first poll reports no change for a file that is missing from `known`."""
+        self._poll()
 
     def stop(self) -> None:
-        """Look no more; what a look that is under way sees does not count."""
+        """Stop polling, and ignore the result of a poll in progress."""
         self._stopped = True
         if self._next is not None:
             self._next.cancel()
             self._next = None
 
     def report_again(self) -> None:
-        """Tell the last change once more, after the next look: its files could not be read yet."""
+        """Report the last change again after the next polls. Call this if the files could not be read yet."""
         self._known = dict.fromkeys(self._known)
 
-    def _look(self) -> None:
+    def fingerprints(self, files: Iterable[Path]) -> Fingerprints:
+        """Examine the files, in a worker thread. A subclass may override this."""
+        return stat_fingerprints(files)
+
+    def _poll(self) -> None:
         self._next = None
         files = tuple(self._files())
-        if not self._workers.run(lambda: self._look_at(files), self._judge):
-            self._again(self._every_s)  # much else is being calculated
+        if not self._workers.run(lambda: self.fingerprints(files), self._compare):
+            self._poll_later(self._every_s)  # the thread pool is full
 
-    def _judge(self, stamps: Fingerprints) -> None:
+    def _compare(self, current: Fingerprints) -> None:
         if self._stopped:
             return
-        # A file that nobody asked for before is no change: it was read when its name was.
-        if all(self._known.get(file, mark) == mark for file, mark in stamps.items()):
-            self._known, self._seen = stamps, None
-        elif stamps != self._seen:
-            self._seen = stamps
-            self._again(SETTLE_S)
+        # A newly listed file is not a change: it was read together with the setting that names it.
+        if all(self._known.get(file, fingerprint) == fingerprint for file, fingerprint in current.items()):
+            self._known, self._unconfirmed = current, None
+        elif current != self._unconfirmed:
+            self._unconfirmed = current
+            self._poll_later(SETTLE_S)
             return
         else:
-            self._known, self._seen = stamps, None
+            self._known, self._unconfirmed = current, None
             self._changed()
-        self._again(self._every_s)
+        self._poll_later(self._every_s)
 
-    def _again(self, delay_s: float) -> None:
-        self._next = self._clock.call_later(delay_s, self._look)
+    def _poll_later(self, delay_s: float) -> None:
+        self._next = self._clock.call_later(delay_s, self._poll)
 
 
 def stat_fingerprints(files: Iterable[Path]) -> Fingerprints:
-    """What is there."""
-    return {file: _mark(file) for file in files}
+    """Return a stat fingerprint for each file."""
+    return {file: _fingerprint(file) for file in files}
 
 
-def _mark(file: Path) -> tuple[int, ...] | None:
+def _fingerprint(file: Path) -> tuple[int, ...] | None:
     try:
         found = os.stat(file)
     except OSError:

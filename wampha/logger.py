@@ -1,4 +1,4 @@
-"""Loggers whose lines name the part of the router that wrote them, whatever the module and class are called."""
+"""Provide loggers with a fixed namespace, and a rate limit for log lines."""
 
 from __future__ import annotations
 
@@ -11,34 +11,34 @@ from wampha.routing.ports import Clock
 
 
 class Logger(logger.Logger):
-    """Twisted's, but as an attribute of a class it keeps its own namespace."""
+    """Twisted's logger, except that it keeps its own namespace when it is a class attribute."""
 
     def __get__(self, instance: object, owner: type | None = None) -> Self:
         return self
 
 
 def reason_of(failure: Failure) -> str:
-    """Why something has failed. Twisted's web client has a list of reasons within the one that it gives."""
+    """Return a failure's message. For an error of Twisted's web client, return that of its last nested reason."""
     reasons = getattr(failure.value, "reasons", None)
     return reason_of(reasons[-1]) if reasons else failure.getErrorMessage() or type(failure.value).__name__
 
 
 class LogRateLimit:
-    """Bounds a line that anybody could bring about as often as he likes: one in ten seconds stands for all."""
+    """A rate limit for a log line that clients can trigger at will: one line in ten seconds."""
 
     EVERY_S: Final = 10.0
 
     def __init__(self, clock: Clock) -> None:
         self._clock: Final = clock
         self._silent_until = 0.0
-        self._untold = 0
+        self._unlogged = 0
 
     def due(self) -> int:
-        """It has happened once more. How often since the last line, if there may be one now; else 0."""
-        self._untold += 1
+        """Count one occurrence. Return the count since the last line if a line is allowed now, or else 0."""
+        self._unlogged += 1
         now = self._clock.now()
         if now < self._silent_until:
             return 0
-        count, self._untold = self._untold, 0
+        count, self._unlogged = self._unlogged, 0
         self._silent_until = now + self.EVERY_S
         return count

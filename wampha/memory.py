@@ -1,4 +1,4 @@
-"""How the process asks for memory, and gives it back."""
+"""Tune the garbage collector and the memory allocator."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ MIB: Final = 1024 * 1024
 # Parameters of glibc's mallopt(3).
 _TRIM_THRESHOLD: Final = -1
 _MMAP_THRESHOLD: Final = -3
-_KEPT_BYTES: Final = 8 * MIB  # free, at the end of the heap: the pieces and copies of a few messages of 1 MiB
-_ALONE_BYTES: Final = 4 * MIB  # from here on memory is mapped for itself, and given back when it is free
+_KEPT_BYTES: Final = 8 * MIB  # free memory kept at the top of the heap: enough to copy a few 1 MiB messages
+_MMAP_BYTES: Final = 4 * MIB  # larger blocks get their own mapping, which is released when they are freed
 
 
 def tune_collector() -> None:
-    """Collect cyclic garbage less often, and never look at what the imports left.
+    """Collect cyclic garbage less often, and exclude the objects that imports created.
 
-    Routing makes next to no cycles, but every collection walks through the tables: with 100,000 subscriptions Python's
-    own thresholds cost 40 % of the time of a SUBSCRIBE.
+    Routing creates almost no cycles, but every collection walks the tables. With 100,000 subscriptions, Python's
+    default thresholds cost 40 % of the time of a SUBSCRIBE.
     """
     gc.collect()
     gc.freeze()
@@ -29,9 +29,9 @@ def tune_collector() -> None:
 
 @contextmanager
 def uncollected() -> Iterator[None]:
-    """Collect no cyclic garbage while something large is made that has none.
+    """Pause the garbage collector while the block builds a large structure without cycles.
 
-    Each collection would walk through all of it, and the whole process waits for that.
+    Each collection would walk the whole structure and block the process.
     """
     was_enabled = gc.isenabled()
     gc.disable()
@@ -43,10 +43,10 @@ def uncollected() -> Iterator[None]:
 
 
 def keep_freed_memory() -> bool:
-    """Keep some freed memory for the next large message.
+    """Make glibc keep some freed memory for the next large message.
 
-    By default it is given back at once, and the system clears each page anew: for an event of 1 MB that takes as long
-    as all else. False where the C library is another one, or is told by the environment what to do.
+    By default, glibc releases it at once and the kernel must clear each page again. That doubles the cost of a 1 MB
+    event. Return False with another C library, or if a `MALLOC_` environment variable is set.
     """
     if any(name.startswith("MALLOC_") for name in os.environ):
         return False
@@ -54,6 +54,6 @@ def keep_freed_memory() -> bool:
         import ctypes  # noqa: PLC0415 - not every Python has it
 
         mallopt = ctypes.CDLL(None).mallopt
-        return bool(mallopt(_TRIM_THRESHOLD, _KEPT_BYTES) and mallopt(_MMAP_THRESHOLD, _ALONE_BYTES))
+        return bool(mallopt(_TRIM_THRESHOLD, _KEPT_BYTES) and mallopt(_MMAP_THRESHOLD, _MMAP_BYTES))
     except (ImportError, OSError, AttributeError, MemoryError):  # the last one under MemoryDenyWriteExecute
         return False

@@ -23,7 +23,7 @@ from wampha.node import process_one
 process_one.heed_stop()
 
 from wampha import __version__
-from wampha.clock import ReactorClock, steady
+from wampha.clock import ReactorClock
 from wampha.config.load import ConfigFile, Loaded, development
 from wampha.config.private_files import PrivateFiles
 from wampha.errors import ConfigError, StartError
@@ -42,9 +42,9 @@ from wampha.observe import log_file, system_log
 from wampha.observe.admin import Admin
 from wampha.observe.logs import Logs
 from wampha.observe.status import as_line
-from wampha.reactor import forget_cancelled, shorten_turns
 from wampha.threads import Threads
 from wampha.transport.connection_limits import raise_descriptor_limit
+from wampha.twisted_internals import skip_cancelled_timers, use_boottime, use_fast_polling
 
 if TYPE_CHECKING:
     from wampha.node.reload import Reloaded
@@ -209,7 +209,7 @@ class NodeService(Service):
         from twisted.internet import reactor  # noqa: PLC0415
 
         super().startService()  # type: ignore[no-untyped-call]  # untyped in Twisted
-        steady(reactor)
+        use_boottime(reactor)
         # Do this before the slow steps: the PID file already exists, so a signal may arrive at any time.
         self._install_signal_handlers(reactor)
 
@@ -221,8 +221,8 @@ class NodeService(Service):
             self._log.warn("{warning}", warning=warning)
         for remark in self._remarks:
             self._log.info("{remark}", remark=remark)
-        shorten_turns(reactor)
-        forget_cancelled(reactor)
+        use_fast_polling(reactor)
+        skip_cancelled_timers(reactor)
         raise_descriptor_limit()
         tune_collector()
         keep_freed_memory()
@@ -243,7 +243,7 @@ class NodeService(Service):
                 show=self._logs.configure,
                 log_lines_lost=self._log_lines_lost,
             )
-            self._node.newcomers.watch(reactor)
+            self._node.new_connections.watch(reactor)
             self._node.reactor_lag.watch(reactor)
             limit_lookups(reactor, self._node.counters)
             if self._worker is not None:

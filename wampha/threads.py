@@ -1,4 +1,4 @@
-"""A small thread pool for what takes long, with a bounded queue before it."""
+"""Run slow work in a small thread pool with a limited queue."""
 
 from __future__ import annotations
 
@@ -15,32 +15,35 @@ from twisted.logger import Logger
 from wampha.metrics import Counters
 
 THREADS_MAX: Final = 2  # a password hash keeps a core busy and may take 64 MiB; the reactor needs the rest
-WAITING_MAX: Final = 200  # at some 50 ms each, who is last waits for as long as a client has to open its session
-END_S: Final = 1.0  # for what is being calculated; what a file system holds up would keep the process for good
+WAITING_MAX: Final = 200  # at about 50 ms each, the last task waits as long as a client has to open its session
+END_S: Final = 1.0  # time for running tasks to finish; a hanging file system would block the exit forever
 
-_log: Final = Logger(namespace="wampha.node")  # not of the class, which would give it its own name
+_log: Final = Logger(namespace="wampha.node")  # a class attribute would take the class's name as namespace
 
 _Task = tuple[Callable[[], Any], Callable[[Any], None]]
 
 
 class Threads:
-    """`routing.ports.Workers` on threads of this process.
+    """A thread pool that implements `routing.ports.Workers`.
 
-    Neither Twisted's pool nor Python's would do: a process does not end before their threads have.
+    Twisted's and Python's pools don't fit: they keep the process from exiting until their threads have ended.
     """
 
     def __init__(self, *, reactor: Any, counters: Counters) -> None:
-        """`reactor` provides Twisted's IReactorFromThreads, once something is run."""
+        """`reactor` must provide Twisted's IReactorFromThreads by the first call of `run`."""
         self._reactor: Final = reactor
         self._counters: Final = counters
         self._tasks: Final[SimpleQueue[_Task | None]] = SimpleQueue()
         self._threads: Final[list[Thread]] = []
         self._waiting = 0
         self._stopped = False
-        self._told = False  # that there is no thread
+        self._failure_logged = False  # the failure to start a thread was logged
 
     def run(self, work: Callable[[], Any], done: Callable[[Any], None]) -> bool:
-        """Calculate in a thread; `done` is called in the reactor. False if WAITING_MAX wait already."""
+        """Run `work` in a thread, then pass its result to `done` in the reactor's thread.
+
+        Return False if the pool is stopped, already has WAITING_MAX tasks, or cannot start a thread.
+        """
         if self._stopped or self._waiting >= WAITING_MAX or not self._has_thread():
             self._counters.add("work_refused")
             return False
@@ -49,11 +52,11 @@ class Threads:
         return True
 
     def stop(self) -> None:
-        """Wait a moment for what is being calculated, and start nothing more; nobody is told any more."""
+        """Drop queued tasks and wait up to END_S for running ones. No `done` callback is called afterwards."""
         stop_all((self,))
 
-    def dismiss(self) -> Iterable[Thread]:
-        """Start nothing more; returns the threads, which end behind what they do."""
+    def shut_down(self) -> Iterable[Thread]:
+        """Drop queued tasks and return the threads, which exit after their current task."""
         self._stopped = True
         while not self._tasks.empty():
             try:
@@ -65,24 +68,24 @@ class Threads:
         return self._threads
 
     def _has_thread(self) -> bool:
-        """Whether there is one; a further one is made while others are busy, if the system has one left."""
+        """Start another thread if all are busy and the limit allows it. Return True if there is at least one."""
         if len(self._threads) < min(THREADS_MAX, self._waiting + 1):
             thread = Thread(target=self._work, name=f"wampha_{len(self._threads)}", daemon=True)
             try:
                 thread.start()
-            except RuntimeError:  # as a container with too few processes says it
-                self._tell()
+            except RuntimeError:  # for example, a container's process limit is reached
+                self._log_no_thread()
                 return bool(self._threads)
-            self._told = False
+            self._failure_logged = False
             self._threads.append(thread)
         return True
 
-    def _tell(self) -> None:
-        if not self._told and not self._threads:
-            self._told = True
+    def _log_no_thread(self) -> None:
+        if not self._failure_logged and not self._threads:
+            self._failure_logged = True
             _log.error(
-                "the system gives this process no thread, so it checks no password and reads no file; allow it more "
-                "tasks (TasksMax of a service, --pids-limit of a container, ulimit -u)"
+                "cannot start a thread, so this process cannot check passwords or read files; raise its task limit "
+                "(TasksMax of a service, --pids-limit of a container, ulimit -u)"
             )
 
     def _work(self) -> None:
@@ -94,7 +97,7 @@ class Threads:
             except BaseException as error:  # raised again in the reactor
                 result.set_exception(error)
             self._reactor.callFromThread(self._done, done, result)
-            del task, work, done, result  # else they live until the next task
+            del task, work, done, result  # otherwise they stay in memory until the next task
 
     def _done(self, done: Callable[[Any], None], result: Future[Any]) -> None:
         self._waiting -= 1
@@ -103,8 +106,8 @@ class Threads:
 
 
 def stop_all(pools: Iterable[Threads]) -> None:
-    """Stop them in the time that one takes."""
-    threads = [thread for pool in pools for thread in pool.dismiss()]
+    """Stop all pools in parallel, within END_S."""
+    threads = [thread for pool in pools for thread in pool.shut_down()]
     now = time.monotonic()
     _join(threads, now + END_S / 2)
     for thread in threads:
@@ -119,11 +122,11 @@ def _join(threads: Iterable[Thread], until: float) -> None:
 
 
 def _interrupt(thread: Thread) -> None:
-    """End it where it comes to Python's code; one that waits for the system stays.
+    """Raise SystemExit in a thread when it next runs Python code. A thread blocked in a system call stays.
 
-    A process that ends while one is within a library written in Rust, as that which checks configurations, is aborted.
+    A process aborts if it exits while a thread is inside a Rust library, such as the one that validates settings.
     """
     with suppress(ImportError):  # not every Python has it
-        import ctypes  # noqa: PLC0415 - see there
+        import ctypes  # noqa: PLC0415 - optional
 
         ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread.ident or 0), ctypes.py_object(SystemExit))

@@ -34,7 +34,7 @@ def test_who_was_given_up_during_a_cut_hears_of_it_afterwards(tmp_path: Path, ki
             client.send([HELLO, "realm1", {"roles": ROLES}])
             assert client.receive()[0] == WELCOME
             cluster.network.part(["a"], ["clients"])
-            node.wait_for_log("cut .*its system does not answer")
+            node.wait_for_log("cut .*its machine does not respond to TCP probes")
             cluster.network.heal()
             with pytest.raises(ConnectionEndedError):
                 client.receive(HEARD_S)

@@ -123,7 +123,7 @@ class Company:
         self._serving = True
         self._gates: Final[list[LeaseGate]] = []
         self._invoked: Final[deque[Invoke]] = deque()  # what the neighbour has to answer
-        self.delivery: Final = Delivery(forward=self._forward, counters=Counters(), reactor=self.reactor)
+        self.delivery: Final = Delivery(links=self, counters=Counters(), reactor=self.reactor)
         self.node: Final = self._node()
         self._listener_auth: Final = _listener_auth()
         wire = Wire(limits=LIMITS)
@@ -199,7 +199,9 @@ class Company:
             reactor=self.reactor,
         )
 
-    def _forward(self, owner: Owner, relayed: Any) -> bool:
+    behind: Final = ()
+
+    def forward(self, owner: Owner, relayed: Any) -> bool:
         assert owner == _NEIGHBOUR
         encode_message(relayed, _FORWARDED_MAX)
         if type(relayed) is Invoke:

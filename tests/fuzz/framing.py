@@ -303,7 +303,7 @@ def _opens(subprotocol: str) -> Callable[[], Line]:
 
     def another() -> Line:
         line = shaken()
-        line.protocol._speak(subprotocol)
+        line.protocol._start_subprotocol(subprotocol)
         return line
 
     return another

@@ -51,14 +51,14 @@ def _forgets_the_last_octet(frames: Callable[..., Iterator[bytes]]) -> Callable[
     [
         ("rawsocket-framing", RawSocketConnection, "_keep", _loses_an_octet),
         ("rawsocket-framing", RawSocketConnection, "_answer_ping", _does_nothing),
-        ("rawsocket-framing", ClientConnection, "put_off", _does_nothing),
+        ("rawsocket-framing", ClientConnection, "hold_rest", _does_nothing),
         ("websocket-framing", WebSocketConnection, "_keep", _loses_an_octet),
         ("websocket-framing", WebSocketConnection, "onMessage", _does_nothing),
         ("websocket-framing", WebSocketConnection, "_fail_connection", _closes_with_another_code),
         ("websocket-framing", websocket, "apply_mask", _unmasks_nothing),
         ("websocket-framing", BatchedWebSocketConnection, "route", _twice),
         ("link-framing", FrameReader, "frames", _forgets_the_last_octet),
-        ("websocket-request", WebSocketConnection, "_bound_request", _forgets_earlier_pieces),
+        ("websocket-request", WebSocketConnection, "_limit_request", _forgets_earlier_pieces),
     ],
 )
 def test_a_fault_of_the_framing_is_noticed(

@@ -168,7 +168,7 @@ def test_without_tls_or_behind_a_proxy_that_ends_it_there_is_no_binding(node: No
     connection = KINDS[transport](port, transport, "json")
     code, details, _ = hello(connection, "tls-unique")
     assert code == ABORT
-    assert "needs TLS between client and router, with no proxy" in details["message"]
+    assert "needs TLS between client and router, without a proxy" in details["message"]
     connection.close()
 
 

@@ -80,7 +80,7 @@ def test_a_crowd_that_takes_every_descriptor_disturbs_neither_sessions_nor_links
             kept.subscribe("test.more")
         eventually(lambda: accepts(full), RECOVERED_S, "clients are let in again", full.log)
     log = full.log()
-    assert log.count("new clients are refused") == 1 and log.count("EMFILE") == 0
+    assert log.count("rejecting new clients") == 1 and log.count("EMFILE") == 0
     assert len(log.splitlines()) < 150, "the log is flooded"
 
 

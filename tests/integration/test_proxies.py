@@ -303,7 +303,7 @@ def test_who_is_no_trusted_proxy_cannot_speak_for_others_and_who_is_has_to(place
         connect(place.forwarded["a"])
     place.cluster["a"].wait_for_log("refused 1 connection.*PROXY header.*127.0.0.31")
     place.cluster["a"].wait_for_log(
-        "a trusted proxy did not say by x-forwarded-for .*tcp4:127.0.0.1:.*no X-Forwarded-For"
+        "refused a trusted proxy .* did not name its client in x-forwarded-for.*tcp4:127.0.0.1:.*no X-Forwarded-For"
     )
 
 

@@ -367,7 +367,7 @@ def test_files_that_do_not_fit_leave_the_old_ones_in_place(
 ) -> None:
     running = node()
     running.expect_log("the configuration stays as it was")
-    running.expect_log(r"yaml:\d+:\d+: listeners\[0\].tls.key: .*server.key is no private key")
+    running.expect_log(r"yaml:\d+:\d+: listeners\[0\].tls.key: .*server.key is not a PEM private key")
     shutil.copy(folder / "joe.key", tmp_path / "server.key")
     os.kill(running.pid, signal.SIGHUP)
     eventually(lambda: "stays as it was" in running.log(), 5, "the refusal", running.log)

@@ -144,7 +144,7 @@ class Bench:
         self.limits = Limits(**limits)
         self.serving = True
         self.lease_gate = LeaseGate(serving=lambda: self.serving, reactor=self.clock)
-        self.delivery = Delivery(forward=lambda owner, relayed: False, counters=self.counters, reactor=self.clock)
+        self.delivery = Delivery(counters=self.counters, reactor=self.clock)
         self.slow = SlowClients(limits=self.limits, counters=self.counters, reactor=self.clock)
         self.connection_limit = ConnectionLimit(limits=self.limits, counters=self.counters, audit=self.audit)
         self.proxies = proxies and TrustedProxies(

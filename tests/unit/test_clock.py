@@ -7,12 +7,13 @@ from twisted.internet.epollreactor import EPollReactor
 from twisted.internet.task import Clock
 
 from tests.simulation.clock import VirtualClock
-from wampha.clock import PostponedTimer, ReactorClock, boottime, steady
+from wampha.clock import PostponedTimer, ReactorClock
+from wampha.twisted_internals import boottime, use_boottime
 
 
 def test_timers_do_not_run_by_the_wall_clock() -> None:
     reactor = EPollReactor()
-    steady(reactor)
+    use_boottime(reactor)
     before = boottime()
     call = reactor.callLater(5, lambda: None)
     assert before + 5 <= call.getTime() <= boottime() + 5  # the wall clock counts from 1970
@@ -23,7 +24,7 @@ def test_a_node_reads_the_clock_by_which_its_timers_run() -> None:
     time.advance(17.0)
     assert ReactorClock(time).now() == 17.0
     reactor = EPollReactor()
-    steady(reactor)
+    use_boottime(reactor)
     before = boottime()
     assert before <= ReactorClock(reactor).now() <= boottime()
 

@@ -59,8 +59,8 @@ class Bench:
             clock=self.time,
             workers=self.threads,
             known=known,
-            stamps=self.stamps,
         )
+        self.watch.fingerprints = self.stamps  # type: ignore[method-assign]
         self.watch.start()
 
     def changed(self) -> None:

@@ -1,4 +1,4 @@
-"""Newcomers are read beside the others, a few in each turn, in their order."""
+"""NewConnections are read beside the others, a few in each turn, in their order."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from twisted.internet.epollreactor import EPollReactor
 from twisted.internet.protocol import Factory
 
-from wampha.newcomers import Newcomers
+from wampha.twisted_internals import NewConnections
 
 TURN: Final = 8  # sockets that are asked for,
 SHARE: Final = 32  # and newcomers that come beside them, or are accepted
@@ -37,7 +37,7 @@ class Scene:
 
     def __init__(self) -> None:
         self.reactor: Any = EPollReactor()
-        self.newcomers = Newcomers()
+        self.newcomers = NewConnections()
         assert self.newcomers.watch(self.reactor)
         self.readers: list[Reader] = []
 
@@ -53,7 +53,7 @@ class Scene:
         """So many that a port accepts."""
         found: list[int] = []
         port = SimpleNamespace(doRead=lambda: found.extend(self.others(count)), numberAccepts=100)
-        self.newcomers.come_by(port)
+        self.newcomers.watch_port(port)
         port.doRead()
         assert port.numberAccepts == SHARE
         return found
@@ -127,9 +127,9 @@ def test_a_port_accepts_few_at_a_time() -> None:
     reactor: Any = EPollReactor()
     factory = Refusing()
     port = reactor.listenTCP(0, factory, backlog=100, interface="127.0.0.1")
-    newcomers = Newcomers()
+    newcomers = NewConnections()
     newcomers.watch(reactor)
-    newcomers.come_by(port)
+    newcomers.watch_port(port)
     clients = [socket.create_connection(("127.0.0.1", port.getHost().port)) for _ in range(80)]
     for accepted in (32, 64, 80):
         port.doRead()
@@ -143,4 +143,4 @@ def test_a_port_accepts_few_at_a_time() -> None:
 
 
 def test_a_reactor_without_epoll_is_left_alone() -> None:
-    assert not Newcomers().watch(object())
+    assert not NewConnections().watch(object())

@@ -11,7 +11,7 @@ from twisted.internet.epollreactor import EPollReactor
 from twisted.internet.error import ConnectionDone
 from twisted.logger import globalLogPublisher
 
-from wampha.reactor import forget_cancelled, shorten_turns
+from wampha.twisted_internals import skip_cancelled_timers, use_fast_polling
 
 
 class Reader:
@@ -49,7 +49,7 @@ Open = Callable[..., Reader]
 @pytest.fixture
 def reactor() -> Iterator[EPollReactor]:
     reactor = EPollReactor()
-    assert shorten_turns(reactor)
+    assert use_fast_polling(reactor)
     yield reactor
     for each in reactor.removeAll():
         each.connectionLost(None)
@@ -140,7 +140,7 @@ def test_what_a_message_causes_is_done_before_anything_is_waited_for(
 
 
 def test_cancelled_timers_do_not_wake_the_process(reactor: EPollReactor) -> None:
-    assert forget_cancelled(reactor)
+    assert skip_cancelled_timers(reactor)
     ran: list[str] = []
     timers = [reactor.callLater(seconds, ran.append, "never") for seconds in (1, 2, 3)]
     reactor.callLater(0, ran.append, "at once")
@@ -156,5 +156,5 @@ def test_cancelled_timers_do_not_wake_the_process(reactor: EPollReactor) -> None
 
 def test_another_reactor_is_left_alone() -> None:
     other = object()
-    assert not shorten_turns(other)
-    assert not forget_cancelled(other)
+    assert not use_fast_polling(other)
+    assert not skip_cancelled_timers(other)

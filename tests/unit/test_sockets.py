@@ -16,7 +16,8 @@ from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory
 
 from tests.support.nodes import eventually
-from wampha.sockets import cannot_listen, has_been_closed, stop_listening, twisted_buffers_as_expected, write_direct
+from wampha.sockets import cannot_listen, has_been_closed
+from wampha.twisted_internals import stop_listening, twisted_buffers_as_expected, write_direct
 
 
 def test_twisted_keeps_unsent_bytes_where_the_direct_write_looks_for_them() -> None:
@@ -43,11 +44,11 @@ def test_twisted_keeps_unsent_bytes_where_the_direct_write_looks_for_them() -> N
             errno.EADDRINUSE,
             "Address already in use; stop the program that uses it, or choose another address",
         ),
-        ("tcp:80", errno.EACCES, "Permission denied; ports below 1024 take the capability CAP_NET_BIND_SERVICE"),
+        ("tcp:80", errno.EACCES, "Permission denied; ports below 1024 need the capability CAP_NET_BIND_SERVICE"),
         ("tcp:80:interface=192.0.2.1", errno.EADDRNOTAVAIL, "this machine has no such address"),
-        ("unix:/run/a/b", errno.ENOENT, "No such file or directory; make its folder"),
-        ("unix:/run/a/b", errno.EROFS, "Read-only file system; let its disk be written again"),
-        ("unix:/run/a/b", errno.EACCES, "Permission denied; let the node's user write into its folder"),
+        ("unix:/run/a/b", errno.ENOENT, "No such file or directory; create its directory"),
+        ("unix:/run/a/b", errno.EROFS, "Read-only file system; make its file system writable"),
+        ("unix:/run/a/b", errno.EACCES, "Permission denied; give the node's user write access to its directory"),
     ],
 )
 def test_what_to_do_depends_on_why_nobody_can_listen(endpoint: str, number: int, said: str) -> None:

@@ -187,9 +187,7 @@ def main() -> int:
     now = shapes()
     for group, structures in before.items():
         if numbers()[group] <= grown[group] and (broken := breaks(group, structures, now[group])):
-            print(
-                f"{group}: older nodes cannot read {', '.join(broken)}; see docs/development/decisions.md, 30"
-            )
+            print(f"{group}: older nodes cannot read {', '.join(broken)}; see docs/development/decisions.md, 30")
             return 1
     FILE.write_text(written(now))
     return 0

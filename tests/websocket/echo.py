@@ -68,7 +68,7 @@ class _Router(FakeRouter):
 def listener(reactor: Any) -> Listener:
     """On a port of loopback that the system chooses, with wampha's own limits; compression for those who offer it."""
     limits, counters = Limits(), Counters()
-    delivery = Delivery(forward=lambda owner, relayed: False, counters=counters, reactor=reactor)
+    delivery = Delivery(counters=counters, reactor=reactor)
     return Listener(
         endpoint_string="tcp:0:interface=127.0.0.1",
         protocols=[WEBSOCKET],

@@ -19,17 +19,8 @@ from wampha.cluster.authorities import Admission, name_of
 from wampha.cluster.handshake import HandshakeRefused, Refusal, RefusedByPeer
 from wampha.errors import LinkRefused
 from wampha.names.workers import node_of
-from wampha.tls import (
-    CertificateError,
-    TlsTransport,
-    common_name,
-    context,
-    digests,
-    error_text,
-    expires,
-    read,
-    trust_ca,
-)
+from wampha.tls import CertificateError, common_name, context, digests, error_text, expires, read, trust_ca
+from wampha.twisted_internals import TlsTransport
 
 _RECORD_TYPES: Final = (21, 22)  # a TLS connection starts with an alert record or a handshake record
 _Codes = SSL.X509VerificationCodes

@@ -30,8 +30,8 @@ from wampha.errors import LinkRefused
 from wampha.limits import Limits
 from wampha.logger import Logger
 from wampha.metrics import Counters
-from wampha.sockets import is_direct, write_direct
 from wampha.state.commands import Owner
+from wampha.twisted_internals import is_direct, write_direct
 
 # Twisted copies its write buffer, so a long queue is written in pieces. An event-loop iteration copies at most two.
 _PIECE_BYTES: Final = 1024 * 1024

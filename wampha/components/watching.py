@@ -20,19 +20,13 @@ _PASSED_OVER: Final = frozenset(("__pycache__", "node_modules"))
 def watch(folders: Iterable[str], changed: Callable[[], None], *, clock: Clock, workers: Workers) -> FileWatch:
     """Call `changed` whenever a file in or below one of the folders has come, gone or changed; to be started."""
     places = tuple(map(Path, folders))
-    return FileWatch(
-        files=lambda: places,
-        changed=changed,
-        every_s=EVERY_S,
-        clock=clock,
-        workers=workers,
-        stamps=_marks_of,
-    )
+    return _DirectoryWatch(files=lambda: places, changed=changed, every_s=EVERY_S, clock=clock, workers=workers)
 
 
-def _marks_of(folders: Iterable[Path]) -> Fingerprints:
-    """By folder what changes with anything in it."""
-    return {folder: _mark(folder) for folder in folders}
+class _DirectoryWatch(FileWatch):
+    def fingerprints(self, files: Iterable[Path]) -> Fingerprints:
+        """Return one fingerprint per directory, which covers all files below it."""
+        return {directory: _mark(directory) for directory in files}
 
 
 def _mark(folder: Path) -> tuple[int, int, int]:

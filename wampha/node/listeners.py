@@ -18,7 +18,6 @@ from wampha.logger import Logger
 from wampha.messages.serializers import serializers
 from wampha.metrics import Counters
 from wampha.names.workers import node_of
-from wampha.newcomers import Newcomers
 from wampha.node.entries import Entries, Entry
 from wampha.routing.ports import Audit, Ledger
 from wampha.routing.router import Router
@@ -32,6 +31,7 @@ from wampha.transport.listener import Listener, WebServer
 from wampha.transport.listener_context import Service
 from wampha.transport.listeners import Listeners
 from wampha.transport.slow_clients import SlowClients
+from wampha.twisted_internals import NewConnections
 
 if TYPE_CHECKING:
     from wampha.transport.deflate import Compression
@@ -61,7 +61,7 @@ class ClientListeners:
         counters: Counters,
         audit: Audit,
         reactor: Any,
-        newcomers: Newcomers,
+        new_connections: NewConnections,
         opened: Callable[[], None] = lambda: None,
         private_files: Callable[[], PrivateFiles] = PrivateFiles,
         run_dir: str | None = None,
@@ -73,6 +73,7 @@ class ClientListeners:
         Raises CertificateError for a listener whose certificate cannot be used.
         """
         self._name: Final = name
+        self.linked: Final = linked
         self._opened: Final = opened
         self._listeners: Final = listeners
         self._slow: Final = SlowClients(limits=limits, counters=counters, reactor=reactor)
@@ -101,7 +102,7 @@ class ClientListeners:
             audit=audit,
             counters=counters,
             reactor=reactor,
-            newcomers=newcomers,
+            new_connections=new_connections,
             groups=FrameGroups(),
         )
         ports = []
@@ -134,7 +135,7 @@ class ClientListeners:
             )
 
         self.private: Final = private
-        self.listeners: Final = Listeners(listeners=ports, linked=linked, opened=self._tell_listening, reactor=reactor)
+        self.listeners: Final = Listeners(listeners=ports, owner=self, reactor=reactor)
 
     def status(self) -> dict[str, Any]:
         """How many clients are connected, what keeps further ones out, and how many read too slowly."""
@@ -243,7 +244,7 @@ class ClientListeners:
         stop_all(self._threads)
         return defer.succeed(None) if self._programs is None else self._programs.stop()
 
-    def _tell_listening(self) -> None:
+    def on_listening(self) -> None:
         for listener in self._listeners:
             self._log.info(
                 "{name} accepts {protocols} clients at {endpoint}",

@@ -32,7 +32,6 @@ from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.names.uri import Ids
 from wampha.names.workers import node_of
-from wampha.newcomers import Newcomers
 from wampha.node.cluster import ClusterConnection
 from wampha.node.components import ComponentHost
 from wampha.node.decoy_key import DecoyKey
@@ -52,13 +51,13 @@ from wampha.routing.access.decoy_exchange import DecoyExchange
 from wampha.routing.ports import Clock, Differing, Ports
 from wampha.routing.realm_rules import rules_of
 from wampha.routing.router import Router
-from wampha.state.commands import Owner
 from wampha.state.machine import Machine
 from wampha.threads import Threads
 from wampha.tls import Expiry
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.delivery import Delivery
 from wampha.transport.listeners import now
+from wampha.twisted_internals import NewConnections
 
 AGENT: Final = f"wampha-{__version__}"
 
@@ -100,7 +99,7 @@ class Node:
         self._limits: Final = PresentLimits.of(settings.limits)
         self.counters: Final = Counters(MonotonicClock())  # measures durations; nothing depends on them
         self.reactor_lag: Final = ReactorLag(self.counters)
-        self.newcomers: Final = Newcomers()
+        self.new_connections: Final = NewConnections()
         self._reactor: Final = reactor
         self._files: Final = files
         self._log_lines_lost: Final = log_lines_lost
@@ -304,11 +303,7 @@ class Node:
 
     def _make_delivery(self) -> Delivery:
         return Delivery(
-            forward=self.links.forward if self.links else _forward_nowhere,
-            flush_links=self.cluster_connection.flush,
-            behind=self.links.behind if self.links else (),
-            counters=self.counters,
-            reactor=self._reactor,
+            links=self.links, cluster=self.cluster_connection, counters=self.counters, reactor=self._reactor
         )
 
     def _make_router(self) -> Router:
@@ -347,7 +342,7 @@ class Node:
             counters=self.counters,
             audit=self._audit,
             reactor=self._reactor,
-            newcomers=self.newcomers,
+            new_connections=self.new_connections,
             opened=lambda: self.components.serves(),  # noqa: PLW0108 - they are made later
             private_files=self._files,
             run_dir=self.settings.node.run_dir,
@@ -423,8 +418,3 @@ def _fingerprints(settings: Settings) -> tuple[Mapping[str, str], Mapping[str, s
 
 def _utc() -> str:
     return datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
-
-
-def _forward_nowhere(owner: Owner, relayed: object) -> bool:
-    """A single node has nobody to forward to."""
-    return False

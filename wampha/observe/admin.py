@@ -23,7 +23,8 @@ from wampha.errors import StartError
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.observe.http import HttpRequest, Routes, Server, Tell, json, text
-from wampha.sockets import cannot_listen, stop_listening
+from wampha.sockets import cannot_listen
+from wampha.twisted_internals import stop_listening
 
 SOCKET: Final = "admin.sock"
 LOOK_S: Final = 10.0  # between two looks whether our socket is still there

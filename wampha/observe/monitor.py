@@ -37,8 +37,9 @@ from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_manager import SessionManager
-from wampha.sockets import cannot_listen, stop_listening
+from wampha.sockets import cannot_listen
 from wampha.stages import Stage
+from wampha.twisted_internals import stop_listening
 
 _READING_S: Final = 0.05  # from one reading of the metrics to the next: each takes some 5 ms, however many ask
 _REFUSED: Final = "it cannot use its configuration as that is now, and goes on with the former one; its log says why"

@@ -1,6 +1,6 @@
-"""What of Autobahn's WebSocket protocol is overridden or left out, for a router with many connections.
+"""Override or disable parts of Autobahn's WebSocket protocol that cost too much with many connections.
 
-For that, methods of Autobahn's own are replaced, which another version may not have: so the version is exact.
+This relies on Autobahn's private methods, so the project pins its exact version.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from wampha.errors import StartError
 from wampha.logger import Logger
 
 LIBRARY_VERSION: Final = "26.11.2"
-# What `WebSocketConnection` replaces or calls. Were one missing, Autobahn would go past us: limits, order, the end.
+# Methods that `WebSocketConnection` overrides or calls. If one were renamed, Autobahn would bypass our limits, ordering
+# and closing.
 METHODS: Final = (
     "_closeConnection",
     "_connectionMade",
@@ -37,7 +38,7 @@ METHODS: Final = (
 
 
 def check_library(protocol: type) -> None:
-    """Raise StartError if Autobahn's class for a server's connections lacks a method that is used here."""
+    """Raise StartError if Autobahn's server protocol class lacks a method in METHODS."""
     missing = [name for name in METHODS if not callable(getattr(protocol, name, None))]
     if missing:
         raise StartError(
@@ -46,18 +47,18 @@ def check_library(protocol: type) -> None:
         )
 
 
-class Silent:
-    """Stands in for Autobahn's log: what it reports there is counted by us, and a client must not fill our log.
+class ErrorsOnlyLogger:
+    """A replacement for Autobahn's logger that passes on only errors, which indicate bugs.
 
-    What it logs as an error is a fault of ours or its own, and is passed on.
+    We count the other events ourselves, and a client must not be able to flood the log.
     """
 
     _log = Logger(namespace="wampha.transport.autobahn")
 
-    def _nothing(self, *_: Any, **__: Any) -> None:
+    def _ignore(self, *_: Any, **__: Any) -> None:
         pass
 
-    debug = trace = info = warn = warning = _nothing
+    debug = trace = info = warn = warning = _ignore
 
     def error(self, *args: Any, **values: Any) -> None:
         self._log.error(*args, **values)
@@ -68,26 +69,26 @@ class Silent:
         self._log.failure(*args, **values)
 
 
-def leave_plain(*modules: ModuleType) -> None:
-    """Let Autobahn's modules hand values to their log as they are, and not format and colour them before.
+def disable_log_formatting(*modules: ModuleType) -> None:
+    """Stop Autobahn's modules from formatting and colouring values for their log.
 
-    It does so eight times per connection, a tenth of what opening one takes, whether anybody reads the log or not.
+    Autobahn does that eight times per connection, even with logging off. It takes a tenth of the handshake's time.
     """
     for module in modules:
         for name in ("hltype", "hlval", "pformat"):
             if hasattr(module, name):
-                setattr(module, name, _as_it_is)
+                setattr(module, name, _unformatted)
 
 
-def _as_it_is(value: Any, *_: Any, **__: Any) -> Any:
+def _unformatted(value: Any, *_: Any, **__: Any) -> Any:
     return value
 
 
-class Nobody:
-    """In place of two Deferreds and a set of counters per connection, that nobody ever looks at."""
+class NullDeferred:
+    """A no-op replacement for the two Deferreds and the traffic counters that Autobahn keeps per connection."""
 
     def callback(self, _: Any) -> None:
-        """Called by Autobahn for `is_open` and `is_closed`."""
+        """Ignore Autobahn's firing of `is_open` and `is_closed`."""
 
     def __getattr__(self, name: str) -> int:
         return 0
@@ -96,11 +97,11 @@ class Nobody:
         pass
 
 
-NOBODY: Final = Nobody()
+NULL_DEFERRED: Final = NullDeferred()
 
 
-# Autobahn's options. It copies those that the class lacks into every instance, and formats them all for its log:
-# as class attributes, and with nothing left to copy, a session is 1.8 kB smaller and opens sooner.
+# Autobahn copies each option that the class lacks into every instance, and formats them all for its log. As class
+# attributes, they make a session 1.8 kB smaller and faster to open.
 OPTIONS: Final[dict[str, Any]] = {
     "logOctets": False,
     "logFrames": False,
@@ -131,25 +132,28 @@ OPTIONS: Final[dict[str, Any]] = {
 }
 
 
-def untold(protocol: Any) -> list[str]:
-    """Options that Autobahn must copy, since `protocol` does not set them: another version may have more than these."""
+def unset_options(protocol: Any) -> list[str]:
+    """Return the options that the class `protocol` does not set.
+
+    Another Autobahn version may have more than OPTIONS.
+    """
     return [name for name in protocol.CONFIG_ATTRS if not hasattr(protocol, name)]
 
 
-def beginning(protocol: Any) -> dict[str, Any]:
-    """What Autobahn sets on every new connection of this class, for the class itself: it is the same for all.
+def initial_attributes(protocol: Any) -> dict[str, Any]:
+    """Return the attributes that Autobahn sets on every new connection, for use as class attributes.
 
-    A session is smaller by that, too. Its counters, queue and UTF-8 validator are used only by paths that we replace.
+    This saves memory per session. Only code that we override uses Autobahn's counters, send queue and UTF-8 validator.
     """
-    first = object.__new__(protocol)
+    sample = object.__new__(protocol)
     given = {"factory": SimpleNamespace(isServer=True, countConnections=0), "CONFIG_ATTRS": ()}
-    vars(first).update(given)
-    first._connectionMade()
-    of_autobahn = {name: value for name, value in vars(first).items() if name not in given}
-    return {**of_autobahn, "trafficStats": NOBODY, "utf8validator": None, "send_queue": ()}
+    vars(sample).update(given)
+    sample._connectionMade()
+    attributes = {name: value for name, value in vars(sample).items() if name not in given}
+    return {**attributes, "trafficStats": NULL_DEFERRED, "utf8validator": None, "send_queue": ()}
 
 
-# What it keeps of the request for the connection's life: about 1 kB of text.
+# Request data that Autobahn would keep as long as the connection: about 1 kB.
 REQUEST_ATTRIBUTES: Final = (
     "http_request_data",
     "http_status_line",

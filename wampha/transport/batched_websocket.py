@@ -1,4 +1,4 @@
-"""WebSocket connections on which several messages travel in one (advanced profile, "Message Batching")."""
+"""Serve WebSocket clients that send several WAMP messages in one (advanced profile, "Message Batching")."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from wampha.transport.frames import MASKED_HEADER_MIN
 from wampha.transport.message_batching import Batching
 from wampha.transport.websocket import UNBOUNDED, WebSocketConnection
 
-_PORTION_MAX: Final = 65536  # bytes of a batch per turn: no more than a turn reads of other clients
+_PORTION_MAX: Final = 65536  # bytes of a batch per event-loop iteration: the same as one socket read
 
 
 class BatchedWebSocketConnection(WebSocketConnection):
-    """One client that may put several messages into one WebSocket message."""
+    """A WebSocket connection with a `.batched` subprotocol."""
 
     _batching: Batching
-    _rest: Iterator[bytes] | None = None  # of a batch, behind what was handled in earlier turns
+    _rest: Iterator[bytes] | None = None  # messages of the current batch that are not routed yet
 
     def use(self, batching: Batching) -> None:
-        """Read and write batches of this form from here on."""
+        """Read and write batches in this format from now on."""
         assert self._serializer is not None
         self._batching = batching
         self.outbox.group = self.service.groups.group(self._serializer, batching.framing, UNBOUNDED)
@@ -36,19 +36,19 @@ class BatchedWebSocketConnection(WebSocketConnection):
         return super().unframed(frame, skipped + bytes_max)[skipped:]
 
     def consume(self, data: bytes) -> None:
-        """The rest of a batch comes before what was received behind it."""
+        """Route the rest of the current batch, then the new data."""
         rest, self._rest = self._rest, None
         if rest is not None and self.phase is Phase.OPEN:
             self._route_messages(rest)
             if self.phase is Phase.OPEN and not self.flowing:
-                self.put_off(data)
+                self.hold_rest(data)
                 return
         super().consume(data)
 
     def route(self, body: bytes) -> None:
-        """Hand the messages of a batch to the core, in order."""
+        """Route the messages of a batch, in order."""
         if self._batching is message_batching.TEXT and body.endswith(message_batching.AUTOBAHN_SEPARATOR):
-            self.use(message_batching.AUTOBAHN_TEXT)  # no message ends like that: the client can only be one of these
+            self.use(message_batching.AUTOBAHN_TEXT)  # no valid batch of the standard format ends like this
         self._route_messages(self._split(body))
 
     def _split(self, body: bytes) -> Iterator[bytes]:
@@ -60,7 +60,7 @@ class BatchedWebSocketConnection(WebSocketConnection):
         super().gone(reason)
 
     def _route_messages(self, messages: Iterator[bytes]) -> None:
-        """Route a turn's portion; if anything is left, `put_off` and `resume` follow."""
+        """Route messages until this iteration's limit is reached or input is paused. Keep the others in `_rest`."""
         handled = 0
         try:
             for message in messages:
@@ -68,7 +68,7 @@ class BatchedWebSocketConnection(WebSocketConnection):
                 handled += len(message) + MASKED_HEADER_MIN
                 if handled > _PORTION_MAX and self.flowing:
                     self.stop_flow()
-                    self.service.write_batcher.let_go(self)
+                    self.service.write_batcher.resume_later(self)
                 if not self.flowing:
                     self._rest = messages
                     return

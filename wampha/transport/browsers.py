@@ -1,8 +1,8 @@
-"""Browsers: which web pages may connect (RFC 6455, section 10.2), and the cookies of one listener.
+"""Check which web pages may connect (RFC 6455, section 10.2), and issue cookies to browsers.
 
-A browser lets any page open a WebSocket to any address, from inside the network of whoever looks at the page and with
-their cookies and certificates, and says which page it was. Other clients say nothing of the kind, or what they like: so
-this protects who browses, and nobody is authenticated by it.
+A browser lets any page open a WebSocket to any address, from the user's network and with the user's cookies and
+certificates. It names the page in the `Origin` header. Other clients can omit or forge that header, so the check
+protects browser users and authenticates no one.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from typing import Any, Final
 from wampha.auth.steps import BrowserCookie
 
 SAME_HOST: Final = "same-host"
-NULL: Final = "null"  # of pages from files or in sandboxes; anybody can make such a page
+NULL: Final = "null"  # origin of local files and sandboxed pages; any site can create such a page
 ANY: Final = "*"
 
 _HOST: Final = r"(\[[0-9a-f:.]+\]|[^\s/@?#:\[\]]+)"
-# Some libraries, but no browser, send the whole URL to which they connect.
+# Some libraries send the whole URL that they connect to. Browsers never do.
 _ORIGIN: Final = re.compile(rf"([a-z][a-z0-9+.-]*)://{_HOST}(?::([0-9]{{1,5}}))?(?:/\S*)?")
 _HEADER_HOST: Final = re.compile(rf"{_HOST}(?::[0-9]*)?")
 _PATTERN: Final = re.compile(r"[a-z*][a-z0-9+.*-]*://(\[[0-9a-f:.*]+\]|[^\s/@?#:\[\]]+)(?::(?:[0-9]{1,5}|\*))?")
-_FILE: Final = "file://"  # how Chrome calls what others call null
+_FILE: Final = "file://"  # Chrome's name for the null origin
 _DEFAULT_PORTS: Final = {"http": "80", "https": "443", "ws": "80", "wss": "443"}
-# Development servers say "localhost", and programs connect to 127.0.0.1. To a browser all are its own machine, whatever
-# name services say: no page from elsewhere has such an origin.
-_OWN_MACHINE: Final = ("localhost", "127.0.0.1", "[::1]")
+# Development servers use "localhost", while scripts connect to 127.0.0.1. A browser resolves all three to its own
+# machine, whatever DNS says, so no remote page has such an origin.
+_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
 
 
 class Origins:
@@ -36,11 +36,11 @@ class Origins:
     __slots__ = ("_any", "_null", "_patterns", "_same_host")
 
     def __init__(self, allowed: Iterable[str] = (SAME_HOST,)) -> None:
-        """`allowed`: `same-host`, `null`, `*` for all, or origins in which stars stand for any characters."""
+        """Each entry of `allowed` is `same-host`, `null`, `*` for all, or an origin with `*` as a wildcard."""
         self.replace(allowed)
 
     def replace(self, allowed: Iterable[str]) -> None:
-        """Accept these from now on."""
+        """Replace the list of accepted origins."""
         given = {each.lower() for each in allowed}
         self._any = ANY in given
         self._same_host = SAME_HOST in given
@@ -49,9 +49,9 @@ class Origins:
         self._patterns = tuple(re.compile(re.escape(each).replace(r"\*", ".*")) for each in patterns)
 
     def allow(self, origin: str, host: str) -> bool:
-        """Whether a client may connect whose request has these headers `Origin` (empty: none) and `Host`.
+        """Return True if a request with these `Origin` and `Host` headers may connect. An empty origin always may.
 
-        The port counts in patterns only: cookies and certificates are the same for all ports of a host.
+        `same-host` ignores the port, because all ports of a host share cookies and certificates. Patterns include it.
         """
         if not origin or self._any:
             return True
@@ -62,7 +62,7 @@ class Origins:
         if parts is None:
             return False
         scheme, named, port = parts.groups()
-        if self._same_host and _are_same(named, _host_of(host)):
+        if self._same_host and _same_host_name(named, _host_of(host)):
             return True
         default = _DEFAULT_PORTS.get(scheme)
         spellings = {f"{scheme}://{named}:{port or default}"}
@@ -72,9 +72,9 @@ class Origins:
 
 
 def may_name_page(origin: str) -> bool:
-    """Whether a browser may have written this header `Origin`: `scheme://host` or `null` (RFC 6454, section 6.2).
+    """Return True if a browser could have sent this `Origin`: `scheme://host` or `null` (RFC 6454, section 6.2).
 
-    Some libraries write a host, `*` or nothing. Only a program does so, which may as well send no such header.
+    Some libraries send a bare host, `*` or an empty value. That needs no check, since they could omit the header.
     """
     return "://" in origin or origin.strip().lower() == NULL
 
@@ -84,16 +84,16 @@ def _host_of(header: str) -> str | None:
     return parts[1] if parts else None
 
 
-def _are_same(page: str, router: str | None) -> bool:
-    return page == router or (page in _OWN_MACHINE and router in _OWN_MACHINE)
+def _same_host_name(page: str, router: str | None) -> bool:
+    return page == router or (page in _LOOPBACK_HOSTS and router in _LOOPBACK_HOSTS)
 
 
 def check_pattern(text: str) -> str:
-    """Return what a configuration may list; ValueError with a sentence for anything else."""
+    """Return `text` if it is a valid entry for the setting `origins`. Otherwise, raise ValueError."""
     if text not in (SAME_HOST, NULL, ANY) and _PATTERN.fullmatch(text.lower()) is None:
         raise ValueError(
             "should be same-host, null, * or an origin such as https://*.example.com, without a path; "
-            "stars stand for any characters"
+            "* matches any characters"
         )
     return text
 
@@ -104,16 +104,16 @@ _VALUE: Final = re.compile(r"[A-Za-z0-9_-]{22,64}")
 
 
 class BrowserCookies:
-    """Draws cookies, and finds them again in requests."""
+    """A listener's cookie policy: it finds the cookie in a request, or issues a new one."""
 
     def __init__(
         self, settings: Any, *, encrypted: bool, knows: Callable[[str], bool], draw: Callable[[int], bytes]
     ) -> None:
-        """`settings`: a `config.authentication.CookieAuth`. `encrypted`: the listener speaks TLS.
+        """`settings` is a `config.authentication.CookieAuth`. `encrypted` is True if the listener uses TLS.
 
-        `knows`: whether somebody has proved something with a cookie; `draw` gives random bytes.
+        `knows` returns True if a login is stored for a cookie value. `draw` returns random bytes.
         """
-        self.let_in: Final[bool] = settings.login
+        self.allows_login: Final[bool] = settings.login
         self._name: Final[str] = settings.name
         self._length: Final[int] = settings.length
         self._lifetime_s: Final = float(settings.max_age)
@@ -125,21 +125,20 @@ class BrowserCookies:
         self._encrypted: Final = encrypted
 
     def of(self, headers: Mapping[str, str], encrypted: bool | None = None) -> tuple[BrowserCookie, dict[str, str]]:
-        """The cookie of a request, and the headers that give it to the browser, if it is a new one.
+        """Return the request's cookie, and the response headers that set it if it is new.
 
-        `headers`: those of the request, with names in lower case. `encrypted`: whether the browser speaks TLS, if a
-        proxy has told.
+        Names in `headers` are in lower case. `encrypted` is the browser's use of TLS, if a proxy has reported it.
         """
-        # Programs after Crossbar's own example send the header back as they were given it.
-        value = self._brought(headers.get("cookie", "")) or self._brought(headers.get("set-cookie", ""))
-        if value is not None and (not self.let_in or self._knows(value)):
+        # Clients that follow Crossbar's example send the `Set-Cookie` header back unchanged.
+        value = self._find(headers.get("cookie", "")) or self._find(headers.get("set-cookie", ""))
+        if value is not None and (not self.allows_login or self._knows(value)):
             return BrowserCookie(value, self._lifetime_s), {}
         fresh = base64.urlsafe_b64encode(self._draw(self._length)).decode()[: self._length]
         secure = self._secure or (self._encrypted if encrypted is None else encrypted)
         attributes = f"{self._attributes}; Secure" if secure else self._attributes
         return BrowserCookie(fresh, self._lifetime_s), {"Set-Cookie": f"{self._name}={fresh}; {attributes}"}
 
-    def _brought(self, header: str) -> str | None:
+    def _find(self, header: str) -> str | None:
         for pair in header.split(";"):
             name, _, value = pair.strip().partition("=")
             if name == self._name:

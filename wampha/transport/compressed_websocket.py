@@ -1,7 +1,7 @@
-"""WebSocket connections of listeners with `compression`: loaded only where there is one.
+"""Serve WebSocket clients of listeners with `compression`. The node imports this module only for such listeners.
 
-Frames that are complete and unfragmented take the short way of `websocket.py`, compressed or not. Of other compressed
-messages Autobahn gathers the octets as they are, and they are unpacked at the end like the rest.
+Complete, unfragmented frames take the fast path of `websocket.py`, compressed or not. Autobahn collects the bytes of
+other compressed messages unchanged, and `route` inflates all messages in the same way.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ from wampha.transport.connection import OPEN
 from wampha.transport.deflate import (
     COMPRESSED,
     Agreement,
-    Expanding,
-    Unreadable,
-    agreement,
+    InflatedTooLarge,
+    InvalidDeflate,
+    inflate,
     inflated_pieces,
     inflated_prefix,
-    unpacked,
+    negotiate,
 )
 from wampha.transport.frames import Serializer, header_length, websocket_frame
 from wampha.transport.message_batching import Batching
 from wampha.transport.websocket import EXTENSIONS, HEADER_END, UNBOUNDED, WebSocketConnection
 
-_PORTION_MAX: Final = 65536  # bytes unpacked per turn, as many as a turn reads of others: 16 MiB may come in 16 KiB
-# A message needs no place in an `InflationQueue` if it is as short as a portion, or grows no more than usual data does.
+_PORTION_MAX: Final = 65536  # bytes inflated per iteration, as much as one socket read; 16 KiB can inflate to 16 MiB
+# A message skips the `InflationQueue` if it inflates to at most _PORTION_MAX, or by at most this usual ratio.
 _RATIO: Final = 8
 _BEFORE_LOGIN_BYTES: Final = 4 * KIB  # replaces the portion outside a session
 
@@ -46,56 +46,54 @@ class _Deflated(NamedTuple):
     span: tuple[int, int] | None = None  # the inflated bytes of the one WAMP message that was parsed and must wait
 
 
-class _Gathering:
-    """What Autobahn takes for the extension: it lets compressed messages through, and leaves them as they are."""
+class _PassThrough:
+    """A stand-in for Autobahn's compression extension that passes compressed data through unchanged."""
 
     EXTENSION_NAME: Final = "permessage-deflate"
 
     def start_decompress_message(self) -> None:
-        """Nothing is kept from one message to the next."""
+        pass
 
     def decompress_message_data(self, data: bytes, max_output_len: int | None = None) -> bytes:
-        """A part of a message."""
         return data
 
     def end_decompress_message(self) -> None:
-        """`route` does the rest."""
+        """Do nothing: `route` inflates the complete message."""
 
 
-_GATHERING: Final = _Gathering()
+_PASS_THROUGH: Final = _PassThrough()
 
 
 class CompressedWebSocketConnection(WebSocketConnection):
-    """One client that may offer compression. Who does not becomes an ordinary connection."""
+    """A connection that may negotiate compression. Without it, the object turns into a `WebSocketConnection`."""
 
     _agreement: Agreement | None = None
-    _unpacked_bytes = 0  # in this turn
-    _source: _Deflated | None = None  # of the message that is being routed, or waits
+    _inflated_bytes = 0  # since the last call of `consume`
+    _source: _Deflated | None = None  # compressed form of the message that is being routed or is pending
     _held_bytes = 0  # its share of `CompressionLimits.held_bytes`
     _isMessageCompressed: bool  # Autobahn's  # noqa: N815
 
     # ---- opening handshake
 
     def processHandshake(self) -> None:  # noqa: N802 - Autobahn's name
-        """Look at what is offered, before the ordinary connection forgets it."""
+        """Negotiate compression, before the base class removes the offered extensions from the request."""
         lines = EXTENSIONS.findall(self.data.partition(HEADER_END)[0])
-        self._agreement = agreement(line.partition(b":")[2].decode("latin-1") for line in lines)
+        self._agreement = negotiate(line.partition(b":")[2].decode("latin-1") for line in lines)
         super().processHandshake()
 
     def admit(self, request: ConnectionRequest) -> tuple[str, dict[str, str]]:
-        """Tell the client what of its offers holds."""
+        """Add the negotiated compression to the response headers."""
         subprotocol, headers = super().admit(request)
         if self._agreement is not None:
             headers = {**headers, "Sec-WebSocket-Extensions": self._agreement.answer}
         return subprotocol, headers
 
     def opened(self, serializer: Serializer, framing: Callable[[bytes], bytes], bytes_max: int) -> None:
-        """The opening handshake is complete."""
         if self._agreement is None:
             super().opened(serializer, framing, bytes_max)
             self.__class__ = WebSocketConnection  # type: ignore[assignment]
         else:
-            vars(self).update(_perMessageCompress=_GATHERING)
+            vars(self).update(_perMessageCompress=_PASS_THROUGH)
             super().opened(serializer, self._compressing(framing), bytes_max)
 
     def _compressing(self, framing: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
@@ -111,12 +109,11 @@ class CompressedWebSocketConnection(WebSocketConnection):
     # ---- input
 
     def consume(self, data: bytes) -> None:
-        """A turn begins."""
-        self._unpacked_bytes = 0
+        self._inflated_bytes = 0
         super().consume(data)
 
     def _route_frames(self, data: bytes, at: int = 0) -> int:
-        """Ordinary frames of both kinds: the first octet that is expected says which kind is in hand."""
+        """Route both compressed and uncompressed frames. The COMPRESSED bit of `_first` marks the current kind."""
         at = super()._route_frames(data, at)
         while at < len(data) and data[at] == self._first ^ COMPRESSED and self.phase is OPEN:
             self._first ^= COMPRESSED
@@ -124,7 +121,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
         return at
 
     def onMessage(self, payload: bytes, isBinary: bool) -> None:  # noqa: N802, N803 - Autobahn's names
-        """A message that came in fragments, or behind a control frame."""
+        """Note if a message that Autobahn assembled is compressed, then route it."""
         self._first = self._first & ~COMPRESSED | (COMPRESSED if self._isMessageCompressed else 0)
         super().onMessage(payload, isBinary)
 
@@ -146,10 +143,10 @@ class CompressedWebSocketConnection(WebSocketConnection):
 
     def _count(self, size: int) -> None:
         """Let other clients go first after many inflated bytes."""
-        self._unpacked_bytes += size
-        if self._unpacked_bytes > _PORTION_MAX and self.flowing:
+        self._inflated_bytes += size
+        if self._inflated_bytes > _PORTION_MAX and self.flowing:
             self.stop_flow()
-            self.service.write_batcher.let_go(self)
+            self.service.write_batcher.resume_later(self)
 
     def _inflate(self, deflated: _Deflated) -> bytes | None:
         """Return the inflated message. Return None if it is refused, or must wait in `_kept`.
@@ -174,13 +171,13 @@ class CompressedWebSocketConnection(WebSocketConnection):
                 self.stop_flow()
                 return None
             try:
-                message = unpacked(body, allowed)
-            except Expanding:
+                message = inflate(body, allowed)
+            except InflatedTooLarge:
                 exceeds = allowed
                 continue
-            except Unreadable as problem:
-                sentence = f"a compressed message cannot be unpacked: {problem}"
-                self._fail_connection(self.CLOSE_STATUS_CODE_INVALID_PAYLOAD, sentence)
+            except InvalidDeflate as problem:
+                reason = f"a compressed message cannot be inflated: {problem}"
+                self._fail_connection(self.CLOSE_STATUS_CODE_INVALID_PAYLOAD, reason)
                 return None
             else:
                 allowed = len(message)
@@ -188,8 +185,8 @@ class CompressedWebSocketConnection(WebSocketConnection):
             finally:
                 if queue is not None:
                     queue.spend(allowed)
-        sentence = f"a compressed message is too large: it has more than {bytes_max} octets"
-        self._max_message_size_exceeded(bytes_max + 1, bytes_max, sentence)
+        reason = f"a compressed message is too large: it has more than {bytes_max} bytes"
+        self._max_message_size_exceeded(bytes_max + 1, bytes_max, reason)
         return None
 
     # ---- messages that wait
@@ -199,7 +196,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
         assert self.service.compression is not None
         return self.service.compression.limits
 
-    def _put_aside(self, message: Any) -> None:
+    def _set_pending(self, message: Any) -> None:
         """Keep the message if the node has room for it. Otherwise, keep only its compressed form."""
         source = self._source
         if source is not None and source.span is not None and not self._held_bytes:
@@ -210,22 +207,22 @@ class CompressedWebSocketConnection(WebSocketConnection):
                 message = source
         self._kept = message
 
-    def _hand_in_again(self) -> bool:
+    def _retry_pending(self) -> bool:
         if type(self._kept) is _Deflated and self.phase is OPEN:
             deflated, self._kept = self._kept, None
-            self._try_again(deflated)
+            self._retry_deflated(deflated)
         else:
-            super()._hand_in_again()
+            super()._retry_pending()
         self._release()
         return self.flowing or self.phase is not OPEN
 
-    def _try_again(self, deflated: _Deflated) -> None:
+    def _retry_deflated(self, deflated: _Deflated) -> None:
         if deflated.span is None:
             self._route_deflated(deflated)
         elif (message := self._inflate(deflated)) is not None:
             assert self._serializer is not None
             self._kept = self._serializer.parse(message[slice(*deflated.span)])  # it was parsed before
-            super()._hand_in_again()
+            super()._retry_pending()
             self._count(len(message))
 
     def _release(self) -> None:
@@ -243,10 +240,10 @@ class CompressedWebSocketConnection(WebSocketConnection):
 
 
 class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, BatchedWebSocketConnection):  # type: ignore[misc]  # as `WebSocketConnection`
-    """One client that may compress, and put several messages into one WebSocket message."""
+    """A WebSocket connection with both compression and batching."""
 
     def use(self, batching: Batching) -> None:
-        """Read and write batches of this form from here on; each message is compressed for itself, to be shared."""
+        """Use this batch format from now on. Each message is compressed separately, so that clients can share it."""
         super().use(batching)
         assert self._serializer is not None
         framing = self._compressing(batching.framing)

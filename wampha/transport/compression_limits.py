@@ -33,9 +33,9 @@ class InflationQueue:
     One message may exceed that number. The following iterations then inflate nothing, and serve the other clients.
     """
 
-    def __init__(self, reactor: Reactor, bytes_per_turn: int) -> None:
+    def __init__(self, reactor: Reactor, bytes_per_iteration: int) -> None:
         self._reactor: Final = reactor
-        self._bytes_per_turn: Final = bytes_per_turn
+        self._bytes_per_iteration: Final = bytes_per_iteration
         self._spent = 0
         self._waiting: Final[dict[Paused, None]] = {}
         self._resumed: Paused | None = None
@@ -43,7 +43,7 @@ class InflationQueue:
 
     def admit(self, connection: Paused) -> bool:
         """Return True if the connection may inflate a message now. Otherwise, resume it later."""
-        if self._spent < self._bytes_per_turn and (connection is self._resumed or not self._waiting):
+        if self._spent < self._bytes_per_iteration and (connection is self._resumed or not self._waiting):
             self._resumed = None
             return True
         self._waiting[connection] = None
@@ -58,13 +58,13 @@ class InflationQueue:
     def _schedule(self) -> None:
         if not self._scheduled:
             self._scheduled = True
-            self._reactor.callLater(0, self._next_turn)
+            self._reactor.callLater(0, self._next_iteration)
 
-    def _next_turn(self) -> None:
+    def _next_iteration(self) -> None:
         self._scheduled = False
-        self._spent = max(0, self._spent - self._bytes_per_turn)
+        self._spent = max(0, self._spent - self._bytes_per_iteration)
         for _ in range(len(self._waiting)):
-            if self._spent >= self._bytes_per_turn:
+            if self._spent >= self._bytes_per_iteration:
                 break
             self._resumed = connection = next(iter(self._waiting))
             del self._waiting[connection]
@@ -103,8 +103,8 @@ class CompressionLimits:
             return False
         self._compressed_bytes += size
         if before < _OUTPUT_UNTIMED_BYTES <= self._compressed_bytes:
-            self._reactor.callLater(0, self._next_turn)
+            self._reactor.callLater(0, self._next_iteration)
         return True
 
-    def _next_turn(self) -> None:
+    def _next_iteration(self) -> None:
         self._compressed_bytes = 0

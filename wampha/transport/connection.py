@@ -1,4 +1,4 @@
-"""One client connection: what WebSocket and RawSocket have in common, from the first byte to the close."""
+"""Manage a client connection from its first byte to its close, for all transports."""
 
 from __future__ import annotations
 
@@ -21,82 +21,87 @@ from wampha.routing.sessions.ends import LOST, Ending, How
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.sockets import address_of, close_system_socket
 from wampha.transport.connection_details import connection_details
-from wampha.transport.delivery import tell_left_out
+from wampha.transport.delivery import log_undelivered
 from wampha.transport.forwarded_client import ForwardedClient, forwarded_client
 from wampha.transport.frames import Serializer, TooLarge
 from wampha.transport.listener_context import ClientHandler, Service
-from wampha.transport.liveness import SHORTEST_S, Examination, Silence, keep_asking
+from wampha.transport.liveness import KEEPALIVE_MIN_S, NO_TCP_RESPONSE, Silence, TcpProbe, enable_keepalive
 from wampha.transport.outbox import NO_OUTBOX, ClientOutbox
 from wampha.transport.timeouts import Deadlines
 from wampha.transport.tls import channel_data, client_certificate
 
 
 class Phase(enum.Enum):
-    """Of a connection's life; it only ever moves down this list."""
+    """The phases of a connection, in order. A connection never returns to an earlier phase."""
 
     OPENING = 0  # the opening handshake is not complete
     OPEN = 1
-    CLOSING = 2  # nothing more is routed; the closing handshake or the peer's end is awaited
+    CLOSING = 2  # routing has stopped; waiting for the closing handshake or for the peer to close
     GONE = 3
 
 
-# For each chunk: to look a member up in its enum costs ten times as much as a name of the module.
+# For the hot path: looking up an enum member costs ten times as much as a module-level name.
 OPENING: Final = Phase.OPENING
 OPEN: Final = Phase.OPEN
 CLOSING: Final = Phase.CLOSING
 
-LONG_MESSAGE: Final = 1024 * 1024  # bytes: to read such a message, and to write it for others, takes a turn each
+LONG_MESSAGE: Final = 1024 * 1024  # bytes; a longer message is parsed in one iteration and routed in another
 
 
 class ClientConnection:
-    """Mixed into the two protocol classes, before Autobahn's class.
+    """The base class of all client connections. It must precede Autobahn's class in the list of bases.
 
-    They provide `consume`, `ping`, `close_politely`, `close_for_now`, `close_like_a_loss`, `transport` and `TRANSPORT`.
+    Subclasses set `TRANSPORT` and `transport`, and implement the methods that raise NotImplementedError.
     """
 
     TRANSPORT: ClassVar[str]
     transport: Any
     service: Service
-    ending = LOST  # how a session ends that ends because of the connection
-    refusal: str | None = None  # what its opening handshake is to be answered, since it is one too many
+    ending = LOST  # the end reason for the session when the connection closes
+    refusal: str | None = None  # the message for rejecting the handshake, if a connection limit is exceeded
     spoke = 0
     phase = Phase.OPENING
-    _age = 0  # ticks: OPEN: since something was heard; else since the phase began
-    _silence: Silence | None = None  # the last one that was longer than `ping_interval_s`
-    _pinged = -SHORTEST_S  # when it was last pinged since somebody wanted to know
-    _curious: list[Callable[[bool], None]] | None = None  # who waits for its examination, while there is one
-    proxied = False  # whether the other end of the connection is known to be a proxy, not the client
-    flowing = False  # whether the next message may be handled now
-    patient = False  # a node that it feeds is behind: `backpressure.py` lets it go on
-    _held: tuple[bytes, ...] = ()  # what waits to be handled: chunks that came while the gate was closed, and the like
-    _kept: Any = None  # a message that the core did not get or take yet; it comes before all that is held
+    _age = 0  # ticks since the last sign of life (OPEN), or since the phase began
+    _silence: Silence | None = None  # the latest silence longer than `ping_interval_s`
+    _pinged_at = -KEEPALIVE_MIN_S  # time of the last ping sent by `probe`
+    _probe_callbacks: list[Callable[[bool], None]] | None = None  # callbacks of the running probe
+    proxied = False  # the TCP peer is known to be a proxy
+    flowing = False  # the next message may be handled now
+    blocked = False  # paused by backpressure, until `Backpressure.unblock`
+    _held: tuple[bytes, ...] = ()  # received bytes that are not handled yet, because input is paused
+    _kept: Any = None  # a parsed message that routing has not accepted yet; it precedes `_held`
     _client_handler: ClientHandler | None = None
-    _headers: Mapping[str, str] | None = None  # of an HTTP request, if somebody may be told of them
-    _details: Mapping[str, Any] | None = None  # what somebody was told
+    _headers: Mapping[str, str] | None = None  # request headers, if `connection_details` may be needed
+    _details: Mapping[str, Any] | None = None  # cache for `connection_details`
     _serializer: Serializer | None = None
     _log = Logger(namespace="wampha.transport")
     outbox: ClientOutbox
 
-    # ---- from the two protocols
+    def __repr__(self) -> str:
+        peer = self.describe() if getattr(self, "transport", None) else self.TRANSPORT
+        paused = " paused" if self.phase is OPEN and (self._held or not self.flowing) else ""
+        return f"<{type(self).__name__} {peer} {self.phase.name}{paused}>"
+
+    # ---- implemented by each transport
 
     def consume(self, data: bytes) -> None:
-        """Handle received bytes; in CLOSING only what the closing handshake needs."""
+        """Handle received bytes. In the phase CLOSING, handle only the closing handshake."""
         raise NotImplementedError
 
     def ping(self) -> bool:
-        """Queue a ping, if the client knows what that is; whether it does."""
+        """Queue a ping if the client supports pings. Return True if so."""
         raise NotImplementedError
 
-    def close_politely(self) -> None:
-        """Begin to close, behind what is queued."""
+    def close_normally(self) -> None:
+        """Start a normal close, after the queued data."""
         raise NotImplementedError
 
-    def close_for_now(self, sentence: str) -> None:
-        """The same, for a client that shall connect again."""
+    def close_for_restart(self, reason: str) -> None:
+        """Start a clean close after the queued data, in a way that tells the client to reconnect."""
         raise NotImplementedError
 
-    def close_like_a_loss(self) -> None:
-        """The same, for a client to which a clean end means that it is done, or nothing at all."""
+    def close_uncleanly(self) -> None:
+        """Close after the queued data as if the connection broke. Some clients do not reconnect after a clean close."""
         raise NotImplementedError
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
@@ -107,18 +112,17 @@ class ClientConnection:
         """Return 0: bytes that were written to a socket cannot be recalled."""
         return 0
 
-    def unreadable(self, body: bytes) -> None:
-        """A message is none of WAMP's: the session ends, and the transport may have a word for it."""
+    def on_invalid_message(self, body: bytes) -> None:
+        """Let the transport prepare its own error report for an invalid message. The caller then ends the session."""
 
-    # ---- beginning
+    # ---- opening
 
     @property
     def opening(self) -> bool:
-        """Whether the opening handshake is not complete."""
         return self.phase is Phase.OPENING
 
     def begin(self, service: Service, age: int) -> None:
-        """Take over a connected transport; `age`: ticks since it was accepted."""
+        """Start serving a connected transport that was accepted `age` ticks ago."""
         self.service = service
         if service.proxies is not None and forwarded_client(self.transport) is not None:
             self.proxied = True
@@ -132,7 +136,7 @@ class ClientConnection:
         service.deadlines.add(self)
 
     def opened(self, serializer: Serializer, framing: Callable[[bytes], bytes], bytes_max: int) -> None:
-        """The opening handshake is complete: from here on the core decides."""
+        """Connect the client to the router. Call this when the opening handshake is complete."""
         service = self.service
         self.phase = Phase.OPEN
         self.flowing = True
@@ -145,7 +149,7 @@ class ClientConnection:
     # ---- input
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """A chunk has arrived. Whether this node may serve is asked now, behind the read (protocol rule 1)."""
+        """Handle a chunk, or hold it if the node may not serve. The lease is checked after the read (rule 1)."""
         service = self.service
         if self._held or (self.phase is not CLOSING and not service.lease_gate.open()):
             self._hold(data)
@@ -155,19 +159,19 @@ class ClientConnection:
         if self.phase is OPEN:
             self._age = 0
         try:
-            if self._kept is None or self._hand_in_again():
+            if self._kept is None or self._retry_pending():
                 self.consume(data)
             else:
-                self.put_off(data)
+                self.hold_rest(data)
         except Exception:
             self.failed()
         finally:
             write_batcher.flush()
 
     def failed(self) -> None:
-        """An exception of ours while handling input: where the next message begins is no longer known."""
-        self._log.failure("input of {client} could not be handled", client=self.describe())
-        self.cut("what it sent could not be handled")
+        """Log the current exception and drop the connection, since the next message's start is no longer known."""
+        self._log.failure("internal error while handling input from {client}", client=self.describe())
+        self.cut("internal error while handling its input")
 
     def _hold(self, data: bytes) -> None:
         self._held += (data,)
@@ -175,11 +179,8 @@ class ClientConnection:
         self.transport.pauseProducing()
 
     def resume(self) -> int:
-        """Nothing is in the way, or the connection closes: handle what was held, in order, then read on.
-
-        Returns how many bytes that were.
-        """
-        if self.patient and self.phase is Phase.OPEN:
+        """Handle the held input in order and resume reading, unless backpressure applies. Return the bytes handled."""
+        if self.blocked and self.phase is Phase.OPEN:
             return 0
         held, self._held = self._held, ()
         if self.phase is Phase.GONE:
@@ -191,17 +192,17 @@ class ClientConnection:
         return sum(map(len, held))
 
     def stop_flow(self) -> None:
-        """Enough for this turn: `consume` comes to `put_off` behind the message in hand, and `resume` will follow."""
+        """Make `consume` stop after the current message. The caller must arrange a later call of `resume`."""
         self.flowing = False
 
-    def put_off(self, rest: bytes) -> None:
-        """Keep what begins with the next message, if the flow was stopped; read no more until `resume`."""
+    def hold_rest(self, rest: bytes) -> None:
+        """Keep the unhandled bytes `rest` and stop reading until `resume`. Call this only if `flowing` is false."""
         if self.phase is Phase.OPEN:
             self._held = (rest, *self._held)
             self.transport.pauseProducing()
 
     def route(self, body: bytes) -> None:
-        """Hand one message to the core; a long one in a later turn, so that everybody else has one in between."""
+        """Parse one message and pass it to the router. A long one is routed later, so that other clients get a turn."""
         assert self._client_handler is not None and self._serializer is not None
         if len(body) > OPENING_BYTES and (self._refuses(body) or self._defers(body)):
             return
@@ -213,11 +214,11 @@ class ClientConnection:
             try:
                 self._client_handler.receive(message)
             except Later as later:
-                self._keep_message(message, later)
+                self._wait_with(message, later)
 
     def _malformed(self, body: bytes, violation: ProtocolViolation) -> None:
         assert self._client_handler is not None
-        self.unreadable(body)
+        self.on_invalid_message(body)
         self._client_handler.violated(violation)
 
     def _defers(self, body: bytes) -> bool:
@@ -226,12 +227,12 @@ class ClientConnection:
         if len(body) <= LONG_MESSAGE:
             return False
         try:
-            self._put_aside(self._serializer.parse(body))
+            self._set_pending(self._serializer.parse(body))
         except ProtocolViolation as violation:
             self._malformed(body, violation)
         else:
             self.stop_flow()
-            self.service.write_batcher.let_go(self)
+            self.service.write_batcher.resume_later(self)
         return True
 
     def _refuses(self, body: bytes) -> bool:
@@ -244,51 +245,53 @@ class ClientConnection:
         if name is None and self._client_handler.established:
             return False
         self.service.counters.add("messages_too_large")
-        sentence = f"{name or 'a message outside a session'} has more than {bytes_max} bytes"
-        self._client_handler.violated(ProtocolViolation(sentence))
+        reason = f"{name or 'a message outside a session'} has more than {bytes_max} bytes"
+        self._client_handler.violated(ProtocolViolation(reason))
         return True
 
-    def _put_aside(self, message: Any) -> None:
-        """Keep a parsed message until `_hand_in_again`."""
+    def _set_pending(self, message: Any) -> None:
+        """Keep a parsed message until `_retry_pending`."""
         self._kept = message
 
-    def _keep_message(self, message: Any, later: Later) -> None:
-        self._put_aside(message)
+    def _wait_with(self, message: Any, later: Later) -> None:
+        self._set_pending(message)
         self.service.backpressure.wait(self, later.awaited)
 
-    def _hand_in_again(self) -> bool:
-        """Try what was kept; whether what stands behind it may be handled now."""
+    def _retry_pending(self) -> bool:
+        """Pass the pending message to the router again. Return True if the input after it may be handled now."""
         message, self._kept = self._kept, None
         if self.phase is Phase.OPEN:
             assert self._client_handler is not None
             try:
                 self._client_handler.receive(message)
             except Later as later:
-                self._keep_message(message, later)
+                self._wait_with(message, later)
             else:
                 self.service.backpressure.leave(self)
         return self.flowing or self.phase is not Phase.OPEN
 
-    def violated(self, sentence: str) -> None:
-        """The client broke the protocol below WAMP's messages, in a way that can still be answered by ABORT."""
+    def violated(self, reason: str) -> None:
+        """Send ABORT and close, because the client violated the transport's framing."""
         if self._client_handler is not None:
-            self._client_handler.violated(ProtocolViolation(sentence))
-            self.finish()  # nobody knows where the next message begins
+            self._client_handler.violated(ProtocolViolation(reason))
+            self.finish()  # the start of the next message is unknown
 
     # ---- output
 
     def unsendable(self, message: Any, problem: WamphaError) -> None:
-        """A message that this client cannot be sent: the session goes on where WAMP has an answer for it.
+        """Handle a message that is too large for this client, or that its serializer cannot represent.
 
-        EVENT: left out. RESULT: the caller gets an ERROR instead; the dealer is told if it was not the last one.
-        INVOCATION: the dealer is told as if the callee had answered with an ERROR. ERROR: sent without its payload.
-        Anything else is owed: the connection is closed, in place of WELCOME or CHALLENGE by ABORT.
+        * EVENT: skip it.
+        * RESULT: send an ERROR instead. For a progressive result, let the dealer end the call.
+        * INVOCATION: give the dealer an ERROR in the callee's name.
+        * ERROR: send it without its payload.
+        * Any other message: close the connection, with ABORT in place of WELCOME or CHALLENGE.
         """
         counters = self.service.counters
         if isinstance(message, Event):
             counters.add("events_undeliverable")
             if self._client_handler is not None and self._client_handler.session is not None:
-                tell_left_out([self._client_handler.session], message, problem)
+                log_undelivered([self._client_handler.session], message, problem)
             return
         counters.add("messages_unsendable")
         if isinstance(message, Result) and "progress" in message.details:
@@ -296,7 +299,7 @@ class ClientConnection:
         elif isinstance(message, Result):
             self.outbox.send(_refusal(CALL, message.request, problem))
         elif isinstance(message, Invocation):
-            # In a later turn: the dealer is in the middle of this call.
+            # Not now: the dealer is in the middle of this call.
             self.service.reactor.callLater(0, self._undelivered, _refusal(INVOCATION, message.request, problem))
         elif isinstance(message, Error) and message.payload.count:
             self.outbox.send(Error(message.request_type, message.request, {}, message.error, NOTHING))
@@ -310,113 +313,121 @@ class ClientConnection:
         if self._client_handler is not None and self.phase is Phase.OPEN:
             self._client_handler.undelivered(refusal)
 
-    # ---- a client that does not read
+    # ---- slow clients
 
     def slow_policy(self) -> SlowPolicy:
-        """That of the session's realm; who has no session is owed all that waits."""
+        """Return the realm's policy for slow clients. Without a session, nothing may be dropped."""
         return SlowPolicy.DISCONNECT if self._client_handler is None else self._client_handler.slow_policy()
 
     def slow_teller(self) -> Callable[[str, Mapping[str, Any]], None] | None:
-        """Announces something about the session, if there is one."""
+        """Return a function that publishes meta events about the session, or None without a session."""
         return None if self._client_handler is None else self._client_handler.slow_teller()
 
-    def moved(self) -> None:
-        """The client has read much: that counts as being heard."""
+    def on_drained(self) -> None:
+        """Count it as a sign of life that a slow client has emptied the transport's buffer."""
         if self.phase is Phase.OPEN:
             self._age = 0
 
     # ---- deadlines
 
     def tick(self, frozen: bool) -> None:
-        """Count the age of this phase, and act when it is too old. Time does not count while nothing is read."""
+        """Check the timeout of the current phase. While input is paused, time counts only in the phase CLOSING."""
         if (frozen or self._held) and self.phase is not Phase.CLOSING:
             return
         self._age += 1
         deadlines = self.service.deadlines
         if self.phase is Phase.OPEN:
             if self._age >= deadlines.ping:
-                self._listen(deadlines)
+                self._check_liveness(deadlines)
         elif self.phase is Phase.OPENING and self._age > deadlines.opening and deadlines.may_cut():
             self._cut_for("opening_timeouts", None)
         elif self.phase is Phase.CLOSING and self._age == deadlines.closing + 1:
             self._cut_for("close_timeouts", None)
 
-    def _listen(self, deadlines: Deadlines) -> None:
-        """Nothing was heard for `ping_interval_s`: ask the client, or its system, and cut it if nobody is there."""
-        unheard = self._age - deadlines.ping
-        if not unheard or self._silence is None:
-            self._silence = Silence(self.transport, deadlines, asked=self.ping(), proxied=self.proxied)
+    def _check_liveness(self, deadlines: Deadlines) -> None:
+        """Check a client that was silent for `ping_interval_s`: ping it, and disconnect it if it stays unresponsive."""
+        silent_ticks = self._age - deadlines.ping
+        if not silent_ticks or self._silence is None:
+            self._silence = Silence(self.transport, deadlines, pinged=self.ping(), proxied=self.proxied)
             return
-        reason = None if unheard % deadlines.look else self._silence.look(unheard, slow=self.outbox.slow)
+        reason = (
+            None
+            if silent_ticks % deadlines.check_interval
+            else self._silence.check(silent_ticks, slow=self.outbox.slow)
+        )
         if reason is None:
             return
-        if self.outbox.moved():  # it reads, if slowly: our ping may lie behind megabytes
+        if self.outbox.made_progress():  # it reads slowly; our ping may be queued behind megabytes
             self._age = deadlines.ping
         elif deadlines.may_cut():
-            self._cut_for("clients_cut_silent", reason, heard=False)
+            self._cut_for("clients_cut_silent", reason, reachable=False)
         else:
-            self._age -= 1  # its turn comes with the next tick
+            self._age -= 1  # try again on the next tick
 
     def probe(self, callback: Callable[[bool], None]) -> None:
-        """Tell whether the client's system answers (`liveness.Examination`); if not, the session has ended by then."""
-        if self._curious is not None:
-            self._curious.append(callback)
+        """Check if the client's TCP stack responds, and pass the result to `callback`.
+
+        If the result is False, the session has already ended. Concurrent calls share one `liveness.TcpProbe`.
+        """
+        if self._probe_callbacks is not None:
+            self._probe_callbacks.append(callback)
         elif self.phase is Phase.OPEN:
-            self._curious = [callback]
+            self._probe_callbacks = [callback]
             now = self.service.reactor.seconds()
-            if now - self._pinged >= SHORTEST_S:  # so that nobody can have a client pinged as often as he likes
-                self._pinged = now
+            if now - self._pinged_at >= KEEPALIVE_MIN_S:  # other clients can trigger probes, so limit the pings
+                self._pinged_at = now
                 self.ping()
-            Examination(self.transport, self.service.reactor, self._examined)
+            TcpProbe(self, self.service.reactor)
         else:
             self.ended()
             callback(False)
 
-    def _examined(self, answers: bool) -> None:
+    def on_probe_result(self, responds: bool) -> None:
+        """Disconnect the client if it did not respond, and call the probe's callbacks."""
         deadlines = self.service.deadlines
-        if self.phase is Phase.OPEN and not answers:
+        if self.phase is Phase.OPEN and not responds:
             if not deadlines.may_cut():
-                self.service.reactor.callLater(deadlines.turn_s, self._examined, False)
+                self.service.reactor.callLater(deadlines.step_s, self.on_probe_result, False)
                 return
-            self._cut_for("clients_cut_silent", "its system does not answer", heard=False)
-        curious, self._curious = self._curious or [], None
+            self._cut_for("clients_cut_silent", NO_TCP_RESPONSE, reachable=False)
+        callbacks, self._probe_callbacks = self._probe_callbacks or [], None
         if self.phase is Phase.OPEN:
-            keep_asking(self.transport, interval_s=deadlines.ping_interval_s, timeout_s=deadlines.ping_timeout_s)
+            enable_keepalive(self.transport, interval_s=deadlines.ping_interval_s, timeout_s=deadlines.ping_timeout_s)
         else:
             self.ended()
-        for told in curious:
-            told(self.phase is Phase.OPEN)
+        for callback in callbacks:
+            callback(self.phase is Phase.OPEN)
 
-    def _cut_for(self, counter: str, reason: str | None, *, heard: bool = True) -> None:
+    def _cut_for(self, counter: str, reason: str | None, *, reachable: bool = True) -> None:
         self.service.counters.add(counter)
-        if heard or self.outbox.slow:
+        if reachable or self.outbox.slow:
             self.cut(reason)
             return
-        # Its network may come back, and a client that only listens would wait for ever.
+        # Close without a reset, so that TCP retransmits. If the network returns, even a passive client notices.
         self.ending = Ending(How.CUT, message=reason)
         self.outbox.drop()
         self.closing()
         close_system_socket(self.transport)
 
-    # ---- the end
+    # ---- closing
 
     def finish(self) -> None:
-        """Close behind what is queued. Idempotent; bounded by goodbye_timeout_s."""
+        """Close after the queued data, within `goodbye_timeout_s`. Further calls do nothing."""
         if self.phase.value < Phase.CLOSING.value:
             self.closing()
-            self.close_politely()
+            self.close_normally()
 
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
-        """Close so that the client's library connects again by itself (decision 34). Idempotent, bounded as well."""
+        """Close like `finish`, but so that the client's library reconnects (decision 34)."""
         if self.phase.value < Phase.CLOSING.value:
             self.closing()
             if clean:
-                self.close_for_now(message)
+                self.close_for_restart(message)
             else:
-                self.close_like_a_loss()
+                self.close_uncleanly()
 
     def closing(self) -> None:
-        """Nothing more is routed, and no message is sent any more."""
+        """Enter the phase CLOSING: stop routing input and sending messages."""
         if self.phase.value >= Phase.CLOSING.value:
             return
         self.phase = Phase.CLOSING
@@ -428,7 +439,7 @@ class ClientConnection:
             self.service.reactor.callLater(0, self.resume)
 
     def cut(self, why: str | None = None) -> None:
-        """Drop the connection at once, whatever waits; `why` is what the log says of it."""
+        """Drop the connection at once and discard queued data. `why` is the reason for the log."""
         if why is not None:
             self.ending = Ending(How.CUT, message=why)
         self.outbox.drop()
@@ -436,16 +447,16 @@ class ClientConnection:
         self.transport.abortConnection()
 
     def ended(self) -> None:
-        """The core may forget the session: nothing can be exchanged with this client any more."""
+        """Report the client as lost to the router, once. The TCP connection may still be closing."""
         client_handler, self._client_handler = self._client_handler, None
         if client_handler is not None:
             try:
                 client_handler.lost(self.ending)
             except Exception:
-                self._log.failure("the end of {client} could not be handled", client=self.describe())
+                self._log.failure("internal error while ending the session of {client}", client=self.describe())
 
     def gone(self, reason: Failure | None = None) -> None:
-        """The transport is gone, for the reason that Twisted gives; called once."""
+        """Release all resources and end the session. Call this once, when the transport has closed."""
         if reason is not None and self.ending is LOST:
             self.ending = Ending(How.LOST, message=reason.getErrorMessage())
         self.phase = Phase.GONE
@@ -465,47 +476,46 @@ class ClientConnection:
 
     @property
     def forwarded_client(self) -> ForwardedClient | None:
-        """What a trusted proxy has told of the client."""
+        """Return the client as reported by a trusted proxy, or None."""
         return None if self.service.proxies is None else forwarded_client(self.transport)
 
     def certificate(self) -> Certificate | None:
-        """What the client has shown in its TLS handshake; what its proxy shows says nothing of it."""
+        """Return the client's verified TLS certificate, or None. A TLS-terminating proxy's certificate is ignored."""
         client = self.forwarded_client
         return client_certificate(self.transport) if client is None or client.encrypted is None else None
 
     def channel_data(self, binding: str) -> bytes:
-        """What only the two ends of the TLS channel know; raises SessionRefused."""
+        """Return the TLS channel binding data of the given type. Raises SessionRefused."""
         return channel_data(self.transport, binding)
 
     def subprotocol(self) -> str:
-        """WAMP's name for what is spoken."""
         return f"wamp.2.{self._serializer.SERIALIZER_ID}" if self._serializer else ""
 
     def connection_details(self) -> Mapping[str, Any]:
-        """What authenticators and authorizers are told of the connection."""
+        """Return the transport details for authenticators and authorizers."""
         if self._details is None:
-            assert self._serializer is not None, "nobody is asked about a client that has said nothing"
+            assert self._serializer is not None, "the opening handshake must be complete"
             self._details = connection_details(
                 self.transport,
                 framing=self.TRANSPORT,
                 serializer=self._serializer.SERIALIZER_ID,
                 subprotocol=self.subprotocol(),
                 headers=self._headers,
-                cookie=self.tracked(),
+                cookie=self.cookie_value(),
                 client=self.forwarded_client,
             )
         return self._details
 
-    def tracked(self) -> str | None:
-        """None: only browsers are tracked."""
+    def cookie_value(self) -> str | None:
+        """Return the value of the browser's cookie, if any, even if it cannot be used to log in."""
         return None
 
     def cookie(self) -> BrowserCookie | None:
-        """None: only WebSocket requests have cookies."""
+        """Return the browser's cookie if the listener allows logins by cookie."""
         return None
 
     def describe(self) -> str:
-        """Like `tcp4:192.0.2.1:50000 websocket json`."""
+        """Return a description such as `tcp4:192.0.2.1:50000 websocket json`."""
         serializer = self._serializer.SERIALIZER_ID if self._serializer else "opening"
         return f"{address_of(self.transport)} {self.TRANSPORT} {serializer}"
 

@@ -1,6 +1,6 @@
-"""What authenticators and authorizers are told of a client's connection: `TransportDetails` of Autobahn|Python.
+"""Describe a client's connection for authenticators and authorizers, as Autobahn|Python's `TransportDetails`.
 
-Crossbar sends the same, and so do programs expect it that were written for it.
+Crossbar sends the same fields, and programs written for it expect them.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ def connection_details(
     cookie: str | None,
     client: ForwardedClient | None = None,
 ) -> dict[str, Any]:
-    """Those of a connected transport; `headers`: of the client's request, with names in lower case.
+    """Return the details of a connected transport. `headers` are the request's, with names in lower case.
 
-    `client`: as a proxy has told, which then has shown its own certificate, if any.
+    `client` is what a proxy reported. If that proxy terminates TLS, any peer certificate is its own and is omitted.
     """
     details: dict[str, Any] = create_transport_details(transport, is_server=True).marshal()
     if client is not None and client.encrypted is not None:
@@ -38,7 +38,7 @@ def connection_details(
         "http_headers_received": None if headers is None else dict(headers),
         "http_headers_sent": None if headers is None else {},
         "http_cbtid": cookie,
-        # Their names until 2022, which many programs use.
+        # Crossbar's names until 2022, which many programs still use.
         "client_cert": details["peer_cert"],
         "cbtid": cookie,
         "protocol": subprotocol,

@@ -1,7 +1,7 @@
-"""How many clients may connect: in all, from one address, and as file descriptors allow.
+"""Limit client connections: in total, per address, and by available file descriptors.
 
-Who is one too many is told so in words that its transport has for it, and closed. To say it takes a connection for a
-moment, so only a few wait to hear it; any further ones are closed without a word, as when no descriptor is left.
+A client above a limit gets its transport's error response. Sending that keeps the connection open for a moment, so only
+a limited number of clients get one. The others are closed at once, as when no descriptor is left.
 """
 
 from __future__ import annotations
@@ -18,39 +18,37 @@ from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.routing.ports import NO_AUDIT, Audit
 
-_ROOMY: Final = 0.9  # so full or less, it may be said again that there is no room
-_TURNED_AWAY_MAX: Final = 1000  # who wait to hear that they are too many
+_RECOVERED: Final = 0.9  # below this fraction of a limit, the warning about that limit is armed again
+_TURNED_AWAY_MAX: Final = 1000  # rejected connections that wait for their error response
 _ALL: Final = b"*"  # the key of all connections in the shared counts
 
-FULL: Final = "This node has as many clients as it may have; connect to another one, or try again later."
-CROWDED: Final = "This node has as many connections from your address as it may have; close some, or try again later."
+FULL: Final = "This node has reached its connection limit; connect to another one, or try again later."
+CROWDED: Final = "Too many connections from your address to this node; close some, or try again later."
 
 
 class ConnectionLimit:
-    """What all client ports of a node share; counted are connections, whatever has become of their handshake."""
+    """The connection counts that all listeners of a node share. They include connections in their handshake."""
 
     _log = Logger(namespace="wampha.transport")
 
     def __init__(self, *, limits: Limits, counters: Counters, audit: Audit = NO_AUDIT) -> None:
-        self._limits: Final = limits  # read whenever they are needed
+        self._limits: Final = limits  # may change on reload
         self._counters: Final = counters
         self._audit: Final = audit
-        self._there = 0
-        self._by_address: Final[dict[str, int]] = {}  # household -> connections, at least one
-        self._turned_away = 0
-        self._told = False
+        self._connected = 0
+        self._by_address: Final[dict[str, int]] = {}  # rate limit key -> connections, at least one
+        self._rejected = 0
+        self._warned = False
         self.shared: SharedCounts = Unshared()  # workers replace it
 
     def __len__(self) -> int:
-        return self._there
+        return self._connected
 
     def enter(self, peer: Any, *, proxy: bool = False, full: bool = False) -> str | None:
-        """One more connection from that address, as Twisted has it; a trusted proxy may have any number.
+        """Count a new connection from the Twisted address `peer`. Call `leave` when it closes, in every case.
 
-        `full`: it can be told so, but has no place in any case.
-
-        Returns None if it may stay, the sentence for it if not; an empty one if there is no time to say anything. To
-        each call belongs one of `leave`.
+        Return None to accept it, an error message to reject it, or an empty string to close it without a response. A
+        trusted `proxy` is exempt from the limit per address. `full` forces a rejection.
         """
         address = address_of(peer)
         refusal = FULL if full else self._refusal(address, proxy, more=1)
@@ -60,110 +58,109 @@ class ConnectionLimit:
             if refusal is None:
                 return None
             self._count(address, -1)
-        self._turned_away += 1
-        return refusal if self._turned_away <= _TURNED_AWAY_MAX else ""
+        self._rejected += 1
+        return refusal if self._rejected <= _TURNED_AWAY_MAX else ""
 
     def admit(self, peer: Any) -> None:
-        """A connection that was refused may stay, since it is needed for a session that is open."""
-        self._turned_away -= 1
+        """Accept a rejected connection after all, because it serves an open long-poll session."""
+        self._rejected -= 1
         self._count(address_of(peer), 1)
 
     def leave(self, peer: Any, *, refused: bool) -> None:
-        """The connection is gone; `refused`: `enter` had a sentence for it."""
+        """Stop counting a closed connection. `refused` is True if `enter` rejected it."""
         if refused:
-            self._turned_away -= 1
+            self._rejected -= 1
         else:
             self._count(address_of(peer), -1)
 
     def hand_over(self, proxy: Any, client: Any) -> str | None:
-        """A connection from one address is another's from now on; returns the sentence for who has too many already."""
+        """Count a proxy's connection for its client instead. Return an error message if the client has too many."""
         address = address_of(client)
-        refusal = self._crowded(address, more=1)
+        refusal = self._address_refusal(address, more=1)
         if refusal is None:
             self._count_at(address, 1)
-            refusal = self._crowded(address, more=0)  # as in `enter`
+            refusal = self._address_refusal(address, more=0)  # as in `enter`
             self._count_at(address if refusal else address_of(proxy), -1)
         return refusal
 
     def _count(self, address: str, change: int) -> None:
-        self._there += change
-        self.shared.publish(_ALL, self._there)
+        self._connected += change
+        self.shared.publish(_ALL, self._connected)
         self._count_at(address, change)
 
     def _count_at(self, address: str, change: int) -> None:
-        there = self._by_address.get(address, 0) + change
-        if there:
-            self._by_address[address] = there
+        connected = self._by_address.get(address, 0) + change
+        if connected:
+            self._by_address[address] = connected
         else:
             del self._by_address[address]
-        self.shared.publish(address.encode(), there)
+        self.shared.publish(address.encode(), connected)
 
     @property
     def is_full(self) -> bool:
-        """Whether the node has `connections_max` of them."""
-        return self._there + self.shared.elsewhere(_ALL) >= self._limits.connections_max
+        """Return True if the node has reached `connections_max`."""
+        return self._connected + self.shared.elsewhere(_ALL) >= self._limits.connections_max
 
     def _refusal(self, address: str, proxy: bool, *, more: int) -> str | None:
         """Return the message for the client if `more` further connections would exceed a limit."""
-        most, there = self._limits.connections_max, self._there + self.shared.elsewhere(_ALL)
-        if there + more > most:
+        limit, connected = self._limits.connections_max, self._connected + self.shared.elsewhere(_ALL)
+        if connected + more > limit:
             self._counters.add("connections_refused_max")
-            self._tell_full(there + more - 1)
+            self._warn_full(connected + more - 1)
             return FULL
-        if self._told and there < most * _ROOMY:
-            self._told = False
-            self._log.info("there is room for clients again")
-        return None if proxy else self._crowded(address, more=more)
+        if self._warned and connected < limit * _RECOVERED:
+            self._warned = False
+            self._log.info("accepting new clients again")
+        return None if proxy else self._address_refusal(address, more=more)
 
-    def _crowded(self, address: str, *, more: int) -> str | None:
-        most = self._limits.address_connections_max
+    def _address_refusal(self, address: str, *, more: int) -> str | None:
+        limit = self._limits.address_connections_max
         if (
-            most
+            limit
             and address
-            and self._by_address.get(address, 0) + self.shared.elsewhere(address.encode()) + more > most
+            and self._by_address.get(address, 0) + self.shared.elsewhere(address.encode()) + more > limit
         ):
             self._counters.add("connections_refused_address")
             self._audit.record("connection_refused", {"address": address, "limit": "address_connections_max"})
             return CROWDED
         return None
 
-    def _tell_full(self, there: int) -> None:
-        if not self._told:
-            self._told = True
+    def _warn_full(self, connected: int) -> None:
+        if not self._warned:
+            self._warned = True
             self._log.warn(
-                "new clients are refused: there are {there}, and limits.connections_max allows no more", there=there
+                "rejecting new clients: {THERE} are connected, the limit set by limits.connections_max; raise it or "
+                "add nodes",
+                there=connected,
             )
 
 
 def address_of(peer: Any) -> str:
-    """What stands for the address of a client; empty if it has none, as over a unix socket."""
+    """Return the key under which a client's address is counted. It is empty for a Unix socket."""
     return household(peer.host) or peer.host if isinstance(peer, IPv4Address | IPv6Address) else ""
 
 
-# Room for clients: some of the process's file descriptors are kept for other nodes, ports and files.
-#
-# Without it, a crowd of clients would take the last one, and a node whose links break then could not come back. Whoever
-# finds no room is refused at once, and can try another node; to leave it waiting in the queue of the port would cost it
-# a time-out.
-
-
 def descriptors() -> int:
-    """How many files this process may have open at once."""
+    """Return this process's limit on open files."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return 2**31 if soft == resource.RLIM_INFINITY else soft
 
 
 def raise_descriptor_limit() -> None:
-    """Raise the soft limit to the hard one: many systems start a process with 1024, for programs that use `select`."""
+    """Raise the soft limit on open files to the hard limit. Many systems default to 1024, for `select`."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    except (ValueError, OSError):  # a system that allows no more than it gave
+    except (ValueError, OSError):  # the system refuses; keep the current limit
         return
 
 
 class DescriptorReserve:
-    """What all client ports of a node share."""
+    """The budget of file descriptors for all clients of a node. The rest is reserved for links, ports and files.
+
+    Otherwise, clients could take the last descriptor, and a broken link could never reconnect. A client above the
+    budget is rejected at once, so it can try another node instead of timing out in the port's backlog.
+    """
 
     _log = Logger(namespace="wampha.transport")
 
@@ -171,63 +168,68 @@ class DescriptorReserve:
         self.descriptors: Final = descriptors
         self.clients_max: Final = descriptors - min(limits.descriptors_reserved, descriptors // 2)
         self._counters: Final = counters
-        self._connections: Final[list[Sized]] = []  # of each port
-        self._others = 0  # files and connections that requests of clients have opened
-        self._lent = 0  # sessions that count as connections, but have none of their own
-        self._told = False
+        self._connections: Final[list[Sized]] = []  # one collection per port
+        self._others = 0  # files and connections opened for clients' requests
+        self._sessions = 0  # long-poll sessions, which count as connections but have no descriptor
+        self._warned = False
 
     def share(self, connections: Sized) -> None:
-        """Count these connections, those of one port, from now on."""
+        """Include a port's live collection of connections in the count."""
         self._connections.append(connections)
 
     @property
     def connections(self) -> int:
-        """How many there are."""
         return sum(map(len, self._connections))
 
     @property
     def is_full(self) -> bool:
-        """Whether all that are left are for other nodes, ports and files."""
+        """Return True if only reserved descriptors are left."""
         return self.connections + self._others >= self.clients_max
 
     def take(self) -> bool:
-        """One for what a client's request opens; False if there is no room. To each that is taken, one `give_back`."""
+        """Claim a descriptor for a client's request.
+
+        Return False if none is left; otherwise, call `give_back` later.
+        """
         if self.is_full:
             return False
         self._others += 1
         return True
 
     def give_back(self) -> None:
-        """It is closed."""
+        """Release a descriptor claimed by `take`."""
         self._others -= 1
 
     def add_session(self) -> None:
-        """One more session counts as a connection: its requests may use the file that it has not opened."""
-        self._lent += 1
+        """Count a long-poll session. Its requests may use the descriptor that is budgeted for it."""
+        self._sessions += 1
 
     def remove_session(self) -> None:
-        """It has ended."""
-        self._lent -= 1
+        """Stop counting a long-poll session that has ended."""
+        self._sessions -= 1
 
     @property
     def has_room_for_sessions(self) -> bool:
-        """Whether a connection may come, though no further client has a place: it may be that of such a session."""
-        return self.connections + self._others - self._lent < self.clients_max
+        """Return True if a descriptor is left for a connection that may belong to an open long-poll session."""
+        return self.connections + self._others - self._sessions < self.clients_max
 
     def has_place(self) -> bool:
-        """Whether one more client may connect; if not, that is counted, and said once until there is room again."""
+        """Return True if another client may connect.
+
+        Otherwise, count the rejection, and warn once until there is room.
+        """
         connections = self.connections + self._others
         if connections < self.clients_max:
-            if self._told and connections < self.clients_max * _ROOMY:
-                self._told = False
-                self._log.info("there is room for clients again")
+            if self._warned and connections < self.clients_max * _RECOVERED:
+                self._warned = False
+                self._log.info("accepting new clients again")
             return True
         self._counters.add("connections_refused_full")
-        if not self._told:
-            self._told = True
+        if not self._warned:
+            self._warned = True
             self._log.warn(
-                "new clients are refused: there are {connections}, and the remaining open files are for other nodes "
-                "and the node's own; allow this process more (ulimit -n, LimitNOFILE), now {most}",
+                "rejecting new clients: {connections} are connected, and the remaining file descriptors are reserved "
+                "for links and files; raise the limit on open files (ulimit -n, LimitNOFILE), now {MOST}",
                 connections=connections,
                 most=self.descriptors,
             )

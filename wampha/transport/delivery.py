@@ -1,9 +1,9 @@
-"""Delivering EVENTs: one to many clients, encoded and framed once per kind, and messages to other nodes."""
+"""Deliver events to local clients, framed once per format, and forward messages to other nodes."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from wampha.errors import WamphaError
 from wampha.logger import Logger
@@ -12,53 +12,57 @@ from wampha.metrics import Counters
 from wampha.state.commands import Owner
 from wampha.transport.backpressure import Backpressure, Reactor
 from wampha.transport.frames import FrameGroup
-from wampha.transport.write_batching import WriteBatcher
+from wampha.transport.write_batching import Flushable, WriteBatcher
 
 if TYPE_CHECKING:
     from wampha.routing.ports import Receiver
     from wampha.transport.outbox import ClientOutbox
 
-_MANY: Final = 16  # receivers from which on it is worth to add them up
+_MANY: Final = 16  # smaller fan-outs are not worth counting
 
 _log = Logger(namespace="wampha.transport")
 
 
+class DataLinks(Protocol):
+    """The data links to other nodes (`cluster.links.Links`)."""
+
+    @property
+    def forward(self) -> Callable[[Owner, Relayed], bool]: ...
+
+    @property
+    def behind(self) -> Collection[Owner]:
+        """Return the live set of nodes with long queues. Call `Delivery.unblock` when a node leaves it."""
+
+
 class Delivery:
-    """`routing.ports.Outbox`: one EVENT to many clients of this node, and messages to other nodes."""
+    """The implementation of `routing.ports.Outbox`."""
 
     def __init__(
-        self,
-        *,
-        forward: Callable[[Owner, Relayed], bool],
-        counters: Counters,
-        reactor: Reactor,
-        flush_links: Callable[[], None] = lambda: None,
-        behind: Collection[Owner] = (),
+        self, *, counters: Counters, reactor: Reactor, links: DataLinks | None = None, cluster: Flushable | None = None
     ) -> None:
-        """`forward` hands a message to the data links, `flush_links` writes what they have queued.
-
-        `behind` holds, at any time, the nodes for which much waits; `unblock` is to be called when one is not there
-        any more.
-        """
-        self.write_batcher: Final = WriteBatcher(reactor, flush_links)
+        """`links` is None on a standalone node. `cluster` is flushed after the clients, at the end of each chunk."""
+        self.write_batcher: Final = WriteBatcher(reactor, cluster)
         self.backpressure: Final = Backpressure(counters)
-        self.forward: Final = forward
+        self.forward: Final[Callable[[Owner, Relayed], bool]] = links.forward if links else lambda *_: False
         self.pause_source: Final = self.write_batcher.pause_source
-        self.behind: Final = behind
+        self.behind: Final = links.behind if links else ()
         self._counters: Final = counters
-        self._problem: Exception = WamphaError()  # why the last event could not be framed that could not
+        self._problem: Exception = WamphaError()  # the latest framing error
 
     def unblock(self, awaited: Hashable) -> None:
-        """What `errors.Later` named has come, or is lost: let those go on who wait for it."""
-        self.backpressure.unblock(awaited, self.write_batcher.let_go)
+        """Resume the clients that wait for `awaited`, the node or decision that `errors.Later` named."""
+        self.backpressure.unblock(awaited, self.write_batcher.resume_later)
 
     def deliver(self, receivers: Sequence[Receiver], event: Any) -> None:
-        """Queue the event to each receiver: encoded and framed once per group, one look-up and append per receiver."""
+        """Queue the event for each receiver.
+
+        It is framed once per group, so a receiver costs a lookup and an append.
+        """
         if len(receivers) > _MANY:
             self.write_batcher.reached(len(receivers))
         frames: dict[FrameGroup | None, bytes] = {None: b""}
         mark = self.write_batcher.mark
-        left_out: list[Receiver] = []
+        skipped: list[Receiver] = []
         for session in receivers:
             client: ClientOutbox = session.client  # type: ignore[assignment]  # a cast would cost a call per receiver
             group = client.group
@@ -71,33 +75,33 @@ class Delivery:
                     mark(client)
                 queue.append(frame)
             elif group is not None:
-                left_out.append(session)
-        if left_out:
-            self._counters.add("events_undeliverable", len(left_out))
-            tell_left_out(left_out, event, self._problem)
+                skipped.append(session)
+        if skipped:
+            self._counters.add("events_undeliverable", len(skipped))
+            log_undelivered(skipped, event, self._problem)
 
     def _frame(self, group: FrameGroup | None, event: Any) -> bytes:
-        """The finished frame; empty if these clients cannot be sent this event."""
+        """Return the event's frame for this group, or empty bytes if it cannot be framed."""
         assert group is not None
         try:
             return group.frame(event)
         except WamphaError as error:
             self._problem = error
-        except Exception as error:  # one kind of client must not keep the event from the others
-            _log.failure("an event could not be written for serializer {id}", id=group.serializer.SERIALIZER_ID)
+        except Exception as error:  # a failure in one format must not affect the others
+            _log.failure("internal error while encoding an event as {id}", id=group.serializer.SERIALIZER_ID)
             self._problem = error
         return b""
 
     def flush(self) -> None:
-        """Write what was queued; see `WriteBatcher.flush`."""
+        """Write the queued output (`WriteBatcher.flush`)."""
         self.write_batcher.flush()
 
 
-def tell_left_out(sessions: Sequence[Receiver], event: Any, problem: Exception) -> None:
-    """Log that these subscribers could not be sent the event: the first of them by name, of the others how many."""
+def log_undelivered(sessions: Sequence[Receiver], event: Any, problem: Exception) -> None:
+    """Log that an event could not be sent to these sessions. Name the first one and count the others."""
     first = sessions[0]
     _log.warn(
-        "an event of {topic} was left out for session {session} of {authid} at {client}, and {others} others: {why}",
+        "an event of {topic} was not delivered to session {session} of {authid} at {client} and {others} others: {why}",
         topic=event.details.get("topic") or first.subscriptions.get(event.subscription),
         realm=first.realm,
         session=first.id,

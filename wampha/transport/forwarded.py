@@ -1,8 +1,8 @@
-"""The headers by which HTTP proxies tell of their client: `X-Forwarded-For` and its like, and `Forwarded` (RFC 7239).
+"""Read a client's address from proxy headers: `X-Forwarded-*` and `Forwarded` (RFC 7239).
 
-Each proxy adds the address that it sees at the end. So they are read from the right, past those that are trusted, to
-the first that is not: that is the client, and what it has written itself stands to the left of it. If all are trusted,
-it is the first. nginx (`real_ip_recursive`) and Envoy (`xff_trusted_cidrs`) do the same.
+Each proxy appends the address that it sees. So the client is the rightmost address that is not a trusted proxy, and
+anything that the client forged is to the left of it. If all addresses are trusted, the leftmost is the client. nginx
+(`real_ip_recursive`) and Envoy (`xff_trusted_cidrs`) do the same.
 """
 
 from __future__ import annotations
@@ -11,20 +11,20 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from wampha.transport.forwarded_client import HOST, ForwardedClient, ForwardingError, Peer, peer_of, shown
+from wampha.transport.forwarded_client import HOST, ForwardedClient, ForwardingError, Peer, excerpt, parse_peer
 
 X_FORWARDED_FOR: Final = "x-forwarded-for"
 _PROTO: Final = "x-forwarded-proto"
-_HOST_NAMED: Final = "x-forwarded-host"
+_HOST_HEADER: Final = "x-forwarded-host"
 _PORT: Final = "x-forwarded-port"
 FORWARDED: Final = "forwarded"
 
-HEADERS: Final = frozenset((X_FORWARDED_FOR, FORWARDED))  # that may name the client
-OF_PROXIES: Final = HEADERS | {_PROTO, _HOST_NAMED, _PORT, "x-real-ip"}
+HEADERS: Final = frozenset((X_FORWARDED_FOR, FORWARDED))  # headers that can name the client
+PROXY_HEADERS: Final = HEADERS | {_PROTO, _HOST_HEADER, _PORT, "x-real-ip"}
 
-_HOPS_MAX: Final = 20  # proxies in a row: nobody has so many, and each costs time
+_HOPS_MAX: Final = 20  # longer chains of proxies are unrealistic, and each hop costs time
 _ENCRYPTED: Final = {"https": True, "wss": True, "http": False, "ws": False}
-# One pair of `Forwarded` and what ends it. Addresses with a colon belong in quotes, which not all proxies know.
+# One name=value pair of `Forwarded` and its terminator. Some proxies fail to quote addresses with a colon.
 _PAIR: Final = re.compile(
     r"""[ \t]*(?:([!#$%&'*+.^_`|~0-9A-Za-z-]+)=("(?:[^"\\]|\\.)*"|[^",;\s]+))?[ \t]*([;,]|$)""", re.ASCII
 )
@@ -35,9 +35,9 @@ Trusts = Callable[[Peer], bool]
 
 
 def client_in(header: str, headers: Mapping[str, str], trusts: Trusts) -> ForwardedClient:
-    """The client of a request whose proxy sends `header`, one of `HEADERS`; raises ForwardingError.
+    """Return the client named by `header`, which is one of `HEADERS`. Raises ForwardingError.
 
-    `headers`: with names in lower case, and several lines of a name joined by commas.
+    Names in `headers` are in lower case, and repeated headers are joined by commas.
     """
     if not headers.get(header, "").strip(" \t,"):
         raise ForwardingError(f"there is no {header.title()} header")
@@ -45,9 +45,9 @@ def client_in(header: str, headers: Mapping[str, str], trusts: Trusts) -> Forwar
 
 
 def _by_x_forwarded(headers: Mapping[str, str], trusts: Trusts) -> ForwardedClient:
-    """The other headers may have an entry for each proxy, or only one."""
+    """Read `X-Forwarded-*`. The headers for scheme, host and port may have one entry per proxy, or only one."""
     hops, peer = _client(_entries(headers[X_FORWARDED_FOR]), trusts)
-    schemes, hosts, ports = (_entries(headers.get(name, "")) for name in (_PROTO, _HOST_NAMED, _PORT))
+    schemes, hosts, ports = (_entries(headers.get(name, "")) for name in (_PROTO, _HOST_HEADER, _PORT))
     port = ports[-min(hops, len(ports))] if ports else ""
     return ForwardedClient(
         peer,
@@ -60,20 +60,20 @@ def _by_x_forwarded(headers: Mapping[str, str], trusts: Trusts) -> ForwardedClie
 def _by_forwarded(headers: Mapping[str, str], trusts: Trusts) -> ForwardedClient:
     elements = _elements(headers[FORWARDED])
     hops, peer = _client([element.get("for", "") for element in elements], trusts)
-    told = elements[-hops]
+    reported = elements[-hops]
     return ForwardedClient(
         peer,
-        _is_encrypted(told["proto"]) if "proto" in told else None,
-        _checked_host(told["host"]) if "host" in told else "",
+        _is_encrypted(reported["proto"]) if "proto" in reported else None,
+        _checked_host(reported["host"]) if "host" in reported else "",
     )
 
 
 def _client(addresses: Sequence[str], trusts: Trusts) -> tuple[int, Peer]:
-    """How many proxies have added an address up to the client's, and that one."""
+    """Return the position of the client's address, counted from the right starting at 1, and the address."""
     for hops, text in enumerate(reversed(addresses), start=1):
         if not text:
             break
-        peer = peer_of(text)
+        peer = parse_peer(text)
         if hops == len(addresses) or not trusts(peer):
             return hops, peer
         if hops == _HOPS_MAX:
@@ -86,17 +86,17 @@ def _entries(value: str) -> list[str]:
 
 
 def _elements(value: str) -> list[dict[str, str]]:
-    """One for each proxy; those without any pair do not count."""
+    """Parse `Forwarded` into one dictionary per proxy, skipping empty elements."""
     elements: list[dict[str, str]] = [{}]
     at = 0
     while at < len(value):
         found = _PAIR.match(value, at)
         if found is None:
-            raise ForwardingError(f"{shown(value[at:])} is no part of a Forwarded header")
+            raise ForwardingError(f"{excerpt(value[at:])} is not valid in a Forwarded header")
         name, given, end = found.groups()
         if name is not None:
             if name.lower() in elements[-1]:
-                raise ForwardingError(f"{shown(name)} is given twice for one proxy")
+                raise ForwardingError(f"{excerpt(name)} is given twice for one proxy")
             elements[-1][name.lower()] = _ESCAPED.sub(r"\1", given[1:-1]) if given[0] == '"' else given
         if end == ",":
             elements.append({})
@@ -108,10 +108,10 @@ def _is_encrypted(scheme: str) -> bool:
     try:
         return _ENCRYPTED[scheme.lower()]
     except KeyError:
-        raise ForwardingError(f"{shown(scheme)} is no scheme of a web address") from None
+        raise ForwardingError(f"{excerpt(scheme)} is not an HTTP or WebSocket scheme") from None
 
 
 def _checked_host(text: str) -> str:
     if HOST.fullmatch(text) is None:
-        raise ForwardingError(f"{shown(text)} is no host")
+        raise ForwardingError(f"{excerpt(text)} is not a valid host")
     return text

@@ -1,4 +1,4 @@
-"""A client as the proxy in front of it tells of it."""
+"""Represent the client details that a proxy reports, and attach them to a transport."""
 
 from __future__ import annotations
 
@@ -12,44 +12,44 @@ from wampha.sockets import over_tls
 
 Peer = IPv4Address | IPv6Address | UNIXAddress
 
-# With a port or without; the zone of an IPv6 address means something to the proxy's machine only.
+# An address with an optional port. An IPv6 zone is ignored, because it is local to the proxy's machine.
 _NODE: Final = re.compile(
     r"(?:\[(?P<bracketed>[0-9A-Fa-f:.]+)(?:%[^\]]*)?\]|(?P<ipv4>[0-9.]+))(?::(?P<port>[0-9]{1,5}))?"
     r"|(?P<ipv6>[0-9A-Fa-f:.]+)(?:%.*)?"
 )
 _PORT_MAX: Final = 65535
 HOST: Final = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?")
-_SHOWN: Final = 60  # characters of what does not read
+_EXCERPT_LENGTH: Final = 60  # characters of invalid input that messages quote
 
 
 class ForwardingError(ValueError):
-    """A proxy does not tell who its client is, or not so that it can be read; the sentence says what is wrong."""
+    """A proxy's information about its client is missing or invalid."""
 
 
 class ForwardedClient(NamedTuple):
-    """What is known of a client by its proxy."""
+    """A client as reported by its proxy."""
 
     peer: Peer
-    encrypted: bool | None = None  # whether it speaks TLS with the proxy; None: what it speaks comes through as it is
-    host: str = ""  # by which it calls this server; empty: as its request says
-    port: str = ""  # by which it has come to the proxy, if that says it beside the host
+    encrypted: bool | None = None  # the client uses TLS to the proxy; None if the proxy passes the stream through
+    host: str = ""  # the host name that the client asked for; empty: use the request's
+    port: str = ""  # the proxy's port that the client used, if reported separately from the host
 
 
-def peer_of(text: str) -> Peer:
-    """The address in a header, with its port or port 0; raises ForwardingError."""
+def parse_peer(text: str) -> Peer:
+    """Parse an address from a header. The port defaults to 0. Raises ForwardingError."""
     found = _NODE.fullmatch(text)
     if found is not None and int(found["port"] or 0) <= _PORT_MAX:
         try:
-            return made_peer(
+            return make_peer(
                 ipaddress.ip_address(found["bracketed"] or found["ipv4"] or found["ipv6"]), int(found["port"] or 0)
             )
         except ValueError:
             pass
-    raise ForwardingError(f"{shown(text)} is no address")
+    raise ForwardingError(f"{excerpt(text)} is not a valid address")
 
 
-def made_peer(address: ipaddress.IPv4Address | ipaddress.IPv6Address, port: int) -> Peer:
-    """As Twisted has it; an IPv4 address in IPv6's clothes is one of IPv4."""
+def make_peer(address: ipaddress.IPv4Address | ipaddress.IPv6Address, port: int) -> Peer:
+    """Convert to a Twisted address. An IPv4-mapped IPv6 address becomes an IPv4 address."""
     if isinstance(address, ipaddress.IPv6Address):
         if address.ipv4_mapped is None:
             return IPv6Address("TCP", str(address), port)
@@ -57,14 +57,14 @@ def made_peer(address: ipaddress.IPv4Address | ipaddress.IPv6Address, port: int)
     return IPv4Address("TCP", str(address), port)
 
 
-def shown(text: str) -> str:
-    """The beginning of what somebody has sent, in quotes and without control characters."""
-    quoted = ascii(text[: _SHOWN + 1])
-    return quoted if len(quoted) <= _SHOWN + 2 else f"{quoted[:_SHOWN]}..."
+def excerpt(text: str) -> str:
+    """Quote the start of untrusted text for a message, with control characters escaped."""
+    quoted = ascii(text[: _EXCERPT_LENGTH + 1])
+    return quoted if len(quoted) <= _EXCERPT_LENGTH + 2 else f"{quoted[:_EXCERPT_LENGTH]}..."
 
 
 def introduce(transport: Any, client: ForwardedClient) -> None:
-    """From here on a proxy's connection is this client's, for all that ask who is at the other end."""
+    """Attach the client to a proxy's connection, so that `getPeer` returns the client's address from now on."""
     while over_tls(transport):
         transport = transport.transport
     transport.forwarded_client = client
@@ -72,7 +72,7 @@ def introduce(transport: Any, client: ForwardedClient) -> None:
 
 
 def forwarded_client(transport: Any) -> ForwardedClient | None:
-    """Whose connection it is, if a proxy has told."""
+    """Return the client that `introduce` attached to the transport, or None."""
     while over_tls(transport):
         transport = transport.transport
     found: ForwardedClient | None = getattr(transport, "forwarded_client", None)

@@ -1,4 +1,4 @@
-"""Frames of the two transports, and the groups of clients that can share one finished frame."""
+"""Build WebSocket and RawSocket frames, and group the clients that can share a frame."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ _FIN: Final = 0x80
 WEBSOCKET_TEXT: Final = 0x81  # FIN and opcode 1 (RFC 6455, section 5.2)
 WEBSOCKET_BINARY: Final = 0x82
 
-RAWSOCKET_LENGTH_MAX: Final = 2**24 - 1  # of what is sent: no client library was found that reads the 25th bit
-RAWSOCKET_16_MIB: Final = 2**24  # the one length for which there is that bit,
-RAWSOCKET_25TH_BIT: Final = 0x08  # in the first octet, beside the kind
+RAWSOCKET_LENGTH_MAX: Final = 2**24 - 1  # for outgoing messages: no known client library reads the 25th length bit
+RAWSOCKET_16_MIB: Final = 2**24  # the only length that uses the 25th bit
+RAWSOCKET_25TH_BIT: Final = 0x08  # in the first byte, next to the frame type
 RAWSOCKET_MESSAGE: Final = 0
 RAWSOCKET_PING: Final = 1
 RAWSOCKET_PONG: Final = 2
 
-MASKED: Final = 0x80  # the bit in the second octet of every frame of a client
-MASKED_HEADER_MIN: Final = 6  # octets of the header of a masked frame of less than 126 octets
+MASKED: Final = 0x80  # set in the second byte of every client frame
+MASKED_HEADER_MIN: Final = 6  # header size of a masked frame with less than 126 bytes of payload
 
-_SHORT: Final = 126  # from this length on a WebSocket length takes two more octets,
-_LONG: Final = 65536  # and from this one on eight
-_FRAGMENT: Final = 2**20  # to a longer frame some clients say 1009: those with the package `websocket` for Node.js
-# Most frames' headers by the length of the body: to make one takes as long as the rest of a frame.
+_SHORT: Final = 126  # from this payload size on, the length takes two more bytes
+_LONG: Final = 65536  # from this size on, it takes eight
+_FRAGMENT: Final = 2**20  # the Node.js package `websocket` closes with 1009 on a longer frame
+# Prebuilt headers by payload length. Building a header would double the cost of a short frame.
 _TEXT_HEADERS: Final = [bytes((WEBSOCKET_TEXT, length)) for length in range(_SHORT)]
 _BINARY_HEADERS: Final = [bytes((WEBSOCKET_BINARY, length)) for length in range(_SHORT)]
 
 
 class Serializer(Protocol):
-    """What a connection needs of `messages.serializers`."""
+    """The part of `messages.serializers` that a connection uses."""
 
     @property
     def SERIALIZER_ID(self) -> str: ...  # noqa: N802 - Autobahn's names
@@ -43,10 +43,10 @@ class Serializer(Protocol):
     def BINARY(self) -> bool: ...  # noqa: N802
 
     def parse(self, data: bytes) -> Any:
-        """One message; ProtocolViolation whatever is wrong with the bytes."""
+        """Parse one message. Raises ProtocolViolation for any invalid input."""
 
     def encode(self, message: Any) -> bytes:
-        """The message, unframed; WamphaError if its payload cannot be written in this format."""
+        """Serialize a message. Raises WamphaError if this format cannot represent its payload."""
 
 
 class TooLarge(WamphaError):
@@ -54,9 +54,9 @@ class TooLarge(WamphaError):
 
 
 def websocket_frame(first: int, body: bytes | memoryview, longest: int = _FRAGMENT) -> bytes:
-    """A whole message in one unmasked frame, or in several if it is longer than `longest` (RFC 6455, section 5.2).
+    """Frame a message without a mask, in fragments if it is longer than `longest` (RFC 6455, section 5.2).
 
-    `first` is WEBSOCKET_TEXT or WEBSOCKET_BINARY.
+    `first` is the frame's first byte, such as WEBSOCKET_TEXT or WEBSOCKET_BINARY.
     """
     length = len(body)
     if length < _SHORT:
@@ -77,36 +77,34 @@ def _fragments(first: int, body: memoryview) -> Iterator[bytes]:
 
 
 def websocket_text(body: bytes) -> bytes:
-    """A text frame."""
     length = len(body)
     return _TEXT_HEADERS[length] + body if length < _SHORT else websocket_frame(WEBSOCKET_TEXT, body)
 
 
 def websocket_binary(body: bytes) -> bytes:
-    """A binary frame."""
     length = len(body)
     return _BINARY_HEADERS[length] + body if length < _SHORT else websocket_frame(WEBSOCKET_BINARY, body)
 
 
 def whole_text(body: bytes) -> bytes:
-    """A text frame, however long."""
+    """Build a text frame without ever fragmenting it."""
     return websocket_frame(WEBSOCKET_TEXT, body, len(body))
 
 
 def whole_binary(body: bytes) -> bytes:
-    """A binary frame, however long."""
+    """Build a binary frame without ever fragmenting it."""
     return websocket_frame(WEBSOCKET_BINARY, body, len(body))
 
 
 def header_length(frame: bytes) -> int:
-    """Octets before the body of an unmasked frame, or of the first one of a long message."""
+    """Return the header size of the unmasked WebSocket frame at the start of `frame`."""
     return 2 if frame[1] < _SHORT else 4 if frame[1] == _SHORT else 10
 
 
 def masked_length(data: bytes, at: int, end: int) -> tuple[int, int]:
-    """Where the body begins and how long it is, for a length of two or eight octets.
+    """Return the payload's offset and length for the masked frame at `at`, which has an extended length.
 
-    -1 as length: not an ordinary frame. If the header is not complete, the body ends one octet behind `end`.
+    The length is -1 if it is not encoded in its shortest form. An incomplete header yields `(end + 1, 0)`.
     """
     octets = 2 if data[at + 1] == MASKED + 126 else 8
     body = at + MASKED_HEADER_MIN + octets
@@ -118,19 +116,18 @@ def masked_length(data: bytes, at: int, end: int) -> tuple[int, int]:
 
 
 def rawsocket_frame(kind: int, body: bytes) -> bytes:
-    """One RawSocket frame of at most RAWSOCKET_LENGTH_MAX octets (advanced profile, "RawSocket Transport")."""
+    """Frame at most RAWSOCKET_LENGTH_MAX bytes (advanced profile, "RawSocket Transport")."""
     return pack(">L", kind << 24 | len(body)) + body
 
 
 def rawsocket_message(body: bytes) -> bytes:
-    """A frame that carries a WAMP message."""
     return rawsocket_frame(RAWSOCKET_MESSAGE, body)
 
 
 class FrameGroup:
-    """Clients that are sent the same bytes: same framing, same serializer, same bound.
+    """The format of clients that receive identical bytes: same framing, serializer and size limit.
 
-    Compared by identity: connections that may share frames must hold the same object (`FrameGroups`).
+    Groups are compared by identity, so get them from `FrameGroups`.
     """
 
     __slots__ = ("_bytes_max", "_framing", "serializer")
@@ -141,10 +138,7 @@ class FrameGroup:
         self._bytes_max: Final = bytes_max
 
     def frame(self, message: Any) -> bytes:
-        """The finished frame.
-
-        Raises TooLarge, or what `Serializer.encode` raises for a payload that this serializer cannot write.
-        """
+        """Serialize and frame a message. Raises TooLarge, or WamphaError if the serializer cannot represent it."""
         body = self.serializer.encode(message)
         if len(body) > self._bytes_max:
             raise TooLarge(f"the message has {len(body)} bytes, this client accepts at most {self._bytes_max}")
@@ -152,13 +146,12 @@ class FrameGroup:
 
 
 class FrameGroups:
-    """Makes every group once."""
+    """A cache with one `FrameGroup` per format."""
 
     def __init__(self) -> None:
         self._groups: Final[dict[tuple[int, Callable[[bytes], bytes], int], FrameGroup]] = {}
 
     def group(self, serializer: Serializer, framing: Callable[[bytes], bytes], bytes_max: int) -> FrameGroup:
-        """The group of this framing, serializer object and largest message in bytes."""
         key = (id(serializer), framing, bytes_max)
         if key not in self._groups:
             # The group keeps the serializer alive, so that no other object gets its id.

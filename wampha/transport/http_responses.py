@@ -1,4 +1,4 @@
-"""Answers to the HTTP requests of clients: to a WebSocket handshake, and in plain text to any other."""
+"""Build HTTP responses: to a WebSocket handshake, and in plain text to any other request."""
 
 from __future__ import annotations
 
@@ -11,35 +11,35 @@ from typing import Any, Final
 
 from autobahn.websocket.types import ConnectionDeny
 
-PATHS: Final = ("/ws", "/")  # where a WAMP router is
-PASS_ON: Final = "A proxy in between must pass on the headers Upgrade and Connection."
+PATHS: Final = ("/ws", "/")  # default paths of the WebSocket endpoint
+UPGRADE_HINT: Final = "A proxy in between must pass on the headers Upgrade and Connection."
 _GREETING: Final = (
     "This is a WAMP router. Connect with a WAMP client, over WebSocket (path /ws, subprotocols {}) or RawSocket."
-    f" {PASS_ON}"
+    f" {UPGRADE_HINT}"
 )
-OTHER_HTTP: Final = "WebSocket needs HTTP/1.1. An nginx in between needs `proxy_http_version 1.1;`."
+HTTP_VERSION_HINT: Final = "WebSocket needs HTTP/1.1. An nginx in between needs `proxy_http_version 1.1;`."
 
 _TARGET: Final = re.compile(r"^(?:https?://[^/?]*)?([^?]*).*", re.IGNORECASE)
 _LENGTH: Final = re.compile(rb"\r\n(transfer-encoding|content-length)([ \t]*:[^\r\n]*)")
-_WEBSOCKET: Final = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, section 1.3
+_WEBSOCKET_GUID: Final = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, section 1.3
 
 
-def denial(status: HTTPStatus, sentence: str) -> Exception:
-    """What Autobahn wants to see raised; it asks for an answer with this status and sentence then."""
+def denial(status: HTTPStatus, text: str) -> Exception:
+    """Return the exception that makes Autobahn reject a handshake with this status and message."""
     make: Any = ConnectionDeny  # untyped in Autobahn
-    denied: Exception = make(int(status), sentence)
+    denied: Exception = make(int(status), text)
     return denied
 
 
 def greeting(here: bool, subprotocols: Iterable[str], status: int = HTTPStatus.UPGRADE_REQUIRED) -> tuple[int, str]:
-    """Status and sentence for a request that asks for no WebSocket; `here`: where a router is, which has `status`."""
+    """Return status and text for a plain HTTP request: `status` if the path has a router (`here`), otherwise 404."""
     if not here:
         return HTTPStatus.NOT_FOUND, f"Nothing is at this path; a WAMP router is at {PATHS[0]}."
     return status, _GREETING.format(", ".join(subprotocols))
 
 
 def path_of(request_line: str) -> str:
-    """The path that a request asks for, by its first line of three words; it may name the server, too."""
+    """Return the path of an HTTP request line, without scheme, host and query."""
     return _TARGET.sub(r"\1", request_line.split()[1]) or "/"
 
 
@@ -49,9 +49,9 @@ def has_doubtful_length(head: bytes) -> bool:
     return any(name == b"transfer-encoding" for name, _ in found) and found != [(b"transfer-encoding", b"chunked")]
 
 
-def answer(status: int, sentence: str, headers: Iterable[tuple[str, str]] = ()) -> bytes:
-    """The whole answer, behind which the connection is closed: one line of text."""
-    body = (sentence + "\n").encode("utf-8", "replace")
+def answer(status: int, text: str, headers: Iterable[tuple[str, str]] = ()) -> bytes:
+    """Build a complete plain-text response that announces the end of the connection."""
+    body = (text + "\n").encode("utf-8", "replace")
     connection = "close"
     lines = [f"HTTP/1.1 {status} {HTTPStatus(status).phrase}", *(f"{name}: {value}" for name, value in headers)]
     if status == HTTPStatus.UPGRADE_REQUIRED:  # RFC 9110, sections 7.8 and 15.5.22
@@ -63,18 +63,18 @@ def answer(status: int, sentence: str, headers: Iterable[tuple[str, str]] = ()) 
         "Content-Type: text/plain; charset=utf-8",
         f"Content-Length: {len(body)}",
         f"Connection: {connection}",
-        "Cache-Control: no-store",  # caches may keep a 200 or 404 that does not say how long it holds
+        "Cache-Control: no-store",  # otherwise caches may store a 200 or 404
         "X-Content-Type-Options: nosniff",
     ]
     return "\r\n".join([*lines, "", ""]).encode("latin-1", "replace") + body
 
 
 def switching(subprotocol: str | None, key: str, headers: Mapping[str, str]) -> bytes:
-    """The answer that accepts a WebSocket handshake with this key (RFC 6455, section 4.2.2).
+    """Build the 101 response that accepts a WebSocket handshake (RFC 6455, section 4.2.2).
 
-    `subprotocol`: the one of those that the client named; None if it named none.
+    `subprotocol` is the chosen one, or None if the client offered none.
     """
-    accept = b2a_base64(sha1(key.encode("ascii") + _WEBSOCKET, usedforsecurity=False).digest(), newline=False)
+    accept = b2a_base64(sha1(key.encode("ascii") + _WEBSOCKET_GUID, usedforsecurity=False).digest(), newline=False)
     more = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
     if subprotocol is not None:
         more += f"Sec-WebSocket-Protocol: {subprotocol}\r\n"

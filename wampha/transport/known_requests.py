@@ -1,7 +1,6 @@
-"""Opening requests that were accepted: the clients of one program all send the same one, but for its key.
+"""Cache parsed WebSocket handshake requests. All clients of one program send the same request, except for its key.
 
-So Autobahn reads and checks a request once. In one that differs by nothing but a well-formed key it would find the same
-again; whether its client may connect is asked for each.
+Autobahn parses and validates each distinct request once. The router still decides for each client if it may connect.
 """
 
 from __future__ import annotations
@@ -11,23 +10,23 @@ from typing import Final
 
 from autobahn.websocket.types import ConnectionRequest
 
-# Sixteen octets in base64, as Autobahn demands (RFC 6455, section 4.1). Written otherwise, it is left to Autobahn.
+# 16 bytes in base64, as Autobahn requires (RFC 6455, section 4.1). Autobahn handles any other spelling.
 _KEY: Final = re.compile(rb"\r\nSec-WebSocket-Key: ([A-Za-z0-9+/]{22}==)(?=\r\n)", re.IGNORECASE)
 _KEY_NAME: Final = "sec-websocket-key"
-_PERSONAL: Final = ("authorization", "cookie")  # nobody else sends the same, and they are not ours to keep
-_KNOWN_MAX: Final = 64  # few programs connect to a node; at most 8 KiB each, as any opening request
+_CREDENTIAL_HEADERS: Final = ("authorization", "cookie")  # these differ for each client, and must not be kept
+_KNOWN_MAX: Final = 64  # few distinct programs connect to a node; each request has at most 8 KiB
 
 
 class KnownRequests:
-    """What Autobahn has made of the requests of one listener."""
+    """The requests that Autobahn has parsed for one listener."""
 
     def __init__(self) -> None:
-        self._requests: Final[dict[bytes, ConnectionRequest]] = {}  # by its head without the key, oldest first
+        self._requests: Final[dict[bytes, ConnectionRequest]] = {}  # key: the head without its key; oldest first
 
-    def like(self, head: bytes) -> ConnectionRequest | None:
-        """What Autobahn would make of this head of a request; None if only it can say that. Valid until the next call.
+    def find(self, head: bytes) -> ConnectionRequest | None:
+        """Return the cached request for `head`, with this head's key filled in, or None.
 
-        It goes up to the empty line, and includes it.
+        `head` includes the empty line that ends it. The result is valid until the next call.
         """
         key = _KEY.search(head)
         request = None if key is None else self._requests.get(_without(head, key))
@@ -36,9 +35,9 @@ class KnownRequests:
         return request
 
     def add(self, head: bytes, request: ConnectionRequest) -> None:
-        """Autobahn has accepted this head, and made this of it."""
+        """Cache a request that Autobahn has parsed and accepted, unless it carries credentials."""
         key = _KEY.search(head)
-        if key is None or any(name in request.headers for name in _PERSONAL):
+        if key is None or any(name in request.headers for name in _CREDENTIAL_HEADERS):
             return
         if len(self._requests) >= _KNOWN_MAX:
             del self._requests[next(iter(self._requests))]

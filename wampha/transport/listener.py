@@ -1,4 +1,4 @@
-"""A port for clients: WebSocket and RawSocket on the same one, told apart by the first octet."""
+"""Accept WebSocket and RawSocket clients on one port, and tell them apart by their first byte."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ import contextlib
 import re
 import typing
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from http import HTTPStatus
 from typing import Any, Final, cast
 
+import attrs
 from OpenSSL import SSL
 from twisted.internet import defer
 from twisted.internet.endpoints import serverFromString
@@ -20,7 +21,7 @@ from twisted.python.failure import Failure
 
 from wampha.errors import StartError
 from wampha.logger import Logger
-from wampha.sockets import address_of, cannot_listen, has_spoken, over_tls, stop_listening
+from wampha.sockets import address_of, cannot_listen, has_unread_data, over_tls
 from wampha.transport.connection_limits import ConnectionLimit, DescriptorReserve
 from wampha.transport.frames import Serializer
 from wampha.transport.http_responses import answer
@@ -29,87 +30,74 @@ from wampha.transport.rawsocket import MAGIC, RawSocketFactory
 from wampha.transport.timeouts import Watched
 from wampha.transport.tls import Certificates, TlsFactory
 from wampha.transport.websocket_factory import WebSocketFactory
+from wampha.twisted_internals import stop_listening
 
 WEBSOCKET: Final = "websocket"
 RAWSOCKET: Final = "rawsocket"
-# Twisted asks the system to hold 50 connections that are not accepted yet. When a node dies, thousands come at once,
-# and each that finds no place waits a second before it asks again.
+# Twisted's default backlog is 50. When a node dies, thousands of clients connect at once, and each one that does not
+# fit retries only after a second.
 BACKLOG: Final = 1024
-_TAKE_A_BACKLOG: Final = ("tcp", "tcp6", "ssl", "unix")
-_MOST_POSITIONAL: Final = 2  # further arguments without a name might be a backlog
-_REFUSED_MAX: Final = 300  # connections that are closed per reactor turn, since a node has no time for newcomers: 20 ms
-_OF_TLS: Final = b"\x16\x03"  # a record with the begin of a handshake, of any version
-# Whoever awaits TLS calls this a "wrong version number", or the like, by which people know what is wrong.
-_NO_TLS: Final = answer(HTTPStatus.BAD_REQUEST, "This port speaks no TLS: connect by ws:// or rs://.")
-_OF_PROXIES: Final = (b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n")  # how the PROXY protocol begins, versions 1 and 2
+_KINDS_WITH_BACKLOG: Final = ("tcp", "tcp6", "ssl", "unix")
+_MOST_POSITIONAL: Final = 2  # a further positional argument might be the backlog
+_REFUSED_MAX: Final = 300  # opening connections closed per event-loop iteration: 20 ms
+_TLS_START: Final = b"\x16\x03"  # start of a TLS handshake record of any version
+# A TLS client reports this response as "wrong version number" or similar, which users recognize.
+_NO_TLS: Final = answer(HTTPStatus.BAD_REQUEST, "This port does not use TLS; connect with ws:// or rs://.")
+_PROXY_STARTS: Final = (b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n")  # start of a PROXY header, versions 1 and 2
 
 
 class ConnectionFactory(typing.Protocol):
-    """Makes the protocol of a connection that was told apart."""
+    """A factory for the protocol that takes over a connection once its kind is known."""
 
-    age: int  # ticks that the connection being made is old already
+    age: int  # age in ticks of the connection that is being created
 
     def protocol(self) -> Any: ...
 
 
-# Who takes a connection whose first request begins like this, if anybody does.
-ChooseFactory = Callable[[bytes], ConnectionFactory | None]
-
-
 class WebServer(typing.Protocol):
-    """What answers HTTP where a listener has paths (`wampha/web`)."""
+    """The HTTP server of a listener with `paths` (`wampha/web`)."""
 
     @property
     def services(self) -> Sequence[Service]:
-        """Those of paths that let in their own clients."""
+        """Return the services of the paths that accept WAMP clients with their own settings."""
 
     def choose(self, data: bytes) -> ConnectionFactory | None:
-        """Who takes a connection whose first request begins like this."""
+        """Return the factory for a connection whose first request starts with `data`, or None to close it."""
 
 
 def hand_over(transport: Any, factory: ConnectionFactory, data: bytes, *, age: int, refusal: str | None) -> Any:
-    """Let a protocol of this factory have the connection from here on, and what was read of it; returns it."""
+    """Give the transport and the bytes already read to a new protocol from `factory`. Return that protocol."""
     factory.age = age
-    real: Any = factory.protocol()
-    real.factory = factory
+    protocol: Any = factory.protocol()
+    protocol.factory = factory
     if refusal is not None:
-        real.refusal = refusal
+        protocol.refusal = refusal
     if over_tls(transport):
-        transport.wrappedProtocol = real
+        transport.wrappedProtocol = protocol
     else:
-        transport.protocol = real
-    real.makeConnection(transport)
-    real.dataReceived(data)
-    return real
+        transport.protocol = protocol
+    protocol.makeConnection(transport)
+    protocol.dataReceived(data)
+    return protocol
 
 
+@attrs.define(eq=False, repr=False, slots=False)
 class ProtocolDetector(Protocol):
-    """A connection of which nothing has been read: the first octet says what it is (advanced profile, "RawSocket")."""
+    """A protocol that detects a new connection's transport by its first byte (advanced profile, "RawSocket")."""
 
     _log = Logger(namespace="wampha.transport")
+
+    _service: Service
+    _connection_limit: ConnectionLimit
+    _factory: _UniversalFactory
+    _full: bool  # no room for a new client, but the connection may belong to an open long-poll session
+    refusal: str | None = None
     spoke = 0
     opening = True
-    refusal: str | None = None
-
-    def __init__(
-        self,
-        service: Service,
-        connection_limit: ConnectionLimit,
-        http: ChooseFactory,
-        rawsocket: RawSocketFactory | None,
-        *,
-        full: bool,
-    ) -> None:
-        """`full`: there is no place for a client, but perhaps it belongs to a session that is open."""
-        self._service: Final = service
-        self._connection_limit: Final = connection_limit
-        self._http: Final = http
-        self._rawsocket: Final = rawsocket
-        self._full: Final = full
-        self._age = 0
+    _age = 0
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
-        """Count it, and set TCP_NODELAY: without it an EVENT behind a reply would wait for 40 ms."""
+        """Count the connection and set TCP_NODELAY. Without it, an EVENT after a reply would wait 40 ms."""
         transport, proxies = cast(Any, self.transport), self._service.proxies
         self.refusal = self._connection_limit.enter(
             transport.getPeer(), proxy=proxies is not None and proxies.is_proxy(transport), full=self._full
@@ -122,22 +110,22 @@ class ProtocolDetector(Protocol):
         self._service.deadlines.add(self)
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Hand the transport, and what was read, to the protocol that the first octet announces."""
+        """Pass the connection to the protocol that its first byte selects, or close it."""
         factory: ConnectionFactory | None = None
-        if data.startswith(_OF_PROXIES):
-            self._tell_unexpected()
+        if data.startswith(_PROXY_STARTS):
+            self._log_unexpected_proxy()
         elif data[0] == MAGIC:
-            factory = self._rawsocket
+            factory = self._factory.rawsocket
         elif data[:1].isalpha():  # the method of an HTTP request
-            factory = self._http(data)
+            factory = self._factory.for_http(data)
         self._service.deadlines.discard(self)
         if factory is None:
             self._service.counters.add("undecided_refused")
-            if data.startswith(_OF_TLS) and not over_tls(self.transport):
+            if data.startswith(_TLS_START) and not over_tls(self.transport):
                 self._refuse_tls()
             else:
-                if not data.startswith(_OF_PROXIES):
-                    self._tell_disabled(data)
+                if not data.startswith(_PROXY_STARTS):
+                    self._audit_disabled(data)
                 cast(Any, self.transport).abortConnection()
             return
         hand_over(self.transport, factory, data, age=self._age, refusal=self.refusal)
@@ -148,97 +136,88 @@ class ProtocolDetector(Protocol):
         transport.loseConnection()
         if count := self._service.unexpected_tls.due():
             self._log.warn(
-                "refused {count} connection(s) that begin with TLS, as by wss://; the last from {peer}. This listener "
-                "has no `tls`: clients connect to it by ws:// or rs://",
+                "refused {count} connection(s) that begin with TLS (wss://), the last from {peer}; this listener "
+                "has no `tls` section, so connect with ws:// or rs://",
                 count=count,
                 peer=address_of(transport),
             )
 
-    def _tell_disabled(self, data: bytes) -> None:
-        """Say in the log what a client's library does not: that its transport is not among the listener's."""
+    def _audit_disabled(self, data: bytes) -> None:
+        """Log that the client's transport is disabled on this listener, since its library will not say so."""
         wanted = RAWSOCKET if data[0] == MAGIC else WEBSOCKET if b"websocket" in data.lower() else None
         if wanted is not None:
-            cause = f"This listener does not speak {wanted}: `protocols` says what it does."
+            cause = f"This listener does not accept {wanted}; add it to the listener's `protocols`."
             self._service.audit("handshake_refused", {"peer": address_of(self.transport), "cause": cause})
 
-    def _tell_unexpected(self) -> None:
+    def _log_unexpected_proxy(self) -> None:
         count = self._service.unexpected_proxies.due()
         if count:
             self._log.warn(
-                "refused {count} connection(s) that begin with a PROXY header; the last from {peer}, which is none of "
-                "the trusted_proxies with header: proxy-protocol of this listener",
+                "refused {count} connection(s) that begin with a PROXY header, the last from {peer}; to accept it, "
+                "list its address in this listener's trusted_proxies, with header: proxy-protocol",
                 count=count,
                 peer=address_of(self.transport),
             )
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
-        """Gone before it said anything; a TLS handshake that failed is said once in a while."""
+        """Forget a connection that closed before its first byte, and report a failed TLS handshake."""
         if isinstance(reason.value, SSL.Error):
             self._service.failed_handshakes.add(address_of(self.transport), reason.value)
         self._service.deadlines.discard(self)
         self._service.gone(cast(Ended, self))
 
     def tick(self, frozen: bool) -> None:
-        """Count the time without a first octet; not while nothing is read."""
+        """Close the connection if its first byte is overdue. Time does not count while the node is not reading."""
         if frozen:
             return
         self._age += 1
-        if self._age > self._service.deadlines.opening and not has_spoken(self.transport):
+        if self._age > self._service.deadlines.opening and not has_unread_data(self.transport):
             self._service.counters.add("opening_timeouts")
             self.cut()
 
     def finish(self) -> None:
-        """Close: nothing has been exchanged."""
         self.cut()
 
     def cut(self) -> None:
-        """Drop the connection."""
         cast(Any, self.transport).abortConnection()
 
 
 class _Refused(Protocol):
-    """A connection that is closed at once. Below TLS, which wraps whatever is built, no protocol would be an error."""
+    """A protocol that drops its connection at once. Twisted's TLS factory cannot wrap None."""
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
-        """Drop the connection."""
         cast(Any, self.transport).abortConnection()
 
 
+@attrs.define(eq=False, repr=False, slots=False, kw_only=True)
 class _UniversalFactory(Factory):
     noisy = False
 
-    def __init__(
-        self,
-        service: Service,
-        descriptors: DescriptorReserve,
-        connection_limit: ConnectionLimit,
-        http: ChooseFactory,
-        rawsocket: RawSocketFactory | None,
-        *,
-        encrypted: bool,
-    ) -> None:
-        self._service: Final = service
-        self._descriptors: Final = descriptors
-        self._connection_limit: Final = connection_limit
-        self._encrypted: Final = encrypted
-        self._http: Final = http
-        self._rawsocket: Final = rawsocket
+    _service: Service
+    _descriptors: DescriptorReserve
+    _connection_limit: ConnectionLimit
+    _encrypted: bool
+    _web: WebServer | None
+    _websocket: WebSocketFactory | None
+    rawsocket: RawSocketFactory | None
+
+    def for_http(self, data: bytes) -> ConnectionFactory | None:
+        return self._web.choose(data) if self._web else self._websocket
 
     def logPrefix(self) -> str:  # noqa: N802 - Twisted's name
-        """What Twisted's lines about the port begin with."""
         return "the port for clients is"
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:  # noqa: N802 - Twisted's name
-        """A new connection; refused at once if this node will not serve soon or is full: the client tries another."""
+        """Accept a connection, or close it at once if the node is suspended or full, so that it tries another node."""
         if self._is_suspended():
             return self._refused()
         full = not self._descriptors.has_place()
         if full and not self._descriptors.has_room_for_sessions:
             return self._refused()
-        return ProtocolDetector(self._service, self._connection_limit, self._http, self._rawsocket, full=full)
+        return ProtocolDetector(self._service, self._connection_limit, self, full)
 
-    def rejecting(self) -> bool:
-        """Whether a new connection has no place here; it is counted then."""
+    def rejects(self) -> bool:
+        """Return True, and count it, if a new connection must be closed at once."""
         return self._is_suspended() or not (self._descriptors.has_room_for_sessions or self._descriptors.has_place())
 
     def _is_suspended(self) -> bool:
@@ -248,22 +227,22 @@ class _UniversalFactory(Factory):
         return False
 
     def _refused(self) -> Protocol | None:
-        """Nothing where that closes the connection: an orderly end is better than a reset."""
+        """Return None without TLS: Twisted then closes the connection normally instead of resetting it."""
         return _Refused() if self._encrypted else None
 
 
 def with_backlog(endpoint_string: str) -> str:
-    """The same endpoint, with room for a storm of connections unless it says itself for how many."""
+    """Add a large listen backlog to an endpoint string that does not set one."""
     kind, *arguments = re.split(r"(?<!\\):", endpoint_string)
     named = [argument for argument in arguments if "=" in argument]
     positional = len(arguments) - len(named)
-    if kind not in _TAKE_A_BACKLOG or positional > _MOST_POSITIONAL or any(n.startswith("backlog=") for n in named):
+    if kind not in _KINDS_WITH_BACKLOG or positional > _MOST_POSITIONAL or any(n.startswith("backlog=") for n in named):
         return endpoint_string
     return f"{endpoint_string}:backlog={BACKLOG}"
 
 
 class Listener:
-    """One endpoint for clients."""
+    """A listening endpoint for clients."""
 
     def __init__(
         self,
@@ -277,25 +256,26 @@ class Listener:
         certificates: Certificates | None = None,
         web: WebServer | None = None,
     ) -> None:
-        """`endpoint_string`: as Twisted's `serverFromString` reads it. `protocols`: of "websocket" and "rawsocket".
+        """`endpoint_string` is in the format of Twisted's `serverFromString`.
 
-        `service` is this listener's alone; `serializers`, `descriptors` and `connection_limit` are the same for all
-        listeners. `web` gets all HTTP requests, those for WebSocket too.
+        `service` belongs to this listener. All listeners share `serializers`, `descriptors` and `connection_limit`. If
+        `web` is given, it gets all HTTP requests, including WebSocket handshakes.
         """
         self._endpoint_string: Final = endpoint_string
         self._service: Final = service
         self._services: Final = (service, *(web.services if web else ()))
         self._connection_limit: Final = connection_limit
         for each in self._services:
-            each.gone = self._left
+            each.gone = self._on_closed
             descriptors.share(each.deadlines)
         websocket = WebSocketFactory(service, serializers) if WEBSOCKET in protocols and web is None else None
         self._factory: Final = _UniversalFactory(
-            self._service,
-            descriptors,
-            connection_limit,
-            web.choose if web else lambda _: websocket,
-            RawSocketFactory(self._service, serializers) if RAWSOCKET in protocols else None,
+            service=service,
+            descriptors=descriptors,
+            connection_limit=connection_limit,
+            web=web,
+            websocket=websocket,
+            rawsocket=RawSocketFactory(service, serializers) if RAWSOCKET in protocols else None,
             encrypted=certificates is not None or endpoint_string.startswith("ssl:"),
         )
         self.certificates: Final = certificates
@@ -304,23 +284,23 @@ class Listener:
 
     @property
     def address(self) -> IAddress:
-        """Where it listens; with the port that the system chose if 0 was asked for."""
+        """Return the bound address, with the actual port if port 0 was configured."""
         assert self._port is not None, "listen() has not been called or has not succeeded"
         address: IAddress = self._port.getHost()
         return address
 
     @defer.inlineCallbacks
     def listen(self) -> Any:
-        """Accept clients; fires when the port is bound, or fails with StartError and a sentence."""
+        """Start listening. The Deferred fires when the port is bound, or fails with StartError."""
         try:
             endpoint = cast(Any, serverFromString)(self._service.reactor, with_backlog(self._endpoint_string))
         except (ValueError, TypeError) as problem:
-            raise StartError(f"the endpoint `{self._endpoint_string}` cannot be understood: {problem}") from None
+            raise StartError(f"the endpoint `{self._endpoint_string}` is not valid: {problem}") from None
         try:
             self._port = yield endpoint.listen(self._behind_proxies(self._encrypted()))
-        except (CannotListenError, OSError) as problem:  # OSError: of the lock that Twisted makes beside a Unix socket
+        except (CannotListenError, OSError) as problem:  # OSError comes from the lock file of a Unix socket
             raise StartError(cannot_listen(self._endpoint_string, problem)) from None
-        self._service.newcomers.come_by(self._port)
+        self._service.new_connections.watch_port(self._port)
 
     def _encrypted(self) -> Any:
         if self.certificates is None:
@@ -329,7 +309,7 @@ class Listener:
 
     def _behind_proxies(self, factory: Any) -> Any:
         proxies = self._service.proxies
-        if proxies is None or not proxies.speak_first:
+        if proxies is None or not proxies.use_proxy_protocol:
             return factory
         from wampha.transport.proxy_protocol import ProxyProtocolFactory  # noqa: PLC0415 - few listeners need it
 
@@ -337,13 +317,13 @@ class Listener:
             service=self._service,
             proxies=proxies,
             connection_limit=self._connection_limit,
-            behind=factory,
-            rejecting=self._factory.rejecting,
+            wrapped=factory,
+            admission=self._factory,
         )
 
     @defer.inlineCallbacks
     def stop(self) -> Any:
-        """Accept no more clients; those that are connected stay. Fires when the port is free."""
+        """Stop listening, but keep existing connections. The Deferred fires when the port is free."""
         port, self._port = self._port, None
         if port is not None:
             yield stop_listening(port)
@@ -352,41 +332,44 @@ class Listener:
         return [connection for each in self._services for connection in each.deadlines]
 
     def refuse_opening(self) -> None:
-        """Close every connection that has not completed its opening handshake: the client tries another address.
+        """Drop all connections that are still in their opening handshake, so that their clients try another node.
 
-        Of very many the rest is closed in the next turns.
+        A large number is spread over several event-loop iterations.
         """
         self._refuse_some(deque(each for each in self._connections() if cast(Any, each).opening))
 
-    def _refuse_some(self, newcomers: deque[Watched]) -> None:
-        for _ in range(min(_REFUSED_MAX, len(newcomers))):
-            connection = cast(Any, newcomers.popleft())
+    def _refuse_some(self, opening: deque[Watched]) -> None:
+        for _ in range(min(_REFUSED_MAX, len(opening))):
+            connection = cast(Any, opening.popleft())
             if connection.opening:
                 self._service.counters.add("connections_refused_suspended")
                 connection.cut()
-        if newcomers:
-            self._service.reactor.callLater(0, self._refuse_some, newcomers)
+        if opening:
+            self._service.reactor.callLater(0, self._refuse_some, opening)
 
     def cut(self) -> None:
-        """Drop every connection."""
+        """Drop all connections at once."""
         for connection in self._connections():
             cast(Any, connection).cut()
 
     def drain(self) -> defer.Deferred[None]:
-        """Close every connection behind what waits for it; fires when all are gone, bounded by goodbye_timeout_s."""
+        """Close all connections after their queued data.
+
+        The Deferred fires within `goodbye_timeout_s`, when all are gone.
+        """
         drained: defer.Deferred[None] = defer.Deferred()
         self._drained.append(drained)
         for connection in self._connections():
             cast(Any, connection).finish()
         self._service.write_batcher.flush()
-        self._tell_drained()
+        self._notify_if_drained()
         return drained
 
-    def _left(self, connection: Ended) -> None:
+    def _on_closed(self, connection: Ended) -> None:
         self._connection_limit.leave(connection.transport.getPeer(), refused=connection.refusal is not None)
-        self._tell_drained()
+        self._notify_if_drained()
 
-    def _tell_drained(self) -> None:
+    def _notify_if_drained(self) -> None:
         if self._drained and not any(len(each.deadlines) for each in self._services):
             waiting, self._drained = self._drained, []
             for drained in waiting:

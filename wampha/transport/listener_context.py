@@ -1,10 +1,12 @@
-"""What all connections of one listener share, and what they ask the core for."""
+"""Hold the state that a listener's connections share, and define their interface to the router."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
+
+import attrs
 
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.clock import ReactorClock
@@ -12,7 +14,6 @@ from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
 from wampha.logger import LogRateLimit
 from wampha.metrics import Counters
-from wampha.newcomers import Newcomers
 from wampha.routing.ports import NO_AUDIT, Audit
 from wampha.routing.sessions.ends import Ending
 from wampha.routing.sessions.slow_policy import SlowPolicy
@@ -23,6 +24,7 @@ from wampha.transport.slow_clients import SlowClients
 from wampha.transport.timeouts import Deadlines
 from wampha.transport.tls import FailedHandshakes
 from wampha.transport.write_batching import WriteBatcher
+from wampha.twisted_internals import NewConnections
 
 if TYPE_CHECKING:
     from wampha.routing.sessions.session import Session
@@ -31,7 +33,7 @@ if TYPE_CHECKING:
 
 
 class ClientHandler(Protocol):
-    """The core's side of a connection (`routing`)."""
+    """The router's side of a connection (`routing`)."""
 
     @property
     def session(self) -> Session | None: ...
@@ -41,7 +43,7 @@ class ClientHandler(Protocol):
         """Return True while a session is open."""
 
     def receive(self, message: Any) -> None:
-        """Raises Later, and nothing else, if the message is to be handed in again when `Backpressure` says so."""
+        """Route a message. Raises only Later: retry the message when `Backpressure` resumes the connection."""
 
     def violated(self, violation: ProtocolViolation) -> None: ...
 
@@ -55,14 +57,14 @@ class ClientHandler(Protocol):
 
 
 class Ended(Protocol):
-    """A connection that is gone."""
+    """A connection that has closed."""
 
     transport: Any
     refusal: str | None
 
 
 class Router(Protocol):
-    """What connections ask the core for."""
+    """The part of the router that connections use."""
 
     @property
     def needs_connection_details(self) -> bool:
@@ -71,64 +73,40 @@ class Router(Protocol):
     def connected(self, client: Any, listener_auth: ListenerAuth) -> ClientHandler: ...
 
 
+@attrs.define(eq=False, repr=False, slots=False, kw_only=True)
 class Service:
-    """What all connections of one listener share."""
+    """The settings and collaborators shared by all connections of one listener, or of one of its paths."""
 
-    def __init__(
-        self,
-        *,
-        router: Router,
-        listener_auth: ListenerAuth,
-        lease_gate: LeaseGate,
-        write_batcher: WriteBatcher,
-        backpressure: Backpressure,
-        slow: SlowClients,
-        limits: Limits,
-        counters: Counters,
-        reactor: Reactor,
-        newcomers: Newcomers | None = None,
-        cookies: BrowserCookies | None = None,
-        origins: Origins | None = None,
-        audit: Audit = NO_AUDIT,
-        groups: FrameGroups | None = None,
-        proxies: TrustedProxies | None = None,
-        compression: Compression | None = None,
-        get_status: int = HTTPStatus.UPGRADE_REQUIRED,
-        unnamed_subprotocol: str | None = None,
-    ) -> None:
-        """`cookies`: what browsers are given, if they are given any. `groups`: those of others, to share them.
+    router: Router
+    listener_auth: ListenerAuth
+    lease_gate: LeaseGate
+    write_batcher: WriteBatcher
+    backpressure: Backpressure
+    slow: SlowClients
+    limits: Limits
+    counters: Counters
+    reactor: Reactor
+    new_connections: NewConnections = attrs.Factory(NewConnections)
+    cookies: BrowserCookies | None = None
+    origins: Origins = attrs.Factory(Origins)  # the default accepts pages from the same host
+    _audit: Audit = NO_AUDIT
+    groups: FrameGroups = attrs.Factory(FrameGroups)  # shared by all listeners, so an event is framed once per format
+    proxies: TrustedProxies | None = None
+    compression: Compression | None = None
+    get_status: int = HTTPStatus.UPGRADE_REQUIRED  # the response to a GET without a WebSocket upgrade
+    _unnamed_subprotocol: str | None = None  # for clients that offer no subprotocol; None rejects them
 
-        `origins`: which web pages may connect; without it those of the same host. `proxies`: who may say for whom it
-        speaks. `compression`: what WebSocket messages are compressed with, if clients want that. `get_status`: what a
-        GET is answered that asks for no WebSocket. `unnamed_subprotocol`: what a client speaks that names none; without
-        it, it is refused.
-        """
-        self.unnamed_subprotocols: Final = () if unnamed_subprotocol is None else (unnamed_subprotocol,)
-        self.get_status: Final = get_status
-        self.compression: Final = compression
-        self.origins: Final = origins or Origins()
-        self.proxies: Final = proxies
-        self.audit: Final = audit.record
-        self.router: Final = router
-        self.listener_auth: Final = listener_auth
-        self.lease_gate: Final = lease_gate
-        self.write_batcher: Final = write_batcher
-        self.backpressure: Final = backpressure
-        self.slow: Final = slow
-        self.limits: Final = limits
-        self.counters: Final = counters
-        self.reactor: Final = reactor
-        self.newcomers: Final = newcomers or Newcomers()
-        self.cookies: Final = cookies
-        self.groups: Final = groups or FrameGroups()
-        self.deadlines: Final = Deadlines(reactor=reactor, limits=limits, lease_gate=lease_gate)
-        self.clock: Final = ReactorClock(reactor)
-        self.failed_handshakes: Final = FailedHandshakes(counters=counters, clock=self.clock)
-        self.unexpected_proxies: Final = LogRateLimit(self.clock)
-        self.unexpected_tls: Final = LogRateLimit(self.clock)
-        self.gone: Callable[[Ended], None] = lambda _: None  # called after each connection that ended
+    def __attrs_post_init__(self) -> None:
+        self.unnamed_subprotocols = () if self._unnamed_subprotocol is None else (self._unnamed_subprotocol,)
+        self.audit = self._audit.record
+        self.deadlines = Deadlines(reactor=self.reactor, limits=self.limits, lease_gate=self.lease_gate)
+        self.clock = ReactorClock(self.reactor)
+        self.failed_handshakes = FailedHandshakes(counters=self.counters, clock=self.clock)
+        self.unexpected_proxies = LogRateLimit(self.clock)
+        self.unexpected_tls = LogRateLimit(self.clock)
+        self.gone: Callable[[Ended], None] = lambda _: None  # called for each connection that closes
 
     @property
     def exposes_requests(self) -> bool:
-        """Whether somebody may be told of the HTTP requests by which clients have come."""
+        """Return True if connections must keep their request headers, for authenticators or for the router."""
         return self.listener_auth.asks or self.router.needs_connection_details

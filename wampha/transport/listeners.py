@@ -1,11 +1,11 @@
-"""The ports for clients, as one: open while the node serves, shut when it was fenced and when it stops.
+"""Open and close all client ports of a node together: open while it serves, closed when it is fenced or stops.
 
     CLOSED -- open() --> WAITING for links -- --> BINDING the addresses --> OPEN
       ^                     |                        |                       |
-      `------- close() -----+------------------------+-----------------------'      shut(): SHUT, for good
+      `------- close() -----+------------------------+-----------------------'      shut(): SHUT, permanently
 
-A node that is only suspended keeps its ports: the lease may be back in a moment, and whoever connects waits for that
-or is refused (`node/lifecycle.py`). To be fenced takes longer, and then nobody listens.
+A suspended node keeps its ports open, because its lease may return in a moment. New clients wait for that or are
+rejected (`node/lifecycle.py`).
 """
 
 from __future__ import annotations
@@ -22,32 +22,33 @@ from wampha.logger import Logger
 from wampha.transport.backpressure import Reactor
 
 LISTEN_RETRY_S: Final = 1.0
-LINKS_LOOK_S: Final = 0.02
-LINKS_LOOKS: Final = 150  # three seconds: a member that cannot be reached by then keeps no clients out
+LINKS_POLL_S: Final = 0.02
+LINKS_POLLS: Final = 150  # three seconds; after that, an unreachable member no longer keeps the ports closed
 
 
-class Door(Protocol):
-    """One port (`listeners.Listener`)."""
+class ListenerPort(Protocol):
+    """A client port. `listener.Listener` documents the methods."""
 
-    def listen(self) -> defer.Deferred[Any]:
-        """Accept clients; fires when the port is bound, or fails with StartError."""
+    def listen(self) -> defer.Deferred[Any]: ...
 
-    def stop(self) -> defer.Deferred[Any]:
-        """Accept no more."""
+    def stop(self) -> defer.Deferred[Any]: ...
 
-    def refuse_opening(self) -> None:
-        """Close every connection that has not completed its opening handshake."""
+    def refuse_opening(self) -> None: ...
 
-    def drain(self) -> defer.Deferred[None]:
-        """Close every connection behind what waits for it; fires when all are gone."""
+    def drain(self) -> defer.Deferred[None]: ...
 
-    def cut(self) -> None:
-        """Drop every connection."""
+    def cut(self) -> None: ...
+
+
+class ListenersOwner(Protocol):
+    def linked(self) -> bool:
+        """Return True if this node has a link to every other member."""
+
+    def on_listening(self) -> None:
+        """Announce that all ports are bound."""
 
 
 class State(enum.Enum):
-    """Of all ports of the node."""
-
     CLOSED = 0
     WAITING = 1  # for links to all members
     BINDING = 2
@@ -56,17 +57,13 @@ class State(enum.Enum):
 
 
 class Listeners:
-    """The ports of one node."""
+    """All client ports of a node."""
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(
-        self, *, listeners: Sequence[Door], linked: Callable[[], bool], opened: Callable[[], None], reactor: Reactor
-    ) -> None:
-        """`linked`: whether what clients send would reach every member; `opened` is called when all ports are bound."""
+    def __init__(self, *, listeners: Sequence[ListenerPort], owner: ListenersOwner, reactor: Reactor) -> None:
         self._listeners: Final = tuple(listeners)
-        self._linked: Final = linked
-        self._opened: Final = opened
+        self._owner: Final = owner
         self._reactor: Final = reactor
         self._state = State.CLOSED
         self._timers: Final[list[Any]] = []
@@ -74,78 +71,81 @@ class Listeners:
 
     @property
     def open_to_clients(self) -> bool:
-        """Whether every port is bound."""
+        """Return True if every port is bound."""
         return self._state is State.OPEN
 
     def bind_now(self, *, keep: bool) -> None:
-        """Bind every address, and be open, or only see that it could be bound.
-
-        Raises StartError, with a sentence, when one is taken already.
-        """
-        for door in self._listeners:
-            now(door.listen())
+        """Bind all addresses now, and stay open if `keep` is set. Raises StartError if an address cannot be bound."""
+        for port in self._listeners:
+            now(port.listen())
         if keep:
             self._state = State.OPEN
-            self._opened()
+            self._owner.on_listening()
         else:
             self.close()
 
     def open(self) -> None:
-        """Accept clients once every member is linked: to serve takes a leader, but what clients publish must arrive.
+        """Bind the ports once every member is linked, so that what clients publish reaches all nodes.
 
-        An address that is taken is tried again every second. Nothing happens if they are open, or shut.
+        An address that cannot be bound is retried every second. This does nothing unless the state is CLOSED.
         """
         if self._state is State.CLOSED:
             self._state = State.WAITING
-            self._look(LINKS_LOOKS)
+            self._wait_for_links(LINKS_POLLS)
 
     def close(self) -> defer.Deferred[Any]:
-        """Accept no more clients, until `open` is called again; fires when the ports are free. Connections stay."""
+        """Stop listening until the next `open`, but keep the connections.
+
+        The Deferred fires when the ports are free.
+        """
         if self._state is not State.SHUT:
             self._state = State.CLOSED
         for timer in self._timers:
             if timer.active():
                 timer.cancel()
         self._timers.clear()
-        return defer.DeferredList([door.stop() for door in self._listeners])
+        return defer.DeferredList([port.stop() for port in self._listeners])
 
     def shut(self) -> defer.Deferred[Any]:
-        """Close for good."""
+        """Close the ports permanently: `open` has no effect afterwards."""
         self._state = State.SHUT
         return self.close()
 
     def refuse_opening(self) -> None:
-        """Send those away who have only begun to connect, so that they try another node at once."""
-        for door in self._listeners:
-            door.refuse_opening()
+        """Drop all connections that are still in their opening handshake, so that their clients try another node."""
+        for port in self._listeners:
+            port.refuse_opening()
 
     def drain(self) -> defer.Deferred[Any]:
-        """Close every connection behind what waits for it; fires when all are gone, bounded by goodbye_timeout_s."""
-        return defer.DeferredList([door.drain() for door in self._listeners])
+        """Close all connections after their queued data.
+
+        The Deferred fires within `goodbye_timeout_s`, when all are gone.
+        """
+        return defer.DeferredList([port.drain() for port in self._listeners])
 
     def cut(self) -> None:
-        """Drop every connection."""
-        for door in self._listeners:
-            door.cut()
+        """Drop all connections at once."""
+        for port in self._listeners:
+            port.cut()
 
     # ---- opening
 
-    def _look(self, looks: int) -> None:
-        if self._linked() or not looks:
+    def _wait_for_links(self, polls_left: int) -> None:
+        if self._owner.linked() or not polls_left:
             self._state = State.BINDING
             self._missing = len(self._listeners)
-            for door in self._listeners:
-                self._bind(door, first=True)
+            for port in self._listeners:
+                self._bind(port, first=True)
             self._open_if_bound()  # there may be none
         else:
-            self._later(LINKS_LOOK_S, self._look, looks - 1)
+            self._later(LINKS_POLL_S, self._wait_for_links, polls_left - 1)
 
-    def _bind(self, door: Door, first: bool) -> None:
-        door.listen().addCallbacks(self._bound, self._missed, (door,), {}, (door, first))
+    def _bind(self, port: ListenerPort, first: bool) -> None:
+        port.listen().addCallbacks(self._bound, self._bind_failed, (port,), {}, (port, first))
 
-    def _bound(self, _: object, door: Door) -> None:
+    def _bound(self, _: object, port: ListenerPort) -> None:
         if self._state is not State.BINDING:  # closed meanwhile
-            door.stop()
+            port.stop()
             return
         self._missing -= 1
         self._open_if_bound()
@@ -153,14 +153,14 @@ class Listeners:
     def _open_if_bound(self) -> None:
         if self._state is State.BINDING and not self._missing:
             self._state = State.OPEN
-            self._opened()
+            self._owner.on_listening()
 
-    def _missed(self, failure: Failure, door: Door, first: bool) -> None:
+    def _bind_failed(self, failure: Failure, port: ListenerPort, first: bool) -> None:
         failure.trap(StartError)  # type: ignore[no-untyped-call]  # of Twisted
-        if first:  # said once, whatever time it takes
+        if first:  # log only the first attempt
             self._log.error("{error}; trying again every {delay} s", error=failure.value, delay=LISTEN_RETRY_S)
         if self._state is State.BINDING:
-            self._later(LISTEN_RETRY_S, self._bind, door, False)
+            self._later(LISTEN_RETRY_S, self._bind, port, False)
 
     def _later(self, delay_s: float, call: Callable[..., None], *args: object) -> None:
         self._timers[:] = [timer for timer in self._timers if timer.active()]
@@ -168,7 +168,7 @@ class Listeners:
 
 
 def now(deferred: defer.Deferred[Any]) -> Any:
-    """The result of a Deferred that must have fired already: binding an address does not wait for anything."""
+    """Return the result of a Deferred that has already fired, as after binding an address, or raise its error."""
     results: list[Any] = []
     failures: list[Any] = []
     deferred.addCallbacks(results.append, failures.append)

@@ -1,9 +1,8 @@
-"""Whether a silent client is still there: TCP's own signs, whatever the client's program does.
+"""Check through TCP if a silent client is still reachable, whatever its program is doing.
 
-A program may be busy for minutes, and some libraries take RawSocket's PING for nonsense. Their system acknowledges what
-they are sent all the same, and answers the keep-alive probes of TCP (RFC 9293, section 3.8.4), of which no library
-hears. Linux tells of each connection how many segments have come, and whether something waits for its acknowledgement
-(`TCP_INFO`). Elsewhere the system is only told to ask, and to end the connection when nobody answers.
+A program may be busy for minutes, and some libraries don't understand RawSocket's PING. The client's TCP stack still
+acknowledges data and answers keep-alive probes (RFC 9293, section 3.8.4). Linux reports received segments and
+outstanding acknowledgements in `TCP_INFO`. On other systems, the kernel closes the connection when its probes fail.
 """
 
 from __future__ import annotations
@@ -12,180 +11,187 @@ import contextlib
 import math
 import socket
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from struct import Struct
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from wampha.sockets import system_socket
 from wampha.transport.backpressure import Reactor
 from wampha.transport.timeouts import Deadlines
 
-# struct tcp_info of linux/tcp.h, which only ever grows at its end: retransmissions and probes that are not answered,
-# segments not acknowledged, microseconds of a round trip and by how much they vary, segments that came (Linux 4.2).
+# Fields of struct tcp_info (linux/tcp.h), which only grows at its end: unanswered retransmissions, unanswered probes,
+# unacknowledged segments, round-trip time and its variation in microseconds, received segments (Linux 4.2).
 _TCP_INFO: Final = Struct("=2xBB20xI40xII64xI")
-_PROBES: Final = 127  # probes without an answer before Linux gives up by itself (MAX_TCP_KEEPCNT): we are to decide
-_ASKED: Final = 5  # and where only the system can tell: in `ping_timeout_s`
-# What reverse proxies add to a request. The last resort is how nginx's manual has one pass WebSocket on: clients write
-# `Upgrade`.
-_OF_PROXIES: Final = ("x-forwarded-for", "x-forwarded-proto", "x-real-ip", "forwarded", "via")
-_OF_NGINX: Final = "upgrade"
-SHORTEST_S: Final = 1.0  # silence that TCP asks about
-_FIRST_LOOK_S: Final = 0.02  # most answer within that
-_ASK_AGAIN_S: Final = 0.2
+_PROBES: Final = 127  # the maximum (MAX_TCP_KEEPCNT), so that we decide when to give up, not Linux
+_PROBES_PER_TIMEOUT: Final = 5  # probes per `ping_timeout_s`
+# Headers that reverse proxies add. Without them, nginx is recognized by the lower-case `Connection: upgrade` from its
+# manual; clients send `Upgrade`.
+_PROXY_HEADERS: Final = ("x-forwarded-for", "x-forwarded-proto", "x-real-ip", "forwarded", "via")
+_NGINX_CONNECTION: Final = "upgrade"
+KEEPALIVE_MIN_S: Final = 1.0  # the shortest idle time that TCP keep-alive supports
+_FIRST_CHECK_S: Final = 0.02  # most clients respond within this time
+_PROBE_INTERVAL_S: Final = 0.2
 _LATE_S: Final = 0.25
-_WAITED_S: Final = 1.0  # without an answer, before a system is given up;
-_AWAITED_S: Final = 0.35  # of that, it must have owed an answer
-_EXAMINED_S: Final = 1.5
+_WAITED_S: Final = 1.0  # a probe fails after this long without a response,
+_AWAITED_S: Final = 0.35  # if an acknowledgement was outstanding for this part of it
+_PROBE_TIMEOUT_S: Final = 1.5
+NO_TCP_RESPONSE: Final = "its machine does not respond to TCP probes"
 _IDLE: Final = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # as macOS calls it
 
 
 class TcpStatus(NamedTuple):
-    """What the system says of the other end."""
+    """The kernel's view of a TCP peer."""
 
-    segments: int  # that came since the beginning
-    awaited: bool  # whether it owes an acknowledgement
-    answer_s: float = 0.0  # within which it answers, if nothing is lost on the way
+    segments: int  # received since the connection opened
+    awaited: bool  # an acknowledgement is outstanding
+    answer_s: float = 0.0  # expected response time without packet loss
 
 
-_HERE: Final = TcpStatus(1, False)  # on the same machine: it never fails to answer
+_LOCAL: Final = TcpStatus(1, False)  # a Unix socket's peer is always reachable
 
 
 def tcp_status(transport: Any) -> TcpStatus | None:
-    """What has come from the other end's system; None where that is not told."""
+    """Return the TCP status of the transport's peer, or None if the kernel does not provide it."""
     connection = system_socket(transport)
     if connection is not None and connection.family == socket.AF_UNIX:
-        return _HERE
+        return _LOCAL
     if connection is None or sys.platform != "linux":
         return None
     try:
-        told = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
     except OSError:  # it is closed
         return None
-    if len(told) < _TCP_INFO.size:
+    if len(info) < _TCP_INFO.size:
         return None
-    retransmissions, probes, unacknowledged, trip_us, varies_us, segments = _TCP_INFO.unpack(told)
-    # Some kernels that only resemble Linux do not count: every open connection has had a segment.
+    retransmissions, probes, unacknowledged, trip_us, varies_us, segments = _TCP_INFO.unpack(info)
+    # Some Linux emulations don't count segments. A real open connection has received at least one.
     if not segments:
         return None
     return TcpStatus(segments, bool(retransmissions or probes or unacknowledged), (trip_us + 4 * varies_us) / 1e6)
 
 
 def through_proxy(headers: Mapping[str, str]) -> bool:
-    """Whether a WebSocket request came through a proxy: then the system at the other end is the proxy's."""
-    return not headers.keys().isdisjoint(_OF_PROXIES) or headers.get("connection") == _OF_NGINX
+    """Return True if the headers show that a request came through a proxy. TCP then says nothing about the client."""
+    return not headers.keys().isdisjoint(_PROXY_HEADERS) or headers.get("connection") == _NGINX_CONNECTION
 
 
-def keep_asking(transport: Any, *, interval_s: float, timeout_s: float) -> None:
-    """Let the system ask for a sign of life whenever none came for `interval_s`; at once, if that is over.
+def enable_keepalive(transport: Any, *, interval_s: float, timeout_s: float) -> None:
+    """Make the kernel send keep-alive probes after `interval_s` of silence, at once if that time has passed.
 
-    If we can see the answers, it does not give up by itself; else after `timeout_s`.
+    The kernel gives up after `timeout_s` only if `TCP_INFO` is unavailable. Otherwise, the caller decides.
     """
     connection = system_socket(transport)
     if connection is None or connection.family == socket.AF_UNIX:
         return
-    each_s = max(1, math.ceil(timeout_s / _ASKED))
-    asked = math.ceil(timeout_s / each_s) if tcp_status(transport) is None else _PROBES
-    with contextlib.suppress(OSError):  # it is closed, or does not know one of them: the others hold
+    each_s = max(1, math.ceil(timeout_s / _PROBES_PER_TIMEOUT))
+    probes = math.ceil(timeout_s / each_s) if tcp_status(transport) is None else _PROBES
+    with contextlib.suppress(OSError):  # the socket is closed or lacks an option; those already set stay
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for name, value in (("TCP_KEEPINTVL", each_s), ("TCP_KEEPCNT", asked), (_IDLE, math.ceil(interval_s))):
+        for name, value in (("TCP_KEEPINTVL", each_s), ("TCP_KEEPCNT", probes), (_IDLE, math.ceil(interval_s))):
             if hasattr(socket, name):
                 connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 class Silence:
-    """A client that has not been heard for `ping_interval_s`: is it still there?"""
+    """The liveness check for a client that has been silent for `ping_interval_s`."""
 
-    __slots__ = ("_asked", "_awaited", "_deadlines", "_patient", "_segments", "_ticks", "_transport")
+    __slots__ = ("_awaited", "_deadlines", "_pinged", "_segments", "_ticks", "_tolerates_busy", "_transport")
 
-    def __init__(self, transport: Any, deadlines: Deadlines, *, asked: bool, proxied: bool) -> None:
-        """`asked`: whether the client owes an answer to a ping; if not, its system is asked.
+    def __init__(self, transport: Any, deadlines: Deadlines, *, pinged: bool, proxied: bool) -> None:
+        """`pinged` is True if the client was sent a ping. Otherwise, this starts TCP keep-alive probes.
 
-        `proxied`: whether the other end of the connection is known to be a proxy, and says nothing of the client.
+        `proxied` is True if the TCP peer is known to be a proxy, whose responses say nothing about the client.
         """
-        heard = tcp_status(transport)
+        status = tcp_status(transport)
         self._transport: Final = transport
         self._deadlines: Final = deadlines
-        self._asked: Final = asked
-        self._patient: Final = heard is not None and not proxied  # whether a busy client can be told from a lost one
-        self._segments = 0 if heard is None else heard.segments
+        self._pinged: Final = pinged
+        self._tolerates_busy: Final = status is not None and not proxied  # a busy client can be told from a lost one
+        self._segments = 0 if status is None else status.segments
         self._awaited = True
-        self._ticks = 0  # for so long the system has owed an acknowledgement, without a sign of life
-        if not asked:
-            self._ask_system()
+        self._ticks = 0  # how long an acknowledgement has been outstanding without any segment
+        if not pinged:
+            self._enable_keepalive()
 
-    def _ask_system(self) -> None:
+    def _enable_keepalive(self) -> None:
         deadlines = self._deadlines
-        keep_asking(self._transport, interval_s=deadlines.ping_interval_s, timeout_s=deadlines.ping_timeout_s)
+        enable_keepalive(self._transport, interval_s=deadlines.ping_interval_s, timeout_s=deadlines.ping_timeout_s)
 
-    def look(self, unheard: int, *, slow: bool) -> str | None:
-        """Every `Deadlines.look` ticks: why the client is to be cut, if it is.
+    def check(self, silent_ticks: int, *, slow: bool) -> str | None:
+        """Return the reason to disconnect the client, or None. Call this every `Deadlines.check_interval` ticks.
 
-        `unheard`: ticks since it was asked. `slow`: whether more waits for it than its transport takes.
+        `silent_ticks` counts the ticks since this check began. `slow` is True if the client has a backlog.
         """
-        self._listen()
+        self._update()
         deadlines = self._deadlines
         if self._ticks >= deadlines.timeout:
-            return "its system does not answer"
-        if unheard < deadlines.timeout or not (self._asked or slow):
+            return NO_TCP_RESPONSE
+        if silent_ticks < deadlines.timeout or not (self._pinged or slow):
             return None
-        if self._patient and unheard < deadlines.busy:
-            if unheard < deadlines.timeout + deadlines.look:
-                self._ask_system()  # once: from here on it goes on by itself
+        if self._tolerates_busy and silent_ticks < deadlines.busy:
+            if silent_ticks < deadlines.timeout + deadlines.check_interval:
+                self._enable_keepalive()  # once is enough: the kernel repeats the probes
             return None
-        return "it did not answer a ping" if self._asked else "it does not read"
+        return "it did not answer a ping" if self._pinged else "it does not read"
 
-    def _listen(self) -> None:
-        heard = tcp_status(self._transport)
-        if heard is None:
+    def _update(self) -> None:
+        status = tcp_status(self._transport)
+        if status is None:
             return
-        if heard.segments != self._segments or not heard.awaited:
-            self._segments = heard.segments
+        if status.segments != self._segments or not status.awaited:
+            self._segments = status.segments
             self._ticks = 0
         elif self._awaited:
-            self._ticks += self._deadlines.look
-        self._awaited = heard.awaited
+            self._ticks += self._deadlines.check_interval
+        self._awaited = status.awaited
 
 
-class Examination:
-    """Does the other end's system answer if it is asked now? Decided within `_EXAMINED_S`, mostly after a round trip.
+class Probed(Protocol):
+    transport: Any
 
-    A client that knows pings is sent one before: TCP asks nobody who was heard less than a second ago.
+    def on_probe_result(self, responds: bool) -> None: ...
 
-    It asks every `_ASK_AGAIN_S`, since a probe, or its answer, may be lost. What waits for its acknowledgement already
-    is asked about by the system alone, which repeats it more and more rarely: then only that counts.
+
+class TcpProbe:
+    """An immediate check if a peer's TCP stack responds. It usually takes a round trip, at most `_PROBE_TIMEOUT_S`.
+
+    The caller pings the client first if it can, because TCP sends no keep-alive probe within a second of the last
+    segment. Probes repeat every `_PROBE_INTERVAL_S`, since they can be lost. While data is unacknowledged, the kernel
+    sends only retransmissions with exponential backoff, so only those count.
     """
 
-    def __init__(self, transport: Any, reactor: Reactor, over: Callable[[bool], None]) -> None:
-        """`over` is told once whether it answers, perhaps before this returns; yes, where that cannot be known."""
-        self._transport: Final = transport
+    def __init__(self, connection: Probed, reactor: Reactor) -> None:
+        """Start probing. The result is reported once, possibly before this returns. It is True if in doubt."""
+        self._transport: Final = connection.transport
         self._reactor: Final = reactor
-        self._over: Final = over
+        self._connection: Final = connection
         self._waited_s = 0.0
-        self._awaited_s = 0.0  # of that, while it owed an acknowledgement
-        heard = tcp_status(transport)
-        if heard is None or heard is _HERE:
-            over(True)
+        self._awaited_s = 0.0  # the part of it with an acknowledgement outstanding
+        status = tcp_status(self._transport)
+        if status is None or status is _LOCAL:
+            connection.on_probe_result(True)
             return
-        self._segments: Final = heard.segments
-        self._ask(_FIRST_LOOK_S)
+        self._segments: Final = status.segments
+        self._send_probe(_FIRST_CHECK_S)
 
-    def _ask(self, look_s: float) -> None:
-        keep_asking(self._transport, interval_s=SHORTEST_S, timeout_s=SHORTEST_S)
-        self._reactor.callLater(look_s, self._look, self._reactor.seconds(), look_s)
+    def _send_probe(self, wait_s: float) -> None:
+        enable_keepalive(self._transport, interval_s=KEEPALIVE_MIN_S, timeout_s=KEEPALIVE_MIN_S)
+        self._reactor.callLater(wait_s, self._check, self._reactor.seconds(), wait_s)
 
-    def _look(self, asked: float, look_s: float) -> None:
-        heard = tcp_status(self._transport)
-        if heard is None or heard.segments != self._segments:
-            self._over(True)
+    def _check(self, sent_at: float, wait_s: float) -> None:
+        status = tcp_status(self._transport)
+        if status is None or status.segments != self._segments:
+            self._connection.on_probe_result(True)
             return
-        self._waited_s += look_s
-        if self._reactor.seconds() - asked > look_s + _LATE_S:  # this process, or the machine, stood still
+        self._waited_s += wait_s
+        if self._reactor.seconds() - sent_at > wait_s + _LATE_S:  # this process or the machine was paused
             self._awaited_s = 0.0
-        elif heard.awaited:
-            self._awaited_s += look_s
-        if self._waited_s >= _WAITED_S and self._awaited_s >= max(_AWAITED_S, heard.answer_s):
-            self._over(False)
-        elif self._waited_s >= _EXAMINED_S:
-            self._over(True)  # it is far away, or was heard a moment ago: not to be told in this time
+        elif status.awaited:
+            self._awaited_s += wait_s
+        if self._waited_s >= _WAITED_S and self._awaited_s >= max(_AWAITED_S, status.answer_s):
+            self._connection.on_probe_result(False)
+        elif self._waited_s >= _PROBE_TIMEOUT_S:
+            # Undecided: the peer is far away, or was heard just before the probe.
+            self._connection.on_probe_result(True)
         else:
-            self._ask(_ASK_AGAIN_S)
+            self._send_probe(_PROBE_INTERVAL_S)

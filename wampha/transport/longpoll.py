@@ -1,8 +1,8 @@
-"""WAMP over HTTP long-poll (advanced profile, "HTTP Longpoll Transport"), as far as it is a connection.
+"""Present a long-poll client as a connection (advanced profile, "HTTP Longpoll Transport").
 
-A client sends each message by a request, and fetches what waits for it by others, which come by any number of TCP
-connections; `wampha/web/longpoll.py` has these. To the core and the outbox it is a client like all others: `Mailbox`
-stands where they have their socket, and holds what the next request will fetch.
+The client sends messages in some HTTP requests and fetches its messages in others, over any number of TCP connections.
+`wampha/web/longpoll.py` handles the HTTP side. To the router and the outbox, this is an ordinary client: a `Mailbox`
+replaces the socket and holds what the next request will fetch.
 """
 
 from __future__ import annotations
@@ -28,16 +28,17 @@ from wampha.transport.message_batching import BINARY, SEPARATOR, TEXT, Subprotoc
 from wampha.transport.send_order import SendOrder
 from wampha.transport.websocket import UNBOUNDED
 
-_PREFIX: Final = 4  # octets of the length before each message on its way from the outbox to the mailbox
-_FULL_BYTES: Final = 64 * 1024  # that wait here before the outbox keeps the rest, as with the buffers of a socket
-_PORTION_BYTES: Final = 64 * 1024  # of a client's messages that are handled in one turn
-_WAITING_BYTES_MAX: Final = 64 * 1024 * 1024  # of them that may wait for it: more than a client sends that waits, too
-_REQUEST_BYTES: Final = 1024  # that each takes beside its own
-_REPEATED_MAX: Final = 5  # as often a browser gets an answer again; after two or three times it gives up
+_PREFIX: Final = 4  # size of each message's length prefix between outbox and mailbox
+_FULL_BYTES: Final = 64 * 1024  # the mailbox's capacity; like a full socket, it then makes the outbox queue the rest
+_PORTION_BYTES: Final = 64 * 1024  # input handled per event-loop iteration
+# Unhandled input per client; one that awaits its responses stays below this.
+_WAITING_BYTES_MAX: Final = 64 * 1024 * 1024
+_REQUEST_BYTES: Final = 1024  # overhead counted for each request
+_REPEATED_MAX: Final = 5  # repetitions of one response; browsers give up after two or three
 
 ENDED: Final = "The session has ended."
 
-Sent = Callable[[str | None], None]  # is told that a message was handled, or what was wrong with it
+Sent = Callable[[str | None], None]  # gets None when a `send` request is handled, or else an error message
 
 
 class _Request(NamedTuple):
@@ -49,29 +50,29 @@ class _Request(NamedTuple):
 
 
 class Fetch(Protocol):
-    """A request for messages."""
+    """An HTTP request that waits for messages."""
 
     @property
     def mark(self) -> str:
-        """What the same request has when a browser repeats it, and no other; empty if nobody would."""
+        """Return a value that only a browser's repetition of this request shares. It is empty for other clients."""
 
     def answer(self, body: bytes, kind: str, done: Callable[[bool], None]) -> None:
-        """Give it messages of this serializer; empty: there are none now, and the client asks again.
+        """Respond with messages in the serializer `kind`. An empty body makes the client poll again.
 
-        `done` is called once, now or when the client has read them: whether it was still there.
+        `done` is called once, now or after the client has read the response, with False if the client had left.
         """
 
-    def end(self, sentence: str) -> None:
-        """There is no session any more."""
+    def end(self, message: str) -> None:
+        """Respond that the session has ended."""
 
 
 def prefixed(body: bytes) -> bytes:
-    """One message with its length."""
+    """Prefix a message with its length."""
     return pack(">L", len(body)) + body
 
 
 class Mailbox:
-    """What waits for one client, as a transport of Twisted's; it reads one message, or one batch, per request."""
+    """A Twisted transport that queues a client's messages. Each request fetches one message or one batch."""
 
     def __init__(
         self,
@@ -83,15 +84,14 @@ class Mailbox:
         reactor: Any,
         request_timeout_s: float,
     ) -> None:
-        """`kind`: the serializer.
+        """`kind` is the serializer's id.
 
-        `separator`: what stands behind each message of a batch, empty if each has its length before it; None: each
-        message is fetched by a request of its own.
+        `separator` follows each message of a batch. An empty one selects length prefixes, and None disables batching.
         """
         self.forwarded_client: Final = client
-        self.reading = True  # whether the client's next message may be handled
-        self.lost: Callable[[], None] = _nothing  # called once, when nothing will pass any more
-        self.go_on: Callable[[], None] = _nothing  # called whenever `reading` has become true
+        self.reading = True  # the client's next message may be handled
+        self.lost: Callable[[], None] = _nothing  # called once, when the mailbox is closed and empty
+        self.on_resume: Callable[[], None] = _nothing  # called by `resumeProducing`
         self._peer: Final = peer
         self._kind: Final = kind
         self._separator: Final = separator
@@ -99,27 +99,30 @@ class Mailbox:
         self._request_timeout_s: Final = request_timeout_s
         self._messages: Final[deque[bytes]] = deque()
         self._bytes = 0
-        self._leaving: list[bytes] | None = None  # the messages of an answer, until somebody was there to hear it
-        self._given: list[bytes] = []  # those of the last one, until the client asks for the next
+        self._sending: list[bytes] | None = None  # messages of the response that is being sent
+        self._last_sent: list[bytes] = []  # messages of the last response, kept until the next request
         self._again = 0  # how many of the oldest messages are repetitions: the client may have them already
-        self._mark = ""  # of the request that has got them
-        self.repeated = 0  # times in a row that a client has asked for them again
+        self._mark = ""  # `Fetch.mark` of the last answered request
+        self.repeated = 0  # consecutive repetitions of that request
         self._producer: Any = None
         self._full = False
         self._closed = False
         self._fetch: Fetch | None = None  # the request that waits for messages
-        self._deadline: Any = None  # for it to be answered
-        self._answering: Any = None  # the call that does so
+        self._deadline: Any = None  # timer for its empty response
+        self._answering: Any = None  # the scheduled call of `_answer`
 
     # ---- requests
 
     @property
-    def asked(self) -> bool:
-        """Whether a request waits for messages, or the client is reading some."""
-        return self._fetch is not None or self._leaving is not None
+    def polling(self) -> bool:
+        """Return True if a request is waiting for messages, or a response is being sent."""
+        return self._fetch is not None or self._sending is not None
 
     def fetch(self, request: Fetch) -> None:
-        """Answer this request once there are messages, or after a while. One that waits already gets none."""
+        """Answer `request` when messages arrive or it times out.
+
+        A request that was already waiting is answered empty.
+        """
         self.release()
         self._fetch = request
         self._deadline = self._reactor.callLater(self._request_timeout_s, self.release)
@@ -128,26 +131,26 @@ class Mailbox:
             self._answer_soon()
 
     def _repeat(self) -> None:
-        """Who asks once more by the same request has not got the answer, and gets it again."""
-        if self._fetch is None or self._leaving is not None:
+        """Queue the last response's messages again if the browser repeats its request, which means it missed them."""
+        if self._fetch is None or self._sending is not None:
             return
-        given, self._given = self._given, []
+        last_sent, self._last_sent = self._last_sent, []
         if self._fetch.mark and self._fetch.mark == self._mark:
             self.repeated += 1
-            self._messages.extendleft(reversed(given))
-            self._again += len(given)
-            self._bytes += sum(map(len, given))
+            self._messages.extendleft(reversed(last_sent))
+            self._again += len(last_sent)
+            self._bytes += sum(map(len, last_sent))
         else:
             self.repeated = 0
 
     def release(self) -> None:
-        """Let the request that waits end without messages."""
+        """Answer the waiting request without messages."""
         fetch = self._forget()
         if fetch is not None:
-            fetch.answer(b"", self._kind, _done)
+            fetch.answer(b"", self._kind, lambda _: None)
 
     def forget(self, request: Fetch) -> None:
-        """This request is gone; what waits stays for the next one."""
+        """Forget a request whose connection closed. Queued messages stay for the next request."""
         if self._fetch is request:
             self._forget()
 
@@ -160,19 +163,19 @@ class Mailbox:
         return fetch
 
     def _answer_soon(self) -> None:
-        """In a later turn: the core is in the middle of something, and the client's next request may follow at once."""
+        """Answer in a later iteration: the router is in mid-operation, and the next request may follow at once."""
         if self._answering is None:
             self._answering = self._reactor.callLater(0, self._answer)
 
     def _answer(self) -> None:
         self._answering = None
-        if self._leaving is not None:
+        if self._sending is not None:
             return
         if self._fetch is not None and self._messages:
             fetch = self._forget()
             assert fetch is not None
-            self._leaving, self._mark = self._take(), fetch.mark
-            fetch.answer(self._joined(self._leaving), self._kind, self._heard)
+            self._sending, self._mark = self._take(), fetch.mark
+            fetch.answer(self._joined(self._sending), self._kind, self._finish_response)
         elif self._closed and not self._messages:
             fetch = self._forget()
             if fetch is not None:
@@ -182,7 +185,7 @@ class Mailbox:
             lost()
 
     def _take(self) -> list[bytes]:
-        """What the next answer has room for."""
+        """Remove and return the messages for the next response."""
         messages = [self._messages.popleft()]
         size = len(messages[0])
         while self._separator is not None and self._messages and size < _FULL_BYTES:
@@ -195,20 +198,20 @@ class Mailbox:
             return messages[0]
         return b"".join([each + self._separator if self._separator else prefixed(each) for each in messages])
 
-    def _heard(self, there: bool) -> None:
-        """The answer has left; or nobody was there to hear it, and the next request gets it."""
-        leaving, self._leaving = self._leaving, None
-        if leaving is None:
+    def _finish_response(self, delivered: bool) -> None:
+        """Finish a response. If it was not delivered, queue its messages again for the next request."""
+        sending, self._sending = self._sending, None
+        if sending is None:
             return
-        if there:
-            self._bytes -= sum(map(len, leaving))
-            self._again = max(0, self._again - len(leaving))
+        if delivered:
+            self._bytes -= sum(map(len, sending))
+            self._again = max(0, self._again - len(sending))
             if self._mark:
-                self._given = leaving
+                self._last_sent = sending
                 self._repeat()
             self._refill()
         else:
-            self._messages.extendleft(reversed(leaving))
+            self._messages.extendleft(reversed(sending))
         if self._closed or (self._fetch is not None and self._messages):
             self._answer_soon()
 
@@ -219,7 +222,7 @@ class Mailbox:
 
     def recall(self, unwanted: Unwanted) -> int:
         """Remove the unwanted messages that were in no answer yet. Return their number."""
-        before, again = len(self._messages), self._again - len(self._leaving or ())
+        before, again = len(self._messages), self._again - len(self._sending or ())
         for number in range(before):
             message = self._messages.popleft()
             header = read_header(self._kind, partial(_first_bytes, message))
@@ -228,14 +231,14 @@ class Mailbox:
             else:
                 self._messages.append(message)
         removed = before - len(self._messages)
-        if self._leaving is None:
+        if self._sending is None:
             self._refill()
         return removed
 
-    # ---- what the outbox needs of a transport
+    # ---- the transport interface for the outbox
 
     def write(self, data: bytes) -> None:
-        """Messages, each with its length before it."""
+        """Queue length-prefixed messages."""
         if self._closed:
             return
         at = 0
@@ -251,44 +254,41 @@ class Mailbox:
             self._answer_soon()
 
     def registerProducer(self, producer: Any, streaming: bool) -> None:  # noqa: N802 - Twisted's name
-        """`producer` is told when it is too much."""
         self._producer = producer
 
     def unregisterProducer(self) -> None:  # noqa: N802 - Twisted's name
-        """It needs to know no more."""
         self._producer, self._full = None, False
 
     def loseWriteConnection(self) -> None:  # noqa: N802 - Twisted's name
-        """End, behind what waits."""
+        """Close once the client has fetched the queued messages."""
         self._closed = True
         self._answer_soon()
 
     def loseConnection(self) -> None:  # noqa: N802 - Twisted's name
-        """Likewise."""
         self.loseWriteConnection()
 
     def abortConnection(self) -> None:  # noqa: N802 - Twisted's name
-        """End at once."""
+        """Discard the queued messages and close."""
         self._messages.clear()
-        self._leaving, self._given = None, []
+        self._sending, self._last_sent = None, []
         self.loseWriteConnection()
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """No further message of the client may be handled."""
+        """Stop handling the client's messages."""
         self.reading = False
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """It goes on, in a later turn."""
+        """Continue to handle the client's messages, in a later iteration."""
         self.reading = True
-        self.go_on()
+        self.on_resume()
 
     def getPeer(self) -> Any:  # noqa: N802 - Twisted's name
-        """The client's address, by which it has opened the session."""
+        """Return the address from which the client opened the session."""
         return self._peer
 
 
 class LongPollConnection(ClientConnection):
-    """One client; it is open from the beginning."""
+    """A long-poll client. Call `open` before any other method."""
 
     TRANSPORT = "longpoll"
 
@@ -303,40 +303,40 @@ class LongPollConnection(ClientConnection):
         cookie: BrowserCookie | None = None,
         details: Mapping[str, Any] | None = None,
     ) -> None:
-        """`name`: that of `subprotocol`. The others are what is known of the request that has opened it."""
+        """`name` is the subprotocol's name. `certificate`, `cookie` and `details` come from the opening request."""
         self.transport = mailbox
         self._name: Final = name
         self._subprotocol: Final = subprotocol
         self._session_timeout_s: Final = session_timeout_s
-        self._shown: Final = certificate
+        self._certificate: Final = certificate
         self._cookie: Final = cookie
         self._details = details
         self._waiting: Final[deque[_Request]] = deque()
-        self._waiting_bytes = 0  # of all requests that are not answered, whether their client is still there or not
-        self._handled: list[Sent] = []  # whom to tell as soon as the next message may come
-        self._problem: str | None = None  # with the message in hand
-        self._going_on: Any = None
-        self._order: SendOrder | None = None  # of binary formats nobody sends several at once
-        self.left: Callable[[], None] = _nothing  # called when it is gone
+        self._waiting_bytes = 0  # size of all unanswered `send` requests, including abandoned ones
+        self._handled: list[Sent] = []  # handled requests, to be answered once input is no longer paused
+        self._problem: str | None = None  # error message for the current request
+        self._input_call: Any = None
+        self._order: SendOrder | None = None  # JSON only: no client sends binary messages concurrently
+        self.left: Callable[[], None] = _nothing  # called when the connection has closed
 
     def open(self, service: Service) -> None:
-        """The request that opens it was granted."""
+        """Connect the client to the router. Call this when its opening request is accepted."""
         self.begin(service, 0)
-        self.transport.lost, self.transport.go_on = self.gone, self._go_on_later
+        self.transport.lost, self.transport.on_resume = self.gone, self._schedule_input
         serializer: Serializer = self._subprotocol.serializer
         if not serializer.BINARY:
-            self._order = SendOrder(service.reactor, self._take_in, self._tell_repeated)
+            self._order = SendOrder(service.reactor, self)
         self.opened(serializer, prefixed, UNBOUNDED)
 
     # ---- requests
 
     def send(self, body: bytes, sent: Sent) -> None:
-        """A message of the client, or a batch; `sent` is called once, later than this returns."""
+        """Accept a message or batch from the client. `sent` is called once, after this method returns."""
         sent = self._count(len(body) + _REQUEST_BYTES, sent)
         batching = BINARY if self._subprotocol.serializer.BINARY else TEXT
         messages = iter((body,)) if self._subprotocol.batching is None else batching.split(body)
         try:
-            first, *second = islice(messages, 2)  # the others are split off in portions: there may be millions
+            first, *second = islice(messages, 2)  # split the rest in portions: there may be millions
         except ProtocolViolation as violation:
             self.service.reactor.callLater(0, sent, str(violation))
             self.violated(str(violation))
@@ -345,10 +345,10 @@ class LongPollConnection(ClientConnection):
         if self._order is not None and not second:
             self._order.add(body, request)
         else:
-            self._take_in(request)
+            self.handle_request(request)
 
     def _count(self, size: int, sent: Sent) -> Sent:
-        """So much waits more, until what this returns is called; too much ends the session."""
+        """Count `size` bytes as unhandled until the returned callback runs. Disconnect the client above the limit."""
 
         def count_off(problem: str | None) -> None:
             self._waiting_bytes -= size
@@ -356,28 +356,28 @@ class LongPollConnection(ClientConnection):
 
         self._waiting_bytes += size
         if self._waiting_bytes > _WAITING_BYTES_MAX:
-            self.cut(f"{self._waiting_bytes} bytes that it has sent wait to be handled")
+            self.cut(f"{self._waiting_bytes} bytes of its input are waiting to be handled")
         return count_off
 
-    def _take_in(self, request: _Request) -> None:
+    def handle_request(self, request: _Request) -> None:
         self._waiting.append(request)
-        self._go_on_later()
+        self._schedule_input()
 
-    def _tell_repeated(self, request: _Request) -> None:
+    def skip_duplicate(self, request: _Request) -> None:
         self.service.reactor.callLater(0, request.sent, None)
 
-    def _go_on_later(self) -> None:
-        if self._going_on is None:
-            self._going_on = self.service.reactor.callLater(0, self._go_on)
+    def _schedule_input(self) -> None:
+        if self._input_call is None:
+            self._input_call = self.service.reactor.callLater(0, self._handle_input)
 
-    def _go_on(self) -> None:
-        """Handle what has come, until the core wants no more of it for now, and answer the requests."""
-        self._going_on = None
-        self._tell_handled()
+    def _handle_input(self) -> None:
+        """Handle and answer queued requests, until input is paused or this iteration's limit is reached."""
+        self._input_call = None
+        self._answer_handled()
         handled = 0
         while self._waiting and self.transport.reading:
             if handled > _PORTION_BYTES:
-                self._go_on_later()
+                self._schedule_input()
                 return
             message, rest, sent = self._waiting.popleft()
             handled += len(message) + _PREFIX
@@ -393,7 +393,7 @@ class LongPollConnection(ClientConnection):
                 self._handled.append(sent)
             else:
                 sent(self._problem)
-            self._tell_handled()
+            self._answer_handled()
 
     def _next_message(self, rest: Iterator[bytes]) -> bytes | None:
         try:
@@ -403,31 +403,31 @@ class LongPollConnection(ClientConnection):
             self.violated(self._problem)
             return None
 
-    def _tell_handled(self) -> None:
+    def _answer_handled(self) -> None:
         if self.transport.reading:
             handled, self._handled = self._handled, []
             for sent in handled:
                 sent(None)
 
     def fetch(self, fetch: Fetch) -> None:
-        """Answer this request once there are messages, or after a while."""
-        if self.phase is Phase.OPEN:  # to close takes no longer because the client asks
+        """Answer `fetch` when messages arrive or it times out. Disconnect a client that repeats it too often."""
+        if self.phase is Phase.OPEN:  # polling must not extend the closing timeout
             self._age = 0
         self.transport.fetch(fetch)
         if self.transport.repeated > _REPEATED_MAX and self.phase is not Phase.GONE:
-            self.cut(f"it has asked {self.transport.repeated} times for the same messages")
+            self.cut(f"it requested the same messages {self.transport.repeated} times")
 
     def forget(self, fetch: Fetch) -> None:
-        """This request is gone."""
+        """Forget a request whose connection closed."""
         self.transport.forget(fetch)
 
     def unreached(self) -> None:
-        """Messages were lost on their way to the client, and it does not know."""
+        """Disconnect the client, because a response with messages was lost without its knowledge."""
         if self.phase is not Phase.GONE:
-            self.cut("an answer with messages has not arrived")
+            self.cut("a response with messages did not reach it")
 
     def leave(self) -> None:
-        """The client closes."""
+        """Close at the client's request, and discard its queued messages."""
         if self.phase is Phase.OPEN:
             self.ending = Ending(How.LOST, message="It closed the connection")
         self.closing()
@@ -435,14 +435,14 @@ class LongPollConnection(ClientConnection):
         self.outbox.drop()
         self.transport.abortConnection()
 
-    # ---- what all connections have
+    # ---- ClientConnection
 
     def consume(self, data: bytes) -> None:
-        """Handle a message; without one, the core has taken what it had put off."""
+        """Route one message. Empty `data` only means that paused input has resumed."""
         if data and self.phase is Phase.OPEN:
             self.route(data)
         if not self.flowing:
-            self.put_off(b"")
+            self.hold_rest(b"")
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
         """Return the first bytes behind the length."""
@@ -453,46 +453,45 @@ class LongPollConnection(ClientConnection):
         removed: int = self.transport.recall(unwanted)
         return removed
 
-    def unreadable(self, body: bytes) -> None:
-        """The request that has brought it is told."""
-        self._problem = "This is no message of WAMP; the session ends."
+    def on_invalid_message(self, body: bytes) -> None:
+        """Report an invalid message in the response to its request."""
+        self._problem = "This is not a valid WAMP message; the session is closed."
 
     def ping(self) -> bool:
-        """Nobody knows what that is; the client's requests show that it is there."""
+        """Return False: long-poll has no pings. The client's requests show that it is alive."""
         return False
 
     def tick(self, frozen: bool) -> None:
-        """Who asks for no messages for a while is gone."""
+        """Disconnect a client that has not polled for `session_timeout_s`."""
         if self.phase is not Phase.OPEN:
             super().tick(frozen)
-        elif self.transport.asked:
+        elif self.transport.polling:
             self._age = 0
         else:
             self._age += 1
             deadlines = self.service.deadlines
             if self._age * deadlines.tick_s > self._session_timeout_s and deadlines.may_cut():
-                self._cut_for("clients_cut_silent", f"it has asked for nothing for {self._session_timeout_s:g} s")
+                self._cut_for("clients_cut_silent", f"it has not polled for {self._session_timeout_s:g} s")
 
     def probe(self, callback: Callable[[bool], None]) -> None:
-        """Nobody can ask it: until the session times out it counts as being there."""
+        """Report the client as alive while its connection is open: long-poll cannot probe it."""
         if self.phase is not Phase.OPEN:
             self.ended()
         callback(self.phase is Phase.OPEN)
 
-    def close_politely(self) -> None:
-        """The client fetches what waits, and then hears that there is no session any more."""
+    def close_normally(self) -> None:
+        """Let the client fetch the queued messages, then tell it that the session has ended."""
         self.outbox.close()
 
-    def close_for_now(self, sentence: str) -> None:
-        """Likewise: to client libraries that is a loss, and they connect again."""
+    def close_for_restart(self, message: str) -> None:
+        """Close as usual. Long-poll libraries take that for a lost connection and reconnect."""
         self.outbox.close()
 
-    def close_like_a_loss(self) -> None:
-        """Likewise."""
+    def close_uncleanly(self) -> None:
         self.outbox.close()
 
     def gone(self, reason: Failure | None = None) -> None:
-        """Nothing will pass any more: whoever waits is told."""
+        """Answer all pending `send` requests with an error, and call `left`."""
         super().gone(reason)
         if self._order is not None:
             self._order.stop()
@@ -502,34 +501,31 @@ class LongPollConnection(ClientConnection):
         self._waiting.clear()
         for sent in waiting:
             sent(ENDED)
-        self.transport.reading, self.transport.go_on = True, _nothing  # what comes late is answered, too
+        self.transport.reading, self.transport.on_resume = True, _nothing  # answer late requests too
         left, self.left = self.left, _nothing
         left()
 
     def subprotocol(self) -> str:
-        """The one that was chosen."""
         return self._name
 
     def certificate(self) -> Certificate | None:
-        """What was shown by the connection that has opened the session."""
-        return self._shown
+        """Return the client certificate of the connection that opened the session."""
+        return self._certificate
 
     def cookie(self) -> BrowserCookie | None:
-        """The cookie of the browser, where the path lets browsers in by cookies."""
         cookies = self.service.cookies
-        return self._cookie if cookies is not None and cookies.let_in else None
+        return self._cookie if cookies is not None and cookies.allows_login else None
 
     def connection_details(self) -> Mapping[str, Any]:
-        """With a framing that Autobahn|Python can read, which knows of no other transports than two."""
+        """Return the details with the framing "null", because Autobahn|Python cannot parse "longpoll"."""
         return {**super().connection_details(), "channel_framing": "null"}
 
-    def tracked(self) -> str | None:
-        """The value of the cookie, whatever it is good for."""
+    def cookie_value(self) -> str | None:
         return None if self._cookie is None else self._cookie.value
 
 
 def separator_of(subprotocol: Subprotocol) -> bytes | None:
-    """What a `Mailbox` puts behind each message of a batch."""
+    """Return the `separator` argument of `Mailbox` for a subprotocol."""
     if subprotocol.batching is None:
         return None
     return b"" if subprotocol.serializer.BINARY else SEPARATOR
@@ -539,9 +535,5 @@ def _first_bytes(message: bytes, count: int) -> bytes:
     return message[:count]
 
 
-def _done(_: bool) -> None:
-    """There were no messages."""
-
-
 def _nothing() -> None:
-    """Nobody waits for it."""
+    pass

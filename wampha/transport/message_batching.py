@@ -1,7 +1,7 @@
-"""Several WAMP messages in one WebSocket message (advanced profile, "Message Batching").
+"""Pack several WAMP messages into one WebSocket message (advanced profile, "Message Batching").
 
-JSON: each message is followed by a separator, which JSON text cannot contain. MessagePack, and CBOR likewise: each
-message has its length before it, in four octets.
+In JSON, each message ends with a separator that JSON text cannot contain. In MessagePack and CBOR, each message has a
+four-byte length prefix.
 """
 
 from __future__ import annotations
@@ -14,25 +14,28 @@ from typing import Final, NamedTuple
 from wampha.errors import ProtocolViolation
 from wampha.transport.frames import WEBSOCKET_BINARY, WEBSOCKET_TEXT, Serializer, header_length, websocket_frame
 
-SEPARATOR: Final = b"\x1e"  # the specification's
-AUTOBAHN_SEPARATOR: Final = b"\x18"  # Autobahn|Python's and Crossbar's: its "30" read as an octal number
-PREFIX: Final = 4  # octets of a length
-# What leaves in a turn may be much, and a client must not have to hold all of it before it can read the first message.
+SEPARATOR: Final = b"\x1e"  # as specified
+AUTOBAHN_SEPARATOR: Final = b"\x18"  # Autobahn|Python and Crossbar read the specification's "30" as an octal number
+PREFIX: Final = 4  # size of the length prefix in bytes
+# Limits outgoing batches, so that a client need not buffer a large one before it can read the first message.
 _JOINED_MAX: Final = 65536
 
 
 class Batching:
-    """How the messages of one kind of client are put into WebSocket messages, and taken out of them."""
+    """A batch format, with three functions.
 
-    def __init__(self, first: int, framing: Callable[[bytes], bytes], separator: bytes) -> None:
-        """`separator` follows each message. If it is empty, each message has its length before it."""
+    `framing` frames one message as a batch of one, and `join` merges such frames. `split` yields the messages of a
+    batch, and raises ProtocolViolation where the batch is malformed.
+    """
+
+    def __init__(self, first: int, separator: bytes) -> None:
+        """`first` is a frame's first byte. An empty `separator` selects length prefixes."""
         self._separator: Final = separator
-        self.framing: Final = framing
-        """One message as a finished frame, a batch of one."""
+        self.framing: Final[Callable[[bytes], bytes]] = (
+            (lambda body: websocket_frame(first, body + separator)) if separator else _frame_binary
+        )
         self.split: Final = partial(_split_separated, separator) if separator else _split_prefixed
-        """The messages of a batch, one after the other; ProtocolViolation where it cannot go on."""
         self.join: Final[Callable[[Sequence[bytes]], bytes]] = partial(joined, first)
-        """Finished frames of one client put together: `joined`."""
 
     def split_pieces(self, pieces: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
         """Like `split`, for a batch that comes in pieces. Yield each message with its offset in the batch.
@@ -64,9 +67,9 @@ def _cut(pending: bytearray, begin: int, end: int, used: int) -> bytes:
 
 
 def joined(first: int, frames: Sequence[bytes]) -> bytes:
-    """Frames as one piece of bytes, in which neighbours that begin with the octet `first` have become one frame.
+    """Concatenate frames, merging neighbours that start with the byte `first` into frames of at most 64 KiB.
 
-    Each element of `frames` that begins with `first` is one whole frame. A frame made of several has at most 64 KiB.
+    Each element of `frames` that starts with `first` must be exactly one frame.
     """
     pieces: list[bytes] = []
     batch: list[bytes] = []
@@ -91,7 +94,7 @@ def _split_separated(separator: bytes, body: bytes) -> Iterator[bytes]:
     while at < len(body) or not body:
         end = body.find(separator, at)
         if end < 0:
-            raise ProtocolViolation(f"each message of a batch ends with the octet 0x{separator.hex()}")
+            raise ProtocolViolation(f"each message of a batch must end with the byte 0x{separator.hex()}")
         yield body[at:end]
         at = end + 1
 
@@ -102,36 +105,28 @@ def _split_prefixed(body: bytes) -> Iterator[bytes]:
         begin = at + PREFIX
         at = begin + int.from_bytes(body[at:begin], "big")
         if at > len(body):
-            raise ProtocolViolation("each message of a batch has its length before it, in four octets")
+            raise ProtocolViolation("each message of a batch must have a four-byte length prefix")
         yield body[begin:at]
-
-
-def _frame_text(body: bytes) -> bytes:
-    return websocket_frame(WEBSOCKET_TEXT, body + SEPARATOR)
-
-
-def _frame_autobahn_text(body: bytes) -> bytes:
-    return websocket_frame(WEBSOCKET_TEXT, body + AUTOBAHN_SEPARATOR)
 
 
 def _frame_binary(body: bytes) -> bytes:
     return websocket_frame(WEBSOCKET_BINARY, pack(">L", len(body)) + body)
 
 
-TEXT: Final = Batching(WEBSOCKET_TEXT, _frame_text, SEPARATOR)
-AUTOBAHN_TEXT: Final = Batching(WEBSOCKET_TEXT, _frame_autobahn_text, AUTOBAHN_SEPARATOR)
-BINARY: Final = Batching(WEBSOCKET_BINARY, _frame_binary, b"")
+TEXT: Final = Batching(WEBSOCKET_TEXT, SEPARATOR)
+AUTOBAHN_TEXT: Final = Batching(WEBSOCKET_TEXT, AUTOBAHN_SEPARATOR)
+BINARY: Final = Batching(WEBSOCKET_BINARY, b"")
 
 
 class Subprotocol(NamedTuple):
-    """What is agreed in the opening handshake; without `batching` each message is a WebSocket message."""
+    """A negotiated subprotocol. Without `batching`, each WebSocket message holds one WAMP message."""
 
     serializer: Serializer
     batching: Batching | None
 
 
 def subprotocols(serializers: Sequence[Serializer]) -> dict[str, Subprotocol]:
-    """All that can be agreed on, by name: each serializer with batches and without."""
+    """Return the supported subprotocols by name: each serializer with and without batching."""
     plain = {f"wamp.2.{serializer.SERIALIZER_ID}": serializer for serializer in serializers}
     return {
         **{name: Subprotocol(serializer, None) for name, serializer in plain.items()},

@@ -1,6 +1,6 @@
-"""WAMP over RawSocket (advanced profile, "RawSocket Transport").
+"""Serve WAMP over RawSocket (advanced profile, "RawSocket Transport").
 
-The framing is ours: Autobahn's knows neither PING and PONG nor the errors of the opening handshake.
+This module does its own framing, because Autobahn supports neither PING and PONG nor handshake errors.
 """
 
 from __future__ import annotations
@@ -26,14 +26,16 @@ from wampha.transport.frames import (
 from wampha.transport.listener_context import Service
 
 MAGIC: Final = 0x7F
-_HANDSHAKE: Final = 4  # octets
-_PREFIX: Final = 4  # octets before each message
+_HANDSHAKE: Final = 4  # bytes
+_PREFIX: Final = 4  # bytes before each message
 _EXPONENT_MIN: Final = 9  # LENGTH 0 stands for 2**9
-_OF_16_MIB: Final = tuple(RAWSOCKET_25TH_BIT + kind for kind in (RAWSOCKET_MESSAGE, RAWSOCKET_PING, RAWSOCKET_PONG))
+_KINDS_WITH_25TH_BIT: Final = tuple(
+    RAWSOCKET_25TH_BIT + kind for kind in (RAWSOCKET_MESSAGE, RAWSOCKET_PING, RAWSOCKET_PONG)
+)
 
 
 class Refusal(enum.IntEnum):
-    """Errors of the opening handshake. The others of the specification do not occur: every LENGTH is acceptable."""
+    """Handshake error codes. The specification's other codes never occur, because every LENGTH is acceptable."""
 
     SERIALIZER_UNSUPPORTED = 1
     RESERVED_BITS_USED = 3
@@ -41,33 +43,31 @@ class Refusal(enum.IntEnum):
 
 
 class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
-    """One RawSocket client."""
+    """A RawSocket client's connection."""
 
     TRANSPORT = "rawsocket"
 
-    _partial: list[bytes] | None = None  # the beginning of a handshake or frame that is not complete
-    _missing = 0  # bytes that must arrive before looking at it again makes sense
-    _receives_max = 0  # largest message in bytes that we told the client
-    _accepts_max = 0  # largest message in bytes that the client told us
-    _knows_ping = False  # Autobahn|Python, for one, takes a PING for the length of a message, and hears nothing more
-    _resets = False  # whether it ends by a reset
+    _partial: list[bytes] | None = None  # received parts of an incomplete handshake or frame
+    _missing = 0  # bytes still needed before `_partial` is parsed again
+    _receives_max = 0  # message size limit that we announced
+    _accepts_max = 0  # message size limit that the client announced
+    _knows_ping = False  # some clients, such as Autobahn|Python, mistake a PING for a message length and hang
+    _resets = False  # close with a TCP reset
 
     def __init__(self) -> None:
-        # Not Autobahn's constructor: sizes and details are not kept in its attributes.
+        # Skip Autobahn's constructor, whose attributes are not used.
         pass
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
-        """Take over the transport that the listener has accepted."""
         self.begin(self.factory.service, self.factory.age)
 
     def connectionLost(self, reason: Any = None) -> None:  # noqa: N802 - Twisted's name
-        """The transport is gone."""
         self.gone(reason)
 
     # ---- input
 
     def consume(self, data: bytes) -> None:
-        """Handle every complete frame; keep the beginning of the next one."""
+        """Handle all complete frames, and keep an incomplete one."""
         if self.phase is CLOSING:
             return
         if self._partial is not None:
@@ -79,7 +79,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
             self._partial = None
         at = 0
         if self.phase is OPENING:
-            at = self._shake_hands(data)
+            at = self._read_handshake(data)
         if self.phase is OPEN:
             self._read_frames(data, at)
 
@@ -93,7 +93,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
             kind = data[at]
             length = int.from_bytes(data[at + 1 : at + _PREFIX], "big")
             if kind > RAWSOCKET_PONG or length > self._receives_max:
-                if length or kind not in _OF_16_MIB or self._receives_max < RAWSOCKET_16_MIB:
+                if length or kind not in _KINDS_WITH_25TH_BIT or self._receives_max < RAWSOCKET_16_MIB:
                     self._refuse_frame(kind, length)
                     return
                 kind, length = kind - RAWSOCKET_25TH_BIT, RAWSOCKET_16_MIB
@@ -109,13 +109,13 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
                 if kind == RAWSOCKET_PING:
                     self._answer_ping(data[body:at])
             if not self.flowing:
-                self.put_off(data[at:])
+                self.hold_rest(data[at:])
                 return
         if at < end:
             self._keep(data[at:], _PREFIX - (end - at))
 
     def _answer_ping(self, payload: bytes) -> None:
-        """Echo the payload (a peer MUST), unless the client could not be sent it: then it asked for the impossible."""
+        """Echo the payload, as the specification requires. A PING above the client's own size limit is a violation."""
         if len(payload) > self._accepts_max:
             self.violated(f"a PING of {len(payload)} bytes cannot be answered: you accept at most {self._accepts_max}")
         else:
@@ -123,15 +123,15 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
 
     def _refuse_frame(self, kind: int, length: int) -> None:
         if kind > RAWSOCKET_PONG:
-            self.violated(f"the first octet of a frame was 0x{kind:02x}; known are message 0, PING 1 and PONG 2")
+            self.violated(f"unknown frame type 0x{kind:02x}; expected 0 (message), 1 (PING) or 2 (PONG)")
         else:
             self.service.counters.add("messages_too_large")
             self.violated(f"the message has {length} bytes, this router accepts at most {self._receives_max}")
 
     # ---- opening handshake
 
-    def _shake_hands(self, data: bytes) -> int:
-        """Answer the client's four octets; returns how many were used (0: more must come, or it was refused)."""
+    def _read_handshake(self, data: bytes) -> int:
+        """Accept or refuse the client's four-byte handshake. Return the bytes used, or 0 if it is incomplete."""
         if len(data) < _HANDSHAKE:
             self._keep(data, _HANDSHAKE - len(data))
             return 0
@@ -153,10 +153,10 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
 
     def _accept(self, accepts_max: int, serializer: Serializer) -> None:
         message_bytes_max = self.service.limits.message_bytes_max
-        ours = (message_bytes_max + 1).bit_length() - 1
-        self._receives_max = 2**ours  # what we announce: at most one octet more than the limit
+        exponent = (message_bytes_max + 1).bit_length() - 1
+        self._receives_max = 2**exponent  # at most one byte above the limit
         self._accepts_max = min(accepts_max, RAWSOCKET_LENGTH_MAX)
-        reply = (ours - _EXPONENT_MIN) << 4 | serializer.RAWSOCKET_SERIALIZER_ID
+        reply = (exponent - _EXPONENT_MIN) << 4 | serializer.RAWSOCKET_SERIALIZER_ID
         self.outbox.write(bytes((MAGIC, reply, 0, 0)))
         self.opened(serializer, rawsocket_message, self._accepts_max)
 
@@ -167,39 +167,37 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
         return frame[_PREFIX : _PREFIX + bytes_max] if frame[0] == RAWSOCKET_MESSAGE else b""
 
     def ping(self) -> bool:
-        """Queue a ping, if the client has shown that it knows what that is; whether it has."""
+        """Queue a PING if the client has ever sent a PING or PONG. Return True if so."""
         if self._knows_ping:
             self.outbox.write(rawsocket_frame(RAWSOCKET_PING, b""))
         return self._knows_ping
 
-    def close_politely(self) -> None:
-        """RawSocket has no closing handshake: the stream ends."""
+    def close_normally(self) -> None:
+        """End the stream: RawSocket has no closing handshake."""
         self.outbox.close()
 
-    def close_for_now(self, _: str) -> None:
-        """The end of the stream, which nobody takes as final who has a session."""
+    def close_for_restart(self, _: str) -> None:
+        """End the stream. Clients with a session reconnect after that."""
         self.outbox.close()
 
-    def close_like_a_loss(self) -> None:
-        """A reset, as soon as the client's system has all that was sent."""
+    def close_uncleanly(self) -> None:
+        """Reset the connection as soon as the client's TCP stack has acknowledged all data."""
         self._resets = True
         self.outbox.flush(at_once=True)
-        self._reset_if_taken()
+        self._reset_if_acknowledged()
 
     def tick(self, frozen: bool) -> None:
-        """As all connections do; and look whether it can be reset."""
+        """Check the timeouts, and send a pending reset if all data is acknowledged."""
         super().tick(frozen)
         if self._resets:
-            self._reset_if_taken()
+            self._reset_if_acknowledged()
 
-    def _reset_if_taken(self) -> None:
-        if self.phase is CLOSING and self.outbox.taken:
+    def _reset_if_acknowledged(self) -> None:
+        if self.phase is CLOSING and self.outbox.all_acknowledged:
             self.cut()
 
 
 class RawSocketFactory(WampRawSocketServerFactory):
-    """Makes the RawSocket connections of one listener."""
-
     protocol = RawSocketConnection
     noisy = False
 
@@ -207,9 +205,9 @@ class RawSocketFactory(WampRawSocketServerFactory):
         make: Any = super().__init__  # untyped in Autobahn
         make(_no_session, serializers=list(serializers))
         self.service: Final = service
-        self.age = 0  # ticks that the connection being made is old already
+        self.age = 0  # age in ticks of the connection that is being created
         self.by_id: Final = {serializer.RAWSOCKET_SERIALIZER_ID: serializer for serializer in serializers}
 
 
 def _no_session() -> None:
-    """In place of Autobahn's session factory, which `opened` replaces."""
+    """Stand in for Autobahn's session factory, which is never called."""

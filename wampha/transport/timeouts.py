@@ -1,4 +1,4 @@
-"""Timeouts of all connections by one timer: opening handshake, silence, closing."""
+"""Drive the timeouts of all connections with one timer: opening handshake, liveness and closing."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ from typing import Any, Final, Protocol
 from wampha.limits import Limits
 from wampha.transport.backpressure import LeaseGate, Reactor
 
-_SPOKES: Final = 10  # connections are looked at in this many portions, so that no turn pings all of them
-_CUTS_MAX: Final = 200  # and this many are cut in one; others that are due are cut when they are looked at again
-_TICKS: Final = 5  # looks at a connection within the shortest deadline
-_LOOKS: Final = 4  # at its system's signs of life, within `ping_timeout_s`
+_SPOKES: Final = 10  # connections are ticked in this many groups, so that no iteration pings them all
+_CUTS_MAX: Final = 200  # disconnects per group; further overdue connections wait for their next tick
+_TICKS: Final = 5  # ticks within the shortest timeout
+_CHECKS: Final = 4  # checks of a connection's TCP status within `ping_timeout_s`
 
 
 class Watched(Protocol):
-    """A connection, as the wheel sees it."""
+    """A connection that receives ticks. `Deadlines` stores its group number in `spoke`."""
 
     spoke: int
 
     def tick(self, frozen: bool) -> None:
-        """One tick has passed; `frozen`: nothing was read from clients, so silence proves nothing."""
+        """Count one tick. `frozen` is True while the node reads from no client, so silence proves nothing."""
 
 
 class Deadlines:
-    """Gives every connection a tick about once per `tick_s`; connections count them. No timer runs without one.
+    """A timer wheel that ticks every connection about once per `tick_s`. It stops while there are no connections.
 
-    A timer per connection would cost more than all the rest of an idle connection.
+    One timer per connection would more than double the cost of an idle connection.
     """
 
     def __init__(self, *, reactor: Reactor, limits: Limits, lease_gate: LeaseGate) -> None:
@@ -42,26 +42,26 @@ class Deadlines:
         self._cuts_left = _CUTS_MAX
 
     def adapt(self, limits: Limits) -> None:
-        """Take the times from these limits from now on.
+        """Convert the timeouts in `limits` to ticks, and use them from now on.
 
-        A tick never becomes longer: what connections have counted already would stand for more time than has passed.
+        A tick never gets longer, because ticks already counted would then stand for more time than has passed.
         """
         shortest = min(
             limits.opening_timeout_s, limits.ping_interval_s, limits.ping_timeout_s, limits.goodbye_timeout_s
         )
         self.tick_s = min(self.tick_s, shortest / _TICKS)
-        self.turn_s = self.tick_s / _SPOKES  # after each, as many may be cut again
+        self.step_s = self.tick_s / _SPOKES  # interval between two groups
         self.opening = self._ticks(limits.opening_timeout_s)
         self.ping = self._ticks(limits.ping_interval_s)
         self.ping_interval_s = limits.ping_interval_s
         self.ping_timeout_s = limits.ping_timeout_s
         self.timeout = self._ticks(limits.ping_timeout_s)
-        self.look = max(1, self.timeout // _LOOKS)
+        self.check_interval = max(1, self.timeout // _CHECKS)
         self.busy = self.timeout + self._ticks(limits.busy_timeout_s)
         self.closing = self._ticks(limits.goodbye_timeout_s)
 
     def may_cut(self) -> bool:
-        """Whether one more connection may be cut in this turn; it counts as cut."""
+        """Count a disconnect. Return False if the current group has used up its limit."""
         self._cuts_left -= 1
         return self._cuts_left >= 0
 
@@ -69,14 +69,13 @@ class Deadlines:
         return math.ceil(seconds / self.tick_s)
 
     def add(self, connection: Watched) -> None:
-        """Begin to give ticks to the connection."""
         self._last_added = connection.spoke = (self._last_added + 1) % _SPOKES
         self._spokes[connection.spoke][connection] = None
         if self._timer is None:
-            self._timer = self._reactor.callLater(self.turn_s, self._turn)
+            self._timer = self._reactor.callLater(self.step_s, self._step)
 
     def discard(self, connection: Watched) -> None:
-        """No more ticks; harmless if it had none."""
+        """Stop ticking a connection. An unknown connection is ignored."""
         self._spokes[connection.spoke].pop(connection, None)
 
     def __len__(self) -> int:
@@ -85,11 +84,11 @@ class Deadlines:
     def __iter__(self) -> Iterator[Watched]:
         return iter([connection for spoke in self._spokes for connection in spoke])
 
-    def _turn(self) -> None:
+    def _step(self) -> None:
         if not len(self):
             self._timer = None
             return
-        self._timer = self._reactor.callLater(self.turn_s, self._turn)
+        self._timer = self._reactor.callLater(self.step_s, self._step)
         self._lease_gate.poll()
         frozen = not self._lease_gate.open()
         self._cuts_left = _CUTS_MAX

@@ -1,4 +1,4 @@
-"""TLS of a listener: its certificates, which clients' certificates it trusts, and channel binding."""
+"""Provide a listener's TLS: certificates, client certificates and channel binding."""
 
 from __future__ import annotations
 
@@ -26,32 +26,33 @@ from wampha.logger import Logger, LogRateLimit
 from wampha.metrics import Counters
 from wampha.routing.ports import Clock
 from wampha.sockets import over_tls
-from wampha.tls import TlsTransport, common_name, context, digests, error_text, expires, files_of, trust_ca
+from wampha.tls import common_name, context, digests, error_text, expires, files_of, trust_ca
+from wampha.twisted_internals import TlsTransport
 
 VERSIONS: Final = {"1.2": SSL.TLS1_2_VERSION, "1.3": SSL.TLS1_3_VERSION}
-# TLS 1.2 only with forward secrecy and authenticated encryption (RFC 9325); TLS 1.3 has nothing else.
+# Allow TLS 1.2 only with forward secrecy and authenticated encryption (RFC 9325). TLS 1.3 always has both.
 _CIPHERS: Final = b"ECDHE+AESGCM:ECDHE+CHACHA20"
-_IT_DOES_NOT_TRUST: Final = "it does not know who signed the certificate of this listener"
-# What people ask most about, by the end of OpenSSL's words.
+_UNTRUSTED: Final = "the client does not trust the CA that signed this listener's certificate"
+# Explanations of the most common errors, by the end of OpenSSL's message.
 _MEANINGS: Final = {
-    "http request": "it connects by ws:// or http://, and this listener speaks TLS: wss:// or https://",
-    "alert certificate unknown": _IT_DOES_NOT_TRUST,  # so say browsers
-    "alert unknown ca": _IT_DOES_NOT_TRUST,
+    "http request": "the client uses ws:// or http://, but this listener needs wss:// or https://",
+    "alert certificate unknown": _UNTRUSTED,  # sent by browsers
+    "alert unknown ca": _UNTRUSTED,
 }
 
 
 @implementer(IOpenSSLServerConnectionCreator)
 class Certificates:
-    """The TLS side of one listener. Sessions are never resumed: so each client is judged by the present files."""
+    """A listener's reloadable TLS context. Sessions are never resumed, so the current files apply to every client."""
 
     def __init__(self, tls: Any) -> None:
-        """`tls`: a `config.tls.Tls`. Raises CertificateError."""
+        """`tls` is a `config.tls.Tls`. Raises CertificateError."""
         self._context = context_of(tls)
         self.expires = expires(tls)
-        self.digests = digests(tls)  # of the files that hold, by key
+        self.digests = digests(tls)  # setting -> digest of the files in use
 
     def prepare(self, tls: Any) -> Callable[[], None]:
-        """Read the files of `tls`; raises CertificateError. What is returned makes them hold from now on."""
+        """Load the files of `tls`, and return a function that starts using them. Raises CertificateError."""
         fresh, end, content = context_of(tls), expires(tls), digests(tls)
 
         def use() -> None:
@@ -60,22 +61,21 @@ class Certificates:
         return use
 
     def serverConnectionForTLS(self, tlsProtocol: Any) -> SSL.Connection:  # noqa: N802, N803 - Twisted's names
-        """The TLS state of a new connection."""
         return SSL.Connection(self._context, None)
 
 
 class ClientTransport(TlsTransport, BufferingTLSTransport):
-    """TLS below one client."""
+    """The TLS layer of a client connection."""
 
 
 class TlsFactory(TLSMemoryBIOFactory):
-    """Makes those of one listener."""
+    """Twisted's TLS factory, with our TLS layer."""
 
     protocol = ClientTransport
 
 
 class FailedHandshakes:
-    """TLS handshakes that came to nothing: counted, and said once in a while, with how many there were."""
+    """A counter and rate-limited log for failed TLS handshakes."""
 
     _log = Logger(namespace="wampha.transport")
 
@@ -84,62 +84,61 @@ class FailedHandshakes:
         self._lines: Final = LogRateLimit(clock)
 
     def add(self, peer: str, error: SSL.Error) -> None:
-        """One has failed."""
         self._counters.add("tls_handshakes_failed")
         count = self._lines.due()
         if count:
-            words = error_text(error)
-            meaning = next((f" ({_MEANINGS[end]})" for end in _MEANINGS if words.endswith(end)), "")
+            reason = error_text(error)
+            meaning = next((f" ({_MEANINGS[end]})" for end in _MEANINGS if reason.endswith(end)), "")
             self._log.warn(
                 "{count} TLS handshake(s) failed; the last with {peer}: {why}{meaning}",
                 count=count,
                 peer=peer,
-                why=words,
+                why=reason,
                 meaning=meaning,
             )
 
 
 def client_certificate(transport: Any) -> Certificate | None:
-    """The certificate that the client has shown and TLS has checked, if there is one."""
-    shown = transport.getPeerCertificate() if hasattr(transport, "getPeerCertificate") else None
-    if shown is None:
+    """Return the client's verified certificate, or None."""
+    presented = transport.getPeerCertificate() if hasattr(transport, "getPeerCertificate") else None
+    if presented is None:
         return None
-    certificate = shown.to_cryptography()
+    certificate = presented.to_cryptography()
     return Certificate(
         sha1=certificate.fingerprint(hashes.SHA1()).hex(),
         sha256=certificate.fingerprint(hashes.SHA256()).hex(),
-        common_name=common_name(shown),
+        common_name=common_name(presented),
     )
 
 
 def context_of(tls: Any) -> SSL.Context:
-    """A server's context by a `config.tls.Tls`; raises CertificateError."""
-    made = context(SSL.TLS_SERVER_METHOD, VERSIONS[tls.minimum_version], tls)
-    made.set_cipher_list(_CIPHERS)
+    """Build a server context from a `config.tls.Tls`. Raises CertificateError."""
+    tls_context = context(SSL.TLS_SERVER_METHOD, VERSIONS[tls.minimum_version], tls)
+    tls_context.set_cipher_list(_CIPHERS)
     if tls.client_ca:
         for path in files_of(tls.client_ca):
-            trust_ca(made, "client_ca", path)
+            trust_ca(tls_context, "client_ca", path)
         required = SSL.VERIFY_FAIL_IF_NO_PEER_CERT if tls.client_certificate == "required" else 0
-        made.set_verify(SSL.VERIFY_PEER | required, None)
-    return made
+        tls_context.set_verify(SSL.VERIFY_PEER | required, None)
+    return tls_context
 
 
-# ---- channel binding: what only the two ends of one TLS channel know; a proof bound to it is worth nothing elsewhere
+# ---- channel binding, which makes credentials useless on any other TLS connection
 
 _TLS_1_3: Final = "TLSv1.3"
 _LABEL: Final = b"EXPORTER-Channel-Binding"  # RFC 9266, section 2: with an empty context, 32 bytes
 _LENGTH: Final = 32
-_TOO_WEAK: Final = ("md5", "sha1")  # RFC 5929, section 4.1: SHA-256 takes their place
+_TOO_WEAK: Final = ("md5", "sha1")  # SHA-256 replaces these (RFC 5929, section 4.1)
 
 
 def channel_data(transport: Any, binding: str) -> bytes:
-    """What belongs to a TLS channel by this kind of binding; raises SessionRefused, saying why there is nothing.
+    """Return a TLS connection's channel binding data of the given type. Raises SessionRefused if there is none.
 
-    `tls-unique` is the first Finished message (RFC 5929), which is the client's, since no session is ever resumed.
+    `tls-unique` is the first Finished message (RFC 5929). That is the client's, because sessions are never resumed.
     """
     check_binding(binding, (*CHANNEL_BINDINGS, TLS_SERVER_END_POINT))
     if not over_tls(transport):
-        raise unbound("it needs TLS between client and router, with no proxy that ends it in between")
+        raise unbound("it needs TLS between client and router, without a proxy that terminates it")
     connection = transport.getHandle()
     if binding == TLS_SERVER_END_POINT:
         return _digest(connection.get_certificate().to_cryptography())
@@ -149,17 +148,17 @@ def channel_data(transport: Any, binding: str) -> bytes:
             raise unbound(f"{TLS_UNIQUE} is not defined for TLS 1.3; ask for {TLS_EXPORTER}, or connect with TLS 1.2")
         finished: bytes = connection.get_peer_finished()
         return finished
-    # Of older versions only with an extended master secret, which OpenSSL does not let us see (RFC 9266, section 4).
+    # Older versions need an extended master secret, which OpenSSL does not reveal (RFC 9266, section 4).
     if version != _TLS_1_3:
         raise unbound(f"{TLS_EXPORTER} needs TLS 1.3; ask for {TLS_UNIQUE}")
     exported: bytes = connection.export_keying_material(_LABEL, _LENGTH)
     return exported
 
 
-def _digest(shown: x509.Certificate) -> bytes:
-    """Of the router's own certificate, by the hash function of its signature (RFC 5929, section 4.1)."""
-    function = shown.signature_hash_algorithm
+def _digest(presented: x509.Certificate) -> bytes:
+    """Hash the router's certificate with the hash function of its signature (RFC 5929, section 4.1)."""
+    function = presented.signature_hash_algorithm
     if function is None:
         raise unbound(f"{TLS_SERVER_END_POINT} is not defined for the signature of this router's certificate")
     name = "sha256" if function.name in _TOO_WEAK else function.name
-    return hashlib.new(name, shown.public_bytes(serialization.Encoding.DER)).digest()
+    return hashlib.new(name, presented.public_bytes(serialization.Encoding.DER)).digest()

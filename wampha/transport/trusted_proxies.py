@@ -1,4 +1,4 @@
-"""The proxies that one listener trusts: who they are, and of whom they speak."""
+"""Decide which proxies a listener trusts, and find the clients behind them."""
 
 from __future__ import annotations
 
@@ -13,34 +13,34 @@ from wampha.metrics import Counters
 from wampha.routing.ports import Clock
 from wampha.sockets import address_of, over_tls
 from wampha.transport.connection_limits import ConnectionLimit
-from wampha.transport.forwarded import HEADERS, OF_PROXIES, client_in
+from wampha.transport.forwarded import HEADERS, PROXY_HEADERS, client_in
 from wampha.transport.forwarded_client import ForwardedClient, ForwardingError, forwarded_client, introduce
 
 _UNIX: Final = "unix"
 
 
 class TrustedProxies:
-    """Those of one listener."""
+    """The trusted proxies of one listener."""
 
     _log = Logger(namespace="wampha.transport")
 
     def __init__(self, settings: Any, *, connection_limit: ConnectionLimit, counters: Counters, clock: Clock) -> None:
-        """`settings`: a `config.proxies.TrustedProxies`."""
+        """`settings` is a `config.proxies.TrustedProxies`."""
         self.header: Final[str] = settings.header
-        self.speak_first: Final = settings.header not in HEADERS  # by the PROXY protocol
+        self.use_proxy_protocol: Final = settings.header not in HEADERS
         self._connection_limit: Final = connection_limit
         self._counters: Final = counters
         self._refusals: Final = LogRateLimit(clock)
         self.replace(settings.addresses)
 
     def replace(self, addresses: Iterable[str]) -> None:
-        """Trust these from now on: addresses, networks, and `unix`."""
+        """Replace the trusted list. Each entry is an address, a network, or `unix`."""
         given = tuple(addresses)
         self._unix = _UNIX in given
         self._networks = tuple(ipaddress.ip_network(each) for each in given if each != _UNIX)
 
     def trusts(self, peer: Any) -> bool:
-        """Whether this address, as Twisted has it, is a trusted proxy's."""
+        """Return True if the Twisted address `peer` belongs to a trusted proxy."""
         if not isinstance(peer, IPv4Address | IPv6Address):
             return self._unix and isinstance(peer, UNIXAddress)
         address = ipaddress.ip_address(peer.host.partition("%")[0])
@@ -49,18 +49,17 @@ class TrustedProxies:
         return any(address in network for network in self._networks)
 
     def is_proxy(self, transport: Any) -> bool:
-        """Whether a connection is a trusted proxy's, and has not become a client's."""
+        """Return True if the connection comes from a trusted proxy and has no client attached yet."""
         return forwarded_client(transport) is None and self.trusts(transport.getPeer())
 
     def client_of(self, transport: Any, headers: Mapping[str, str], *, needed: bool = True) -> ForwardedClient | None:
-        """Who has sent a request; None: who is at the other end. `headers`: as for `forwarded.client_in`.
+        """Return the client that a trusted proxy reports for a request, or None if the TCP peer is the client.
 
-        `needed`: whether the answer depends on it. Else a proxy may ask for itself, as its health checks do.
-
-        Raises ForwardingError, once it is in the log, if a proxy does not say it.
+        If the header is missing or invalid, log that and raise ForwardingError. If `needed` is False, a proxy may omit
+        the header, as its health checks do. `headers` has the format of `forwarded.client_in`.
         """
         client = forwarded_client(transport)
-        if client is not None or self.speak_first or not self.trusts(transport.getPeer()):
+        if client is not None or self.use_proxy_protocol or not self.trusts(transport.getPeer()):
             return client
         if not needed and self.header not in headers:
             return None
@@ -70,12 +69,12 @@ class TrustedProxies:
             self.refused(transport, problem)
             name = self.header.title()
             raise ForwardingError(
-                f"Your address is a trusted proxy's, which has to say by {name} whose request it is: {problem}."
+                f"Requests from a trusted proxy must name their client in {name}: {problem}."
             ) from None
         return client if client.encrypted is not None else client._replace(encrypted=over_tls(transport))
 
-    def settle(self, transport: Any, client: ForwardedClient | None) -> str | None:
-        """Let a connection be this client's alone; returns the sentence for it if it has too many."""
+    def attach_client(self, transport: Any, client: ForwardedClient | None) -> str | None:
+        """Attach the client to the connection permanently. Return an error message if it has too many connections."""
         if client is None or forwarded_client(transport) is not None:
             return None
         refusal = self._connection_limit.hand_over(transport.getPeer(), client.peer)
@@ -84,18 +83,18 @@ class TrustedProxies:
         return refusal
 
     def trusted_headers(self, transport: Any, headers: Mapping[str, str]) -> dict[str, str]:
-        """A request's headers for authenticators: those of proxies are left out, since they may be forged."""
-        kept = {name: value for name, value in headers.items() if name not in OF_PROXIES}
+        """Return a request's headers for authenticators, without the proxy headers, which may be forged."""
+        kept = {name: value for name, value in headers.items() if name not in PROXY_HEADERS}
         client = forwarded_client(transport)
         return {**kept, "host": client.host} if client is not None and client.host else kept
 
     def refused(self, transport: Any, problem: ForwardingError) -> None:
-        """Count a connection or request that was refused, and tell the log; at most one line in ten seconds."""
+        """Count a rejected connection or request, and log it at most once in ten seconds."""
         self._counters.add("proxy_headers_refused")
         count = self._refusals.due()
         if count:
             self._log.warn(
-                "a trusted proxy did not say by {header} who its client is, and was refused, {count} time(s); the last "
+                "refused a trusted proxy {count} time(s) because it did not name its client in {header}; the last "
                 "was {peer}: {problem}",
                 count=count,
                 header=self.header,

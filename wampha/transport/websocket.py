@@ -1,8 +1,7 @@
-"""WAMP over WebSocket (RFC 6455; basic profile, "Transports"), on Autobahn's protocol.
+"""Serve WAMP over WebSocket (RFC 6455; basic profile, "Transports") on top of Autobahn's protocol.
 
-Autobahn does the opening handshake, control frames, fragments and the closing handshake. Ours is what is done for every
-message: complete, masked, unfragmented data frames are read here, and anything else is handed to Autobahn with its
-bytes. Everything that leaves goes through the connection's outbox, Autobahn's own frames too.
+Autobahn handles the handshakes, control frames and fragments. This module has a fast path for *ordinary* frames:
+masked, unfragmented data frames. All output goes through the connection's outbox, including Autobahn's own frames.
 """
 
 from __future__ import annotations
@@ -21,13 +20,13 @@ from autobahn.websocket.types import ConnectionDeny, ConnectionRequest
 from wampha.auth.steps import BrowserCookie
 from wampha.routing.sessions.ends import Ending, How
 from wampha.transport.autobahn_overrides import (
-    NOBODY,
+    NULL_DEFERRED,
     OPTIONS,
     REQUEST_ATTRIBUTES,
-    Silent,
-    beginning,
-    leave_plain,
-    untold,
+    ErrorsOnlyLogger,
+    disable_log_formatting,
+    initial_attributes,
+    unset_options,
 )
 from wampha.transport.connection import LONG_MESSAGE, OPEN, OPENING, ClientConnection, Phase
 from wampha.transport.forwarded_client import ForwardingError
@@ -44,9 +43,9 @@ from wampha.transport.frames import (
     whole_text,
 )
 from wampha.transport.http_responses import (
-    OTHER_HTTP,
-    PASS_ON,
+    HTTP_VERSION_HINT,
     PATHS,
+    UPGRADE_HINT,
     answer,
     denial,
     greeting,
@@ -61,35 +60,35 @@ try:
 except ImportError:  # there is no binary wheel for this machine or Python
     from websockets.utils import apply_mask
 
-UNBOUNDED: Final = 2**63 - 1  # a WebSocket client cannot say how much it accepts
+UNBOUNDED: Final = 2**63 - 1  # a WebSocket client cannot announce a size limit
 HEADER_END: Final = b"\r\n\r\n"
 EXTENSIONS: Final = re.compile(rb"\r\nSec-WebSocket-Extensions[ \t]*:[^\r\n]*", re.IGNORECASE)
-# All for which `browsers.may_name_page` is false.
+# Matches the Origin headers for which `browsers.may_name_page` is false.
 _NO_ORIGIN: Final = re.compile(
     rb"\r\n(?:Sec-WebSocket-)?Origin[ \t]*:(?![^\r\n]*://)(?![ \t]*null[ \t]*(?:\r|\Z))[^\r\n]*", re.IGNORECASE
 )
-# Netty's clients offer this extension. Some read a message only if it is one frame, as autobahn-java.
-_OF_NETTY: Final = b"deflate-frame"
-_PING: Final = b"\x89\x00"  # FIN, opcode 9, no payload: the same for all
-_ORIGIN_SHOWN_MAX: Final = 200  # characters of an origin that are repeated
+# Netty-based clients offer this extension. Some, such as autobahn-java, cannot read fragmented messages.
+_NETTY_EXTENSION: Final = b"deflate-frame"
+_PING: Final = b"\x89\x00"  # FIN, opcode 9, no payload
+_ORIGIN_SHOWN_MAX: Final = 200  # characters of an origin that responses and the log quote
 _CLOSE_REASON_MAX: Final = 123  # bytes (RFC 6455, section 5.5)
 _CONTROL: Final = 0x08  # the bit in the opcode of every control frame (RFC 6455, section 5.5)
 
 
-leave_plain(autobahn.websocket.protocol, autobahn.twisted.websocket)
+disable_log_formatting(autobahn.websocket.protocol, autobahn.twisted.websocket)
 
 
-class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # type: ignore[misc]  # both name methods of a transport
-    """One WebSocket client."""
+class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # type: ignore[misc]  # both bases define transport methods
+    """A WebSocket client's connection."""
 
     TRANSPORT = "websocket"
-    batched: ClassVar[type[Any]]  # what becomes of one that may send batches
+    batched: ClassVar[type[Any]]  # the class that a connection switches to if it negotiates batching
 
-    log = Silent()
+    log = ErrorsOnlyLogger()
 
     _partial: list[bytes] | None = None  # an ordinary frame that is not complete yet
-    _missing = 0  # bytes that must arrive before looking at it again makes sense
-    _first = 0  # first octet of an ordinary frame of this connection
+    _missing = 0  # bytes still needed before `_partial` is parsed again
+    _first = 0  # first byte of an ordinary frame on this connection
     _cookie: BrowserCookie | None = None
     _named_subprotocol = True
     _framings = websocket_text, websocket_binary
@@ -99,53 +98,49 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
     data: bytes
 
     def __init__(self) -> None:
-        # Not Autobahn's constructor: it makes two Deferreds and a table of listeners that nobody uses.
-        self.is_open = self.is_closed = NOBODY
+        # Skip Autobahn's constructor, which creates two Deferreds and a listener table that are never used.
+        self.is_open = self.is_closed = NULL_DEFERRED
 
     @staticmethod
     def perMessageCompressionAccept(_: Any) -> None:  # noqa: N802 - Autobahn's name
-        """None that Autobahn would know: see `compressed_websocket.py`."""
+        """Decline Autobahn's own compression; `compressed_websocket.py` replaces it."""
 
     @property
     def maxFramePayloadSize(self) -> int:  # noqa: N802 - Autobahn's name
-        """Largest frame in bytes."""
         return self.service.limits.message_bytes_max
 
     @property
     def maxMessagePayloadSize(self) -> int:  # noqa: N802 - Autobahn's name
-        """Largest message in bytes."""
         return self.service.limits.message_bytes_max
 
-    # ---- the connection begins and ends
+    # ---- Twisted's callbacks
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
-        """Take over the transport that the listener has accepted."""
         factory = self.factory
-        for option in self.CONFIG_ATTRS:  # none, but perhaps of another version
+        for option in self.CONFIG_ATTRS:  # empty with the pinned Autobahn version
             setattr(self, option, getattr(factory, option))
         self.begin(factory.service, factory.age)
 
     def connectionLost(self, reason: Any = None) -> None:  # noqa: N802 - Twisted's name
-        """The transport is gone."""
         self.state = self.STATE_CLOSED
         self.gone(reason)
 
     # ---- opening handshake
 
     def processHandshake(self) -> None:  # noqa: N802 - Autobahn's name
-        """Read a request: Autobahn does, unless it has read one like it.
+        """Parse the handshake request with Autobahn, unless an equal request is cached.
 
-        It does not get to see the extensions that are offered: there are none here. It would refuse a client that names
-        them in several lines (RFC 6455, section 9.1, allows it), or with parameters that it does not know. Nor does it
-        see an `Origin` that no browser writes, which it would refuse: only a program sends that, and may send none.
+        Extension offers are removed first. Autobahn would reject unknown parameters, and offers on several lines, which
+        RFC 6455, section 9.1, allows. An `Origin` that no browser sends is removed too: Autobahn would reject it,
+        although such a client could simply omit it.
         """
         head, end, rest = self.data.partition(HEADER_END)
         if not end:
             return
-        if _OF_NETTY in head:
+        if _NETTY_EXTENSION in head:
             self._framings = whole_text, whole_binary
         head = _NO_ORIGIN.sub(b"", EXTENSIONS.sub(b"", head)) + end
-        request = self.factory.known_requests.like(head)
+        request = self.factory.known_requests.find(head)
         if request is None:
             if has_doubtful_length(head):
                 self.failHandshake("Transfer-Encoding must be a single `chunked`, without Content-Length.")
@@ -165,21 +160,23 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             self._open(chosen, request.headers["sec-websocket-key"])
 
     def onConnect(self, request: ConnectionRequest) -> tuple[str, dict[str, str]]:  # noqa: N802 - Autobahn's name
-        """Autobahn has found nothing wrong with the request."""
+        """Admit and cache a request that Autobahn has validated."""
         chosen = self.admit(request)
         self.factory.known_requests.add(self.http_request_data, request)
         return chosen
 
     def admit(self, request: ConnectionRequest) -> tuple[str, dict[str, str]]:
-        """Choose the subprotocol: the first of the client's list that we speak; returns it with headers for the answer.
+        """Check a request, and return the first supported subprotocol that it offers, with the response headers.
 
         Raises ConnectionDeny.
         """
         if self.refusal is not None:
             raise denial(HTTPStatus.SERVICE_UNAVAILABLE, self.refusal)
         if not self.factory.has(request.path):
-            raise self._misled(request, HTTPStatus.NOT_FOUND, f"Nothing is at this path; connect to {PATHS[0]}.")
-        self._learn_client(request.headers)
+            raise self._deny_and_audit(
+                request, HTTPStatus.NOT_FOUND, f"Nothing is at this path; connect to {PATHS[0]}."
+            )
+        self._identify_client(request.headers)
         self._check_origin(request)
         if through_proxy(request.headers):
             self.proxied = True
@@ -189,20 +186,26 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             subprotocol = self.factory.by_subprotocol.get(name)
             if subprotocol is not None:
                 self._serializer = subprotocol.serializer
-                self._remember(request.headers)
-                return name, self._track(request.headers)
-        spoken = ", ".join(self.factory.by_subprotocol)
-        sentence = f"Ask for a WAMP subprotocol in Sec-WebSocket-Protocol; spoken here: {spoken}."
-        raise self._misled(request, HTTPStatus.BAD_REQUEST, sentence)
+                self._keep_headers(request.headers)
+                return name, self._read_cookie(request.headers)
+        supported = ", ".join(self.factory.by_subprotocol)
+        message = f"Ask for a WAMP subprotocol in Sec-WebSocket-Protocol; supported: {supported}."
+        raise self._deny_and_audit(request, HTTPStatus.BAD_REQUEST, message)
 
-    def _misled(self, request: ConnectionRequest, status: HTTPStatus, sentence: str) -> Exception:
-        """The denial of a client that could never get in like this; its library hardly shows the sentence."""
+    def _deny_and_audit(self, request: ConnectionRequest, status: HTTPStatus, message: str) -> Exception:
+        """Return the denial for a misconfigured client.
+
+        Log it too, because client libraries rarely show the message.
+        """
         asked = {"path": request.path, "subprotocols": ", ".join(request.protocols)}
-        self.service.audit("handshake_refused", {"peer": self.describe(), **asked, "cause": sentence})
-        return denial(status, sentence)
+        self.service.audit("handshake_refused", {"peer": self.describe(), **asked, "cause": message})
+        return denial(status, message)
 
-    def _learn_client(self, headers: Mapping[str, str]) -> None:
-        """Ask the proxy's headers whose request it is; without them it gets no further."""
+    def _identify_client(self, headers: Mapping[str, str]) -> None:
+        """Identify the client behind a trusted proxy.
+
+        Raises ConnectionDeny if that fails or it has too many connections.
+        """
         proxies = self.service.proxies
         if proxies is None:
             return
@@ -210,116 +213,113 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             client = proxies.client_of(self.transport, headers)
         except ForwardingError as problem:
             raise denial(HTTPStatus.BAD_REQUEST, str(problem)) from None
-        refusal = proxies.settle(self.transport, client)
+        refusal = proxies.attach_client(self.transport, client)
         if refusal is not None:
             raise denial(HTTPStatus.SERVICE_UNAVAILABLE, refusal)
 
     def _check_origin(self, request: ConnectionRequest) -> None:
         service, client = self.service, self.forwarded_client
         host = (client and client.host) or request.headers.get("host", "")
-        origin = request.origin or request.headers.get("origin", "")  # version 8 of the protocol called it otherwise
+        origin = request.origin or request.headers.get("origin", "")  # protocol version 8 used another header name
         if service.origins.allow(origin, host):
             return
         origin = origin[:_ORIGIN_SHOWN_MAX]
-        sentence = f"Pages of {origin} may not connect here; `origins` of the listener says which may."
+        message = f"Pages from {origin} may not connect; to allow them, add the origin to `origins` of the listener."
         service.counters.add("origins_refused")
         page = {"origin": origin, "host": host[:_ORIGIN_SHOWN_MAX]}
-        service.audit("origin_refused", {"peer": self.describe(), **page, "cause": sentence})
-        raise denial(HTTPStatus.FORBIDDEN, sentence)
+        service.audit("origin_refused", {"peer": self.describe(), **page, "cause": message})
+        raise denial(HTTPStatus.FORBIDDEN, message)
 
-    def _remember(self, headers: Mapping[str, str]) -> None:
+    def _keep_headers(self, headers: Mapping[str, str]) -> None:
         if self.service.exposes_requests:
             proxies = self.service.proxies
             self._headers = dict(headers) if proxies is None else proxies.trusted_headers(self.transport, headers)
 
-    def _track(self, headers: Mapping[str, str]) -> dict[str, str]:
+    def _read_cookie(self, headers: Mapping[str, str]) -> dict[str, str]:
         cookies = self.service.cookies
         if cookies is None:
             return {}
         client = self.forwarded_client
-        self._cookie, given = cookies.of(headers, client and client.encrypted)
-        return given
+        self._cookie, response_headers = cookies.of(headers, client and client.encrypted)
+        return response_headers
 
     def subprotocol(self) -> str:
-        """The one that was chosen."""
         return str(self.websocket_protocol_in_use)
 
     def cookie(self) -> BrowserCookie | None:
-        """The cookie of the browser, where the listener lets browsers in by cookies."""
         cookies = self.service.cookies
-        return self._cookie if cookies is not None and cookies.let_in else None
+        return self._cookie if cookies is not None and cookies.allows_login else None
 
-    def tracked(self) -> str | None:
-        """The value of the cookie, whatever it is good for."""
+    def cookie_value(self) -> str | None:
         return None if self._cookie is None else self._cookie.value
 
     def succeedHandshake(self, res: tuple[str, dict[str, str]]) -> None:  # noqa: N802 - Autobahn's name
-        """Autobahn's request was admitted."""
+        """Open the connection. Autobahn calls this after `onConnect` has admitted the request."""
         self._open(res, self._wskey)
 
     def _open(self, chosen: tuple[str, dict[str, str]], key: str) -> None:
-        """Answer that the connection is a WebSocket now, and go on with what stands behind the request."""
+        """Send the 101 response, and handle any data that followed the request."""
         name, headers = chosen
         self.websocket_protocol_in_use = name
         self.outbox.write(switching(name if self._named_subprotocol else None, key, headers))
-        self._speak(name)
+        self._start_subprotocol(name)
         if self.data:
             self.consumeData()
 
-    def _speak(self, name: str) -> None:
-        """From now on both sides speak that subprotocol."""
+    def _start_subprotocol(self, name: str) -> None:
+        """Switch to the subprotocol `name`, and connect the client to the router."""
         self.state = self.STATE_OPEN
         serializer, batching = self.factory.by_subprotocol[name]
         self._first = WEBSOCKET_BINARY if serializer.BINARY else WEBSOCKET_TEXT
         try:
             self.opened(serializer, self._framings[serializer.BINARY], UNBOUNDED)
             if batching is not None:
-                # Only now it is known what it is, and the others shall not ask for each message.
+                # Switch the class, so that other connections need no check for batching on each message.
                 self.__class__ = self.batched
                 self.batched.use(self, batching)
-        except Exception:  # would vanish in one of Autobahn's Deferreds
+        except Exception:  # one of Autobahn's Deferreds would swallow it
             self.failed()
 
     def failHandshake(self, reason: str, code: int = 400, responseHeaders: Any = None) -> None:  # noqa: N802, N803 - Autobahn's names
-        """Answer a request that is no WebSocket handshake for us with a short text, and close."""
+        """Answer a rejected handshake or a plain HTTP request with a short text, and close."""
         only_head = code == HTTPStatus.METHOD_NOT_ALLOWED and self.http_status_line.startswith("HEAD ")
-        # Both are answered as a GET is, HEAD without the body (RFC 9110, section 9.3.2).
+        # Answer both like a GET, but HEAD without the body (RFC 9110, section 9.3.2).
         if only_head or self._is_health_check(code):
             code, self.http_request_path = HTTPStatus.UPGRADE_REQUIRED, path_of(self.http_status_line)
         if code == HTTPStatus.UPGRADE_REQUIRED:
             here, status = self.factory.has(self.http_request_path), self.service.get_status
             code, reason = greeting(here, self.factory.by_subprotocol, status)
-            self._tell_stripped(PASS_ON)
+            self._audit_stripped_upgrade(UPGRADE_HINT)
         elif code == HTTPStatus.HTTP_VERSION_NOT_SUPPORTED:
-            reason = f"{reason}. {OTHER_HTTP}"
-            self._tell_stripped(OTHER_HTTP)
+            reason = f"{reason}. {HTTP_VERSION_HINT}"
+            self._audit_stripped_upgrade(HTTP_VERSION_HINT)
         if code != HTTPStatus.OK:
             self.service.counters.add("handshakes_refused")
         whole = answer(code, reason, responseHeaders or ())
         self.sendData(whole[: whole.index(HEADER_END) + len(HEADER_END)] if only_head else whole)
         self.dropConnection(abort=False)
 
-    def _tell_stripped(self, cause: str) -> None:
-        """Say in the log what a proxy has made of a handshake: it takes away the upgrade, and leaves the key."""
+    def _audit_stripped_upgrade(self, cause: str) -> None:
+        """Log a handshake that a proxy has broken: the upgrade is gone, but the WebSocket key is still there."""
         if "sec-websocket-key" in self.http_headers:
             asked = {"peer": self.describe(), "path": path_of(self.http_status_line)}
             self.service.audit("handshake_refused", {**asked, "cause": cause})
 
     def _is_health_check(self, code: int) -> bool:
-        """Whether a request that Autobahn refuses by this code may be one: HAProxy asks by OPTIONS and HTTP/1.0."""
+        """Return True if a request rejected with `code` may be a health check. HAProxy uses OPTIONS and HTTP/1.0."""
         return (
             code in (HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.HTTP_VERSION_NOT_SUPPORTED)
             and self.service.get_status == HTTPStatus.OK
             and self.http_status_line.startswith(("GET ", "OPTIONS "))
-            and "upgrade" not in self.http_headers  # else it is a client's, and a proxy has made it HTTP/1.0
+            and "upgrade" not in self.http_headers  # otherwise it is a handshake that a proxy changed to HTTP/1.0
         )
 
     # ---- input
 
     def consume(self, data: bytes) -> None:
-        """Route the ordinary frames of a chunk; from the first other one on it is Autobahn's."""
+        """Route a chunk's leading ordinary frames, and pass the rest to Autobahn."""
         if self.state == self.STATE_CLOSED:
-            return  # it is only waited for the peer's end
+            return  # just waiting for the peer to close
         if self._partial is not None:
             whole = self._complete(data)
             if whole is None:
@@ -327,30 +327,30 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             data = whole
         at = 0
         if self.phase is OPENING:
-            self._bound_request(data)
+            self._limit_request(data)
         elif self.phase is OPEN and self.current_frame is None and not self.inside_message and not self.data:
             at = self._route_frames(data)
         if at < len(data) or (self.data and not data):
             self.data += data[at:] if at else data
             self.consumeData()
             if not self.flowing:
-                self.put_off(b"")
+                self.hold_rest(b"")
 
     def consumeData(self) -> None:  # noqa: N802 - Autobahn's name
-        """Autobahn's reading of `data`; it also calls this from inside a Deferred, where an error would vanish."""
+        """Let Autobahn parse `data`. Catch errors here, because Autobahn may call this inside a Deferred."""
         try:
             super().consumeData()
         except Exception:
             self.failed()
 
     def processData(self) -> bool:  # noqa: N802 - Autobahn's name
-        """Autobahn's handling of one frame; False: the others must wait."""
+        """Let Autobahn handle one frame, unless input is paused. Return True if it should continue."""
         if not self.flowing and self.phase is Phase.OPEN:
             return False
         more: bool = super().processData()
         return more
 
-    def _bound_request(self, data: bytes) -> None:
+    def _limit_request(self, data: bytes) -> None:
         limit = self.service.limits.undecided_bytes_max
         if len(self.data) + len(data) > limit and HEADER_END not in (self.data + data)[:limit]:
             self.data = b""
@@ -359,9 +359,9 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             )
 
     def _route_frames(self, data: bytes, at: int = 0) -> int:
-        """Route complete ordinary frames from `at` on; returns where the first frame begins that is not one.
+        """Route the ordinary frames from offset `at` on. Return the offset of the first other frame.
 
-        An ordinary frame that is not complete is kept, and everything counts as handled.
+        An incomplete ordinary frame is kept for later and counts as handled.
         """
         end, first = len(data), self._first
         while end - at >= MASKED_HEADER_MIN and data[at] == first and self.flowing:
@@ -371,7 +371,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             if length > 125:  # 126 and 127 announce a longer length
                 body, length = masked_length(data, at, end)
                 if length > LONG_MESSAGE:
-                    masked = memoryview(data)  # a copy takes longer than the mask
+                    masked = memoryview(data)  # copying would take longer than unmasking
             if length < 0 or (length > 125 and length > self.maxMessagePayloadSize):
                 return at
             if body + length > end:
@@ -382,7 +382,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         if not self.flowing:
             if self.phase is not Phase.OPEN:
                 return at
-            self.put_off(data[at:])
+            self.hold_rest(data[at:])
             return end
         if at < end and end - at < MASKED_HEADER_MIN and data[at] == first:
             self._keep(data[at:], 1)
@@ -394,7 +394,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         self._missing = missing
 
     def _complete(self, data: bytes) -> bytes | None:
-        """All bytes from the beginning of the kept frame on, once it may be complete. Joined once: linear in size."""
+        """Add `data` to the incomplete frame. Return all kept bytes once enough have arrived, or else None."""
         assert self._partial is not None
         self._partial.append(data)
         self._missing -= len(data)
@@ -405,18 +405,18 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         return whole
 
     def onMessage(self, payload: bytes, isBinary: bool) -> None:  # noqa: N802, N803 - Autobahn's names
-        """A message that came in fragments, or behind a control frame."""
+        """Route a message that Autobahn assembled: one that was fragmented or followed a control frame."""
         if self.phase is not Phase.OPEN or self._serializer is None:
             return
         if self._serializer.BINARY and not isBinary:
             self.violated(f"the subprotocol {self.websocket_protocol_in_use} uses binary messages only")
             return
-        if isBinary:  # some clients send JSON so, too: go on with what this one does, compressed or not
+        if isBinary:  # some clients send JSON in binary frames; use the fast path for those from now on
             self._first = self._first & ~WEBSOCKET_TEXT | WEBSOCKET_BINARY
         self.route(payload)
 
     def onMessageEnd(self) -> None:  # noqa: N802 - Autobahn's name
-        """Autobahn's, less the notification of listeners that do not exist."""
+        """Deliver the message as Autobahn does, but without notifying its unused listeners."""
         if not self.failedByMe:
             self.onMessage(b"".join(self.message_data), self.message_is_binary)
         self.message_data = []
@@ -424,7 +424,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
     # ---- output
 
     def sendData(self, data: bytes, sync: bool = False, chopsize: int | None = None) -> None:  # noqa: N802 - Autobahn's name
-        """Autobahn's way out, for all frames that it makes itself."""
+        """Queue a frame that Autobahn has built."""
         self.outbox.write(data)
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
@@ -433,44 +433,43 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         return b"" if frame[0] & _CONTROL else frame[body : body + bytes_max]
 
     def ping(self) -> bool:
-        """Queue a ping, which every client knows (RFC 6455, section 5.5.2)."""
+        """Queue a ping. Every client must support it (RFC 6455, section 5.5.2)."""
         self.outbox.write(_PING)
         return True
 
-    # ---- the end
+    # ---- closing
 
-    def unreadable(self, body: bytes) -> None:
-        """Text that is no UTF-8 has a code of its own (RFC 6455, section 8.1)."""
+    def on_invalid_message(self, body: bytes) -> None:
+        """Select close code 1007 if a text message is not valid UTF-8 (RFC 6455, section 8.1)."""
         if self._serializer is not None and not self._serializer.BINARY:
             try:
                 str(body, "utf8")
             except UnicodeDecodeError:
                 self._close_code = self.CLOSE_STATUS_CODE_INVALID_PAYLOAD
 
-    def close_politely(self) -> None:
-        """The closing handshake (RFC 6455, section 7), or the end of the stream before there was an opening one."""
+    def close_normally(self) -> None:
+        """Start the closing handshake (RFC 6455, section 7), or end the stream if the WebSocket is not open."""
         if self.state == self.STATE_OPEN:
             self.sendCloseFrame(self._close_code)
         else:
             self.dropConnection(abort=False)
 
-    def close_for_now(self, sentence: str) -> None:
-        """The closing handshake, with the code that says it: "Service Restart"."""
+    def close_for_restart(self, message: str) -> None:
+        """Start the closing handshake with the code 1012, "Service Restart"."""
         if self.state == self.STATE_OPEN:
-            reason = encode_truncate(sentence, _CLOSE_REASON_MAX)
-            self.sendCloseFrame(self.CLOSE_STATUS_CODE_SERVICE_RESTART, reason)
+            self.sendCloseFrame(self.CLOSE_STATUS_CODE_SERVICE_RESTART, encode_truncate(message, _CLOSE_REASON_MAX))
         else:
             self.dropConnection(abort=False)
 
-    def close_like_a_loss(self) -> None:
-        """The end of the stream, without a close frame."""
+    def close_uncleanly(self) -> None:
+        """End the stream without a close frame."""
         self.dropConnection(abort=False)
 
     def unregisterProducer(self) -> None:  # noqa: N802 - Twisted's name
-        """Nothing: the outbox is the producer until the end, since bytes may still be waiting."""
+        """Do nothing: the outbox stays the producer until the end, because it may still hold data."""
 
     def _closeConnection(self, abort: bool = False) -> None:  # noqa: N802 - Autobahn's name
-        """Autobahn wants the stream closed. After a complete closing handshake there is no reason for a reset."""
+        """Close the stream for Autobahn. Never reset it after a complete closing handshake."""
         if abort and not self.wasClean:
             self.cut()
         else:
@@ -478,11 +477,12 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             self.outbox.close()
 
     def onCloseFrame(self, code: Any, reasonRaw: bytes) -> bool | None:  # noqa: N802, N803 - Autobahn's names
-        """The client closes, or answers our close; `code` is None if it gives none, whatever Autobahn's type says."""
+        """End the session when the client's close frame arrives. `code` may be None, despite Autobahn's annotation."""
         if self.phase is Phase.OPEN:
-            said = str(reasonRaw or b"", "utf8", "replace")
-            by = "without a code" if code is None else f"by {code}{said and ': '}{said}"  # as `close()` does in pages
-            self.ending = Ending(How.LOST, message=f"It closed the WebSocket {by}")
+            text = str(reasonRaw or b"", "utf8", "replace")
+            # As `close()` in a browser.
+            how = "without a code" if code is None else f"with code {code}{text and ': '}{text}"
+            self.ending = Ending(How.LOST, message=f"It closed the WebSocket {how}")
         self.closing()
         result: bool | None = super().onCloseFrame(code, reasonRaw)
         self.ended()
@@ -493,7 +493,10 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         super()._max_message_size_exceeded(msg_size, max_msg_size, reason)
 
     def _fail_connection(self, code: int = 1001, reason: str = "going away") -> None:
-        """Autobahn found a violation of WebSocket: a close frame with its code, and the session is over."""
+        """Send a close frame with `code`, and end the session.
+
+        Called when the client violates the WebSocket protocol.
+        """
         if self.phase is Phase.OPEN:
             self.service.counters.add("protocol_violations")
             self.ending = Ending(How.VIOLATION, message=f"WebSocket: {reason}")
@@ -504,6 +507,6 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
 
 for _name, _value in OPTIONS.items():
     setattr(WebSocketConnection, _name, _value)
-WebSocketConnection.CONFIG_ATTRS = untold(WebSocketConnection)
-for _name, _value in beginning(WebSocketConnection).items():
+WebSocketConnection.CONFIG_ATTRS = unset_options(WebSocketConnection)
+for _name, _value in initial_attributes(WebSocketConnection).items():
     setattr(WebSocketConnection, _name, _value)

@@ -1,4 +1,4 @@
-"""What makes the WebSocket connections of a listener, or of one of its paths."""
+"""Create the WebSocket connections of a listener, or of one of its paths."""
 
 from __future__ import annotations
 
@@ -20,19 +20,17 @@ WebSocketConnection.batched = BatchedWebSocketConnection
 
 
 class WebSocketFactory(WampWebSocketServerFactory):
-    """Makes the WebSocket connections of one listener."""
-
     protocol = WebSocketConnection
     noisy = False
 
     def __init__(self, service: Service, serializers: Sequence[Serializer], *, anywhere: bool = False) -> None:
-        """`anywhere`: requests for any path are meant for it; else only those for `http_responses.PATHS`."""
+        """With `anywhere`, accept requests for any path. Otherwise, accept only `http_responses.PATHS`."""
         check_library(WampWebSocketServerProtocol)
         make: Any = super().__init__  # untyped in Autobahn
         make(_no_session, serializers=list(serializers), reactor=service.reactor, server="wampha")
-        self.allowNullOrigin = True  # as all others: `Origins` decides
+        self.allowNullOrigin = True  # `Origins` checks this origin like all others
         self.service: Final = service
-        self.age = 0  # ticks that the connection being made is old already
+        self.age = 0  # age in ticks of the connection that is being created
         self.by_subprotocol: Final = subprotocols(serializers)
         self.known_requests: Final = KnownRequests()
         self._anywhere: Final = anywhere
@@ -40,9 +38,9 @@ class WebSocketFactory(WampWebSocketServerFactory):
             self.protocol = service.compression.connection
 
     def has(self, path: str) -> bool:
-        """Whether a WAMP router is at this path."""
+        """Return True if this factory serves WAMP at `path`."""
         return self._anywhere or (path.rstrip("/") or "/") in PATHS
 
 
 def _no_session() -> None:
-    """In place of Autobahn's session factory, which `opened` replaces."""
+    """Stand in for Autobahn's session factory, which is never called."""

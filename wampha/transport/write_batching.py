@@ -1,8 +1,7 @@
-"""Batching writes: what was queued for clients leaves at the end of the chunk that caused it, much of it in portions.
+"""Write queued output once per received chunk, and spread large fan-outs over several event-loop iterations.
 
-A client's queue keeps its order whenever it is written, so writing can wait; a fan-out to 100,000 clients is written
-over many turns. What cannot wait is the input that causes it: the connection whose messages went to many reads on when
-that has been written, and until then everybody else is served between the portions.
+Each client's queue keeps its order, so writing can wait. A connection whose messages reach many clients is paused until
+that output is written. Other connections are served in between.
 """
 
 from __future__ import annotations
@@ -15,88 +14,93 @@ from typing import Any, Final, Protocol
 from wampha.limits import KIB
 from wampha.transport.backpressure import Reactor
 
-_CLIENTS_MAX: Final = 2000  # written per turn: about 20 ms of the operating system's time
-_FRESH_MAX: Final = 1000  # of these, clients that did not wait before, so that a large fan-out delays nobody else
-LARGE: Final = 64 * KIB  # bytes for one client that take as long as it takes to write to one more
-_RECEIVERS_MAX: Final = 20_000  # that the messages of one chunk reach before it is put off: some 3 ms
-_RESUMED_MAX: Final = 8  # connections that go on per turn
+_CLIENTS_MAX: Final = 2000  # clients written per iteration: about 20 ms of system time
+_FRESH_MAX: Final = 1000  # share for newly queued clients, so that a large fan-out does not delay other traffic
+LARGE: Final = 64 * KIB  # writing this many bytes costs as much as writing to one more client
+_RECEIVERS_MAX: Final = 20_000  # receivers per chunk before its connection is paused: about 3 ms
+_RESUMED_MAX: Final = 8  # paused connections resumed per iteration
 
 
 class Queued(Protocol):
-    """A client for which something is queued (`outbox.ClientOutbox`)."""
+    """A client with queued output (`outbox.ClientOutbox`)."""
 
-    def flush(self) -> None:
-        """Write it."""
+    def flush(self) -> None: ...
 
     def failed(self) -> None:
-        """`flush` has raised."""
+        """Handle the exception that `flush` has just raised."""
 
 
 class InputSource(Protocol):
-    """A connection whose input is being handled (`connection.ClientConnection`, or a link to another node)."""
+    """A connection whose input is being handled: a client's, or a link to another node."""
 
     def stop_flow(self) -> None:
-        """Handle no further message in this turn; `resume` will be called."""
+        """Handle no further message until `resume` is called."""
 
-    def resume(self) -> object:
-        """Go on."""
+    def resume(self) -> object: ...
+
+
+class Flushable(Protocol):
+    """The node's connection to the cluster, which also queues output during a chunk."""
+
+    @property
+    def flush(self) -> Callable[[], None]: ...
 
 
 class WriteBatcher:
-    """Writes what was queued for clients, and for other nodes, during a turn."""
+    """The scheduler that writes queued output to clients and to other nodes."""
 
-    def __init__(self, reactor: Reactor, flush_links: Callable[[], None]) -> None:
+    def __init__(self, reactor: Reactor, cluster: Flushable | None = None) -> None:
         self._reactor: Final = reactor
-        self._flush_links: Final = flush_links
-        self._dirty: list[Queued] = []  # something was queued since they were last written
-        self._left: Final[deque[Queued]] = deque()  # of earlier turns, oldest first
-        self._written = 0  # clients since `_go_on`; who got very much counts as several
-        self._room = _CLIENTS_MAX  # for so many
-        self._call: Any = None
-        self._continuation: Any = None  # the call of `_go_on` in the next turn
-        self.in_chunk = False  # `flush` will be called behind it
-        self._source: InputSource | None = None  # whose chunk that is, until its flow is stopped
-        self._reached = 0  # receivers of its messages
-        self._stopped: Final[deque[InputSource]] = deque()
+        self._flush_links: Final = cluster.flush if cluster else lambda: None
+        self._dirty: list[Queued] = []  # clients with new output
+        self._postponed: Final[deque[Queued]] = deque()  # clients left over from earlier iterations, oldest first
+        self._written = 0  # clients written since `_continue` last ran; a large write counts as several
+        self._room = _CLIENTS_MAX  # limit for `_written`, above which large writes are postponed
+        self._flush_timer: Any = None
+        self._continuation: Any = None  # the scheduled call of `_continue`
+        self.in_chunk = False  # a chunk is being handled, and `flush` will follow
+        self._source: InputSource | None = None  # the connection of that chunk, until it is paused
+        self._reached = 0  # receivers of that chunk's messages
+        self._paused: Final[deque[InputSource]] = deque()
 
     def begin(self, source: InputSource | None = None) -> None:
-        """A chunk is being handled, and `flush()` will be called behind it: no timer is needed."""
+        """Start handling a chunk from `source`. The caller must call `flush` afterwards, so no timer is needed."""
         self.in_chunk = True
         self._source = source
         self._reached = 0
 
     def mark(self, client: Queued) -> None:
-        """The client's queue is no longer empty."""
+        """Schedule a write for a client whose queue was empty."""
         self._dirty.append(client)
-        if not self.in_chunk and self._call is None:
-            self._call = self._reactor.callLater(0, self._late)
+        if not self.in_chunk and self._flush_timer is None:
+            self._flush_timer = self._reactor.callLater(0, self._flush_on_timer)
 
     def reached(self, receivers: int) -> None:
-        """A message of this chunk went to so many."""
+        """Count the receivers of a message. Pause the chunk's connection if its messages reach too many."""
         self._reached += receivers
         if self._reached > _RECEIVERS_MAX and self._source is not None:
             source, self._source = self._source, None
             source.stop_flow()
-            self.let_go(source)
+            self.resume_later(source)
 
     def pause_source(self) -> Callable[[], None]:
-        """Stop the flow of the connection whose chunk is in hand, until what is returned is called."""
+        """Pause the connection whose chunk is being handled. Return a function that resumes it."""
         source, self._source = self._source, None
-        if source is None:  # its flow is stopped already, or it has no other message
-            return _nothing
+        if source is None:  # it is already paused, or no chunk is being handled
+            return lambda: None
         source.stop_flow()
-        return partial(self.let_go, source)
+        return partial(self.resume_later, source)
 
-    def let_go(self, source: InputSource) -> None:
-        """Resume a connection whose flow was stopped, in a later turn and after what waits to be written."""
-        self._stopped.append(source)
-        self._go_on_later()
+    def resume_later(self, source: InputSource) -> None:
+        """Resume a paused connection in a later iteration, after the postponed output is written."""
+        self._paused.append(source)
+        self._continue_later()
 
     def flush(self) -> None:
-        """Write what waits for every client, once each. Call it behind every received chunk, of clients and links."""
+        """Write each client's queue, up to this iteration's limit, then flush the links. Call it after every chunk."""
         self.in_chunk = False
         self._source = None
-        while self._dirty and not self._left:
+        while self._dirty and not self._postponed:
             dirty, self._dirty = self._dirty, []
             if self._written + len(dirty) > _CLIENTS_MAX:
                 self._write_some(dirty, max(0, _CLIENTS_MAX - self._written))
@@ -104,11 +108,11 @@ class WriteBatcher:
                 self._write(dirty)
         self._flush_links()
 
-    def puts_off(self, client: Queued, size: int) -> bool:
-        """Whether a client that is to be written so many bytes, more than `LARGE`, has to wait for a later turn."""
+    def postpones(self, client: Queued, size: int) -> bool:
+        """Count a write of more than `LARGE` bytes. Return True if it is postponed to a later iteration instead."""
         if self._written > self._room:
-            self._left.append(client)
-            self._go_on_later()
+            self._postponed.append(client)
+            self._continue_later()
             return True
         self._written += size // LARGE
         return False
@@ -122,39 +126,35 @@ class WriteBatcher:
                 client.failed()
 
     def _write_some(self, clients: list[Queued], count: int) -> None:
-        """The first ones now, the others in the next turns."""
+        """Write the first `count` clients now, and the others in later iterations."""
         self._write(clients[:count])
-        self._left.extend(clients[count:])
-        self._go_on_later()
+        self._postponed.extend(clients[count:])
+        self._continue_later()
 
-    def _late(self) -> None:
-        self._call = None
+    def _flush_on_timer(self) -> None:
+        self._flush_timer = None
         self.flush()
 
-    # ---- the next turn
+    # ---- the next iteration
 
-    def _go_on_later(self) -> None:
+    def _continue_later(self) -> None:
         if self._continuation is None:
-            self._continuation = self._reactor.callLater(0, self._go_on)
+            self._continuation = self._reactor.callLater(0, self._continue)
 
-    def _go_on(self) -> None:
+    def _continue(self) -> None:
         self._continuation = None
         self._written = 0
         self._room = _FRESH_MAX
-        older = len(self._left)
+        older = len(self._postponed)
         dirty, self._dirty = self._dirty, []
         self._write(dirty[:_FRESH_MAX])
-        self._left.extend(dirty[_FRESH_MAX:])
-        portion = min(max(1, _CLIENTS_MAX - self._written), older or len(self._left))
-        self._room = max(_CLIENTS_MAX, self._written + portion)  # at least one that has waited, however much it gets
-        self._write([self._left.popleft() for _ in range(portion)])
-        if not self._left:
-            for _ in range(min(_RESUMED_MAX, len(self._stopped))):
-                self._stopped.popleft().resume()
+        self._postponed.extend(dirty[_FRESH_MAX:])
+        portion = min(max(1, _CLIENTS_MAX - self._written), older or len(self._postponed))
+        self._room = max(_CLIENTS_MAX, self._written + portion)  # write at least one postponed client, however large
+        self._write([self._postponed.popleft() for _ in range(portion)])
+        if not self._postponed:
+            for _ in range(min(_RESUMED_MAX, len(self._paused))):
+                self._paused.popleft().resume()
         self.flush()
-        if self._left or self._stopped:
-            self._go_on_later()
-
-
-def _nothing() -> None:
-    """There is nobody to let go."""
+        if self._postponed or self._paused:
+            self._continue_later()

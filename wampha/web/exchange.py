@@ -21,7 +21,7 @@ LEASE_WAIT_S: Final = 3.0
 class Exchange:
     """A WAMP message and the HTTP request that waits for its reply. It acts as a producer for `Backpressure`."""
 
-    patient = False  # set by `Backpressure` while the message waits
+    blocked = False  # set by `Backpressure` while the message waits
 
     def __init__(self, bridge: Bridge, message: Publish | Call | Uncarried, request_id: int, http_request: Any) -> None:
         """`bridge.complete` is called once, in a later event-loop iteration, unless `end` is called first."""

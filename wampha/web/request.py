@@ -123,7 +123,7 @@ class Request(BaseRequest, server.Request):
     def assign_connection(self) -> str | None:
         """Count a proxy's connection as this client's. Return an error message if the client has too many."""
         proxies = self.channel.site.service.proxies
-        return None if proxies is None else proxies.settle(self.channel.transport, self.forwarded_client)
+        return None if proxies is None else proxies.attach_client(self.channel.transport, self.forwarded_client)
 
     def handleContentChunk(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
         self._body_bytes += len(data)

@@ -74,7 +74,6 @@ class Server:
         self.serving = True
         self.lease_gate = LeaseGate(serving=lambda: self.serving, reactor=reactor)  # type: ignore[arg-type]
         self.delivery = Delivery(
-            forward=lambda owner, relayed: False,
             counters=self.counters,
             reactor=reactor,  # type: ignore[arg-type]
         )
@@ -308,8 +307,8 @@ def test_who_speaks_tls_where_there_is_none_is_told_so_by_both_ends(serve: Serve
 @pytest.mark.parametrize(
     ("protocols", "first", "told"),
     [
-        ((WEBSOCKET,), b"\x7f\xf1\x00\x00", ["This listener does not speak rawsocket"]),
-        ((RAWSOCKET,), b"GET / HTTP/1.1\r\nUpgrade: WebSocket\r\n", ["This listener does not speak websocket"]),
+        ((WEBSOCKET,), b"\x7f\xf1\x00\x00", ["This listener does not accept rawsocket"]),
+        ((RAWSOCKET,), b"GET / HTTP/1.1\r\nUpgrade: WebSocket\r\n", ["This listener does not accept websocket"]),
         ((RAWSOCKET,), b"GET / HTTP/1.1\r\n", []),  # no client of WAMP
     ],
 )
@@ -470,13 +469,15 @@ def test_a_port_in_use_is_a_start_error_with_a_sentence(serve: Serve) -> None:
 def test_a_unix_socket_in_a_folder_that_is_not_there_is_a_start_error_with_a_sentence(
     serve: Serve, tmp_path: Path
 ) -> None:
-    with pytest.raises(StartError, match=r"cannot listen on `unix:.*`: No such file or directory; make its folder"):
+    with pytest.raises(
+        StartError, match=r"cannot listen on `unix:.*`: No such file or directory; create its directory"
+    ):
         serve(f"unix:{tmp_path}/missing/clients.sock")
 
 
 @pytest.mark.parametrize("endpoint", ["nonsense", "tcp:many", "teleport:80"])
 def test_an_endpoint_that_cannot_be_understood_is_a_start_error(serve: Serve, endpoint: str) -> None:
-    with pytest.raises(StartError, match=f"`{endpoint}` cannot be understood"):
+    with pytest.raises(StartError, match=f"`{endpoint}` is not valid"):
         serve(endpoint)
 
 

@@ -643,8 +643,8 @@ def test_a_cluster_beyond_loopback_needs_no_secret_if_it_has_tls(files: Files) -
     ("change", "key", "why"),
     [
         (("tls/a.pem", "tls/b.pem"), "certificate", 'b.pem is for b, but node.name is "a"'),
-        (("tls/a.pem", "tls/ca.pem"), "key", "a.key is no private key in PEM format that fits"),
-        (("tls/a.key", "tls/b.key"), "key", "b.key is no private key in PEM format that fits"),
+        (("tls/a.pem", "tls/ca.pem"), "key", "a.key is not a PEM private key that matches"),
+        (("tls/a.key", "tls/b.key"), "key", "b.key is not a PEM private key that matches"),
         (("tls/ca.pem", "tls/none"), "ca", "none cannot be read: No such file"),
         (("tls/ca.pem", "tls/a.key"), "ca", "a.key holds no certificate in PEM format"),
     ],
@@ -910,8 +910,8 @@ def test_a_private_key_that_everybody_may_read_is_warned_of(files: Files) -> Non
     [
         ("none.pem", "a.key", "certificate: {}/none.pem cannot be read: No such file or directory"),
         ("a.key", "a.key", "certificate: {}/a.key holds no certificate in PEM format"),
-        ("a.pem", "b.key", "key: {}/b.key is no private key in PEM format that fits {}/a.pem"),
-        ("a.pem", "a.pem", "key: {}/a.pem is no private key in PEM format that fits {}/a.pem"),
+        ("a.pem", "b.key", "key: {}/b.key is not a PEM private key that matches {}/a.pem"),
+        ("a.pem", "a.pem", "key: {}/a.pem is not a PEM private key that matches {}/a.pem"),
     ],
 )
 def test_a_certificate_that_is_none_or_does_not_fit_its_key_gets_a_line(

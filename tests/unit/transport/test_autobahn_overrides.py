@@ -15,7 +15,14 @@ from twisted.internet.protocol import Protocol
 
 from tests.support.transports import Bench
 from wampha.errors import StartError
-from wampha.transport.autobahn_overrides import LIBRARY_VERSION, METHODS, OPTIONS, Nobody, beginning, untold
+from wampha.transport.autobahn_overrides import (
+    LIBRARY_VERSION,
+    METHODS,
+    OPTIONS,
+    NullDeferred,
+    initial_attributes,
+    unset_options,
+)
 from wampha.transport.connection import ClientConnection
 from wampha.transport.websocket import WebSocketConnection
 
@@ -48,7 +55,7 @@ def test_what_is_replaced_is_called_with_the_same_arguments(name: str) -> None:
 
 
 def test_no_option_of_autobahn_is_copied_into_each_connection() -> None:
-    assert untold(WebSocketConnection) == []
+    assert unset_options(WebSocketConnection) == []
     known = {*WampWebSocketServerProtocol.CONFIG_ATTRS}
     assert set(OPTIONS) <= known, "Autobahn has these no longer"
 
@@ -57,7 +64,7 @@ def test_an_option_of_a_later_autobahn_is_left_to_it(monkeypatch: pytest.MonkeyP
     class Later(WebSocketConnection):
         CONFIG_ATTRS = (*WampWebSocketServerProtocol.CONFIG_ATTRS, "ofTomorrow")
 
-    monkeypatch.setattr(WebSocketConnection, "CONFIG_ATTRS", untold(Later))
+    monkeypatch.setattr(WebSocketConnection, "CONFIG_ATTRS", unset_options(Later))
     bench = Bench()
     bench.websocket.ofTomorrow = 7
     protocol: Any = bench.open_websocket().protocol
@@ -65,9 +72,9 @@ def test_an_option_of_a_later_autobahn_is_left_to_it(monkeypatch: pytest.MonkeyP
 
 
 def test_what_all_connections_share_of_autobahn_s_beginning_cannot_be_changed_by_one() -> None:
-    shared = beginning(WebSocketConnection)
+    shared = initial_attributes(WebSocketConnection)
     assert {"state", "data", "closedByMe", "remoteCloseCode"} <= set(shared)
-    assert {type(value) for value in shared.values()} <= {NoneType, bool, int, bytes, tuple, Nobody}
+    assert {type(value) for value in shared.values()} <= {NoneType, bool, int, bytes, tuple, NullDeferred}
     protocol: Any = Bench().open_websocket().protocol
     assert "closedByMe" not in vars(protocol)
 

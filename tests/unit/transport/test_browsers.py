@@ -120,7 +120,10 @@ def test_a_foreign_page_is_refused_with_a_sentence_counted_and_told_to_the_audit
     assert asked(bench, "Origin: http://localhost").startswith(b"HTTP/1.1 101 ")
     answer = asked(bench, "Origin: http://evil.example")
     assert answer.startswith(b"HTTP/1.1 403 Forbidden\r\n")
-    assert b"Pages of http://evil.example may not connect here; `origins` of the listener says which may." in answer
+    assert (
+        b"Pages from http://evil.example may not connect; to allow them, add the origin to `origins` of the listener."
+        in answer
+    )
     assert asked(bench, "Origin: null").startswith(b"HTTP/1.1 403 ")
     assert asked(bench, "Origin: http://" + "e" * 500).count(b"e" * 201) == 0
     assert bench.counted["origins_refused"] == 3

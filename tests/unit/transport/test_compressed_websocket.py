@@ -14,7 +14,7 @@ from tests.support.transports import Bench, RecordingTransport, websocket_reques
 from tests.unit.transport.test_outbox import event, subscribers
 from wampha.routing.sessions.ends import How
 from wampha.transport.compressed_websocket import CompressedWebSocketConnection
-from wampha.transport.deflate import COMPRESSED, Compressor, unpacked
+from wampha.transport.deflate import COMPRESSED, Compressor, inflate
 from wampha.transport.frames import header_length
 from wampha.transport.websocket import WebSocketConnection
 
@@ -136,7 +136,7 @@ def test_batches_are_unpacked_first_and_leave_compressed() -> None:
     assert data.startswith(b"\x81\x04[1]\x1e") and data.endswith(b"\x81\x04[2]\x1e")
     long = data[6:-6]
     assert long[0] == 0x80 | TEXT | COMPRESSED
-    assert unpacked(long[header_length(long) :], 2000) == json.dumps([table(1000).decode()]).encode() + b"\x1e"
+    assert inflate(long[header_length(long) :], 2000) == json.dumps([table(1000).decode()]).encode() + b"\x1e"
 
 
 def test_others_have_a_turn_behind_many_octets_however_small_they_came() -> None:
@@ -178,7 +178,7 @@ def test_a_bomb_ends_its_connection_alone_and_is_counted(fragments: bool) -> Non
         else ws_frame(bomb, TEXT | COMPRESSED)
     )
     transport.protocol.dataReceived(pieces + ws_frame(b"[1]"))
-    assert close_frame(transport) == (1009, "a compressed message is too large: it has more than 1048576 octets")
+    assert close_frame(transport) == (1009, "a compressed message is too large: it has more than 1048576 bytes")
     assert bench.counted == {"messages_too_large": 1, "protocol_violations": 1}
     other.protocol.dataReceived(ws_frame(b"[2]"))
     assert [each.received for each in bench.router.conversations] == [[], [[2]]]
@@ -193,7 +193,7 @@ def test_damaged_data_ends_its_connection_with_a_sentence(fragments: bool) -> No
     transport.protocol.dataReceived(frames if fragments else ws_frame(data, TEXT | COMPRESSED))
     code, reason = close_frame(transport)
     assert code == 1007
-    assert reason.startswith("a compressed message cannot be unpacked: ")
+    assert reason.startswith("a compressed message cannot be inflated: ")
     assert bench.counted == {"protocol_violations": 1}
     ending = bench.router.conversations[0].ending
     assert ending is not None and ending.how is How.VIOLATION
@@ -239,8 +239,10 @@ def test_a_compressed_message_of_the_wrong_kind_is_answered_like_any_other() -> 
 
 def test_an_event_is_compressed_once_for_all_with_the_same_window(monkeypatch: pytest.MonkeyPatch) -> None:
     windows: list[int] = []
-    pack = Compressor._pack
-    monkeypatch.setattr(Compressor, "_pack", lambda self, data: windows.append(self._window_bits) or pack(self, data))
+    pack = Compressor._deflate
+    monkeypatch.setattr(
+        Compressor, "_deflate", lambda self, data: windows.append(self._window_bits) or pack(self, data)
+    )
     bench = compressing()
     large = [bench.open_websocket("wamp.2.json", OFFER) for _ in range(50)]
     small = [bench.open_websocket("wamp.2.json", SMALL_WINDOW) for _ in range(50)]
@@ -255,4 +257,4 @@ def test_an_event_is_compressed_once_for_all_with_the_same_window(monkeypatch: p
         frame = transport.taken()
         assert frame[0] == 0x80 | TEXT | COMPRESSED
         assert len(frame) < len(expected) / 2
-        assert unpacked(frame[header_length(frame) :], 2000) == expected[header_length(expected) :]
+        assert inflate(frame[header_length(frame) :], 2000) == expected[header_length(expected) :]

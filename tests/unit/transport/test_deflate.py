@@ -13,11 +13,24 @@ from hypothesis import strategies as st
 from twisted.internet.task import Clock
 
 from tests.support.compressed import packed, table
-from wampha.transport.deflate import COMPRESSED, Compression, Compressor, Expanding, Unreadable, agreement, unpacked
+from wampha.transport.compression_limits import CompressionLimits
+from wampha.transport.deflate import (
+    COMPRESSED,
+    Compression,
+    Compressor,
+    InflatedTooLarge,
+    InvalidDeflate,
+    inflate,
+    negotiate,
+)
 from wampha.transport.frames import WEBSOCKET_BINARY, header_length, websocket_binary, websocket_text
 
 KIB: Final = 1024
 MIB: Final = 1024 * KIB
+
+
+def compressor_for(window_bits: int) -> Compressor:
+    return Compressor(window_bits, CompressionLimits(Clock()))
 
 
 def body_of(frame: bytes) -> bytes:
@@ -55,26 +68,26 @@ def body_of(frame: bytes) -> bytes:
     ],
 )
 def test_the_first_offer_that_can_be_accepted_is(offers: list[str], window_bits: int | None) -> None:
-    found = agreement(offers)
+    found = negotiate(offers)
     assert (found and found.window_bits) == window_bits
 
 
 def test_the_answer_names_the_window_if_the_client_has() -> None:
     expected = "permessage-deflate; server_no_context_takeover; client_no_context_takeover"
-    assert agreement(["permessage-deflate; client_max_window_bits=9"]) == (15, expected)
+    assert negotiate(["permessage-deflate; client_max_window_bits=9"]) == (15, expected)
     for bits in (9, 15):
         offer = f"permessage-deflate; server_max_window_bits={bits}"
-        assert agreement([offer]) == (bits, f"{expected}; server_max_window_bits={bits}")
+        assert negotiate([offer]) == (bits, f"{expected}; server_max_window_bits={bits}")
 
 
 def test_few_windows_are_enough_for_all() -> None:
-    used = [agreement([f"permessage-deflate; server_max_window_bits={bits}"]) for bits in range(9, 16)]
+    used = [negotiate([f"permessage-deflate; server_max_window_bits={bits}"]) for bits in range(9, 16)]
     assert [each and each.window_bits for each in used] == [9, 9, 9, 12, 12, 12, 15]
 
 
 @given(st.text('permessage-deflate;=, "\\_windowbits0189\t', max_size=80))
 def test_whatever_is_offered_there_is_an_answer(offer: str) -> None:
-    found = agreement([offer])
+    found = negotiate([offer])
     assert found is None or found.window_bits in range(9, 16)
 
 
@@ -83,7 +96,7 @@ def test_whatever_is_offered_there_is_an_answer(offer: str) -> None:
 
 @pytest.mark.parametrize("window_bits", [9, 12, 15])
 def test_whoever_keeps_its_window_and_who_does_not_read_the_same(window_bits: int) -> None:
-    compressor, keeping = Compressor(window_bits), zlib.decompressobj(-window_bits)
+    compressor, keeping = compressor_for(window_bits), zlib.decompressobj(-window_bits)
     for size in (300, 1000, 20_000, 300, 128 * KIB):
         message = table(size, seed=size)
         frame = compressor.compressed(websocket_text(message))
@@ -95,15 +108,15 @@ def test_whoever_keeps_its_window_and_who_does_not_read_the_same(window_bits: in
 
 @given(st.lists(st.binary(max_size=40).map(lambda piece: piece * 30), max_size=5))
 def test_each_message_is_compressed_by_itself(messages: list[bytes]) -> None:
-    compressor = Compressor(12)
+    compressor = compressor_for(12)
     for message in messages:
         frame = compressor.compressed(websocket_binary(message))
         body = body_of(frame)
-        assert (unpacked(body, len(message)) if frame[0] & COMPRESSED else body) == message
+        assert (inflate(body, len(message)) if frame[0] & COMPRESSED else body) == message
 
 
 def test_what_is_short_or_does_not_shrink_or_takes_long_is_sent_as_it_is() -> None:
-    compressor, draw = Compressor(15), random.Random(1)
+    compressor, draw = compressor_for(15), random.Random(1)
     for frame in (
         websocket_text(b"a" * 250),
         websocket_binary(draw.randbytes(1000)),
@@ -116,9 +129,9 @@ def test_what_is_short_or_does_not_shrink_or_takes_long_is_sent_as_it_is() -> No
 
 def test_of_a_long_message_that_does_not_shrink_only_a_piece_is_tried(monkeypatch: pytest.MonkeyPatch) -> None:
     tried: list[int] = []
-    pack = Compressor._pack
-    monkeypatch.setattr(Compressor, "_pack", lambda self, data: tried.append(len(data)) or pack(self, data))
-    Compressor(15).compressed(websocket_binary(random.Random(1).randbytes(MIB // 2)))
+    pack = Compressor._deflate
+    monkeypatch.setattr(Compressor, "_deflate", lambda self, data: tried.append(len(data)) or pack(self, data))
+    compressor_for(15).compressed(websocket_binary(random.Random(1).randbytes(MIB // 2)))
     assert tried == [2048]
 
 
@@ -127,11 +140,11 @@ def test_a_message_that_could_not_be_compressed_leaves_nothing_to_the_next(monke
         def compress(self, _: object) -> bytes:
             raise MemoryError
 
-    compressor = Compressor(15)
+    compressor = compressor_for(15)
     compressor._idle = Failing()  # type: ignore[assignment]
     with pytest.raises(MemoryError):
         compressor.compressed(websocket_text(table(1000)))
-    assert unpacked(body_of(compressor.compressed(websocket_text(table(500)))), 500) == table(500)
+    assert inflate(body_of(compressor.compressed(websocket_text(table(500)))), 500) == table(500)
 
 
 def test_framings_are_the_same_for_who_agreed_on_the_same() -> None:
@@ -151,25 +164,25 @@ def test_messages_of_all_sizes_and_makers_are_unpacked(size: int) -> None:
         for level in (0, 1, 9):
             for last in (False, True):
                 data = packed(message, window_bits=window_bits, level=level, last=last)
-                assert unpacked(data, len(message)) == message
+                assert inflate(data, len(message)) == message
 
 
 def test_the_examples_of_the_specification() -> None:
     for example in ("f248cdc9c90700", "000500faff48656c6c6f00", "f348cdc9c9070000", "f248050000 00ffffcac9c90700"):
-        assert unpacked(bytes.fromhex(example), 5) == b"Hello"  # section 7.2.3
+        assert inflate(bytes.fromhex(example), 5) == b"Hello"  # section 7.2.3
 
 
 def test_a_message_that_would_be_too_long_is_given_up_at_the_limit() -> None:
     bomb = packed(bytes(16 * MIB), level=1)
     tracemalloc.start()
     try:
-        with pytest.raises(Expanding, match="more than 1048576 octets"):
-            unpacked(bomb, MIB)
+        with pytest.raises(InflatedTooLarge, match="more than 1048576 bytes"):
+            inflate(bomb, MIB)
         assert tracemalloc.get_traced_memory()[1] < 3 * MIB  # zlib's module joins what it has made
     finally:
         tracemalloc.stop()
-    with pytest.raises(Expanding):
-        unpacked(packed(bytes(1001)), 1000)
+    with pytest.raises(InflatedTooLarge):
+        inflate(packed(bytes(1001)), 1000)
 
 
 @pytest.mark.parametrize("level", [0, 1, 6])
@@ -177,8 +190,8 @@ def test_a_message_that_is_cut_off_anywhere_is_refused(level: int) -> None:
     for message in (b"Hello", table(300), table(3000)):
         data = packed(message, level=level)
         for part in {data[:length] for length in range(len(data))} - {b"\0"}:  # that would be an empty message
-            with pytest.raises(Unreadable):
-                unpacked(part, 10_000)
+            with pytest.raises(InvalidDeflate):
+                inflate(part, 10_000)
 
 
 @given(st.binary(max_size=60), st.integers(0, 500), st.binary(min_size=1, max_size=3))
@@ -186,6 +199,6 @@ def test_whatever_arrives_is_a_message_or_refused(noise: bytes, at: int, damage:
     data = packed(table(1000))
     for tried in (noise, data[:at] + damage + data[at + len(damage) :]):
         try:
-            assert len(unpacked(tried, 1000)) <= 1000
-        except (Unreadable, Expanding) as problem:
+            assert len(inflate(tried, 1000)) <= 1000
+        except (InvalidDeflate, InflatedTooLarge) as problem:
             assert str(problem)

@@ -70,7 +70,7 @@ def test_the_log_names_topic_and_session_of_an_event_that_was_left_out(lines: li
     bench.delivery.deliver(subscribers(bench), event(b"[" + b" " * 2000 + b"]"))
     [line] = lines
     assert re.match(
-        "an event of a.topic was left out for session 4711 of joe at .*, and 2 others: the message has", line
+        "an event of a.topic was not delivered to session 4711 of joe at .* and 2 others: the message has", line
     )
     assert bench.counted["events_undeliverable"] == 3
 
@@ -83,7 +83,7 @@ def test_so_it_does_of_an_event_for_one_client(lines: list[str]) -> None:
     assert lines == []
     [client_handler.session] = subscribers(bench)
     client_handler.client.send(event(b"[" + b" " * 2000 + b"]"))
-    assert "an event of a.topic was left out for session 4711" in lines[0]
+    assert "an event of a.topic was not delivered to session 4711" in lines[0]
     assert bench.counted["events_undeliverable"] == 2
 
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from twisted.internet.address import IPv4Address, IPv6Address
 
 from wampha.transport.forwarded import _HOPS_MAX, FORWARDED, X_FORWARDED_FOR, client_in
-from wampha.transport.forwarded_client import ForwardedClient, ForwardingError, peer_of
+from wampha.transport.forwarded_client import ForwardedClient, ForwardingError, parse_peer
 
 OURS = ipaddress.ip_network("10.0.0.0/8")
 
@@ -61,7 +61,7 @@ def test_the_client_is_the_first_from_the_right_that_is_no_trusted_proxy(value: 
 )
 def test_an_address_may_have_a_port_a_zone_and_any_letter_case(text: str, host: str, port: int) -> None:
     kind = IPv6Address if ":" in host else IPv4Address
-    assert peer_of(text) == kind("TCP", host, port)
+    assert parse_peer(text) == kind("TCP", host, port)
 
 
 @pytest.mark.parametrize(
@@ -74,8 +74,8 @@ def test_an_address_may_have_a_port_a_zone_and_any_letter_case(text: str, host: 
 )
 def test_what_is_no_address_is_refused_by_a_short_sentence(text: str) -> None:
     with pytest.raises(ForwardingError) as refused:
-        peer_of(text)
-    assert str(refused.value).endswith(" is no address")
+        parse_peer(text)
+    assert str(refused.value).endswith(" is not a valid address")
     assert len(str(refused.value)) < 100 and "\n" not in str(refused.value)
 
 
@@ -108,11 +108,15 @@ def test_forwarded_is_read_as_its_rfc_has_it_and_as_proxies_write_it() -> None:
         (FORWARDED, {X_FORWARDED_FOR: "203.0.113.9"}, "there is no Forwarded header"),
         (FORWARDED, {FORWARDED: ";;,"}, "names no client"),
         (FORWARDED, {FORWARDED: "proto=https"}, "names no client"),
-        (FORWARDED, {FORWARDED: 'for="203.0.113.9'}, "is no part of a Forwarded header"),
-        (FORWARDED, {FORWARDED: "203.0.113.9"}, "is no part of a Forwarded header"),
+        (FORWARDED, {FORWARDED: 'for="203.0.113.9'}, "is not valid in a Forwarded header"),
+        (FORWARDED, {FORWARDED: "203.0.113.9"}, "is not valid in a Forwarded header"),
         (FORWARDED, {FORWARDED: "for=1.1.1.1;FOR=2.2.2.2"}, "given twice"),
-        (X_FORWARDED_FOR, {X_FORWARDED_FOR: "1.1.1.1", "x-forwarded-proto": "gopher"}, "'gopher' is no scheme"),
-        (X_FORWARDED_FOR, {X_FORWARDED_FOR: "1.1.1.1", "x-forwarded-host": "a b"}, "'a b' is no host"),
+        (
+            X_FORWARDED_FOR,
+            {X_FORWARDED_FOR: "1.1.1.1", "x-forwarded-proto": "gopher"},
+            "'gopher' is not an HTTP or WebSocket scheme",
+        ),
+        (X_FORWARDED_FOR, {X_FORWARDED_FOR: "1.1.1.1", "x-forwarded-host": "a b"}, "'a b' is not a valid host"),
         (X_FORWARDED_FOR, {X_FORWARDED_FOR: "10.0.0.1," * 5000}, "proxies in a row"),
     ],
 )

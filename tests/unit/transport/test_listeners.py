@@ -10,10 +10,10 @@ from twisted.internet.task import Clock
 from twisted.logger import capturedLogs
 
 from wampha.errors import StartError
-from wampha.transport.listeners import LINKS_LOOK_S, LINKS_LOOKS, LISTEN_RETRY_S, Listeners
+from wampha.transport.listeners import LINKS_POLL_S, LINKS_POLLS, LISTEN_RETRY_S, Listeners
 
 
-class FakeDoor:
+class FakePort:
     def __init__(self) -> None:
         self.bound = False
         self.taken = False  # by somebody else
@@ -44,19 +44,20 @@ class FakeDoor:
 class Bench:
     def __init__(self) -> None:
         self.clock = Clock()
-        self.linked = True
+        self.has_links = True
         self.opened = 0
-        self.two = (FakeDoor(), FakeDoor())
-        self.listeners = Listeners(
-            listeners=self.two, linked=lambda: self.linked, opened=self._opened, reactor=self.clock
-        )
+        self.two = (FakePort(), FakePort())
+        self.listeners = Listeners(listeners=self.two, owner=self, reactor=self.clock)
 
-    def _opened(self) -> None:
+    def linked(self) -> bool:
+        return self.has_links
+
+    def on_listening(self) -> None:
         self.opened += 1
 
     @property
     def bound(self) -> list[bool]:
-        return [door.bound for door in self.two]
+        return [port.bound for port in self.two]
 
 
 @pytest.fixture
@@ -73,27 +74,27 @@ def test_they_open_at_once_when_every_member_is_linked(bench: Bench) -> None:
 
 
 def test_a_node_without_ports_is_as_open_as_it_will_be(bench: Bench) -> None:
-    listeners = Listeners(listeners=(), linked=lambda: True, opened=bench._opened, reactor=bench.clock)
+    listeners = Listeners(listeners=(), owner=bench, reactor=bench.clock)
     listeners.open()
     assert listeners.open_to_clients and bench.opened == 1
 
 
 def test_they_wait_for_links_but_not_for_ever(bench: Bench) -> None:
-    bench.linked = False
+    bench.has_links = False
     bench.listeners.open()
-    for _ in range(LINKS_LOOKS - 1):
-        bench.clock.advance(LINKS_LOOK_S)
+    for _ in range(LINKS_POLLS - 1):
+        bench.clock.advance(LINKS_POLL_S)
     assert bench.bound == [False, False] and not bench.listeners.open_to_clients
-    bench.clock.advance(LINKS_LOOK_S)
+    bench.clock.advance(LINKS_POLL_S)
     assert bench.bound == [True, True] and bench.opened == 1
 
 
 def test_they_open_as_soon_as_the_last_link_is_there(bench: Bench) -> None:
-    bench.linked = False
+    bench.has_links = False
     bench.listeners.open()
-    bench.clock.advance(LINKS_LOOK_S)
-    bench.linked = True
-    bench.clock.advance(LINKS_LOOK_S)
+    bench.clock.advance(LINKS_POLL_S)
+    bench.has_links = True
+    bench.clock.advance(LINKS_POLL_S)
     assert bench.bound == [True, True]
 
 
@@ -107,7 +108,7 @@ def test_rule_4_they_close_and_open_again(bench: Bench) -> None:
 
 @pytest.mark.parametrize("waits", [True, False], ids=["for links", "for an address"])
 def test_closed_while_they_wait_they_stay_closed(bench: Bench, waits: bool) -> None:
-    bench.linked = not waits
+    bench.has_links = not waits
     bench.two[1].taken = not waits
     with capturedLogs():
         bench.listeners.open()
@@ -165,4 +166,4 @@ def test_what_concerns_connections_reaches_every_door(bench: Bench) -> None:
     bench.listeners.refuse_opening()
     bench.listeners.drain()
     bench.listeners.cut()
-    assert [door.did for door in bench.two] == [["refused newcomers", "drained", "cut"]] * 2
+    assert [port.did for port in bench.two] == [["refused newcomers", "drained", "cut"]] * 2

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.rawclients import PONG, ws_frame
 from tests.support.transports import Bench, RecordingTransport, System, websocket_request
-from wampha.transport.liveness import keep_asking, tcp_status
+from wampha.transport.liveness import enable_keepalive, tcp_status
 
 
 def browser(bench: Bench, *headers: str) -> RecordingTransport:
@@ -206,7 +206,7 @@ def test_a_system_answers_for_a_program_that_reads_nothing(pair: tuple[socket.so
     before = tcp_status(transport)
     assert before is not None and not before.awaited
     time.sleep(1.1)  # the shortest silence that TCP asks about
-    keep_asking(transport, interval_s=0.2, timeout_s=1.0)
+    enable_keepalive(transport, interval_s=0.2, timeout_s=1.0)
     deadline = time.monotonic() + 5.0
     while (after := tcp_status(transport)) == before and time.monotonic() < deadline:
         time.sleep(0.01)
@@ -231,19 +231,19 @@ def test_where_nothing_is_told_nothing_is_claimed() -> None:
     with near, far:
         heard = tcp_status(Transport(near))
         assert heard is not None and not heard.awaited  # a unix socket: the other end is on this machine
-        keep_asking(Transport(near), interval_s=1.0, timeout_s=1.0)
+        enable_keepalive(Transport(near), interval_s=1.0, timeout_s=1.0)
     gone = socket.socket()
     gone.close()
     for transport in (Transport(gone), Transport(None), object()):
         assert tcp_status(transport) is None
-        keep_asking(transport, interval_s=1.0, timeout_s=1.0)
+        enable_keepalive(transport, interval_s=1.0, timeout_s=1.0)
 
 
 def test_a_system_that_tells_nothing_gives_up_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "platform", "darwin")
     system = System()
-    keep_asking(Transport(system), interval_s=10.0, timeout_s=20.0)
+    enable_keepalive(Transport(system), interval_s=10.0, timeout_s=20.0)
     assert system.options[socket.TCP_KEEPINTVL] * system.options[socket.TCP_KEEPCNT] == 20
     monkeypatch.undo()
-    keep_asking(Transport(system), interval_s=10.0, timeout_s=20.0)
+    enable_keepalive(Transport(system), interval_s=10.0, timeout_s=20.0)
     assert system.options[socket.TCP_KEEPCNT] == 127

@@ -213,7 +213,7 @@ def test_a_client_that_does_not_read_is_cut_when_its_queue_is_full_and_others_ar
     slow.lose()
     ending = bench.router.conversations[0].ending
     assert ending is not None and ending.how is How.CUT
-    found = re.fullmatch(r"it does not read, and (\d+) bytes wait for it", ending.message or "")
+    found = re.fullmatch(r"it does not read, and (\d+) bytes are queued for it", ending.message or "")
     assert found and 64 * KIB < int(found[1]) < 66 * KIB
 
 

@@ -112,7 +112,7 @@ def test_reserved_kinds_and_bits_are_a_violation(first: int) -> None:
     transport.protocol.dataReceived(bytes((first, 0, 0, 3)) + b"[1]")
     client_handler = bench.router.conversations[0]
     assert client_handler.violations == [
-        f"the first octet of a frame was 0x{first:02x}; known are message 0, PING 1 and PONG 2"
+        f"unknown frame type 0x{first:02x}; expected 0 (message), 1 (PING) or 2 (PONG)"
     ]
     assert b"wamp.error.protocol_violation" in transport.taken()
     assert transport.half_closed

@@ -17,8 +17,14 @@ class Order:
         self.clock = Clock()
         self.seen: list[str] = []
         self.repeated: list[str] = []
-        self.order = SendOrder(self.clock, self.seen.append, self.repeated.append)
+        self.order = SendOrder(self.clock, self)
         self.add(*messages)
+
+    def handle_request(self, request: str) -> None:
+        self.seen.append(request)
+
+    def skip_duplicate(self, request: str) -> None:
+        self.repeated.append(request)
 
     def add(self, *messages: str) -> None:
         for message in messages:

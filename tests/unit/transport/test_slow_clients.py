@@ -385,9 +385,9 @@ def test_a_slow_client_moves_when_its_system_takes_bytes_and_only_then() -> None
             write_batcher=bench.delivery.write_batcher,
             slow=bench.slow,
         )
-        assert not outbox.moved()
+        assert not outbox.made_progress()
         outbox.pauseProducing()
-        assert not outbox.moved()
+        assert not outbox.made_progress()
         theirs.recv(65536)
-        assert outbox.moved()
-        assert not outbox.moved()
+        assert outbox.made_progress()
+        assert not outbox.made_progress()

@@ -47,8 +47,8 @@ def tls(folder: Path, **files: str) -> Tls:
         ({"certificate": "none.pem"}, "certificate", "none.pem cannot be read: No such file"),
         ({"certificate": "text"}, "certificate", "text holds no certificate"),
         ({"key": "none.key"}, "key", "none.key cannot be read"),
-        ({"key": "b.key"}, "key", "b.key is no private key in PEM format that fits"),
-        ({"key": "text"}, "key", "text is no private key"),
+        ({"key": "b.key"}, "key", "b.key is not a PEM private key that matches"),
+        ({"key": "text"}, "key", "text is not a PEM private key"),
         ({"client_ca": "none.pem"}, "client_ca", "none.pem cannot be read"),
         ({"client_ca": "text"}, "client_ca", "text holds no certificate"),
     ],
@@ -146,7 +146,7 @@ def test_failed_handshakes_are_counted_and_said_once_in_a_while() -> None:
         (5, "the connection was closed"),
         (1, "http request"),
     ]
-    assert [line["meaning"][:22] for line in lines] == ["", "", " (it connects by ws://"]
+    assert [line["meaning"][:23] for line in lines] == ["", "", " (the client uses ws://"]
     assert counters["tls_handshakes_failed"] == 7
 
 

@@ -68,7 +68,7 @@ def test_nobody_else_is_believed() -> None:
     [
         ((), b"there is no X-Forwarded-For header"),
         (("Forwarded: for=203.0.113.9",), b"there is no X-Forwarded-For header"),
-        (("X-Forwarded-For: joe",), b"'joe' is no address"),
+        (("X-Forwarded-For: joe",), b"'joe' is not a valid address"),
     ],
 )
 def test_a_trusted_proxy_has_to_tell_by_its_own_header(headers: tuple[str, ...], why: bytes) -> None:

@@ -70,7 +70,7 @@ def test_messages_right_behind_the_handshake_are_routed() -> None:
         ),
         (b"nonsense\r\n\r\n", 400, "Bad HTTP request"),
         (websocket_request(None), 400, "Ask for a WAMP subprotocol"),
-        (websocket_request("wamp.2.ubjson"), 400, "spoken here: wamp.2.json, wamp.2.msgpack"),
+        (websocket_request("wamp.2.ubjson"), 400, "supported: wamp.2.json, wamp.2.msgpack"),
         (websocket_request(path="/elsewhere"), 404, "connect to /ws"),
         (websocket_request().replace(b"Version: 13", b"Version: 99"), 400, "99"),
         (b"GET / HTTP/1.1\r\n" + b"X-Long: " + b"x" * 9000, 431, "longer than 8192"),
@@ -393,7 +393,7 @@ def test_a_fault_of_ours_behind_the_handshake_is_not_lost_in_a_deferred() -> Non
 
 
 @pytest.mark.parametrize(
-    ("frame", "how"), [(struct.pack(">H", 1000) + b"enough", "by 1000: enough"), (b"", "without a code")]
+    ("frame", "how"), [(struct.pack(">H", 1000) + b"enough", "with code 1000: enough"), (b"", "without a code")]
 )
 def test_a_close_of_the_client_is_answered_and_the_core_learns_of_it_at_once(frame: bytes, how: str) -> None:
     bench = Bench()

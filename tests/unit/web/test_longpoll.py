@@ -156,7 +156,7 @@ def test_what_is_no_message_ends_the_session_and_the_client_can_read_why() -> No
     client = Client(longpoll())
     assert client.post(f"{client.id}/send").status == 400  # nothing at all does no harm
     answer = client.send(b"{not json")
-    assert (answer.status, answer.body) == (400, b"This is no message of WAMP; the session ends.\n")
+    assert (answer.status, answer.body) == (400, b"This is not a valid WAMP message; the session is closed.\n")
     assert json.loads(client.receive().body)[0] == 3
     assert client.receive().status == 404
 
@@ -313,7 +313,7 @@ def test_a_session_is_one_of_the_connections_that_there_may_be() -> None:
     website = longpoll(connections_max=1)
     client = Client(website)
     answer = website.ask("/lp/open", "POST", b'{"protocols": ["wamp.2.json"]}')
-    assert (answer.status, b"as many clients" in answer.body) == (503, True)
+    assert (answer.status, b"reached its connection limit" in answer.body) == (503, True)
     client.post(f"{client.id}/close")
     website.bench.turn()
     Client(website)

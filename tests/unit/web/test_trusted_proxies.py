@@ -58,9 +58,7 @@ def test_a_request_without_its_client_is_refused_and_others_are_not() -> None:
     line = connect()
     answer = line.ask("/", X_Forwarded_For="203.0.113.1")
     assert answer.status == 400
-    assert answer.body.startswith(
-        b"Your address is a trusted proxy's, which has to say by Forwarded whose request it is: "
-    )
+    assert answer.body.startswith(b"Requests from a trusted proxy must name their client in Forwarded: ")
     assert line.disconnecting
     assert connect().ask("/", Forwarded="for=203.0.113.1").status == 200
 

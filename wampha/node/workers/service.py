@@ -26,7 +26,7 @@ from twisted.application.service import Service
 from twisted.internet import defer
 from twisted.logger import FileLogObserver
 
-from wampha.clock import ReactorClock, steady
+from wampha.clock import ReactorClock
 from wampha.components.entrance import private_folder
 from wampha.components.lives import python
 from wampha.components.processes import ChildProcess, ChildProcesses
@@ -48,6 +48,7 @@ from wampha.node.workers.ports import bind
 from wampha.node.workers.reports import WorkerReports, added
 from wampha.observe.logs import AUTO, JSON, TEXT, Logs
 from wampha.transport.connection_limits import descriptors, raise_descriptor_limit
+from wampha.twisted_internals import use_boottime
 
 COMMAND: Final = python("wampha.node.workers.process")
 SPARE_S: Final = 20.0  # after which there is time to get a process ready for a worker that dies
@@ -164,7 +165,7 @@ class WorkersService(Service):
             self._log.warn("{warning}", warning=warning)
         for remark in self._remarks:
             self._log.info("{remark}", remark=remark)
-        steady(reactor)
+        use_boottime(reactor)
         stop_once(reactor)
         release_orphans(reactor)
         clock = ReactorClock(reactor)

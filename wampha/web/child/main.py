@@ -23,7 +23,7 @@ from twisted.web.resource import Resource, getChildForRequest
 from twisted.web.server import Request, Site
 from twisted.web.wsgi import WSGIResource
 
-from wampha.sockets import stop_listening
+from wampha.twisted_internals import stop_listening
 from wampha.web.child import VARIABLE
 from wampha.web.child.connection import HEADER, decode_connection
 from wampha.web.child.loading import CannotLoad, load_object

@@ -1,0 +1,268 @@
+"""Patch Twisted's reactor, ports and socket transports. Check this file whenever you upgrade Twisted.
+
+The code here replaces Twisted's methods or uses its private names. The HTTP server's subclasses do so too
+(`transport/http_channel.py`, `web/`). This module never imports the reactor, because that would install the default
+one: callers pass it in.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import time
+from collections.abc import Callable
+from functools import partial
+from heapq import heappop
+from typing import Any, Final, cast
+
+from twisted.internet import defer, tcp, unix
+from twisted.internet.abstract import FileDescriptor
+from twisted.protocols.tls import TLSMemoryBIOProtocol
+from twisted.python import reflect
+from twisted.python.failure import Failure
+
+# ---- the reactor
+
+# A lease must have expired when a suspended machine wakes up (protocol.md, section 1). Only Linux has such a clock.
+_CLOCK: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_EPOLL: Final = "twisted.internet.epollreactor.EPollReactor"
+_LONG_S: Final = 3600.0  # Twisted computes longer waits itself, because systems limit the timeout
+
+boottime: Final[Callable[[], float]] = partial(time.clock_gettime, _CLOCK)
+"""Return the seconds since the machine started, including the time in which it was suspended."""
+
+
+def use_boottime(reactor: Any) -> None:
+    """Run the reactor's timers on `boottime`. Call this before any timer is set.
+
+    Twisted uses the wall clock. Setting that back by an hour would stop all timers, heartbeats included (P11).
+    """
+    reactor.seconds = boottime
+
+
+def skip_cancelled_timers(reactor: Any) -> bool:
+    """Keep the reactor from waking up for cancelled timers, which Twisted leaves in its heap until they are due.
+
+    Return False, and change nothing, if this reactor stores its timers differently.
+    """
+    if not isinstance(getattr(reactor, "_pendingTimedCalls", None), list) or not hasattr(reactor, "_cancellations"):
+        return False
+    until_next = reactor.timeout
+
+    def timeout() -> float | None:
+        timers = reactor._pendingTimedCalls  # Twisted sometimes replaces the list
+        while timers and timers[0].cancelled:
+            heappop(timers)
+            reactor._cancellations -= 1
+        wait_s: float | None = until_next()
+        return wait_s
+
+    reactor.timeout = timeout
+    return True
+
+
+def use_fast_polling(reactor: Any) -> bool:
+    """Handle socket events without Twisted's unused log context, and without its whole main loop for each message.
+
+    Return False, and change nothing, if this is not the epoll reactor.
+    """
+    if reflect.qual(reactor.__class__) != _EPOLL:  # by name, because only Linux can import the class
+        return False
+    selectables, handle = reactor._selectables, reactor._doReadOrWrite
+
+    def iterate(timeout: float | None) -> None:
+        """Poll like `doPoll`, repeatedly, until the main loop has other work. `handle` logs errors itself."""
+        wait_s = -1 if timeout is None else timeout
+        while True:
+            for descriptor, event in reactor._poller.poll(wait_s, len(selectables)):
+                selectable = selectables.get(descriptor)
+                if selectable is not None:  # otherwise an earlier handler has closed it
+                    handle(selectable, descriptor, event)
+            timers = reactor._pendingTimedCalls
+            if not wait_s or reactor._newTimedCalls or reactor.threadCallQueue or not timers:
+                return
+            if timers[0].cancelled or reactor._justStopped or not reactor.running:
+                return
+            wait_s = timers[0].time - reactor.seconds()
+            if not 0 < wait_s < _LONG_S:
+                return
+
+    reactor.doIteration = iterate
+    return True
+
+
+# ---- new connections
+
+_READS: Final = 3  # opening handshake, HELLO, SUBSCRIBE; after these, a connection counts as established
+_NEWCOMERS_MAX: Final = 32  # new connections read per iteration: about 4 ms; fewer would cause more log entries
+_ACCEPTED_MAX: Final = 32  # connections that a port accepts per iteration: about 2 ms
+
+
+class NewConnections:
+    """A separate poller for new connections, so that they do not delay established ones.
+
+    When a node dies, thousands of its clients connect to another node at once. epoll reports sockets in rotation, so
+    each message of an established client would wait for all of them. Instead, each iteration reads only a few new
+    connections, in their order. Before `watch`, and without epoll, all connections are treated alike.
+    """
+
+    def __init__(self) -> None:
+        self._pollers: _Pollers | None = None
+
+    def watch(self, reactor: Any) -> bool:
+        """Wrap the reactor's poller. Return False, and change nothing, if it is not epoll."""
+        poller = getattr(reactor, "_poller", None)
+        if not isinstance(poller, select.epoll):
+            return False
+        self._pollers = reactor._poller = _Pollers(poller)
+        return True
+
+    def watch_port(self, port: Any) -> None:
+        """Treat the connections that a Twisted port accepts as new, and accept only a few per iteration.
+
+        Twisted would raise that number by 20 in each iteration while connections are waiting.
+        """
+        pollers = self._pollers
+        if pollers is None:
+            return
+        accept = port.doRead
+
+        def accept_some() -> None:
+            port.numberAccepts = min(port.numberAccepts, _ACCEPTED_MAX)
+            pollers.accepting = True
+            try:
+                accept()
+            finally:
+                pollers.accepting = False
+
+        port.doRead = accept_some
+
+
+class _Pollers:
+    """Two epoll objects behind the interface of one: for established connections and for new ones."""
+
+    def __init__(self, established: select.epoll) -> None:
+        self.accepting = False  # descriptors that are registered now are new connections
+        self._established: Final = established
+        self._new: Final = select.epoll()
+        self._reads_left: Final[dict[int, int]] = {}  # new descriptor -> reads until it counts as established
+        self._events: Final[dict[int, int]] = {}  # new descriptor -> event mask
+        # Polling the second epoll object wakes the reactor for new connections. Twisted skips unknown descriptors.
+        self._new_ready: Final = (self._new.fileno(), select.EPOLLIN)
+        self._more = False  # the last iteration may have left new connections unread
+        established.register(*self._new_ready)
+
+    def register(self, descriptor: int, events: int) -> None:
+        """Register a descriptor. A new connection that was paused returns as an established one."""
+        if self.accepting:
+            self._new.register(descriptor, events)
+            self._reads_left[descriptor] = _READS
+            self._events[descriptor] = events
+        else:
+            self._established.register(descriptor, events)
+
+    def modify(self, descriptor: int, events: int) -> None:
+        if descriptor in self._events:
+            self._events[descriptor] = events
+            self._new.modify(descriptor, events)
+        else:
+            self._established.modify(descriptor, events)
+
+    def unregister(self, descriptor: int) -> None:
+        if descriptor in self._events:
+            self._forget(descriptor)
+        else:
+            self._established.unregister(descriptor)
+
+    def poll(self, timeout: float, count: int) -> list[tuple[int, int]]:
+        """Return the events of up to `count` established connections, and of a few new ones."""
+        found = self._established.poll(timeout, count)
+        if self._more or self._new_ready in found:
+            new = self._new.poll(0, _NEWCOMERS_MAX)
+            self._more = len(new) == _NEWCOMERS_MAX
+            for descriptor, _ in new:
+                self._reads_left[descriptor] -= 1
+                if not self._reads_left[descriptor]:
+                    self._established.register(descriptor, self._forget(descriptor))
+            found += new
+        return found
+
+    def _forget(self, descriptor: int) -> int:
+        del self._reads_left[descriptor]
+        events = self._events.pop(descriptor)
+        self._new.unregister(descriptor)
+        return events
+
+
+# ---- transports and ports
+
+
+def twisted_buffers_as_expected() -> bool:
+    """Return True if Twisted's transports have the private buffer attributes that `write_direct` uses.
+
+    If they don't, `is_direct` is always false and all writes use the public interface.
+    """
+    probe = FileDescriptor(reactor=cast(Any, object()))
+    return (
+        getattr(probe, "dataBuffer", None) == b""
+        and getattr(probe, "offset", None) == 0
+        and getattr(probe, "_tempDataBuffer", None) == []
+        and getattr(probe, "_tempDataLen", None) == 0
+        and isinstance(getattr(probe, "bufferSize", None), int)
+        and callable(getattr(probe, "_maybePauseProducer", None))
+    )
+
+
+_DIRECT: Final = (tcp.Server, tcp.Client, unix.Server, unix.Client) if twisted_buffers_as_expected() else ()
+
+
+def is_direct(transport: Any) -> bool:
+    """Return True if `write_direct` and `buffered_bytes` support the transport: a stream socket without TLS."""
+    return isinstance(transport, _DIRECT) and not transport.TLS
+
+
+def write_direct(transport: Any, data: bytes) -> None:
+    """Send straight to the socket if Twisted's buffer is empty, and buffer the rest. Requires `is_direct`."""
+    if not transport._tempDataLen and not transport.dataBuffer and transport.connected:
+        try:
+            sent = transport.socket.send(data)
+        except OSError:  # full or broken: Twisted will find out which
+            sent = 0
+        if sent == len(data):
+            return
+        if len(data) - sent > transport.bufferSize:  # don't copy a large event for each receiver
+            transport.dataBuffer, transport.offset = data, sent
+            transport._maybePauseProducer()
+            transport.startWriting()
+            return
+        data = data[sent:]
+    transport.write(data)
+
+
+def buffered_bytes(transport: Any) -> int:
+    """Return the number of bytes in Twisted's write buffer. Requires `is_direct`."""
+    size: int = len(transport.dataBuffer) - transport.offset + transport._tempDataLen
+    return size
+
+
+def stop_listening(port: Any) -> defer.Deferred[Any]:
+    """Close a port, even if its socket file cannot be removed. The Deferred fires when the port is free."""
+
+    def close(failure: Failure) -> None:
+        failure.trap(OSError)  # type: ignore[no-untyped-call]  # untyped in Twisted
+        lock = getattr(port, "lockFile", None)  # only Unix sockets have one
+        if lock is not None:
+            with contextlib.suppress(OSError):
+                lock.unlock()
+        tcp.Port.connectionLost(port, failure)  # type: ignore[no-untyped-call]  # untyped in Twisted
+
+    return defer.maybeDeferred(port.stopListening).addErrback(close)
+
+
+class TlsTransport(TLSMemoryBIOProtocol):
+    """Twisted's TLS layer, without the traceback of its closing error, which would keep the connection in memory."""
+
+    def _tlsShutdownFinished(self, reason: Failure | None) -> None:  # noqa: N802 - Twisted's name
+        if reason is not None and reason.value is not None:
+            reason.tb = reason.value.__traceback__ = None
+        super()._tlsShutdownFinished(reason)  # type: ignore[no-untyped-call]  # untyped in Twisted

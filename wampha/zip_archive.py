@@ -221,7 +221,7 @@ def _check_digest(file: _ListReader, digests: Collection[str]) -> None:
 
 def _split_path(path: str) -> list[str]:
     """Split a path into segments. Some ZIP tools write backslashes or a leading `./`."""
-    return [step for step in path.replace("\\", "/").split("/") if step not in ("", ".")]
+    return [segment for segment in path.replace("\\", "/").split("/") if segment not in ("", ".")]
 
 
 def _decoded_name(info: ZipInfo) -> str:

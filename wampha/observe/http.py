@@ -63,7 +63,7 @@ Tell = Callable[[HttpResponse], None]
 Handler = Callable[[HttpRequest, Tell], None]
 Routes = Mapping[str, Mapping[str, Handler]]  # path -> method -> handler
 _TREATED_AS_GET: Final = ("HEAD", "OPTIONS")  # HAProxy's health checks use OPTIONS by default
-# Probes and Prometheus use any host name, and these answers name no client.
+# Probes and Prometheus may use any host name. These responses contain no client data.
 _FOR_ANY_HOST: Final = frozenset((b"/livez", b"/startupz", b"/readyz", b"/healthz", b"/metrics"))
 _UNKNOWN_HOST: Final = (
     "This node does not know the host name in your request, so it refuses it to prevent DNS rebinding. "

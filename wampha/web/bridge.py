@@ -17,7 +17,7 @@ from wampha.messages.writing import JsonWriter
 from wampha.web.bridge_session import BridgeSession, NoReply, Reply
 from wampha.web.context import WebContext
 from wampha.web.exchange import Exchange
-from wampha.web.json_post import JsonPost, send_error, send_json
+from wampha.web.json_post import JsonPost, send_error
 from wampha.web.refusal import Refused
 
 # These values all mean "no arguments". PHP writes an empty object as `[]`, and Python clients may send any false value.
@@ -150,15 +150,10 @@ def payload_fields(payload: Payload) -> Iterable[tuple[str, Raw]]:
                 yield name, part
 
 
-def encode_error(error: Error) -> bytes:
+def error_document(error: Error) -> dict[str, Any]:
     """Return the JSON document for a WAMP ERROR."""
     try:
         parts = dict(payload_fields(error.payload))
     except Untranscodable as problem:
         parts = {"args": Raw(msgspec.json.encode([str(problem)]))}
-    return msgspec.json.encode({"error": error.error, "args": [], "kwargs": {}, **parts})
-
-
-def send_document(request: Any, document: Mapping[str, Any], status: HTTPStatus = HTTPStatus.OK) -> None:
-    """Respond with a JSON object, whose values may be `Raw`."""
-    send_json(request, msgspec.json.encode(document), status)
+    return {"error": error.error, "args": [], "kwargs": {}, **parts}

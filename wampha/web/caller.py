@@ -10,7 +10,7 @@ from msgspec import Raw
 from wampha.messages.model import Error, Result
 from wampha.messages.payload import Untranscodable
 from wampha.routing.replies import CALL
-from wampha.web.bridge import Bridge, encode_error, payload_fields, send_document
+from wampha.web.bridge import Bridge, error_document, payload_fields
 from wampha.web.bridge_session import Reply
 from wampha.web.json_post import send_error, send_json
 
@@ -28,11 +28,11 @@ class Caller(Bridge):
 
     def send_reply(self, request: Any, reply: Reply) -> None:
         if isinstance(reply, Error):
-            send_json(request, encode_error(reply))
+            send_json(request, error_document(reply))
         elif isinstance(reply, Result):
             try:
                 parts = dict(payload_fields(reply.payload))
             except Untranscodable as problem:
                 send_error(request, HTTPStatus.BAD_GATEWAY, f"The result cannot be converted to JSON: {problem}.")
             else:
-                send_document(request, parts or {"args": Raw(b"[null]")})
+                send_json(request, parts or {"args": Raw(b"[null]")})

@@ -11,29 +11,13 @@ from wampha.config.schema import ListenerSettings
 from wampha.metrics import Counters
 from wampha.routing.ports import Workers
 from wampha.transport.backpressure import Reactor
-from wampha.transport.connection_limits import ConnectionLimit
+from wampha.transport.connection_limits import ConnectionLimit, DescriptorReserve
 from wampha.transport.frames import Serializer
 from wampha.transport.listener_context import Service
 
 if TYPE_CHECKING:
     from wampha.web.child.programs import Programs
     from wampha.web.longpoll_sessions import LongPollSessions
-
-
-class Descriptors(Protocol):
-    """The file descriptors of this process that clients may use."""
-
-    def take(self) -> bool:
-        """Reserve a descriptor for a file or a backend connection. Return False if none is free."""
-
-    def give_back(self) -> None:
-        """Release a descriptor that `take` reserved."""
-
-    def add_session(self) -> None:
-        """Note a long-poll session, which counts as a connection but uses no descriptor."""
-
-    def remove_session(self) -> None:
-        """Undo `lend` when the session ends."""
 
 
 class SharedByPaths(Protocol):
@@ -58,7 +42,7 @@ class WebContext:
     listener: ListenerSettings
     node: str  # the node's name
     shared: SharedByPaths
-    descriptors: Descriptors
+    descriptors: DescriptorReserve  # a path takes one for each open file and backend connection
     counters: Counters
     reactor: Reactor
     service: Service  # the listener's, or the path's if the path admits WAMP clients itself

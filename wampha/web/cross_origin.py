@@ -34,8 +34,7 @@ def answer_preflight(request: Any, allowed: str) -> None:
         requested = header_of(request, "access-control-request-headers")
         if requested:
             request.setHeader("Access-Control-Allow-Headers", requested)
-    request.setHeader("Content-Length", "0")
-    request.finish()
+    request.send(b"")
 
 
 def page_origin(request: Any) -> str:

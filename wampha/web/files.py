@@ -108,10 +108,9 @@ class PublicFiles:
 
     def list_directory(self, segments: Sequence[str]) -> Iterator[str]:
         directory = self.find(segments)
-        if directory is None:
-            return
-        with os.scandir(directory.path) as entries:
-            yield from visible_names(self, segments, (entry.name for entry in entries))
+        if directory is not None:
+            with os.scandir(directory.path) as entries:
+                yield from visible_names(self, segments, (entry.name for entry in entries))
 
     def open(self, entry: Entry, *, gzip: bool) -> OpenFile:
         file = open(entry.path, "rb")  # noqa: SIM115 - the caller closes it

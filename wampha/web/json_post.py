@@ -7,6 +7,7 @@ an allowed origin and `Content-Type: application/json`, which forces a CORS pref
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -107,17 +108,17 @@ class JsonPost(Resource):
         return any(host in network for network in self._networks)
 
 
-def send_json(request: Any, body: bytes, status: HTTPStatus = HTTPStatus.OK) -> None:
-    """Respond with an encoded JSON document."""
+def send_json(request: Any, document: Mapping[str, Any], status: HTTPStatus = HTTPStatus.OK) -> None:
+    """Respond with a JSON object, whose values may be `msgspec.Raw`."""
     request.setResponseCode(int(status))
     if status == HTTPStatus.SERVICE_UNAVAILABLE:
         request.setHeader("Retry-After", str(RETRY_S))
-    request.send(body, f"{_JSON}; charset=UTF-8")
+    request.send(msgspec.json.encode(document), f"{_JSON}; charset=UTF-8")
 
 
 def send_error(request: Any, status: HTTPStatus, error: str) -> None:
     """Respond with an error message, in the JSON format that Crossbar's bridge clients expect."""
-    send_json(request, msgspec.json.encode({"error": error, "args": [], "kwargs": {}}), status)
+    send_json(request, {"error": error, "args": [], "kwargs": {}}, status)
 
 
 def is_from_browser(request: Any) -> bool:

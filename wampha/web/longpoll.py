@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from http import HTTPStatus
 from typing import Any, Final
 
+import attrs
 import msgspec
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET
@@ -67,10 +68,9 @@ class LongPoll(Resource):
     def __init__(self, context: WebContext) -> None:
         """`context.settings` is a `config.paths.LongPollPath`, and `context.service` belongs to this path."""
         super().__init__()
+        self._context: Final = context
         self._settings: Final = context.settings
         self._service: Final = context.service
-        self._connection_limit: Final = context.connection_limit
-        self._descriptors: Final = context.descriptors
         self._subprotocols: Final = subprotocols(context.serializers)
         self._sessions: Final = context.shared.longpoll_sessions()
 
@@ -106,8 +106,8 @@ class LongPoll(Resource):
         except Refused as refused:
             self._service.counters.add("origins_refused")
             origin, host = (text[:_ORIGIN_SHOWN_MAX] for text in (page_origin(request), header_of(request, "host")))
-            page = {"peer": _peer_name(request), "origin": origin, "host": host}
-            self._service.audit("origin_refused", {**page, "cause": str(refused)})
+            peer = f"{getattr(request.getClientAddress(), 'host', 'unix')} {LongPollConnection.TRANSPORT}"
+            self._service.audit("origin_refused", {"peer": peer, "origin": origin, "host": host, "cause": str(refused)})
             raise
 
     def _dispatch(self, request: Any) -> None:
@@ -153,7 +153,7 @@ class LongPoll(Resource):
         A session has only one such request at a time. It must not occupy one of the few slots for refused connections.
         """
         if channel.refusal is not None:
-            self._connection_limit.admit(channel.transport.getPeer())
+            self._context.connection_limit.admit(channel.transport.getPeer())
             channel.refusal = None
 
     # ---- opening a session
@@ -204,12 +204,12 @@ class LongPoll(Resource):
         )
         session = self._sessions.add(self._settings.path, connection)
         connection.left = lambda: self._remove(session)
-        self._descriptors.add_session()
+        self._context.descriptors.add_session()
         connection.open(service)
         request.send(msgspec.json.encode({"protocol": name, "transport": session}), _CONTENT_TYPES["json"])
 
     def _remove(self, session: str) -> None:
-        self._descriptors.remove_session()
+        self._context.descriptors.remove_session()
         self._sessions.remove(session)
 
     def _choose_subprotocol(self, body: bytes) -> str:
@@ -232,9 +232,9 @@ class LongPoll(Resource):
     def _count_connection(self, request: Any) -> None:
         """Count a new session as one of its client's connections. Raise Refused if that exceeds a limit."""
         peer = request.getClientAddress()
-        refusal = self._connection_limit.enter(peer)
+        refusal = self._context.connection_limit.enter(peer)
         if refusal is not None:
-            self._connection_limit.leave(peer, refused=True)
+            self._context.connection_limit.leave(peer, refused=True)
             raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, refusal or FULL)
 
 
@@ -260,6 +260,7 @@ class _SendRequest:
             )
 
 
+@attrs.define(eq=False, repr=False)
 class _ReceiveRequest:
     """A `receive` request (`transport.longpoll.Fetch`). It ends the session if a response with messages is lost.
 
@@ -271,11 +272,10 @@ class _ReceiveRequest:
     unless the connection carried only this request: some proxies reset every such connection.
     """
 
-    def __init__(self, request: Any, mark: str, reactor: Reactor, session: LongPollSession) -> None:
-        self.mark: Final = mark
-        self._request: Final = request
-        self._reactor: Final = reactor
-        self._session: Final = session
+    _request: Any
+    mark: str
+    _reactor: Reactor
+    _session: LongPollSession
 
     def answer(self, body: bytes, kind: str, done: Callable[[bool], None]) -> None:
         """Send messages, or 204 if `body` is empty. Call `done(False)` instead if the socket is already closed."""
@@ -322,8 +322,3 @@ class _ReceiveRequest:
 def _send_no_content(request: Any) -> None:
     request.setResponseCode(int(HTTPStatus.NO_CONTENT))
     request.finish()
-
-
-def _peer_name(request: Any) -> str:
-    peer = request.getClientAddress()
-    return f"{getattr(peer, 'host', 'unix')} {LongPollConnection.TRANSPORT}"

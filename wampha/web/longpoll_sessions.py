@@ -262,7 +262,6 @@ class _RemoteSession:
         return request
 
     def send(self, body: bytes, sent: Sent) -> None:
-
         def on_reply(reply: LongPollReply, answer: Callable[[bool], None]) -> None:
             answer(True)
             sent(reply.problem)
@@ -270,7 +269,6 @@ class _RemoteSession:
         self._forward("send", body, on_reply)
 
     def fetch(self, fetch: Fetch) -> None:
-
         def on_reply(reply: LongPollReply, answer: Callable[[bool], None]) -> None:
             if reply.problem is None:
                 fetch.answer(reply.body, reply.kind, self._sessions.with_timeout(answer))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Any, Final
 
+import attrs
 from twisted.internet.interfaces import IPushProducer
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
@@ -125,19 +126,16 @@ class ReverseProxy(Resource):
 
 
 @implementer(IPushProducer)
+@attrs.define(eq=False, repr=False, slots=False)
 class ProxiedRequest(Protocol):
     """A request to the backend. It receives the response body and writes it to the client."""
 
-    transport: Any
-
-    def __init__(self, proxy: ReverseProxy, request: Any) -> None:
-        self._proxy: Final = proxy
-        self._request: Final = request
-        self._pending: Any = None  # the Deferred of the response
-        self._timer: Any = None
-        self._paused = False
-        self._ended = False
-        self._timed_out = False
+    _proxy: ReverseProxy
+    _request: Any
+    transport: Any = None
+    _pending: Any = None  # the Deferred of the response
+    _timer: Any = None
+    _paused = _ended = _timed_out = False
 
     def start(self) -> None:
         proxy, request = self._proxy, self._request

@@ -10,7 +10,7 @@ from wampha.errors import AuthorizationFailed, NotAuthorized, PayloadSizeExceede
 from wampha.messages.model import Error, Published
 from wampha.messages.options import RECEIVER_LISTS
 from wampha.routing.replies import PUBLISH
-from wampha.web.bridge import Bridge, encode_error, send_document
+from wampha.web.bridge import Bridge, error_document
 from wampha.web.bridge_session import Reply
 from wampha.web.json_post import send_json
 
@@ -43,6 +43,6 @@ class Publisher(Bridge):
 
     def send_reply(self, request: Any, reply: Reply) -> None:
         if isinstance(reply, Published):
-            send_document(request, {"id": reply.publication})
+            send_json(request, {"id": reply.publication})
         elif isinstance(reply, Error):
-            send_json(request, encode_error(reply), _STATUS.get(reply.error, HTTPStatus.BAD_REQUEST))
+            send_json(request, error_document(reply), _STATUS.get(reply.error, HTTPStatus.BAD_REQUEST))

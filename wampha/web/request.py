@@ -32,8 +32,6 @@ class Request(BaseRequest, server.Request):
 
     REFUSED_COUNTER = "web_requests_refused"
     site: Any
-    channel: Any
-    content: Any
     defaultContentType = b"text/plain; charset=utf-8"  # noqa: N815 - Twisted's name
     started_at = 0.0  # when the headers were complete
     route: Any = None  # the result of `Routes.find`

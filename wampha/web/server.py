@@ -85,7 +85,6 @@ def _split_configured(path: str) -> Segments:
 class WebServer(server.Site):
     """The protocol factory for the HTTP connections of one listener."""
 
-    protocol: Any
     age = 0
 
     def __init__(
@@ -108,10 +107,7 @@ class WebServer(server.Site):
         self.hsts_max_age: Final = hsts_max_age
         self._logs_requests: Final = logs_requests
         self.buffered_bytes = 0  # total for the bodies of unanswered requests
-        self.protocol = self._channel
-
-    def _channel(self) -> Channel:
-        return Channel(self, self.service)
+        self.protocol: Any = partial(Channel, self, service)
 
     def choose(self, data: bytes) -> Any:
         """Return the protocol factory for a connection that starts with `data`."""

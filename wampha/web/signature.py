@@ -20,6 +20,8 @@ from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import Final
 
+import attrs
+
 from wampha.web.refusal import Refused
 
 _FIELDS: Final = ("key", "timestamp", "seq", "nonce", "signature")
@@ -27,14 +29,13 @@ _INTEGER: Final = re.compile(rb"-?[0-9]{1,20}")
 _TIMESTAMP: Final = re.compile(rb"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,6})?Z")
 
 
+@attrs.frozen(repr=False, kw_only=True)
 class SignatureVerifier:
     """Verifies requests against one path's key and secret."""
 
-    def __init__(self, *, key: str, secret: str, tolerance_s: float) -> None:
-        """`tolerance_s` limits how far a timestamp may differ from this node's clock. 0 disables the limit."""
-        self._key: Final = key.encode()
-        self._secret: Final = secret.encode()
-        self._tolerance_s: Final = tolerance_s
+    _key: str
+    _secret: str
+    _tolerance_s: float  # how far a timestamp may differ from this node's clock; 0 disables the limit
 
     def check(self, query: Mapping[bytes, Sequence[bytes]], body: bytes, now_s: float) -> None:
         """Raise Refused unless the request has a valid signature. `now_s` is in seconds since 1970."""
@@ -47,9 +48,9 @@ class SignatureVerifier:
             if _INTEGER.fullmatch(value) is None:
                 raise Refused(HTTPStatus.BAD_REQUEST, f"`{name}` is not an integer.")
         self._check_age(timestamp, now_s)
-        digest = hmac.digest(self._secret, key + timestamp + seq + nonce + body, hashlib.sha256)
+        digest = hmac.digest(self._secret.encode(), key + timestamp + seq + nonce + body, hashlib.sha256)
         matches = hmac.compare_digest(base64.urlsafe_b64encode(digest), signature)
-        if not (hmac.compare_digest(self._key, key) and matches):
+        if not (hmac.compare_digest(self._key.encode(), key) and matches):
             raise Refused(HTTPStatus.UNAUTHORIZED, "Unknown key or invalid signature.")
 
     def _check_age(self, timestamp: bytes, now_s: float) -> None:

@@ -11,6 +11,7 @@ from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
+import attrs
 from twisted.internet.interfaces import IPushProducer
 from twisted.web import http
 from twisted.web.resource import Resource
@@ -18,7 +19,8 @@ from twisted.web.server import NOT_DONE_YET
 from zope.interface import implementer
 
 from wampha.logger import Logger
-from wampha.web.context import Descriptors, WebContext
+from wampha.transport.connection_limits import DescriptorReserve
+from wampha.web.context import WebContext
 from wampha.web.documents import CROSS_ORIGIN
 from wampha.web.files import GZIP_SUFFIXES, INDEX, Entry, FileSource, OpenFile, PublicFiles, content_type
 
@@ -61,19 +63,18 @@ def parse_range(header: bytes | None, size: int) -> ByteRange | None:
 
 
 @implementer(IPushProducer)
+@attrs.define(eq=False, repr=False)
 class FileSender:
     """Sends a byte range of a file, as fast as the client reads it."""
 
     _log = Logger(namespace="wampha.web")
 
-    def __init__(self, request: Any, opened: OpenFile, byte_range: ByteRange, descriptors: Descriptors) -> None:
-        self._request: Final = request
-        self._file: Final = opened.file
-        self._name: Final = opened.name
-        self._descriptors: Final = descriptors
-        self._start = byte_range.start
-        self._remaining = byte_range.length
-        self._paused = False
+    _request: Any
+    _opened: OpenFile
+    _start: int
+    _remaining: int  # bytes
+    _descriptors: DescriptorReserve
+    _paused: bool = False
 
     def start(self) -> None:
         self._request.registerProducer(self, True)
@@ -84,7 +85,7 @@ class FileSender:
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name
         self._paused = False
-        while not self._paused and not self._file.closed:
+        while not self._paused and not self._opened.file.closed:
             data = self._read()
             self._remaining -= len(data)
             if data:
@@ -96,11 +97,11 @@ class FileSender:
         """Return the next chunk, or b"" at the end of the file or after a read error."""
         try:
             if self._start:
-                self._file.seek(self._start)
+                self._opened.file.seek(self._start)
                 self._start = 0
-            return self._file.read(min(_CHUNK_BYTES, self._remaining)) or b""
+            return self._opened.file.read(min(_CHUNK_BYTES, self._remaining)) or b""
         except OSError as error:  # for example from a failing disk or a network file system
-            self._log.warn("cannot read {file}: {why}", file=self._name, why=error.strerror)
+            self._log.warn("cannot read {file}: {why}", file=self._opened.name, why=error.strerror)
             return b""
 
     def _end(self) -> None:
@@ -113,8 +114,8 @@ class FileSender:
 
     def stopProducing(self) -> None:  # noqa: N802 - Twisted's name
         """Close the file and release its descriptor."""
-        if not self._file.closed:
-            self._file.close()
+        if not self._opened.file.closed:
+            self._opened.file.close()
             self._descriptors.give_back()
 
 
@@ -185,7 +186,7 @@ class FileResource(Resource):
             request.write(b"")
             request.finish()
         else:
-            FileSender(request, opened, byte_range, self._descriptors).start()
+            FileSender(request, opened, byte_range.start, byte_range.length, self._descriptors).start()
         return NOT_DONE_YET
 
     def _set_headers(self, request: Any, opened: OpenFile) -> ByteRange | None:

@@ -83,7 +83,6 @@ class _ClientEnd(_End):
         self.transport.loseConnection()
 
     def cut(self) -> None:
-        """Drop the connection."""
         self.transport.abortConnection()
 
 

@@ -19,7 +19,7 @@ _SIGNATURE_HEADERS: Final = (("x-hub-signature-256", "sha256"), ("x-hub-signatur
 
 
 class Webhook(Publisher):
-    """As in Crossbar, the event has one argument: an object with `headers`, and `body` as a string."""
+    """Publishes an event with one argument, as Crossbar does: an object with `headers`, and `body` as a string."""
 
     def check_content_type(self, request: Any) -> None:
         """Accept any content type, except from browsers: any page can make a browser post a form."""

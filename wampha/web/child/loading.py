@@ -32,7 +32,7 @@ def _import(module: str) -> Any:
         if error.name is None or not f"{module}.".startswith(f"{error.name}."):
             raise  # the module exists, but one of its imports is missing
         prefixes = (sys.prefix, sys.base_prefix)
-        directories = ", ".join(repr(place) for place in sys.path if place and not place.startswith(prefixes))
+        directories = ", ".join(repr(entry) for entry in sys.path if entry and not entry.startswith(prefixes))
         raise CannotLoad(
             f"cannot find module {error.name!r} in {directories} or the packages of {sys.prefix}"
         ) from None

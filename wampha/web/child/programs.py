@@ -14,6 +14,7 @@ from twisted.internet.endpoints import UNIXClientEndpoint
 from twisted.internet.error import ConnectError
 from twisted.internet.interfaces import IStreamClientEndpoint
 from twisted.internet.task import deferLater
+from twisted.web.iweb import IAgentEndpointFactory
 from zope.interface import implementer
 
 from wampha.components.entrance import private_folder
@@ -84,7 +85,7 @@ class Programs:
             shutil.rmtree(self._directory, ignore_errors=True)
 
 
-@implementer(IStreamClientEndpoint)
+@implementer(IStreamClientEndpoint, IAgentEndpointFactory)
 class Program:
     """A path's program, as a client endpoint."""
 
@@ -96,6 +97,9 @@ class Program:
         self._number: Final = number
         self.child: Final = programs.make_child(self, settings)
         self._directory = ""  # of the running process's socket
+
+    def endpointForURI(self, uri: object) -> Program:  # noqa: N802 - Twisted's name
+        return self
 
     @defer.inlineCallbacks
     def connect(self, factory: Any) -> Any:

@@ -6,23 +6,11 @@ from typing import Any, Final
 
 from twisted.web.client import Agent
 from twisted.web.http_headers import Headers
-from twisted.web.iweb import IAgentEndpointFactory
-from zope.interface import implementer
 
 from wampha.web.child.connection import HEADER, encode_connection
-from wampha.web.child.programs import Program
 from wampha.web.context import WebContext
 from wampha.web.origin import origin_of
 from wampha.web.proxy import ReverseProxy, end_to_end_headers
-
-
-@implementer(IAgentEndpointFactory)
-class _Endpoints:
-    def __init__(self, program: Program) -> None:
-        self._program: Final = program
-
-    def endpointForURI(self, uri: object) -> Program:  # noqa: N802 - Twisted's name
-        return self._program
 
 
 class ProgramProxy(ReverseProxy):
@@ -36,7 +24,7 @@ class ProgramProxy(ReverseProxy):
 
     def agent_for(self, pool: Any) -> Any:
         """Return an agent that connects to the program, whatever host the client names."""
-        return Agent.usingEndpointFactory(self.context.reactor, _Endpoints(self._program), pool)
+        return Agent.usingEndpointFactory(self.context.reactor, self._program, pool)
 
     def backend_url(self, request: Any) -> bytes:
         """Return the URL as the client wrote it, including the host."""

@@ -147,7 +147,7 @@ class ProtocolDetector(Protocol):
         wanted = RAWSOCKET if data[0] == MAGIC else WEBSOCKET if b"websocket" in data.lower() else None
         if wanted is not None:
             cause = f"This listener does not accept {wanted}; add it to the listener's `protocols`."
-            self._service.audit("handshake_refused", {"peer": address_of(self.transport), "cause": cause})
+            self._service.audit.record("handshake_refused", {"peer": address_of(self.transport), "cause": cause})
 
     def _log_unexpected_proxy(self) -> None:
         count = self._service.unexpected_proxies.due()

@@ -198,7 +198,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         Log it too, because client libraries rarely show the message.
         """
         asked = {"path": request.path, "subprotocols": ", ".join(request.protocols)}
-        self.service.audit("handshake_refused", {"peer": self.describe(), **asked, "cause": message})
+        self.service.audit.record("handshake_refused", {"peer": self.describe(), **asked, "cause": message})
         return denial(status, message)
 
     def _identify_client(self, headers: Mapping[str, str]) -> None:
@@ -227,7 +227,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         message = f"Pages from {origin} may not connect; to allow them, add the origin to `origins` of the listener."
         service.counters.add("origins_refused")
         page = {"origin": origin, "host": host[:_ORIGIN_SHOWN_MAX]}
-        service.audit("origin_refused", {"peer": self.describe(), **page, "cause": message})
+        service.audit.record("origin_refused", {"peer": self.describe(), **page, "cause": message})
         raise denial(HTTPStatus.FORBIDDEN, message)
 
     def _keep_headers(self, headers: Mapping[str, str]) -> None:
@@ -303,7 +303,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         """Log a handshake that a proxy has broken: the upgrade is gone, but the WebSocket key is still there."""
         if "sec-websocket-key" in self.http_headers:
             asked = {"peer": self.describe(), "path": path_of(self.http_status_line)}
-            self.service.audit("handshake_refused", {**asked, "cause": cause})
+            self.service.audit.record("handshake_refused", {**asked, "cause": cause})
 
     def _is_health_check(self, code: int) -> bool:
         """Return True if a request rejected with `code` may be a health check. HAProxy uses OPTIONS and HTTP/1.0."""

@@ -107,7 +107,9 @@ class LongPoll(Resource):
             self._service.counters.add("origins_refused")
             origin, host = (text[:_ORIGIN_SHOWN_MAX] for text in (page_origin(request), header_of(request, "host")))
             peer = f"{getattr(request.getClientAddress(), 'host', 'unix')} {LongPollConnection.TRANSPORT}"
-            self._service.audit("origin_refused", {"peer": peer, "origin": origin, "host": host, "cause": str(refused)})
+            self._service.audit.record(
+                "origin_refused", {"peer": peer, "origin": origin, "host": host, "cause": str(refused)}
+            )
             raise
 
     def _dispatch(self, request: Any) -> None:

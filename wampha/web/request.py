@@ -197,7 +197,7 @@ class Request(BaseRequest, server.Request):
         others = ", ".join(self.site.websocket_paths) or "none"
         message = f"This path does not accept WebSocket. WebSocket paths on this port: {others}."
         peer, path = getattr(self.getClientAddress(), "host", "unix"), self.path.decode("latin-1")
-        self.site.service.audit("handshake_refused", {"peer": peer, "path": path, "cause": message})
+        self.site.service.audit.record("handshake_refused", {"peer": peer, "path": path, "cause": message})
         self.send_text(HTTPStatus.NOT_FOUND, message)
 
     def _render(self, resource: Any) -> None:

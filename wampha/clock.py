@@ -1,4 +1,4 @@
-"""Provide the node's clock and timers."""
+"""The node's clock. It is monotonic, drives all timers, and keeps counting while the machine is suspended."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class MonotonicClock:
 
 
 class _Timer:
-    """A delayed call that is safe to cancel at any time, even after it ran."""
+    """A delayed call that can be cancelled at any time, even after it ran."""
 
     __slots__ = ("_call",)
 
@@ -34,10 +34,7 @@ class _Timer:
 
 
 class ReactorClock:
-    """`routing.ports.Clock` on Twisted's IReactorTime.
-
-    Apply `twisted_internals.use_boottime` to a real reactor first.
-    """
+    """The `Clock` port on top of Twisted's IReactorTime. Call `steady` on a real reactor first."""
 
     def __init__(self, reactor: Any) -> None:
         self._reactor: Final = reactor
@@ -47,15 +44,14 @@ class ReactorClock:
         return time.time_ns() // 1_000_000
 
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> _Timer:
-        """Run `call(*args)` after `delay_s` seconds. With 0, run it in the next event-loop iteration."""
         return _Timer(self._reactor.callLater(delay_s, call, *args))
 
 
 class PostponedTimer:
     """A one-shot timer that is cheap to postpone often.
 
-    Replacing the reactor's timer each time has a cost, and waking up too early costs more. So the reactor's timer is
-    replaced only when it is about to fire.
+    Replacing the reactor's timer each time is slow, and waking up for an outdated timer is even slower. So this class
+    replaces the reactor's timer only if it would fire soon.
     """
 
     def __init__(self, clock: Clock, call: Callable[[], None]) -> None:
@@ -66,7 +62,7 @@ class PostponedTimer:
         self._timer: Cancellable | None = None
 
     def set(self, wait_s: float) -> None:
-        """Fire after `wait_s` seconds, replacing any earlier setting."""
+        """Schedule the call in `wait_s` seconds, replacing any earlier schedule."""
         now = self._clock.now()
         self._due = now + wait_s
         if self._timer is None or not now + _SOON * wait_s < self._wakes <= self._due:

@@ -1,7 +1,7 @@
 """Starts Python programs as forks of a process that has imported what they need: a tenth of the work of a start.
 
-Their parent is whoever asks, as with `subprocess.Popen`. What the interpreter itself must be given (variables like
-PYTHONPATH, a prefix of the command) they cannot have.
+The caller becomes their parent, as with `subprocess.Popen`. A fork cannot have a command prefix or its own interpreter
+variables. Only a node may have its own PYTHONPATH, which gets its own server.
 """
 
 from __future__ import annotations
@@ -36,11 +36,12 @@ _TWISTD: Final = (
     "twisted.trial.itrial",
     "twisted.words.iwords",
     "wampha.tap",
-    "wampha.node.node",
 )
+_NODE: Final = "wampha.node.node"  # the first release does not have it
 _CLIENTS: Final = ("autobahn.twisted.component", "twisted.internet.epollreactor", "xconn.async_client")
 _COMMANDS: Final = (
     "twisted.internet.epollreactor",
+    "wampha.config.load",
     *(f"wampha.cli.{name}" for name in ("call", "pub", "register", "sub")),
 )
 
@@ -100,12 +101,15 @@ def twistd(
 ) -> Fork:
     """Run `twistd` in `folder`, writing to the descriptor `log`; nodes with different numbers have less in common."""
     command = [str(Path(sys.executable).with_name("twistd")), *arguments]
-    return _fork(_server(number % NODES, _TWISTD), command, folder, log, log, environment=environment)
+    path = (environment or os.environ).get("PYTHONPATH")
+    is_ours = path == os.environ.get("PYTHONPATH")
+    server = _server(number % NODES, (*_TWISTD, _NODE)) if is_ours else _server(0, _TWISTD, path=path)
+    return _fork(server, command, folder, log, log, environment=environment)
 
 
 def is_for_interpreter(variable: str) -> bool:
-    """Whether a process must be given this variable before it runs Python."""
-    return variable.startswith(("PYTHON", "LD_"))
+    """Return True if a node with this variable needs a new interpreter."""
+    return variable.startswith(("PYTHON", "LD_")) and variable != "PYTHONPATH"
 
 
 def wampha(
@@ -113,7 +117,7 @@ def wampha(
 ) -> Fork:
     """Run the `wampha` command in `folder`; it reads the descriptor `given`."""
     command = [str(Path(sys.executable).with_name("wampha")), *arguments]
-    server = _server(0, _TWISTD) if arguments[0] in ("run", "start") else _server(0, _COMMANDS, "")
+    server = _server(0, (*_TWISTD, _NODE)) if arguments[0] in ("run", "start") else _server(0, _COMMANDS, "")
     return _fork(server, command, folder, out, errors, given=given, environment=environment)
 
 
@@ -159,17 +163,20 @@ def _fork(
 
 
 @cache
-def _server(_number: int, modules: Sequence[str], shown_warnings: str = "default") -> socket.socket:
-    """The connection to a process that has imported `modules`, was started for this one and ends with it."""
+def _server(
+    _number: int, modules: Sequence[str], shown_warnings: str = "default", path: str | None = None
+) -> socket.socket:
+    """Connect to a new process that has imported `modules` and ends with this one. `path` is its PYTHONPATH."""
+    variables = {"PYTHONUNBUFFERED": "1", "PYTHONWARNINGS": shown_warnings, **({"PYTHONPATH": path} if path else {})}
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with theirs:
         process = subprocess.Popen(
-            [sys.executable, "-m", "tests.support.warm", str(theirs.fileno()), str(_HOME), *modules],
+            [sys.executable, "-P", __file__, str(theirs.fileno()), str(_HOME), *modules],
             cwd=Path(__file__).parents[2],
             pass_fds=[theirs.fileno(), _HOME],
             stdin=subprocess.DEVNULL,
             start_new_session=True,
-            env={**os.environ, "PYTHONUNBUFFERED": "1", "PYTHONWARNINGS": shown_warnings},
+            env={**os.environ, **variables},
         )
 
     def end() -> None:
@@ -247,11 +254,13 @@ def _enter(network: int) -> None:
 def main(descriptor: int, home: int, modules: Sequence[str]) -> None:
     """Serve until nobody is left to ask; each fork becomes the program that it shall be."""
     _enter(home)
+    gc.disable()
     _import(modules)
+    gc.enable()
     gc.collect()
     gc.freeze()  # a collection in a fork would write to, and so copy, every page that it shares with this process
     sys.argv[:] = _serve(socket.socket(fileno=descriptor))
-    sys.path[0] = str(Path(sys.argv[0]).parent)
+    sys.path.insert(0, str(Path(sys.argv[0]).parent))
     runpy.run_path(sys.argv[0], run_name="__main__")
 
 

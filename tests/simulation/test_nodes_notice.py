@@ -216,14 +216,14 @@ LINKS_AND_STOPS = faults.LINKS + faults.PROCESSES * 2
         (tells_nobody_of_a_dead_node_s_sessions, {"P8"}, ("restart_observer",), 0),
         (forgets_who_left, {"P8"}, faults.LINKS, 0),
         (tells_twice_who_left, {"P8"}, faults.LINKS, 0),
-        (loses_testaments, {"P8"}, faults.LINKS, 1),
+        (loses_testaments, {"P8"}, (), 0),  # any fault excuses a lost testament
     ],
 )
 def test_a_broken_node_is_noticed(
     broken: Callable[[Patch], None], rules: set[str], kinds: tuple[str, ...], first: int, monkeypatch: Patch
 ) -> None:
     broken(monkeypatch)
-    found = first_found(Setting(seconds=5.0, kinds=kinds, faults=0.8), first, SEEDS)
+    found = first_found(Setting(seconds=5.0, kinds=kinds, faults=0.8 if kinds else 1e-9), first, SEEDS)
     assert found is not None, f"no seed of {SEEDS} noticed"
     seen = {violation.rule for violation in found.world.violations}
     assert rules & seen and "log" not in seen, str(found)

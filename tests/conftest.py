@@ -34,6 +34,9 @@ if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
+# Helm, podman and promtool are written in Go. They need less CPU time if they collect garbage less often.
+os.environ.setdefault("GOGC", "400")
+
 # Nodes keep their decoy key there, and tests must not touch that of the user.
 _STATE: Final = tempfile.TemporaryDirectory(prefix="wampha-state-")
 atexit.register(_STATE.cleanup)

@@ -6,6 +6,7 @@ import functools
 import json
 import math
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -76,6 +77,15 @@ def router(template: Object) -> Object:
 
 def test_lint_finds_nothing(values: dict[str, Any]) -> None:
     assert lint(values) == []
+
+
+@pytest.fixture(scope="module", autouse=True)
+def cached_schemas() -> Iterator[None]:
+    """Read each Kubernetes schema once. The validator would parse all definitions again for every object."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("schema_contents", "all_versions"):
+            patch.setattr(kubernetes_validate.utils, name, functools.cache(getattr(kubernetes_validate.utils, name)))
+        yield
 
 
 @functools.cache  # the cases have many objects in common

@@ -25,7 +25,7 @@ def run(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", *arguments],
         cwd=folder,
-        env={"PYTHONPATH": str(ROOT)},
+        env={"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         capture_output=True,
         text=True,
         check=False,
@@ -36,7 +36,7 @@ def run(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
 def both(folder: Path) -> subprocess.CompletedProcess[str]:
     """The first run and what follows it."""
     (folder / "pytest.ini").write_text("[pytest]")
-    first = run(folder, "pytest", "-p", "no:hypothesispytest", "-o", "cache_dir=notes", ".")
+    first = run(folder, "pytest", "-o", "cache_dir=notes", ".")
     return run(folder, "tests.again", "notes", "0", str(first.returncode))
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 import os
 import re
-import time
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -16,11 +16,11 @@ import pytest
 from tests.dropin import projects
 from tests.dropin.projects import Project, tcp
 from tests.dropin.test_start import Node, Refused, running
-from tests.integration.test_authentication import AUTH
+from tests.integration.test_authentication import AUTH, AUTHENTICATE, hello
 from tests.integration.test_authentication_of_libraries import KEYS, TICKETS, ask
 from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.wampclient import HELLO, ROLES, WELCOME, AnsweredError, connect
+from tests.support.wampclient import HELLO, ROLES, WELCOME, AnsweredError, ConnectionEndedError, connect
 from wampha.config.crossbar.node import convert
 
 pytestmark = pytest.mark.integration
@@ -135,7 +135,7 @@ def test_functions_let_people_in_by_each_method_from_the_first_moment(tmp_path: 
     assert "is started again" not in log
 
 
-TOLD_S: Final = 30.0  # a third of it is waited for the function, and the program starts on a busy machine
+TOLD_S: Final = 30.0  # the node waits 10 s for the function
 BROKEN: Final = """
 def fails(config, controller):
     return config["none"]
@@ -169,9 +169,13 @@ def test_functions_that_are_not_there_keep_nobody_else_out(tmp_path: Path) -> No
             words = rf"{name} ended with status 1 after .* is started again in .*{re.escape(sentence)}"
             eventually(lambda words=words: re.search(words, node.log()), START_S, sentence, node.log)
         joe = case(node, "ticket", "joe", TICKETS["joe"])
-        began = time.monotonic()
-        assert ask("autobahn-python", [joe]) == {("ticket", "joe"): "wamp.error.unavailable"}
-        assert time.monotonic() - began < TOLD_S
+        with ThreadPoolExecutor() as pool, connect(node.port) as connection:
+            told = pool.submit(ask, "autobahn-python", [joe])
+            hello(connection, "ticket", "joe", {})  # this client has the deadline, since it needs no time to start
+            connection.send([AUTHENTICATE, TICKETS["joe"], {}])
+            with pytest.raises(ConnectionEndedError):
+                connection.receive(TOLD_S)
+            assert told.result() == {("ticket", "joe"): "wamp.error.unavailable"}
         assert "authenticate.gate answered wamp.error.no_such_procedure" in node.log()
         (tmp_path / "gate.py").write_text(GATE)
         let_in = {("ticket", "joe"): ["joe", "ticket"]}

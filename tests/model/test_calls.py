@@ -205,9 +205,9 @@ class Fire:
             assert not [each for each in peer.take() if not isinstance(each, Abort | Goodbye)], "said to who is gone"
         for node in self.cluster.nodes.values():
             calls = node.router._calls
-            assert not any(calls._elsewhere.values())
-            assert not any(calls._served.values())
-            assert not calls.held
+            assert not any(calls._outgoing.values())
+            assert not any(calls._incoming.values())
+            assert not calls.queued
             assert not calls._timeouts._heap
             assert calls._timeouts._timer is None
             assert node.counters["calls"] == node.counters["calls_ended"]

@@ -245,10 +245,10 @@ class Fire:
 
     def check_node(self, node: Node) -> None:
         calls = node.router._calls
-        assert not any(calls._elsewhere.values())
-        assert not any(calls._served.values())
+        assert not any(calls._outgoing.values())
+        assert not any(calls._incoming.values())
         assert not calls._loads
-        assert not calls.held
+        assert not calls.queued
         assert not calls._timeouts._heap
         assert calls._timeouts._timer is None
         assert node.counters["calls"] == node.counters["calls_ended"]

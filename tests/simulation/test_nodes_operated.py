@@ -23,7 +23,7 @@ from wampha.routing.access.rate_limit import RateLimiter
 from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.realm import Realm
 from wampha.routing.realms import Realms
-from wampha.routing.sessions.handshake import ClientHandler
+from wampha.routing.sessions.client_handler import ClientHandler
 
 Patch = pytest.MonkeyPatch
 CALM = Setting(operated=True, faults=1e-9, seconds=10.0)

@@ -51,7 +51,7 @@ class Kills:
 
         timer = self._clock.call_later(_PATIENCE_S, tell, _UNDECIDED)
         message = asked.query.get("message") or None
-        self._session_updates.ask(Kill(realm, SESSION, session, 0, KILLED_REASON, message), told)
+        self._session_updates.report_now(Kill(realm, SESSION, session, 0, KILLED_REASON, message), told)
 
     def _realm_of(self, session: int) -> str | None:
         table = self._ledger.tables.session_table

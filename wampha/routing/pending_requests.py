@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from wampha.errors import Unavailable, WampError
 from wampha.routing.ports import Ports
-from wampha.routing.sessions.session import PendingRequest, Session, nobody_wants_it
+from wampha.routing.sessions.session import PendingRequest, Session, no_cleanup
 
 
 class Adoption(PendingRequest):
@@ -21,7 +21,7 @@ class Adoption(PendingRequest):
 
     def __init__(self, session: Session, decided: Callable[[bool], None]) -> None:
         """`decided` gets True if the row is confirmed here, else False. It is skipped if the session ends first."""
-        super().__init__(session, 0, 0, nobody_wants_it)
+        super().__init__(session, 0, 0, no_cleanup)
         self._decided: Final = decided
 
     def begin(self, withdraw: Callable[[PendingRequest], None]) -> None:

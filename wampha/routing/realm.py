@@ -46,7 +46,7 @@ from wampha.routing.rpc.registrations import Offers
 from wampha.routing.rpc.timeouts import MILLISECOND_S
 from wampha.routing.rpc.uncarried import UncarriedCalls
 from wampha.routing.sessions.client_features import Undeclared
-from wampha.routing.sessions.session import Session, who
+from wampha.routing.sessions.session import Session, audit_fields
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.state.commands import Owner
@@ -286,7 +286,7 @@ class Realm:
         """Report a payload that the router cannot carry to its sender, or to the caller that waits for it."""
         message, error = uncarried.message, uncarried.error
         names = {name: getattr(message, name) for name in _URI_FIELDS if hasattr(message, name)}
-        fields = {**who(session), "request": type(message).__name__.upper(), **names, "why": str(error)}
+        fields = {**audit_fields(session), "request": type(message).__name__.upper(), **names, "why": str(error)}
         self._audit.record("payload_refused", fields)
         if not self._uncarried.end(session, uncarried):
             self._refuse(session, message, error)
@@ -350,7 +350,7 @@ class Realm:
 
     def migrate_out(self, session: Session, unsent: Iterable[int]) -> None:
         """Remove a session that migrates to another node. Its `unsent` invocations may go to other callees."""
-        self.dealer.callees.give_back(session, unsent)
+        self.dealer.callees.reroute_unsent(session, unsent)
         self.leave(session, moves=True)
 
     def leave(self, session: Session, *, moves: bool = False) -> None:
@@ -368,7 +368,9 @@ class Realm:
 
     def _refuse(self, session: Session, message: Any, error: WampError) -> None:
         if isinstance(error, NotAuthorized):
-            self._audit.record("denied", {**who(session), "request": type(message).__name__.upper(), "why": str(error)})
+            self._audit.record(
+                "denied", {**audit_fields(session), "request": type(message).__name__.upper(), "why": str(error)}
+            )
         kind = type(message)
         if kind is Publish or kind is Call:
             self._message_counts[kind] = self._message_counts.get(kind, 0) + 1

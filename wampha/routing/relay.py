@@ -83,19 +83,19 @@ class Relay:
             realm.dealer.callees.invoke(source, invoke)
 
     def _invoked_more(self, source: Owner, part: InvokeMore) -> None:
-        served = self._calls.served(source, part.call)
+        served = self._calls.find_incoming(source, part.call)
         if served is not None:
             assert served.callee is not None, "a served call has a callee"
             self._realms[served.callee.realm].dealer.callees.invoke_more(served, part)
 
     def _replied(self, source: Owner, reply: Reply) -> None:
-        find = self._calls.awaited if reply.answer is PROGRESS else self._calls.replied
+        find = self._calls.find_outgoing if reply.answer is PROGRESS else self._calls.pop_outgoing
         pending = find(source, reply.call)
         if pending is not None:
             self._realms[pending.caller.realm].dealer.replied(pending, reply)
 
     def _canceled(self, source: Owner, cancel: CancelInvoke) -> None:
-        self._calls.canceled_there(source, cancel)
+        self._calls.cancel_incoming(source, cancel)
 
     def _reported(self, source: Owner, mark: SessionsReported) -> None:
         self._meta.marked(source, mark.number)

@@ -23,8 +23,8 @@ from wampha.routing.reconciler import Rows
 from wampha.routing.relay import Relay
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.holders import Holders
+from wampha.routing.sessions.client_handler import ClientHandler
 from wampha.routing.sessions.ends import SUSPENDED
-from wampha.routing.sessions.handshake import ClientHandler
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_manager import SessionManager
 from wampha.routing.singletons import Singletons
@@ -190,7 +190,7 @@ class Router:
         self.cluster_queries.stop()
         self._read_index.reset()
         self.session_manager.close()
-        self._calls.held.refuse_all()
+        self._calls.queued.refuse_all()
 
     # ---- the router's own events
 
@@ -218,7 +218,7 @@ class Router:
 
         The outcome of those calls is unknown.
         """
-        self._calls.take_back(owner)
+        self._calls.cancel_outgoing(owner)
         self._relay.lost(owner)
 
     # ---- the ledger
@@ -253,7 +253,7 @@ class Router:
     def safe_moved(self) -> None:
         """Send the acknowledgements that became due because all possible lease holders applied more (rule 22)."""
         self._rows.claim()
-        self._session_updates.claim()
+        self._session_updates.notify_safe()
         self._event_store_writer.claim()
         self._questions.claim()
         self._read_index.applied()
@@ -262,9 +262,9 @@ class Router:
         """Resume the work that waited for a lease, if this node has one again."""
         if serving:
             self._rows.claim()
-            self._session_updates.claim()
+            self._session_updates.notify_safe()
             self._event_store_writer.claim()
-            self._calls.held.release()
+            self._calls.queued.release()
             self.session_manager.open_sessions()
             self._questions.claim(serving=True)
 
@@ -289,12 +289,12 @@ class Router:
         """Retry proposals with an unknown outcome, and expire overdue requests (rule 33)."""
         self._rows.ticked()
         self.singletons.ticked()
-        self._session_updates.ticked()
+        self._session_updates.on_tick()
         self._event_store_writer.ticked()
         self._pending_requests.ticked()
-        self._calls.ticked()
+        self._calls.on_tick()
         self._questions.ticked()
         self._read_index.applied()
         self._all_realms.ticked()
         self.configuration_check.ticked()
-        self.session_manager.ticked()
+        self.session_manager.on_tick()

@@ -59,8 +59,8 @@ class Place:
         self.cluster.settle()
         for node in (self.a, self.b):
             calls = node.router._calls
-            assert not any(calls._elsewhere.values())
-            assert not any(calls._served.values())
+            assert not any(calls._outgoing.values())
+            assert not any(calls._incoming.values())
             assert not len(calls._timeouts)
             assert not calls._timeouts._heap
             assert calls._timeouts._timer is None
@@ -345,7 +345,7 @@ def test_the_callee_learns_that_the_caller_s_node_is_lost() -> None:
     place.callee.take()
     place.b.router.node_lost(place.a.owner)
     assert isinstance(place.callee.one(), Interrupt)
-    assert not any(place.b.router._calls._served.values())
+    assert not any(place.b.router._calls._incoming.values())
 
 
 # ---- call timeout

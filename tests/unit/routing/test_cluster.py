@@ -444,17 +444,17 @@ def test_whom_a_caller_called_is_noted_only_while_a_call_of_it_is_at_another_nod
     session = caller.client_handler.session
     assert session is not None
     caller.call("q")
-    assert session.asked is None
+    assert session.last_calls is None
     here.result(here.one().request)
     caller.call("p")
     caller.call("q")
-    assert set(session.asked or ()) == {there.session, here.session}
+    assert set(session.last_calls or ()) == {there.session, here.session}
     here.result(here.one().request)
     cluster.carry("a", "b")
     there.result(there.one().request)
     cluster.settle()
     assert len(caller.take()) == 3
-    assert session.asked is None
+    assert session.last_calls is None
 
 
 def test_p3_is_kept_by_refusal_when_too_many_callees_would_have_to_be_remembered() -> None:

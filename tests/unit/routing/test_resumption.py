@@ -192,7 +192,7 @@ def test_the_new_connection_wins_over_one_that_seems_alive(node: Node) -> None:
 def test_only_the_hash_of_a_token_is_kept(node: Node) -> None:
     peer = joined(node)
     session = node.router._sessions[peer.session]
-    resumption = node.router.session_manager._resumes._resumptions.by_session[session]
+    resumption = node.router.session_manager.resumes._resumptions.by_session[session]
     secret = token_of(peer).partition(":")[2]
     assert len(secret) == 64
     assert secret.encode() not in resumption.key.digest
@@ -338,7 +338,7 @@ def test_who_does_not_come_back_in_time_is_gone(node: Node) -> None:
     assert (error.request, error.error) == (request, "wamp.error.canceled")
     refused(back(node, peer))
     assert node.clock.pending() == 0
-    assert node.router.session_manager._resumes._resumptions._of_realm == {}, "realms may come and go for ever"
+    assert node.router.session_manager.resumes._resumptions._of_realm == {}, "realms may come and go for ever"
     node.join().registered("p")
 
 
@@ -371,8 +371,8 @@ def test_a_detached_session_can_be_ended(node: Node) -> None:
     peer.registered("p")
     session = node.router._sessions[peer.session]
     peer.client_handler.lost()
-    node.router.session_manager._resumes.end(session, KILLED)
-    node.router.session_manager._resumes.end(session, KILLED)
+    node.router.session_manager.resumes.end(session, KILLED)
+    node.router.session_manager.resumes.end(session, KILLED)
     assert node.router.sessions() == 0
     assert node.router.session_manager.waiting() == {"sessions": 0, "bytes": 0}
     refused(back(node, peer))

@@ -189,7 +189,7 @@ def test_a_session_that_lands_while_the_configuration_changes_ends(cluster: Clus
     run(cluster)
     joe.client_handler.lost()
     there = joe.back(cluster["b"])
-    takeovers = cluster["b"].router.session_manager._resumes._takeovers._takeovers
+    takeovers = cluster["b"].router.session_manager.resumes._takeovers._takeovers
     while not hasattr(takeovers[joe.welcome.session], "resumption"):  # then it has been judged, and is on its way
         for wire in list(cluster.wires):
             cluster.carry(*wire)

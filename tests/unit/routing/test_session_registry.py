@@ -115,7 +115,7 @@ def test_a_session_that_comes_from_another_node_is_there_once_and_as_it_was() ->
     cluster = nodes()
     a, b = (cluster[name].router.session_manager for name in "ab")
     session = a.sessions[cluster["a"].join().session]
-    a.session_registry.session_updates.state(Modify("realm1", session.id, {"colour": "red"}))
+    a.session_registry.session_updates.report(Modify("realm1", session.id, {"colour": "red"}))
     cluster.attend()
     b.session_registry.came(session, join_of(session, "tcp4:192.0.2.1:50000 websocket json"))
     cluster.attend()

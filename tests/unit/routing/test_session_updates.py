@@ -42,22 +42,22 @@ def place() -> Place:
 
 
 def test_what_is_stated_in_one_turn_or_while_a_report_is_in_flight_is_reported_together(place: Place) -> None:
-    place.session_updates.state(End(1))
-    place.session_updates.state(End(2))
+    place.session_updates.report(End(1))
+    place.session_updates.report(End(2))
     assert place.proposed() == []
     place.node.clock.advance(0)
-    place.session_updates.state(End(3))
-    place.session_updates.state(End(4))
+    place.session_updates.report(End(3))
+    place.session_updates.report(End(4))
     place.node.clock.advance(1)
     assert place.proposed() == [(End(1), End(2))]
     place.node.ledger.commit()
-    place.session_updates.ticked()
+    place.session_updates.on_tick()
     assert place.proposed() == [(End(1), End(2)), (End(3), End(4))]
 
 
 def test_who_waits_for_a_fact_waits_for_no_turn_and_takes_along_what_was_stated_before(place: Place) -> None:
-    place.session_updates.state(End(1))
-    place.session_updates.ask(End(2), lambda _: None)
+    place.session_updates.report(End(1))
+    place.session_updates.report_now(End(2), lambda _: None)
     assert place.proposed() == [(End(1), End(2))]
     place.node.clock.advance(0)
     assert place.proposed() == [(End(1), End(2))]
@@ -65,17 +65,17 @@ def test_who_waits_for_a_fact_waits_for_no_turn_and_takes_along_what_was_stated_
 
 def test_what_follows_from_changes_is_reported_when_they_have_been_looked_at(place: Place) -> None:
     with place.session_updates.withheld():
-        place.session_updates.state(End(1))
+        place.session_updates.report(End(1))
         place.session_updates.after(lambda: None)
         assert place.proposed() == []
-    place.session_updates.ticked()
+    place.session_updates.on_tick()
     assert place.proposed() == [(End(1),)]
 
 
 def test_reports_go_on_though_looking_at_changes_fails(place: Place) -> None:
     with pytest.raises(ZeroDivisionError), place.session_updates.withheld():
         raise ZeroDivisionError
-    place.session_updates.state(End(1))
+    place.session_updates.report(End(1))
     place.node.clock.advance(0)
     assert place.proposed() == [(End(1),)]
 
@@ -84,9 +84,9 @@ def test_after_waits_for_all_that_was_stated_before_and_for_nothing_else(place: 
     done: list[str] = []
     place.session_updates.after(lambda: done.append("at once"))
     assert done == ["at once"]
-    place.session_updates.state(End(1))
+    place.session_updates.report(End(1))
     place.session_updates.after(lambda: done.append("behind 1"))
-    place.session_updates.state(End(2))
+    place.session_updates.report(End(2))
     assert done == ["at once"]
     place.node.ledger.commit()
     assert done == ["at once", "behind 1"]
@@ -95,13 +95,13 @@ def test_after_waits_for_all_that_was_stated_before_and_for_nothing_else(place: 
 def test_who_asks_is_told_when_it_is_safe_or_that_the_incarnation_has_ended(place: Place) -> None:
     ledger, told = place.node.ledger, list[tuple[int, ...] | None]()
     ledger.claim_at_once = False
-    place.session_updates.ask(End(1), told.append)
+    place.session_updates.report_now(End(1), told.append)
     ledger.commit()
-    place.session_updates.claim()
+    place.session_updates.notify_safe()
     assert told == []
     ledger._safe = ledger.applied
-    place.session_updates.claim()
+    place.session_updates.notify_safe()
     assert told == [()]
-    place.session_updates.ask(Kill(REALM, "", 0, 0, "wamp.close.normal", None), told.append)
+    place.session_updates.report_now(Kill(REALM, "", 0, 0, "wamp.close.normal", None), told.append)
     place.session_updates.reset()
     assert told == [(), None]

@@ -101,8 +101,8 @@ class Place:
         self.cluster.settle()
         for node in self.cluster.nodes.values():
             calls = node.router._calls
-            assert not any(calls._elsewhere.values())
-            assert not any(calls._served.values())
+            assert not any(calls._outgoing.values())
+            assert not any(calls._incoming.values())
             assert not calls._loads
             assert not calls._timeouts._heap
             for session in node.router._sessions.values():
@@ -534,7 +534,7 @@ def test_calls_of_a_node_that_dies_wait_no_longer() -> None:
     place.cluster.log.append(Down(place.cluster["a"].owner, 1))
     place.cluster["b"].ledger.apply()
     assert [type(message) for message in callee.take()] == [Interrupt]
-    assert not any(place.cluster["b"].router._calls._served.values())
+    assert not any(place.cluster["b"].router._calls._incoming.values())
 
 
 def test_calls_that_wait_go_elsewhere_when_their_callee_leaves(nodes: str) -> None:
@@ -837,7 +837,7 @@ def test_a_call_to_a_node_that_is_lost_is_repeated_only_if_it_may_be(how: str, r
     else:
         assert place.refused(request).error == "wamp.error.canceled"
         assert second.take() == []
-    assert not any(a.router._calls._elsewhere.values())
+    assert not any(a.router._calls._outgoing.values())
 
 
 def test_what_the_caller_has_seen_a_part_of_is_not_repeated(place: Place) -> None:

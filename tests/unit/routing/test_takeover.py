@@ -93,8 +93,8 @@ def at_rest(cluster: Cluster) -> None:
     """No node waits for anything, and the tables are those of the sessions that there are."""
     for node in cluster.nodes.values():
         router = node.router
-        assert not router.session_manager._resumes._takeovers._takeovers
-        assert not router.session_manager._resumes._hand_offs._hand_offs
+        assert not router.session_manager.resumes._takeovers._takeovers
+        assert not router.session_manager.resumes._hand_offs._hand_offs
         assert not node.outbox.forwarded
 
 
@@ -746,7 +746,7 @@ def test_a_session_that_is_ended_on_its_way_does_not_arrive(cluster: Cluster) ->
     peer.client_handler.lost()
     again = asking(cluster["b"], peer)
     cluster.carry("b", "a")
-    cluster["a"].router.session_manager._resumes.end(session, KILLED)
+    cluster["a"].router.session_manager.resumes.end(session, KILLED)
     assert may_return(arrived(cluster, again))
     assert sum(node.router.sessions() for node in cluster.nodes.values()) == 0
     registered(cluster, cluster["c"].join(), "p")

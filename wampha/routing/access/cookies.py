@@ -24,7 +24,7 @@ from wampha.auth.standing import evidence, standing
 from wampha.auth.steps import BrowserCookie, Grant, LoginRequest
 from wampha.auth.ticket import METHOD as TICKET
 from wampha.routing.ports import Ports
-from wampha.routing.sessions.session import Session, who
+from wampha.routing.sessions.session import Session, audit_fields
 from wampha.state.commands import EndPeriod, ForgetCookie, Identity, Outcome, RememberCookie
 from wampha.state.cookie_table import BINDING, PERIOD_S
 
@@ -180,7 +180,7 @@ class KnownCookies:
         """The cookie of this session, which is about to end, lets nobody in any more."""
         held = self._held.get(session.id)
         if held is not None:
-            self._audit.record("logged_out", who(session))
+            self._audit.record("logged_out", audit_fields(session))
             self._forget(held)
 
     def log_out_users(self, realm: str, users: Collection[tuple[str, str]]) -> None:

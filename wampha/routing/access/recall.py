@@ -43,5 +43,5 @@ def recall(session: Session, callees: Callees, *, unregistered: bool) -> int:
         if "progress" in work.shown and forbidden_call(work.registration, work.shown.get("procedure")):
             callees.cancel_progressive(session, work)
         elif (request, work.registration) in recalled:
-            callees.give_back(session, (request,))
+            callees.reroute_unsent(session, (request,))
     return examined

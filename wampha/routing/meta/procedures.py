@@ -21,7 +21,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.readindex import ReadIndex
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.rerouting import not_registered
-from wampha.routing.sessions.session import PendingCall, Session, who
+from wampha.routing.sessions.session import PendingCall, Session, audit_fields
 
 _Kind = TypeVar("_Kind")
 Handler = Callable[["MetaCall"], None]
@@ -204,7 +204,7 @@ class Procedures:
         try:
             if procedure.changes:
                 pending.caller.permissions.require_meant("call", name)
-                self._audit.record("changed", {**who(pending.caller), "procedure": name})
+                self._audit.record("changed", {**audit_fields(pending.caller), "procedure": name})
             call = MetaCall(self._calls, self._counters, self._read_index, pending)
         except WampError as error:
             self._counters.add("meta_calls_refused")

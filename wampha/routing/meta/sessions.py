@@ -134,7 +134,7 @@ class SessionApi:
         )
 
     def _propose(self, call: MetaCall, fact: Kill | Modify, answer: Callable[[tuple[int, ...]], None]) -> None:
-        self._session_updates.ask(
+        self._session_updates.report_now(
             fact, lambda affected: call.refuse(undecided(self._limits)) if affected is None else answer(affected)
         )
 

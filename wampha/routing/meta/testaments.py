@@ -123,7 +123,7 @@ class TestamentApi:
         raise Unavailable(message)
 
     def _propose(self, call: MetaCall, fact: Bequeath | Flush) -> None:
-        self._session_updates.ask(
+        self._session_updates.report_now(
             fact, lambda affected: call.refuse(undecided(self._limits)) if affected is None else call.answer()
         )
 

@@ -43,7 +43,7 @@ class SubscriptionEvents:
 
     def _report(self, session: int, subscription: int, topic: str, *, begins: bool) -> None:
         if not is_reserved(topic):
-            self._session_updates.state(Subscribing(self._realm, session, subscription, begins))
+            self._session_updates.report(Subscribing(self._realm, session, subscription, begins))
 
     def has_listeners(self) -> bool:
         """Return True if any node has a subscriber for `on_subscribe` or `on_unsubscribe`."""

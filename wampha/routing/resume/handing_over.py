@@ -297,7 +297,7 @@ class HandOffs:
         table = self._ledger.tables.session_table
         stands = session in table.owned(home) or session in table.killed(home)
         if stands and home == self._ledger.owner and session not in self._sessions:
-            self._session_updates.state(End(session))
+            self._session_updates.report(End(session))
 
     def _forget(self, hand_off: _HandOff) -> None:
         del self._hand_offs[hand_off.resumption.session.id]

@@ -105,7 +105,7 @@ class Recoveries:
         transport = transport_of(connection.client.describe())
         names = (lost.authid, lost.authrole, lost.authmethod, lost.authprovider)
         revive = Revive(lost.id, lost.realm, *names, transport, lost.digest)
-        self._session_updates.ask(revive, partial(self._decided, recovery))
+        self._session_updates.report_now(revive, partial(self._decided, recovery))
 
     def _admit(self, recovery: Recovery) -> tuple[Grant, ListenerAuth | None, Rights]:
         lost, connection, realm = recovery.lost, recovery.connection, recovery.realm
@@ -126,12 +126,12 @@ class Recoveries:
             self._cookies.log_out_users(change.kill.realm, users)
         ended = tuple(dict.fromkeys((*change.sessions, *(lost.id for lost in waiting))))
         *facts, last = (fact for lost in change.lost for fact in discarding(lost))
-        self._session_updates.state(*facts)
-        self._session_updates.ask(last, lambda met: told(None if met is None else ended))
+        self._session_updates.report(*facts)
+        self._session_updates.report_now(last, lambda met: told(None if met is None else ended))
 
     def _decline(self, lost: LostSession) -> None:
         """It may have become a session of this node, and nobody wants it."""
-        self._session_updates.state(End(lost.id))
+        self._session_updates.report(End(lost.id))
 
     def _decided(self, recovery: Recovery, met: tuple[int, ...] | None) -> None:
         lost, connection, realm = recovery.lost, recovery.connection, recovery.realm

@@ -32,7 +32,7 @@ from wampha.routing.sessions.client_features import ClientFeatures
 from wampha.routing.sessions.details_like_crossbar import connection_details
 from wampha.routing.sessions.ends import LOGGED_OUT, LOST, Ending
 from wampha.routing.sessions.kill import SessionKiller
-from wampha.routing.sessions.session import Connection, Session, who
+from wampha.routing.sessions.session import Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import SessionRegistry, join_of
 from wampha.state.commands import Owner
 from wampha.state.session_updates import Modify
@@ -166,7 +166,7 @@ class Resumes:
         self._connections.pop(connection, None)
         if proved:
             resumption.proved()
-        fields = {**who(session), **ending.told()}
+        fields = {**audit_fields(session), **ending.told()}
         if not self._resumptions.detach(resumption):
             self._over(session, ending)
             return
@@ -247,7 +247,7 @@ class Resumes:
         self._cookies.came_back(session, connection.client.cookie())
         if realm.rules.sessions_like_crossbar:
             headers = connection_details(connection.client.connection_details())
-            self._session_registry.session_updates.state(Modify(realm.name, session.id, headers))
+            self._session_registry.session_updates.report(Modify(realm.name, session.id, headers))
         owner = self._ledger.owner.name
         resumed = self._resumptions.resume(resumption, used, connection, owner, lost=lost, node_lost=node_lost)
         self._session_registry.locked(session, resumption.key)

@@ -43,10 +43,10 @@ class Calls:
         self._counts: Final = ports.counters.values
         self._durations: Final = ports.counters.distributions["call_duration_seconds"]
         self._outbox: Final = ports.outbox
-        self._elsewhere: Final[dict[Owner, dict[int, PendingCall]]] = {}  # callee's node -> number -> call
+        self._outgoing: Final[dict[Owner, dict[int, PendingCall]]] = {}  # callee's node -> number -> call
         self._loads: Final[dict[int, int]] = {}  # index of a remote callee -> pending calls from this node
-        self._served: Final[dict[Owner, dict[int, Served]]] = {}  # caller's node -> number -> call
-        self.held: Final = QueuedCalls(ports)
+        self._incoming: Final[dict[Owner, dict[int, Served]]] = {}  # caller's node -> number -> call
+        self.queued: Final = QueuedCalls(ports)
         self._retries: list[tuple[PendingCall, Callable[[PendingCall], None]]] = []  # to retry on the next tick
         self._number = 0  # number of the last forwarded call; never reused
         self._opened = 0  # number of calls so far
@@ -69,9 +69,9 @@ class Calls:
         A call can be rerouted only after it was sent to another node, or to a callee that may decline it
         (`Offer.never_reroutes`). `Session.last_calls` stays None for a caller without such calls.
         """
-        asked = pending.caller.asked
+        asked = pending.caller.last_calls
         if asked is None:
-            asked = pending.caller.asked = {}
+            asked = pending.caller.last_calls = {}
         # A call on its first attempt is the caller's latest, so no other call can have overtaken it.
         elif pending.attempts and _overtaken(pending, callee, asked):
             return False
@@ -86,13 +86,13 @@ class Calls:
         pending.target = None
         self._retries.append((pending, retry))
 
-    def ticked(self) -> None:
+    def on_tick(self) -> None:
         """Retry calls that wait for a newer registration table, and check the deadline of queued calls."""
         retries, self._retries = self._retries, []
         for pending, retry in retries:
             if not pending.ended:
                 retry(pending)
-        self.held.on_tick()
+        self.queued.on_tick()
 
     def set_timeout(self, pending: PendingCall, seconds: float) -> None:
         """Set the time that the call may wait for its first result, and between progressive results."""
@@ -125,8 +125,8 @@ class Calls:
         pending.ended = True
         caller = pending.caller
         del caller.calls[pending.call.request]
-        if caller.asked is not None and not caller.calls:
-            caller.asked = None  # no call is left that could be overtaken
+        if caller.last_calls is not None and not caller.calls:
+            caller.last_calls = None  # no call is left that could be overtaken
         if pending.timeout is not None:
             self._timeouts.end(pending.timeout)
             pending.timeout = None
@@ -146,11 +146,11 @@ class Calls:
             del unfinished[next(iter(unfinished))]
         unfinished[request] = None
 
-    def await_reply(self, pending: PendingCall, owner: Owner) -> int:
+    def add_outgoing(self, pending: PendingCall, owner: Owner) -> int:
         """Record a call that will be forwarded to node `owner`. Return the number that identifies it there."""
         self._number += 1
         pending.number = self._number
-        self._elsewhere.setdefault(owner, {})[self._number] = pending
+        self._outgoing.setdefault(owner, {})[self._number] = pending
         target = pending.target
         if target is not None and target.concurrency:
             self._loads[target.index] = self._loads.get(target.index, 0) + 1
@@ -160,9 +160,9 @@ class Calls:
         """Count this node's pending calls to a remote callee. Return 0 if the callee has no concurrency limit."""
         return self._loads.get(callee.index, 0)
 
-    def replied(self, source: Owner, number: int) -> PendingCall | None:
+    def pop_outgoing(self, source: Owner, number: int) -> PendingCall | None:
         """Remove and return a call that was forwarded to `source`. If it has ended, count a late answer."""
-        pending = self._elsewhere.get(source, {}).pop(number, None)
+        pending = self._outgoing.get(source, {}).pop(number, None)
         if pending is None:
             self._counters.add("late_yields")
         else:
@@ -177,9 +177,9 @@ class Calls:
         if not self._loads[target.index]:
             del self._loads[target.index]
 
-    def awaited(self, source: Owner, number: int) -> PendingCall | None:
+    def find_outgoing(self, source: Owner, number: int) -> PendingCall | None:
         """Return a call that was forwarded to `source`, and keep it pending. If it has ended, count a late answer."""
-        pending = self._elsewhere.get(source, {}).get(number)
+        pending = self._outgoing.get(source, {}).get(number)
         if pending is None:
             self._counters.add("late_yields")
         return pending
@@ -195,7 +195,7 @@ class Calls:
             pending.queued_in.dequeue(pending)
         elif pending.target is not None:
             owner = pending.target.owner
-            if self._elsewhere.get(owner, {}).pop(pending.number, None) is not None:
+            if self._outgoing.get(owner, {}).pop(pending.number, None) is not None:
                 self._unload(pending)
                 self._outbox.forward(owner, CancelInvoke(pending.number, reason, mode))
 
@@ -251,7 +251,7 @@ class Calls:
         return request
 
     def serve(self, served: Served) -> None:
-        self._served.setdefault(served.source, {})[served.number] = served
+        self._incoming.setdefault(served.source, {})[served.number] = served
 
     def pop_invocation(self, callee: Session, invocation: int) -> PendingCall | Served | None:
         """Remove and return the call that a YIELD or ERROR answers. Return None if the callee has no such call.
@@ -276,27 +276,27 @@ class Calls:
         """Detach the call from its callee, and forget the call if it came from another node."""
         work.callee = None
         if isinstance(work, Served):
-            self._served.get(work.source, {}).pop(work.number, None)
+            self._incoming.get(work.source, {}).pop(work.number, None)
 
-    def served(self, source: Owner, number: int) -> Served | None:
-        return self._served.get(source, {}).get(number)
+    def find_incoming(self, source: Owner, number: int) -> Served | None:
+        return self._incoming.get(source, {}).get(number)
 
-    def canceled_there(self, source: Owner, cancel: CancelInvoke) -> None:
+    def cancel_incoming(self, source: Owner, cancel: CancelInvoke) -> None:
         """Cancel a call from node `source`. In mode `kill`, keep it open if its callee can be interrupted."""
-        served = self.served(source, cancel.call)
+        served = self.find_incoming(source, cancel.call)
         if served is None:
-            if self.held.discard(source, cancel.call) and cancel.mode == KILL:
+            if self.queued.discard(source, cancel.call) and cancel.mode == KILL:
                 self.reply_error(source, cancel.call, canceled_by_caller())
             return
         if cancel.mode == KILL and served.queued_in is None and self._interrupt(served, KILL, cancel.reason):
             return
-        self.stop_serving(served, cancel.mode, cancel.reason)
+        self.abandon_incoming(served, cancel.mode, cancel.reason)
         if cancel.mode == KILL:
             self.reply_error(served.source, served.number, canceled_by_caller())
 
-    def stop_serving(self, served: Served, mode: str, reason: str) -> None:
+    def abandon_incoming(self, served: Served, mode: str, reason: str) -> None:
         """Forget a call from another node and drop its callee's answer. See `abandon` for `mode` and `reason`."""
-        del self._served[served.source][served.number]
+        del self._incoming[served.source][served.number]
         self._stop(served, mode, reason)
 
     def _stop(self, work: PendingCall | Served, mode: str, reason: str) -> None:
@@ -316,7 +316,7 @@ class Calls:
         del callee.invocations[work.invocation]
         work.callee = None
         if interrupted:  # a callee that was not interrupted keeps working, and keeps its slot until it answers
-            callee.leave_place(work.invocation)
+            callee.release_slot(work.invocation)
 
     def interrupt(self, work: Work, reason: str) -> None:
         """Send INTERRUPT in mode `killnowait` to the call's callee, if the callee supports canceling."""
@@ -334,36 +334,36 @@ class Calls:
 
     # ---- other nodes
 
-    def take_back(self, owner: Owner) -> None:
+    def cancel_outgoing(self, owner: Owner) -> None:
         """Ask node `owner` to cancel all calls forwarded to it. After lost frames, some of them may still arrive."""
-        for number in self._elsewhere.get(owner, ()):
+        for number in self._outgoing.get(owner, ()):
             self._outbox.forward(owner, CancelInvoke(number, Canceled.uri, KILLNOWAIT))
 
     def node_lost(self, owner: Owner) -> list[PendingCall]:
         """Stop all calls from a lost node. Remove and return the calls that were forwarded to it."""
-        sent = list(self._elsewhere.pop(owner, {}).values())
+        sent = list(self._outgoing.pop(owner, {}).values())
         for pending in sent:
             self._unload(pending)
-        for each in _latest_first(self._served.pop(owner, {})):
+        for each in _latest_first(self._incoming.pop(owner, {})):
             self._stop(each, KILLNOWAIT, Canceled.uri)
-        self.held.discard_from(owner)
+        self.queued.discard_from(owner)
         return sent
 
     def nodes(self) -> list[Owner]:
         """Return the incarnations that had calls to or from this node, even finished ones. Entries may repeat."""
-        return [*self._elsewhere, *self._served, *self.held.source_nodes()]
+        return [*self._outgoing, *self._incoming, *self.queued.source_nodes()]
 
     def clear(self, callers: Iterable[Session]) -> dict[Session, Callable[[], None]]:
         """End all calls silently, because this node's incarnation has ended. `callers` are its sessions.
 
         Return, for each session that had pending calls, a function that sends their ERROR messages.
         """
-        self._elsewhere.clear()
-        for calls in self._served.values():
+        self._outgoing.clear()
+        for calls in self._incoming.values():
             for served in calls.values():
                 self._stop(served, SKIP, Canceled.uri)
-        self._served.clear()
-        self.held.clear()
+        self._incoming.clear()
+        self.queued.clear()
         self._loads.clear()
         answers: dict[Session, Callable[[], None]] = {}
         for caller in callers:

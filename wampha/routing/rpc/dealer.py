@@ -62,7 +62,7 @@ class Dealer:
         self._calls: Final = calls
         self._procedures: Final = procedures
         self.timeout_unit_s = timeout_unit_s
-        self._standing: Final = offers.standing
+        self._standing: Final = offers.active
         self._round_robin: Final = RoundRobin(ports.ids)
         self.callees: Final = Callees(
             ports, realm=realm, uris=uris, offers=offers, calls=calls, queue_max=queue_max, dealer=self
@@ -168,7 +168,7 @@ class Dealer:
                 self._search(pending, registration)
                 return
             offer = self._standing.get((registration.id, target.session))
-            if offer is not None and offer.never_reroutes and pending.caller.asked is None:
+            if offer is not None and offer.never_reroutes and pending.caller.last_calls is None:
                 pending.target = target
                 pending.attempts += 1
                 reason = self._invoke_local(pending, offer, waits=False)
@@ -258,7 +258,7 @@ class Dealer:
         if target.owner in self._outbox.behind:
             return NotTaken.BEHIND
         call, caller = pending.call, pending.caller
-        number = self._calls.await_reply(pending, target.owner)
+        number = self._calls.add_outgoing(pending, target.owner)
         invoke = Invoke(
             number,
             self._realm,
@@ -272,7 +272,7 @@ class Dealer:
         )
         if self._outbox.forward(target.owner, invoke):
             return None
-        self._calls.replied(target.owner, number)
+        self._calls.pop_outgoing(target.owner, number)
         return NotTaken.UNREACHABLE
 
     # ---- answers and rerouting

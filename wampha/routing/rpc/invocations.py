@@ -67,7 +67,7 @@ class Callees:
         self._counts: Final = ports.counters.values
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        self._standing: Final = offers.standing
+        self._standing: Final = offers.active
         self._calls: Final = calls
         self.queue_max = queue_max  # calls that may wait for one callee with a `concurrency` limit
         self._dealer: Final = dealer
@@ -80,8 +80,8 @@ class Callees:
         if not self._ledger.serving():
             self._queue_or_decline(source, invoke)
             return
-        if self._calls.held:
-            self._calls.held.release()  # queued calls arrived before this one
+        if self._calls.queued:
+            self._calls.queued.release()  # queued calls arrived before this one
         offer = self._standing.get((invoke.registration, invoke.callee))
         if offer is None or not self._owns(offer):
             self._outbox.forward(source, not_delivered(invoke.call))
@@ -109,7 +109,7 @@ class Callees:
         offer = self._standing.get((invoke.registration, invoke.callee))
         row = offer and self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
         if row and len(row.callees) == 1 and "progress" not in invoke.details:
-            self._calls.held.queue(source, invoke, self.invoke)
+            self._calls.queued.queue(source, invoke, self.invoke)
         else:
             self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri))
 
@@ -156,7 +156,7 @@ class Callees:
         assert slots is not None, "only an offer with a concurrency limit has a queue"
         while slots.queue and not slots.full:
             if not self._ledger.serving():
-                self._calls.held.queue_slots(slots)
+                self._calls.queued.queue_slots(slots)
                 return
             work = next(iter(slots.queue))
             details, payload = slots.dequeue(work)
@@ -172,12 +172,12 @@ class Callees:
         """Deliver a later part of another node's call. End the call if this node does not serve (rule 2)."""
         served.parts += 1
         if self._ledger.serving():
-            if self._calls.held:
-                self._calls.held.release()  # queued calls arrived before this part
+            if self._calls.queued:
+                self._calls.queued.release()  # queued calls arrived before this part
             self.send_part(served, part.more, part.payload)
         else:
             error = Canceled("The callee's node could not deliver a part of the call.", {"outcome": "unknown"})
-            self._calls.stop_serving(served, KILLNOWAIT, error.uri)
+            self._calls.abandon_incoming(served, KILLNOWAIT, error.uri)
             self._calls.reply_error(served.source, served.number, error)
 
     def send_part(self, work: PendingCall | Served, more: bool, payload: Payload) -> None:
@@ -210,7 +210,7 @@ class Callees:
         elif work is not None:
             self._calls.result(work, NO_OPTIONS, result.payload)
         if callee.slots:
-            callee.leave_place(result.request)
+            callee.release_slot(result.request)
 
     def caller_nodes(self, callee: Session, answer: Yield | Error) -> Iterable[Owner]:
         """Return the other node that the callee's answer goes to, if any, for backpressure."""
@@ -227,7 +227,7 @@ class Callees:
             self._dealer.progress(work, result.options, result.payload)
         elif not self._outbox.forward(work.source, Reply(work.number, PROGRESS, "", result.options, result.payload)):
             error = _too_large_between_nodes()
-            self._calls.stop_serving(work, KILLNOWAIT, error.uri)
+            self._calls.abandon_incoming(work, KILLNOWAIT, error.uri)
             self._calls.reply_error(work.source, work.number, error)
 
     def failed(self, callee: Session, error: Error) -> None:
@@ -238,7 +238,7 @@ class Callees:
         if work is not None:
             self._pass_error(callee, work, error)
         if callee.slots:
-            callee.leave_place(error.request)
+            callee.release_slot(error.request)
 
     def _pass_error(self, callee: Session, work: PendingCall | Served, error: Error) -> None:
         uri, payload = error.error, error.payload
@@ -257,14 +257,14 @@ class Callees:
         else:
             self._dealer.error(work, error.details, uri, payload)
 
-    def uninvoked(self, callee: Session, error: Error) -> None:
+    def undelivered(self, callee: Session, error: Error) -> None:
         """End a call whose INVOCATION could not be sent, as if the callee had answered with `error`."""
         work = callee.invocations.get(error.request)
         if work is not None and work.parts > 1:
             self._calls.interrupt(work, error.error)
         self.failed(callee, error)
 
-    def give_back(self, session: Session, unsent: Iterable[int]) -> None:
+    def reroute_unsent(self, session: Session, unsent: Iterable[int]) -> None:
         """Reroute calls whose INVOCATIONs were never sent to the session. `unsent` has their request ids."""
         for request in unsent:
             session.slots.pop(request, None)  # the registration ends too, so no other call gets the slot

@@ -29,7 +29,7 @@ from wampha.routing.reconciler import PLAIN, REGISTRATIONS, RegistrationTerms, R
 from wampha.routing.replies import revocation
 from wampha.routing.resume.session_state import Offered
 from wampha.routing.rpc.holders import Holders
-from wampha.routing.sessions.session import ConcurrencySlots, PendingRequest, Session, nobody_wants_it
+from wampha.routing.sessions.session import ConcurrencySlots, PendingRequest, Session, no_cleanup
 from wampha.state.apply_registrations import CALLEES_MAX, FORCED, POLICIES, SINGLE
 from wampha.state.commands import Outcome, Owner
 from wampha.state.tables import Registration
@@ -113,7 +113,7 @@ class Offers:
         self._reserved: Final = ReservedProcedures(ports, realm)
         # (match, procedure) -> session id -> its offer
         self._offers: Final[dict[tuple[str, str], dict[int, Offer]]] = {}
-        self.standing: Final[dict[tuple[int, int], Offer]] = {}  # (registration id, session id) -> acknowledged offer
+        self.active: Final[dict[tuple[int, int], Offer]] = {}  # (registration id, session id) -> acknowledged offer
         self._freed: Callable[[Offer], None]
         self._forgotten: Callable[[ConcurrencySlots], None]
 
@@ -230,7 +230,7 @@ class Offers:
         """Send REGISTERED and start delivering calls. Called when every serving node knows the registration."""
         assert offer.pending_request is not None, "every offer has a request"
         offer.id = row_id
-        self.standing[row_id, offer.session.id] = offer
+        self.active[row_id, offer.session.id] = offer
         offer.session.registrations[row_id] = offer.key.uri
         offer.pending_request.answer(Registered(offer.pending_request.request, row_id))
         if self._reserved.procedures:
@@ -260,7 +260,7 @@ class Offers:
 
     def remove(self, registration: int, session_id: int, reason: str) -> bool:
         """Revoke a local session's registration and remove it from the cluster. Return False if it does not exist."""
-        offer = self.standing.get((registration, session_id))
+        offer = self.active.get((registration, session_id))
         if offer is None:
             return False
         self.revoke(offer, reason)
@@ -292,9 +292,9 @@ class Offers:
         if unregister.registration not in session.registrations:
             raise NoSuchRegistration(f"This session has no registration with id {unregister.registration}.")
         del session.registrations[unregister.registration]
-        offer = self.standing[unregister.registration, session.id]
+        offer = self.active[unregister.registration, session.id]
         self._forget(offer)
-        pending_request = PendingRequest(session, replies.UNREGISTER, unregister.request, nobody_wants_it)
+        pending_request = PendingRequest(session, replies.UNREGISTER, unregister.request, no_cleanup)
         self._rows.withdraw(offer.key, lambda: pending_request.answer(Unregistered(pending_request.request)))
         self._pending_requests.enter(pending_request)
 
@@ -328,7 +328,7 @@ class Offers:
             self._rows.removal_done(session)
 
     def _offers_of(self, session: Session) -> list[Offer]:
-        return [self.standing[each, session.id] for each in session.registrations]
+        return [self.active[each, session.id] for each in session.registrations]
 
     def offered(self, session: Session) -> list[Offered]:
         """Describe the session's registrations for a migration to another node."""
@@ -348,7 +348,7 @@ class Offers:
     def _forget(self, offer: Offer) -> None:
         """Stop delivering calls to an active offer, and reroute those that wait for its slots."""
         self._drop(offer)
-        del self.standing[offer.id, offer.session.id]
+        del self.active[offer.id, offer.session.id]
         if offer.slots is not None:
             self._forgotten(offer.slots)
 

@@ -146,7 +146,6 @@ class Session:
     """What the router knows of one session; small, since there are many."""
 
     __slots__ = (
-        "asked",
         "authid",
         "authrole",
         "bounds",
@@ -158,6 +157,7 @@ class Session:
         "id",
         "invocations",
         "invoked",
+        "last_calls",
         "listener_auth",
         "moving",
         "open",
@@ -211,7 +211,7 @@ class Session:
         self.removals = 0  # registrations whose removal has not been applied, once the session is being sent away
         self.calls: Final[dict[int, PendingCall]] = {}  # CALL.Request -> calls that wait for their end
         # callee's session -> order of the last call there, and where that was (`Calls.hand`)
-        self.asked: dict[int, tuple[int, Owner | None]] | None = None
+        self.last_calls: dict[int, tuple[int, Owner | None]] | None = None
         self.invocations: Final[dict[int, PendingCall | Served]] = {}  # INVOCATION.Request -> not answered yet
         self.slots: Final[dict[int, ConcurrencySlots]] = {}  # INVOCATION.Request -> where it takes a place
         self.unfinished: dict[int, None] = {}  # progressive calls that ended before their last part came, oldest first
@@ -219,7 +219,7 @@ class Session:
         self.testaments: Final[dict[str, Load]] = {}  # scope -> how much it leaves behind, asked for and not taken back
         self.pending_requests: Final[dict[PendingRequest, None]] = {}  # that wait for the cluster, oldest first
 
-    def leave_place(self, invocation: int) -> None:
+    def release_slot(self, invocation: int) -> None:
         """The session works no longer on this INVOCATION, if it counted for a `concurrency`."""
         slots = self.slots.pop(invocation, None)
         if slots is not None:
@@ -268,11 +268,11 @@ class PendingRequest:
 
     def _close(self) -> None:
         self.open = False
-        self._withdraw = nobody_wants_it
+        self._withdraw = no_cleanup
         self.session.pending_requests.pop(self, None)
 
 
-def nobody_wants_it(_: PendingRequest) -> None:
+def no_cleanup(_: PendingRequest) -> None:
     """There is nothing to let go of."""
 
 
@@ -405,7 +405,7 @@ def _nobody_waits() -> None:
     """A place is free that nobody wants."""
 
 
-def who(session: Session) -> dict[str, object]:
+def audit_fields(session: Session) -> dict[str, object]:
     """What the audit log says of a session."""
     return {
         "realm": session.realm,

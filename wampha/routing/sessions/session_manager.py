@@ -29,7 +29,7 @@ from wampha.routing.sessions.details_like_crossbar import added_details, welcomi
 from wampha.routing.sessions.drain import SessionDrain
 from wampha.routing.sessions.ends import LOGGED_OUT, STOPPING, SUSPENDED, Ending, How, Word, fenced
 from wampha.routing.sessions.kill import SessionKiller
-from wampha.routing.sessions.session import NOWHERE, Connection, Session, who
+from wampha.routing.sessions.session import NOWHERE, Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import SessionRegistry, join_of
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Owner
@@ -153,7 +153,7 @@ class SessionManager:
             session_killer=self._session_killer,
             clock=ports.clock,
         )
-        self._resumes: Final = Resumes(
+        self.resumes: Final = Resumes(
             ports,
             cluster_queries=cluster_queries,
             session_registry=self.session_registry,
@@ -234,7 +234,7 @@ class SessionManager:
         if claim.session in self.sessions:
             raise SessionUnavailable(Unavailable.uri, "The session's id is taken; try again.")
         resumes = hello.resumable and realm.resumption and listener_auth.resumes
-        resumption = self._resumes.open(connection, realm) if resumes else None
+        resumption = self.resumes.open(connection, realm) if resumes else None
         client = resumption.session_outbox if resumption else connection.client
         permissions = self.authentication.permissions(realm, claim.session, grant, client)
         session = Session(
@@ -255,7 +255,7 @@ class SessionManager:
             self._cookies.came_in(session, claim, grant, listener_auth)
         details = self._details_of(realm, session, claim.peer)
         if resumption is not None:
-            details |= self._resumes.opened(session, resumption)
+            details |= self.resumes.opened(session, resumption)
         return session, details
 
     def _details_of(self, realm: Realm, session: Session, peer: str) -> dict[str, Any]:
@@ -267,7 +267,7 @@ class SessionManager:
 
     def welcomed(self, session: Session, claim: LoginRequest) -> None:
         """The session's WELCOME is on its way: the cluster is told of it."""
-        key = self._resumes.key_of(session) if session.resumable else None
+        key = self.resumes.key_of(session) if session.resumable else None
         like_crossbar = self.realm_of(session).rules.sessions_like_crossbar
         more = added_details(session.grant, claim) if like_crossbar else {}
         self.session_registry.joined(session, join_of(session, claim.peer), key, more)
@@ -296,7 +296,7 @@ class SessionManager:
         if not self.serving():
             raise _unavailable(SUSPENDED)
         self._newcomers.pop(connection, None)  # whoever is asked has a deadline
-        self._resumes.resume(hello, connection)
+        self.resumes.resume(hello, connection)
 
     def unresumed(self, client: Client, refused: SessionRefused) -> None:
         """A client did not get the session that it wanted."""
@@ -304,23 +304,23 @@ class SessionManager:
 
     def proved(self, session: Session) -> None:
         """The client of a session that was resumed has shown that it knows."""
-        self._resumes.proved(session)
+        self.resumes.proved(session)
 
     def flush(self, session: Session) -> None:
         """Send what was delivered to the session in this turn."""
-        self._resumes.flush(session)
+        self.resumes.flush(session)
 
     def detached(self, connection: Connection, session: Session, proved: bool, ending: Ending) -> None:
         """The connection of a session that can be resumed is lost; `proved`: the client had got WELCOME."""
-        self._resumes.lost(connection, session, proved, ending)
+        self.resumes.lost(connection, session, proved, ending)
 
     def may_move(self, session: Session | None) -> bool:
         """Whether the session may go on at another node."""
-        return self._resumes.may_move(session)
+        return self.resumes.may_move(session)
 
     def waiting(self) -> dict[str, int]:
         """How many sessions have no connection, and the bytes that wait to be sent when they come back."""
-        return self._resumes.status()
+        return self.resumes.status()
 
     # ---- sessions end
 
@@ -335,13 +335,13 @@ class SessionManager:
     def over(self, session: Session, ending: Ending) -> None:
         """A session has ended; its connection may stay, and get another one."""
         lasted_s = round(self._clock.now() - session.since, 1)
-        self._audit.record(ending.how.value, {**who(session), "lasted_s": lasted_s, **ending.told()})
+        self._audit.record(ending.how.value, {**audit_fields(session), "lasted_s": lasted_s, **ending.told()})
         session.open = False
         del self.sessions[session.id]
         self.counters.values["sessions_closed"] += 1
         session.connection = None
         self._cookies.left(session)
-        self._resumes.ended(session)
+        self.resumes.ended(session)
         self._realms.by_name[session.realm].leave(session)
         self.session_registry.ended(session)
         session.client = NOWHERE
@@ -372,7 +372,7 @@ class SessionManager:
             spread_s=spread_s,
             answer_s=answer_s,
             dismiss=lambda connection: connection.send_away(STOPPING),
-            lingers=self._resumes.lingers,
+            lingers=self.resumes.lingers,
             done=done,
         )
         self._session_drain.start()
@@ -383,7 +383,7 @@ class SessionManager:
             self._session_drain.stop()
         for connection in list(self._connections):
             connection.dismiss(STOPPING)
-        self._resumes.clear(STOPPING)
+        self.resumes.clear(STOPPING)
 
     # ---- what happens to the cluster and its configuration
 
@@ -393,7 +393,7 @@ class SessionManager:
 
     def node_gone(self, owner: Owner) -> None:
         """An incarnation is dead: who can prove that a session of it is theirs may go on with it here."""
-        self._resumes.node_gone(owner)
+        self.resumes.node_gone(owner)
 
     def installed(self) -> None:
         """Apply the logouts and node deaths that a snapshot has skipped."""
@@ -419,9 +419,9 @@ class SessionManager:
                 words.append(answers[session])
             words.append(connection.expel(ending))
         self._session_killer.tell(words)
-        self._resumes.clear(ending)
+        self.resumes.clear(ending)
 
-    def ticked(self) -> None:
+    def on_tick(self) -> None:
         """Look for cookies that have expired, for a lease that came back unnoticed, and for who opens no session."""
         self._cookies.ticked()
         self.open_sessions()

@@ -72,13 +72,13 @@ class SessionRegistry:
             facts.append(Modify(session.realm, session.id, dict(more)))
         if key is not None:
             facts.append(Lock(session.id, key.digest, key.evidence))
-        self.session_updates.state(*facts)
+        self.session_updates.report(*facts)
 
     def came(self, session: Session, join: Join) -> None:
         """Report that a session continues here with a new connection; it may come from another node."""
         if session.id not in self._sessions:
             self._begin(session)
-        self.session_updates.state(Come(*msgspec.structs.astuple(join)))
+        self.session_updates.report(Come(*msgspec.structs.astuple(join)))
 
     def killed(self, session: int) -> Ending | None:
         """Return the ending of a session that was killed recently, on any node."""
@@ -101,22 +101,22 @@ class SessionRegistry:
 
     def locked(self, session: Session, key: Key) -> None:
         """What opens the session if this node dies."""
-        self.session_updates.state(Lock(session.id, key.digest, key.evidence))
+        self.session_updates.report(Lock(session.id, key.digest, key.evidence))
 
     def detached(self, session: Session) -> None:
         """The session has lost its connection and goes on: its testaments for that are due."""
         if session.id in self._sessions:
             session.testaments.pop(DETACHED, None)
-            self.session_updates.state(Detach(session.id))
+            self.session_updates.report(Detach(session.id))
 
     def ended(self, session: Session) -> None:
         """The session is over, however it ended."""
         if self._sessions.pop(session.id, None) is not None:
-            self.session_updates.state(End(session.id))
+            self.session_updates.report(End(session.id))
             # If its old node died while it moved here, its old token would still revive it.
             lost = session.resumable and self._ledger.tables.session_table.locks.lost(session.realm, session.id)
             if lost:
-                self.session_updates.state(*discarding(lost))
+                self.session_updates.report(*discarding(lost))
 
     # ---- what the ledger tells
 
@@ -127,7 +127,7 @@ class SessionRegistry:
         if told:
             with self.session_updates.withheld():
                 self._end_expelled(self._expelled(told))
-        self.session_updates.claim()
+        self.session_updates.notify_safe()
 
     def _expelled(self, changes: Iterable[Any]) -> dict[int, Ending]:
         owner, expelled = self._ledger.owner, dict[int, Ending]()
@@ -160,7 +160,7 @@ class SessionRegistry:
     def _kill_again(self, member: SessionRow) -> None:
         """End a killed session that another node resumed: an older release, or a node that missed the Kill."""
         if member.transport != DISCARDED:
-            self.session_updates.state(msgspec.structs.replace(self._kills[member.id], value=member.id))
+            self.session_updates.report(msgspec.structs.replace(self._kills[member.id], value=member.id))
 
     def _dead(self) -> bool:
         """Whether this incarnation was declared dead: nobody killed its sessions, and the fence says why they end."""
@@ -180,7 +180,7 @@ class SessionRegistry:
             joining = {join.session for join in self.session_updates.joining() if not table.is_killed(join.session)}
             gone = [each for each in self._sessions if each not in joining and each not in owned]
             self._end_expelled(dict.fromkeys(gone, KILLED))
-        self.session_updates.claim()
+        self.session_updates.notify_safe()
 
     def reset(self) -> None:
         """The incarnation is dead, and its sessions with it (rules 4, 28); reports begin anew."""

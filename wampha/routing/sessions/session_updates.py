@@ -65,14 +65,14 @@ class SessionUpdates(LogWriter[_Entry]):
 
     # ---- what is to be reported
 
-    def state(self, *facts: AnyFact) -> None:
+    def report(self, *facts: AnyFact) -> None:
         """Report these facts, with all others of this turn; nobody waits for them."""
         if not self._waiting and not self._batch and self._clock.now() >= self._reported_at + INTERVAL_S:
             self._clock.call_later(0, self._report)  # else the next tick will
         for fact in facts:
             self._enter(_Entry(fact, None, 0.0))
 
-    def ask(self, fact: AnyFact, told: Told) -> None:
+    def report_now(self, fact: AnyFact, told: Told) -> None:
         """State a fact at once; `told` is called when every node that may be serving knows it (rules 20-24).
 
         It gets the sessions that a Kill or Modify met; None if that is not known, at the latest after
@@ -135,7 +135,7 @@ class SessionUpdates(LogWriter[_Entry]):
                 entry.tell(None)
                 entry.met = ()
 
-    def claim(self) -> None:
+    def notify_safe(self) -> None:
         """Tell those who wait for what is safe by now."""
         ledger = self._ledger
         while self._landed and self._landed[0].met is not None:
@@ -145,7 +145,7 @@ class SessionUpdates(LogWriter[_Entry]):
             self._landed.popleft()
             entry.tell(entry.met)
 
-    def ticked(self) -> None:
+    def on_tick(self) -> None:
         """Propose again what was not decided; give up waiting for what takes too long."""
         if self._batch or self._waiting:
             self._report()
@@ -155,7 +155,7 @@ class SessionUpdates(LogWriter[_Entry]):
                 self._counters.add("wants_timed_out")
                 entry.tell(None)
         if self._landed:
-            self.claim()
+            self.notify_safe()
         if self._afterwards:
             self._go_on()
 
@@ -221,7 +221,7 @@ class SessionUpdates(LogWriter[_Entry]):
 
     def _answered(self) -> None:
         if not self._batch:
-            self.claim()
+            self.notify_safe()
         if len(self._waiting) >= _FACTS_MAX or self._hurried > self._facts_applied:
             self._clock.call_later(0, self._report)
         self._go_on()

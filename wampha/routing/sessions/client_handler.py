@@ -128,7 +128,7 @@ class ClientHandler:
         if self.established:
             assert self._realm is not None and self._session is not None, "an open session has a realm"
             dealer = self._realm.dealer
-            tell = dealer.undelivered if error.request_type == CALL else dealer.callees.uninvoked
+            tell = dealer.undelivered if error.request_type == CALL else dealer.callees.undelivered
             tell(self._session, error)
 
     def lost(self, ending: Ending = LOST) -> None:

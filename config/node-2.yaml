@@ -1,4 +1,4 @@
-# One of three nodes on this machine: `wampha run` node-0.yaml, node-1.yaml and node-2.yaml, which differ in five lines.
+# A three-node cluster on this machine. Start node-0.yaml, node-1.yaml and node-2.yaml, each with `wampha run -c FILE`.
 # yaml-language-server: $schema=../wampha/config/schema.json
 node:
   name: node-2
@@ -7,7 +7,7 @@ cluster:
   name: demo
   listen: tcp:8073:interface=127.0.0.1
   advertise: 127.0.0.1:8073
-  # For development. Elsewhere, do not write it here: {env: WAMPHA_SECRET} or {file: /run/secrets/wampha}
+  # For development only. In production, use {env: WAMPHA_SECRET} or {file: /run/secrets/wampha}
   secret: only-for-this-machine
   voters:
     - {name: node-0, address: "127.0.0.1:8071"}
@@ -27,4 +27,4 @@ listeners:
     auth: {anonymous: {role: anonymous}}
 
 monitoring:
-  endpoint: tcp:9183:interface=127.0.0.1 # health, metrics, and a page: http://127.0.0.1:9183
+  endpoint: tcp:9183:interface=127.0.0.1 # health, metrics and dashboard: http://127.0.0.1:9183

@@ -1,30 +1,30 @@
-# Roles: what is not granted is refused, and the permission decides that covers least.
+# Roles and permissions. Anything that is not allowed is denied, and the most specific permission wins.
 # yaml-language-server: $schema=../wampha/config/schema.json
 realms:
   - name: factory
     uri_check: strict
-    slow_clients: drop_oldest                # who cannot keep up sees the last values, and is not cut
+    slow_clients: drop_oldest                # a slow client loses old events, but stays connected
     roles:
-      # Machines: they publish what they measure and offer their own procedures.
+      # Machines publish measurements and register their own procedures.
       - name: machine
         permissions:
           - uri: factory.measured.*            # a prefix: everything that begins with "factory.measured."
             allow: {publish: true}
-          - uri: factory.machine.*.stop        # stars in the middle: any one component
+          - uri: factory.machine.*.stop        # a star in the middle matches any one component
             allow: {register: true}
 
-      # Visitors: they may look, and ask for the time.
+      # Visitors may subscribe to measurements and ask for the time.
       - name: visitor
         permissions:
           - uri: factory.measured.*
             allow: {subscribe: true}
-          - uri: factory.measured.pressure     # no star: exactly this topic, of which visitors see nothing
+          - uri: factory.measured.pressure     # no star: exactly this topic; no `allow`, so it is denied
           - uri: factory.time
-            match: exact                       # the same, said in full
+            match: exact                       # the default for a URI without stars
             allow: {call: true}
 
 listeners:
-  # Each way in has a role of its own: a socket file for the machines' gateway, a port for visitors.
+  # Each listener assigns its own role: a Unix socket for the machines' gateway, a port for visitors.
   - endpoint: unix:/tmp/wampha-machines.sock:mode=600
     protocols: [rawsocket]
     auth: {anonymous: {role: machine}}

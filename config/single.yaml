@@ -1,4 +1,4 @@
-# One node on its own: a complete router. Try it with: wampha run -c config/single.yaml
+# A standalone node. Try it with: wampha run -c config/single.yaml
 # yaml-language-server: $schema=../wampha/config/schema.json
 realms:
   - name: realm1
@@ -9,6 +9,6 @@ realms:
             allow: {call: true, register: true, publish: true, subscribe: true}
 
 listeners:
-  # WebSocket and RawSocket on one port. Leave ":interface=..." out to be reached from other machines.
+  # WebSocket and RawSocket on one port. Remove ":interface=..." to accept clients from other machines.
   - endpoint: tcp:8080:interface=127.0.0.1
     auth: {anonymous: {role: guest}}

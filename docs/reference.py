@@ -1,6 +1,6 @@
-"""Write docs/guide/configuration.md, the reference of configuration files, from wampha's own schema: `make reference`.
+"""Generate the configuration reference from the schema: `make reference`.
 
-Each section of a file is a chapter with one row per key; a section that stands at several places is told once.
+Each section gets a chapter with one row per key. A section that can appear in several places is described once.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ PAGE: Final = Path(__file__).parent / "guide" / "configuration.md"
 _BEGINNING: Final = """\
 # Configuration
 
-One YAML file per node. Every key that is not written has its default; unknown keys are refused. `wampha check FILE`
-tells every problem at once, and `wampha schema` prints this reference as JSON Schema for editors.
+Each node reads one YAML file. Omitted keys have their defaults, and unknown keys are an error. `wampha check FILE`
+reports all problems at once. `wampha schema` prints this reference as JSON Schema, for editors.
 
-Any value can stand elsewhere: `{env: NAME}` takes it from an environment variable, `{file: path}` from a file (relative
-to the configuration), which is how secrets should come. `{env: "tcp:${PORT}"}` is a text with a variable in it.
-Without `env`, `$NAME` is just these letters, of which `wampha check` warns.
+Any value can come from an environment variable, `{env: NAME}`, or from a file, `{file: path}`, relative to the
+configuration. Use these references for secrets. `{env: "tcp:${PORT}"}` inserts a variable into a string.
+Without `env`, `$NAME` is used literally, and `wampha check` warns about it.
 
-Written by `make reference` from the schema.
+`make reference` generates this page from the schema.
 """
 _BOUNDS: Final = (
     ("minimum", "at least {}"),
@@ -31,14 +31,14 @@ _BOUNDS: Final = (
     ("maximum", "at most {}"),
     ("minLength", "at least {} characters"),
     ("minItems", "at least {}"),
-    ("maxItems", "at most {} of them"),
+    ("maxItems", "at most {} entries"),
 )
 
 Schema = dict[str, Any]
 
 
 def page() -> str:
-    """The text of the reference."""
+    """Return the reference as Markdown."""
     schema = Settings.model_json_schema()
     definitions: dict[str, Schema] = schema["$defs"]
     places = _places(schema, definitions)
@@ -50,7 +50,7 @@ def page() -> str:
 
 
 def _places(schema: Schema, definitions: dict[str, Schema]) -> dict[str, list[str]]:
-    """Where each section may stand, as dotted paths; in the order of the file."""
+    """Map each section to the dotted paths at which it can appear, in file order."""
     found: dict[str, list[str]] = {}
 
     def walk(within: Schema, path: str) -> None:
@@ -67,7 +67,7 @@ def _places(schema: Schema, definitions: dict[str, Schema]) -> dict[str, list[st
 
 
 def _sections(value: Schema, listed: str = "") -> Iterator[tuple[str, str]]:
-    """The sections that a value may be, each with `[]` if it is one of a list, `.NAME` if it has a name of its own."""
+    """Yield (section, path suffix) for each section that a value can be: `[]` in a list, `.NAME` in a mapping."""
     if "$ref" in value:
         yield value["$ref"].rpartition("/")[2], listed
     for part in value.get("anyOf", ()):
@@ -82,7 +82,7 @@ def _sections(value: Schema, listed: str = "") -> Iterator[tuple[str, str]]:
 
 def _also(places: list[str]) -> str:
     others = ", ".join(f"`{place}`" for place in places[1:])
-    return f"\nAlso {others}.\n" if others else ""
+    return f"\nThe same keys apply to {others}.\n" if others else ""
 
 
 def _chapter(title: str, also: str, schema: Schema, anchors: dict[str, str]) -> str:
@@ -118,21 +118,21 @@ def _kinds(value: Schema, anchors: dict[str, str]) -> Iterator[str]:
     elif value.get("type") == "object":
         more = value.get("additionalProperties")
         inner = " or ".join(_kinds(more, anchors)) if isinstance(more, dict) else "values"
-        yield f"map of names to {inner}"
+        yield f"mapping of names to {inner}"
     else:
         yield f"{value.get('type', 'any value')}{_bounds(value)}"
 
 
 def _bounds(value: Schema) -> str:
-    told = [text.format(value[name]) for name, text in _BOUNDS if name in value]
-    return f", {', '.join(told)}" if told else ""
+    limits = [text.format(value[name]) for name, text in _BOUNDS if name in value]
+    return f", {', '.join(limits)}" if limits else ""
 
 
 def _default(value: Any) -> str:
     if value is None or value in ([], {}):
         return "none"
     if isinstance(value, dict):
-        return "its defaults"
+        return "see its keys"
     return f"`{_plain(value)}`"
 
 
@@ -145,7 +145,7 @@ def _cell(text: str) -> str:
 
 
 def _anchor(title: str) -> str:
-    """As the documentation's generator makes it from a heading."""
+    """Return the anchor that the site generator derives from a heading."""
     return "".join(letter for letter in title.lower() if letter.isalnum() or letter in "-_")
 
 

@@ -1,4 +1,4 @@
-"""Every limit, with its reason. Reaching one has a named outcome, a counter (`metrics.py`) and a test."""
+"""The configurable limits and their reasons. Each has a defined outcome, a counter (`metrics.py`) and a test."""
 
 from __future__ import annotations
 
@@ -11,308 +11,397 @@ MIB = 1024 * KIB
 
 
 class Limits(BaseModel):
-    """The bounds of one node; a frozen value that is swapped as a whole."""
+    """The node's limits, rate limits and timeouts."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     message_bytes_max: int = Field(
-        16 * MIB - 1, ge=512, le=16 * MIB - 1, description="largest WAMP message, in bytes; RawSocket cannot carry more"
+        16 * MIB - 1,
+        ge=512,
+        le=16 * MIB - 1,
+        description="maximum size of a WAMP message, in bytes; RawSocket cannot carry more than the default",
     )
     nesting_depth_max: int = Field(
-        64, ge=4, le=256, description="deepest nesting of a payload; deeper ones could exhaust a receiver's stack"
+        64,
+        ge=4,
+        le=256,
+        description="maximum nesting depth of a payload; deeper nesting could overflow a receiver's stack",
     )
     message_elements_max: int = Field(
         1_000_000,
         ge=1000,
         le=16 * MIB,
-        description="lists, maps, keys and scalars of a message; decoded, each takes far more memory than on the wire",
+        description="maximum number of lists, objects, keys and scalars in a message; each needs far more memory "
+        "after decoding than on the wire",
     )
-    uri_bytes_max: int = Field(1024, ge=64, le=65535, description="longest URI, in bytes of UTF-8")
-    uri_components_max: int = Field(64, ge=4, le=1024, description="most components of a URI; bounds wildcard matching")
+    uri_bytes_max: int = Field(1024, ge=64, le=65535, description="maximum length of a URI, in bytes of UTF-8")
+    uri_components_max: int = Field(
+        64,
+        ge=4,
+        le=1024,
+        description="maximum number of dot-separated components in a URI; limits the cost of wildcard matching",
+    )
     client_queue_bytes_max: int = Field(
-        16 * MIB, ge=64 * KIB, description="bytes that wait for one client before its realm's `slow_clients` applies"
+        16 * MIB,
+        ge=64 * KIB,
+        description="size of one client's outgoing queue, in bytes; when it is full, the realm's `slow_clients` "
+        "policy applies",
     )
     clients_queue_bytes_max: int = Field(
         512 * MIB,
         ge=1 * MIB,
-        description="bytes that wait for all clients of a node that do not read; beyond it those with most are cut or "
-        "lose events. Room for 32 that are full, in a process that is meant to fit 1 GiB",
+        description="total size of all clients' outgoing queues on this node, in bytes; beyond it, the clients with "
+        "the longest queues are disconnected or lose events. The default holds 32 full queues, so that the process "
+        "fits into 1 GiB",
     )
     detached_sessions_max: int = Field(
-        10_000, ge=1, description="sessions of all realms that wait to be resumed; any further one ends"
+        10_000,
+        ge=1,
+        description="maximum number of disconnected sessions that wait to be resumed, in all realms; further "
+        "sessions end with their connection",
     )
     detached_bytes_max: int = Field(
         128 * MIB,
         ge=1 * MIB,
-        description="bytes that wait for all sessions to be resumed; beyond it those with most lose events or end",
+        description="total bytes queued for all sessions that wait to be resumed; beyond it, the sessions with the "
+        "longest queues lose events or end",
     )
     connections_max: int = Field(
         100_000,
         ge=1,
-        description="connections of clients; one that is idle takes some 10 kB, and what it may have waiting comes on "
-        "top. Fewer if there are fewer open files",
+        description="maximum number of client connections; the open file limit may allow fewer. An idle connection "
+        "needs about 10 kB, plus its queued data",
     )
     address_connections_max: int = Field(
         0,
         ge=0,
-        description="connections from one address, or IPv6 network of 64 bits; 0: any number, since behind a balancer "
-        "or a translated network very many clients share an address. 1000 suits where none is in between",
+        description="maximum number of connections from one IPv4 address or IPv6 /64 network; 0: no limit, because "
+        "many clients share an address behind a load balancer or NAT. 1000 suits clients that connect directly",
     )
     descriptors_reserved: int = Field(
         128,
         ge=16,
-        description="open files of the process that clients cannot use, so that links to other nodes come back in any "
-        "crowd; at most half of those that there are. Two for each other node, `link_handshakes_max`, ports and files",
+        description="file descriptors that clients cannot use, so that links to other nodes can reconnect under any "
+        "load; at most half of the open file limit is reserved. Allow two per other node, plus "
+        "`link_handshakes_max`, listening ports and files",
     )
     undecided_bytes_max: int = Field(
-        8 * KIB, ge=1 * KIB, le=64 * KIB, description="bytes of an opening handshake, WebSocket's HTTP request included"
+        8 * KIB,
+        ge=1 * KIB,
+        le=64 * KIB,
+        description="maximum size of an opening handshake, including WebSocket's HTTP request, in bytes",
     )
     opening_timeout_s: float = Field(
-        5.0, gt=0, le=300, description="seconds to complete the opening handshake of WebSocket or RawSocket"
+        5.0, gt=0, le=300, description="timeout for the WebSocket or RawSocket opening handshake, in seconds"
     )
-    hello_timeout_s: float = Field(10.0, gt=0, le=300, description="seconds from the open transport to a session")
+    hello_timeout_s: float = Field(
+        10.0,
+        gt=0,
+        le=300,
+        description="timeout from the end of the opening handshake until the session is open, in seconds",
+    )
     identity_failures_max: int = Field(
         10,
         ge=0,
-        description="failed logins of one authid from one address before it must wait there; one expires in 6 s. After "
-        "three times as many from all addresses together, each address that fails waits up to a minute; 0: no limit",
+        description="rate limit for failed logins of one authid from one address: after this many, that address must "
+        "wait. One failure expires every 6 s. After three times as many from all addresses together, each failing "
+        "address waits up to a minute; 0: no limit",
     )
     address_failures_max: int = Field(
         100,
         ge=0,
-        description="failed authentications from one address before it waits; one is forgiven per second; names that "
-        "have logged in from there lately are heard for as many failures again; 0: never",
+        description="rate limit for failed logins from one address: after this many, the address must wait. One "
+        "failure expires per second. Authids that recently logged in from this address get the same number of "
+        "failures again; 0: no limit",
     )
     cookies_max: int = Field(
         10_000,
         ge=1,
         le=1_000_000,
-        description="browsers that the cluster knows by a cookie; the oldest is forgotten first, and its user is asked "
-        "for a proof again",
+        description="maximum number of login cookies in the cluster; beyond it, the oldest is dropped and its user "
+        "must log in again",
     )
     authenticator_timeout_s: float = Field(
         5.0,
         gt=0,
         le=60,
-        description="seconds for an authenticator or authorizer to answer, and for a message to wait for an authorizer "
-        "that is not there",
+        description="timeout for the response of an authenticator or authorizer, in seconds; a message waits equally "
+        "long for an authorizer that is not registered",
     )
     authenticator_wait_s: float | None = Field(
         None,
         gt=0,
         le=300,
-        description="seconds that a login waits for an authenticator that is not there, before the client is sent away "
-        "to try again; unless you say otherwise as long as a login may take, which is hello_timeout_s",
+        description="seconds that a login waits for an authenticator that is not registered; the client is then "
+        "rejected and can retry. The default is `hello_timeout_s`",
     )
     logins_waiting_max: int = Field(
         1000,
         ge=0,
-        description="clients that wait at once for authenticators that are not there; any further one is sent away to "
-        "try again. Each holds its HELLO, and an authenticator that comes back is asked about all of them at once",
+        description="maximum number of logins that wait for unregistered authenticators; further clients are "
+        "rejected and can retry. Each login keeps its HELLO in memory, and the authenticator gets all of them at "
+        "once when it registers",
     )
     goodbye_timeout_s: float = Field(
         5.0,
         gt=0,
         le=300,
-        description="seconds for a client to answer our close, and to close or say HELLO again after GOODBYE",
+        description="seconds for a client to answer the node's close, or after GOODBYE to disconnect or send a new "
+        "HELLO",
     )
-    ping_interval_s: float = Field(10.0, gt=0, le=3600, description="seconds between our pings to a silent client")
+    ping_interval_s: float = Field(
+        10.0, gt=0, le=3600, description="heartbeat interval: seconds between pings to a client that sends nothing"
+    )
     ping_timeout_s: float = Field(
         20.0,
         gt=0,
         le=3600,
-        description="seconds without an answer before a client is cut, unless its system answers: see `busy_timeout_s`",
+        description="heartbeat timeout: seconds without a response before a client is disconnected; `busy_timeout_s` "
+        "extends it while the client's TCP stack still responds",
     )
     busy_timeout_s: float = Field(
         300.0,
         ge=0,
         le=86400,
-        description="seconds more for a client that answers no ping while its system acknowledges what it is sent: its "
-        "program is busy. 0 behind a balancer that ends TCP connections and does not watch its clients",
+        description="extra seconds for a busy client, which answers no ping while its TCP stack still acknowledges "
+        "data. Set it to 0 behind a load balancer that terminates TCP and does not detect dead clients",
     )
-    session_subscriptions_max: int = Field(100_000, ge=1, description="subscriptions of one session")
-    session_registrations_max: int = Field(10_000, ge=1, description="registrations of one session")
+    session_subscriptions_max: int = Field(100_000, ge=1, description="maximum number of subscriptions per session")
+    session_registrations_max: int = Field(10_000, ge=1, description="maximum number of registrations per session")
     dynamic_realms_max: int = Field(
         1000,
         ge=1,
         le=100_000,
-        description="realms of templates that there are at once, on all nodes; each has somebody or something in it, "
-        "and takes some 20 kB where it has sessions",
+        description="maximum number of realms created from templates that hold sessions or data, in the whole "
+        "cluster; each needs about 20 kB on a node where it has sessions",
     )
     options_bytes_max: int = Field(
         1 * MIB,
         ge=1 * KIB,
-        description="bytes of the options of one message, and of a HELLO or AUTHENTICATE as a whole (which may have "
-        "16 KiB in any case); other clients wait while they are read",
+        description="maximum size of a message's options, and of a whole HELLO or AUTHENTICATE (always at least 16 "
+        "KiB), in bytes; parsing them blocks other clients",
     )
     publish_receivers_max: int = Field(
         10_000,
         ge=1,
-        description="entries of all black and white lists of one publication; each node looks at them",
+        description="maximum number of entries in all `exclude` and `eligible` lists of one publication; each node "
+        "checks them",
     )
-    session_calls_max: int = Field(10_000, ge=1, description="calls of one session that wait for their result")
+    session_calls_max: int = Field(10_000, ge=1, description="maximum number of pending calls per session")
     session_messages_per_s: float = Field(
         0.0,
         ge=0,
-        description="messages of one session per second, in the long run; who sends more is read more slowly. 0: any "
-        "number, since a session may well be what a node is there for",
+        description="rate limit per session, in messages per second on average; a faster client is throttled. 0: no "
+        "limit, because a single session may be the node's main workload",
     )
     session_messages_burst: int = Field(
-        1000, ge=1, description="messages that a session may send at once before session_messages_per_s holds"
+        1000,
+        ge=1,
+        description="burst size: messages that a session may send at once before `session_messages_per_s` applies",
     )
     realm_topics_max: int = Field(
         500_000,
         ge=1,
-        description="topics and patterns of one realm that have subscribers; every node holds each, in some 600 bytes",
+        description="maximum number of subscribed topics and patterns per realm; each needs about 600 bytes on every "
+        "node",
     )
     realm_procedures_max: int = Field(
         200_000,
         ge=1,
-        description="procedures and patterns of one realm that have callees; every node holds each, in some 500 bytes",
+        description="maximum number of registered procedures and patterns per realm; each needs about 500 bytes on "
+        "every node",
     )
     call_attempts_max: int = Field(
         32,
         ge=1,
         le=1000,
-        description="callees that one call is offered to, as long as none has taken it; each may be a way to a node",
+        description="maximum number of callees to try for one call until one accepts it; each attempt may be a round "
+        "trip to another node",
     )
     call_held_s: float = Field(
         1.5,
         ge=0,
         le=3,
-        description="seconds that calls of other nodes wait when this one does not serve for a moment: as long as a "
-        "lease. Clients are sent away after 3.5 s",
+        description="seconds to queue calls from other nodes while this node briefly cannot serve; the default "
+        "equals a lease. Clients are disconnected after 3.5 s",
     )
     calls_held_bytes_max: int = Field(
         8 * MIB,
         ge=0,
-        description="bytes of such calls from which on the nodes that send them wait, too. Half of "
-        "`client_queue_bytes_max`, since one callee may get them all at once",
+        description="size of the `call_held_s` queue, in bytes; beyond it, the sending nodes are paused. The default "
+        "is half of `client_queue_bytes_max`, because one callee may get all calls at once",
     )
     session_details_bytes_max: int = Field(
         8 * KIB,
         ge=64,
         le=64 * KIB,
-        description="bytes of details that are added to a session; every node has them",
+        description="maximum size of the details added to a session, in bytes; every node stores them",
     )
     testament_bytes_max: int = Field(
         16 * KIB,
         ge=64,
         le=128 * KIB,
-        description="bytes of a testament: it goes through the log, and every node holds it",
+        description="maximum size of a testament, in bytes; it is replicated to every node",
     )
-    session_testaments_max: int = Field(100, ge=1, description="testaments of one session")
-    session_testaments_bytes_max: int = Field(64 * KIB, ge=64, description="bytes of all testaments of one session")
-    realm_testaments_max: int = Field(100_000, ge=1, description="testaments of a realm, on all nodes")
+    session_testaments_max: int = Field(100, ge=1, description="maximum number of testaments per session")
+    session_testaments_bytes_max: int = Field(
+        64 * KIB, ge=64, description="total size of one session's testaments, in bytes"
+    )
+    realm_testaments_max: int = Field(
+        100_000, ge=1, description="maximum number of testaments per realm, in the whole cluster"
+    )
     realm_testaments_bytes_max: int = Field(
         64 * MIB,
         ge=64,
-        description="bytes of all testaments of a realm; what is under way on other nodes is not counted",
+        description="total size of one realm's testaments, in bytes; testaments that other nodes are still adding do "
+        "not count",
     )
     decide_timeout_s: float = Field(
-        10.0, gt=0, le=300, description="seconds for the cluster to decide a request that changes what it holds"
+        10.0,
+        gt=0,
+        le=300,
+        description="timeout for the cluster to commit a request that changes its state, such as SUBSCRIBE or "
+        "REGISTER, in seconds",
     )
     kept_event_bytes_max: int = Field(
         64 * KIB,
         ge=1 * KIB,
         le=128 * KIB,
-        description="largest event that is retained or enters a history, in bytes; such events travel with the "
-        "cluster's log, where a large one would hold up leases",
+        description="maximum size of a retained or history event, in bytes; these events use the replicated log, "
+        "where a large one would delay lease renewal",
     )
-    retained_topics_max: int = Field(10_000, ge=1, description="topics of one realm that have a retained event")
+    retained_topics_max: int = Field(
+        10_000, ge=1, description="maximum number of topics with a retained event, per realm"
+    )
     retained_bytes_max: int = Field(
-        8 * MIB, ge=128 * KIB, description="bytes of all retained events of one realm; every node holds them in memory"
+        8 * MIB,
+        ge=128 * KIB,
+        description="total size of one realm's retained events, in bytes; every node keeps them in memory",
     )
     retained_events_sent_max: int = Field(
-        1000, ge=1, description="retained events that one SUBSCRIBE for a pattern gets, the newest; other clients wait"
+        1000,
+        ge=1,
+        description="maximum number of retained events that a pattern subscription gets, choosing the newest; "
+        "sending them blocks other clients",
     )
     history_events_answered_max: int = Field(
-        1000, ge=1, description="events in one answer to a question for history; other clients wait"
+        1000,
+        ge=1,
+        description="maximum number of events in one result of `wamp.subscription.get_events`; building the result "
+        "blocks other clients",
     )
     history_bytes_answered_max: int = Field(
-        1 * MIB, ge=1 * KIB, description="bytes of payload in such an answer; one event is in it in any case"
+        1 * MIB,
+        ge=1 * KIB,
+        description="maximum payload in one result of `wamp.subscription.get_events`, in bytes; the first event is "
+        "always included",
     )
     meta_list_max: int = Field(
         100_000,
         ge=1,
-        description="ids in one list of subscriptions or registrations; other clients wait while it is made",
+        description="maximum number of ids in a meta API list of subscriptions or registrations; building the list "
+        "blocks other clients",
     )
     gathers_max: int = Field(
-        1000, ge=1, description="questions to other nodes that wait for their answers, of one node; each is a call's"
+        1000,
+        ge=1,
+        description="maximum number of pending queries from this node to other nodes; each belongs to a meta API call",
     )
     gather_timeout_s: float = Field(
-        2.0, gt=0, le=60, description="seconds for other nodes to answer a question before an answer is partial"
+        2.0,
+        gt=0,
+        le=60,
+        description="timeout for other nodes to answer a meta API query, in seconds; after it, the result is partial",
     )
     gather_answer_bytes_max: int = Field(
-        4 * MIB, ge=1 * KIB, le=16 * MIB, description="bytes of one node's answer to such a question"
+        4 * MIB,
+        ge=1 * KIB,
+        le=16 * MIB,
+        description="maximum size of one node's response to a meta API query, in bytes",
     )
     link_frame_bytes_max: int = Field(
-        17 * MIB, ge=1 * MIB, le=256 * MIB, description="largest frame between nodes; a message and its header must fit"
+        17 * MIB,
+        ge=1 * MIB,
+        le=256 * MIB,
+        description="maximum size of a frame between nodes, in bytes; a message and its header must fit",
     )
     link_queue_bytes_max: int = Field(
         64 * MIB,
         ge=1 * MIB,
-        description="bytes that wait for one peer before its link is reset; from a quarter "
-        "on clients that feed it wait, so that it holds two frames at least",
+        description="size of the outgoing queue to one peer node, in bytes; beyond it, the link is reset. Sending "
+        "clients are paused when it is a quarter full. It must hold at least two frames",
     )
     link_ring_bytes_max: int = Field(
         16 * MIB,
         ge=1 * MIB,
-        description="bytes kept of what one peer was sent and has not acknowledged, to resume its link; it does so "
-        "every MiB and every 0.5 s, so this is what a fast link carries until a cut is noticed at both ends",
+        description="unacknowledged bytes kept per peer node, to resume its link without loss. Peers acknowledge "
+        "every MiB and every 0.5 s, so this covers what a fast link sends until both ends notice a break",
     )
-    link_handshake_timeout_s: float = Field(5.0, gt=0, le=60, description="seconds for a peer to prove its membership")
+    link_handshake_timeout_s: float = Field(
+        5.0, gt=0, le=60, description="timeout for a peer node to prove its cluster membership, in seconds"
+    )
     link_handshakes_max: int = Field(
-        64, ge=8, description="peer connections that shake hands at once; the oldest gives way to a new one"
+        64, ge=8, description="maximum number of concurrent handshakes with peer nodes; a new one replaces the oldest"
     )
 
 
 class RoleLimits(BaseModel):
-    """What holds for the sessions of one role in the place of the node's limits of the same names."""
+    """Limits for the sessions of one role. They override the node's limits of the same names."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    session_subscriptions_max: int | None = Field(None, ge=1, description="subscriptions of one session")
-    session_registrations_max: int | None = Field(None, ge=1, description="registrations of one session")
-    session_calls_max: int | None = Field(None, ge=1, description="calls of one session that wait for their result")
+    session_subscriptions_max: int | None = Field(None, ge=1, description="maximum number of subscriptions per session")
+    session_registrations_max: int | None = Field(None, ge=1, description="maximum number of registrations per session")
+    session_calls_max: int | None = Field(None, ge=1, description="maximum number of pending calls per session")
     session_messages_per_s: float | None = Field(
-        None, ge=0, description="messages of one session per second, in the long run; 0: any number"
+        None, ge=0, description="rate limit per session, in messages per second on average; 0: no limit"
     )
     session_messages_burst: int | None = Field(
-        None, ge=1, description="messages that a session may send at once before session_messages_per_s holds"
+        None,
+        ge=1,
+        description="burst size: messages that a session may send at once before `session_messages_per_s` applies",
     )
 
 
 class ConnectionLimits(BaseModel):
-    """What holds for the connections of one listener or path in the place of the node's limits of the same names."""
+    """Limits for the connections of one listener or path. They override the node's limits of the same names."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     message_bytes_max: int | None = Field(
-        None, ge=512, le=16 * MIB - 1, description="largest WAMP message, in bytes; no more than the node's limit"
+        None,
+        ge=512,
+        le=16 * MIB - 1,
+        description="maximum size of a WAMP message, in bytes; must not exceed the node's limit",
     )
     opening_timeout_s: float | None = Field(
-        None, gt=0, le=300, description="seconds to complete the opening handshake, or the head of an HTTP request"
+        None,
+        gt=0,
+        le=300,
+        description="timeout for the opening handshake or the headers of an HTTP request, in seconds",
     )
     ping_interval_s: float | None = Field(
-        None, gt=0, le=3600, description="seconds between our pings to a silent client"
+        None, gt=0, le=3600, description="heartbeat interval: seconds between pings to a client that sends nothing"
     )
     ping_timeout_s: float | None = Field(
-        None, gt=0, le=3600, description="seconds without an answer before a client is cut"
+        None, gt=0, le=3600, description="heartbeat timeout: seconds without a response before a client is disconnected"
     )
     busy_timeout_s: float | None = Field(
-        None, ge=0, le=86400, description="seconds more for a client that answers no ping while its system does"
+        None,
+        ge=0,
+        le=86400,
+        description="extra seconds for a client that answers no ping while its TCP stack still responds",
     )
 
 
-def overridden(limits: Limits, *own: ConnectionLimits | None) -> Limits:
-    """The limits with what is said in their place; of several, the later ones decide."""
-    said = {name: value for each in own if each for name, value in each if value is not None}
-    return limits.model_copy(update=said)
+def overridden(limits: Limits, *overrides: ConnectionLimits | None) -> Limits:
+    """Return a copy of `limits` with the overrides applied. Later overrides win."""
+    update = {name: value for each in overrides if each for name, value in each if value is not None}
+    return limits.model_copy(update=update)
 
 
 class SessionBounds(NamedTuple):
-    """What one session may have and do."""
+    """The effective limits of one session."""
 
     subscriptions: int
     registrations: int
@@ -322,25 +411,24 @@ class SessionBounds(NamedTuple):
 
     @classmethod
     def of(cls, limits: Limits, role: RoleLimits | None = None) -> SessionBounds:
-        """Those of a role's sessions, or of all whose role says nothing about it."""
+        """Return the node's session limits, with the role's overrides applied."""
         own = {} if role is None else role.model_dump(exclude_none=True)
         return cls(*(own.get(name, getattr(limits, name)) for name in RoleLimits.model_fields))
 
 
 class PresentLimits(Limits):
-    """The limits of a running node. All its parts share this one, and some read it whenever they need it (`LIVE`)."""
+    """The limits of a running node, shared by all its parts. A reload updates this object in place (see `LIVE`)."""
 
     @classmethod
     def of(cls, limits: Limits) -> PresentLimits:
-        """One that begins as these."""
         return cls.model_construct(**dict(limits))
 
     def become(self, limits: Limits) -> None:
-        """Be these from now on, as a whole."""
+        """Replace all limits at once."""
         self.__dict__.update(limits.__dict__)
 
 
-# Those that hold as soon as they are changed: nobody keeps a copy. All others wait for a restart.
+# Limits that a reload changes at once, so code must not cache them. All others need a restart.
 LIVE: Final = frozenset(
     (
         "detached_sessions_max",

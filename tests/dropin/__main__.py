@@ -13,12 +13,12 @@ from __future__ import annotations
 import argparse
 import collections
 import csv
-import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from wampha.config.crossbar.endpoints import Relocation
 from wampha.config.crossbar.load import read_and_convert
 from wampha.config.crossbar.variables import Variables
 from wampha.errors import ConfigError
@@ -42,9 +42,7 @@ class EveryVariable(dict[str, str]):
 def missing(file: Path) -> list[str]:
     """What `wampha start` would leave out of a file, though an application may need it."""
     try:
-        conversion = read_and_convert(
-            file, lambda path: os.path.normpath(file.parent / path), Variables(EveryVariable())
-        )
+        conversion = read_and_convert(file, Relocation(file.parent), Variables(EveryVariable()))
     except ConfigError as error:
         return [line.removeprefix(f"{file}: ") for line in error.problems]
     return list(conversion.missing)

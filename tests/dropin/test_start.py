@@ -321,8 +321,8 @@ def test_a_node_that_cannot_start_says_why_in_a_line(tmp_path: Path) -> None:
         return done.returncode, done.stderr
 
     assert start("--cbdir", "none") == (
-        1, f"wampha: {tmp_path}/none: there is no such directory; name the node directory by --cbdir\n",
+        1, f"wampha: {tmp_path}/none: there is no such directory; set the node directory with --cbdir\n",
     )  # fmt: skip
     (tmp_path / "config.json").write_text('{"version": 7, "workers": []}')
     status, words = start("--loglevel", "warn", "--color", "false")
-    assert status == 1 and "version: is 7; the versions that are understood are 1 and 2" in words
+    assert status == 1 and "version: is 7; the supported versions are 1 and 2" in words

@@ -10,7 +10,7 @@ import click
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.keys import create_private_file
 from wampha.cli.values import print_note
-from wampha.config.crossbar.endpoints import relocation
+from wampha.config.crossbar.endpoints import Relocation
 from wampha.config.crossbar.load import read_and_convert
 from wampha.errors import ConfigError
 
@@ -42,7 +42,7 @@ def crossbar_config(source: Path, target: Path | None) -> None:
         wampha convert crossbar-config .crossbar/config.yaml | less
     """
     try:
-        conversion = read_and_convert(source, relocation(source, target))
+        conversion = read_and_convert(source, Relocation(source.parent, target.parent) if target else Relocation())
     except ConfigError as error:
         raise CommandFailed(Exit.FAILED, str(error)) from None
     text = conversion.text(source.name)

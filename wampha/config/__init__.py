@@ -1,1 +1,1 @@
-"""The configuration: one YAML file, checked as a whole, turned into one frozen `Settings`."""
+"""Load one YAML file, validate it as a whole, and turn it into a frozen `Settings` object."""

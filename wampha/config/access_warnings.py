@@ -13,8 +13,8 @@ from wampha.routing.realm_rules import rules_of
 
 def report(document: Document, settings: Settings) -> None:
     """Add the warnings to the document."""
-    for path, sentence in (*_auth_procedures(settings), *_shared_secrets(settings)):
-        document.warn(path, sentence)
+    for path, message in (*_auth_procedures(settings), *_shared_secrets(settings)):
+        document.warn(path, message)
 
 
 def _auth_procedures(settings: Settings) -> Iterator[tuple[PathInFile, str]]:
@@ -44,7 +44,7 @@ def _problem(procedure: AuthProcedure, realm: str) -> str | None:
 
 
 def _shared_secrets(settings: Settings) -> Iterator[tuple[PathInFile, str]]:
-    """A signature does not cover the path, so a request for one path is valid at all paths with the same secret."""
+    """Warn about bridges that share a secret. A signature omits the path, so each would accept the other's requests."""
     first: dict[tuple[str, str], BridgePath] = {}
     for index, listener in enumerate(settings.listeners):
         for at, path in enumerate(listener.paths):

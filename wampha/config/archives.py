@@ -1,4 +1,4 @@
-"""What is wrong with the archives whose files are served."""
+"""Check the ZIP archives that a listener serves."""
 
 from __future__ import annotations
 
@@ -10,19 +10,16 @@ from wampha.names.urls import shown_url
 from wampha.zip_archive import ArchiveError, ZipArchive
 
 
-def flaws(settings: ArchivePath) -> Iterator[tuple[str, str]]:
-    """What keeps the path from answering, with the key that it is about."""
-    place = settings.archive
-    if settings.origin is not None and not os.path.exists(place):
-        yield (
-            "archive",
-            f"{place} is not there; the node fetches it from {shown_url(settings.origin)} when it starts",
-        )
+def archive_problems(settings: ArchivePath) -> Iterator[tuple[str, str]]:
+    """Yield (key, message) for each problem that prevents serving the archive or some of its files."""
+    file = settings.archive
+    if settings.origin is not None and not os.path.exists(file):
+        yield "archive", f"{file} does not exist; the node downloads it from {shown_url(settings.origin)} at startup"
         return
     try:
-        archive = ZipArchive(place, settings.folder, settings.sha256)
+        archive = ZipArchive(file, settings.folder, settings.sha256)
     except ArchiveError as error:
-        yield error.key, f"{place} {error}; until that is mended, requests are answered by 503"
+        yield error.key, f"{file} {error}; requests get HTTP 503 until this is fixed"
         return
     if archive.left_out:
-        yield "archive", f"{place} {archive.unreadable}"
+        yield "archive", f"{file} {archive.unreadable}"

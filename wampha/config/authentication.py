@@ -1,4 +1,4 @@
-"""How clients are let in through a listener: the methods, in Crossbar's words, and their principals."""
+"""Settings for a listener's authentication methods and their principals. The keys follow Crossbar."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from wampha.auth.scram import in_base64
 from wampha.auth.wampcra import ITERATIONS_MAX
 from wampha.config.section import Authid, RealmName, RoleName, Section, Uri
 
-HASH_MEMORY_KIB_MAX: Final = 256 * 1024  # of one argon2id hash; two may be calculated at once
+HASH_MEMORY_KIB_MAX: Final = 256 * 1024  # per argon2id hash; two may be computed at once
 HASH_ITERATIONS_MAX: Final = 100
-COOKIE_LENGTH_MIN: Final = 22  # characters of 6 random bits: 128 bits, which nobody guesses
+COOKIE_LENGTH_MIN: Final = 22  # characters of 6 random bits each, for at least 128 bits
 _PHC: Final = re.compile(r"\$argon2id\$v=19\$m=(\d{1,9}),t=(\d{1,9}),p=\d{1,3}\$[A-Za-z0-9+/]{11,}\$[A-Za-z0-9+/]{22,}")
 
 
 def _check_hash(text: str) -> str:
     matched = _PHC.fullmatch(text)
     if matched is None:
-        raise ValueError("should be an argon2id hash as `wampha hash` makes one ($argon2id$v=19$m=19456,t=2,p=1$...)")
+        raise ValueError("should be an argon2id hash from `wampha hash` ($argon2id$v=19$m=19456,t=2,p=1$...)")
     memory, iterations = map(int, matched.groups())
     if memory > HASH_MEMORY_KIB_MAX or iterations > HASH_ITERATIONS_MAX:
         raise ValueError(f"should cost at most m={HASH_MEMORY_KIB_MAX} (KiB) and t={HASH_ITERATIONS_MAX}")
@@ -47,40 +47,44 @@ def _check_cookie_name(name: str) -> str:
     return name
 
 
-def _one_word(kdf: str) -> str:
-    """Files that differ in the spelling mean the same."""
+def _normalize_kdf(kdf: str) -> str:
+    """Normalize the name, so that both spellings give equal settings."""
     return "argon2id-13" if kdf == "argon2id13" else kdf
 
 
 Key = Annotated[str, AfterValidator(_check_key)]
-Kdf = Annotated[Literal["argon2id-13", "argon2id13", "pbkdf2"], AfterValidator(_one_word)]
+Kdf = Annotated[Literal["argon2id-13", "argon2id13", "pbkdf2"], AfterValidator(_normalize_kdf)]
 
 
 class Principal(Section):
-    """Somebody who can prove who they are."""
+    """A user or device that can log in."""
 
     role: RoleName = Field(description="the role of the principal's sessions")
     realm: RealmName | None = Field(
-        None, description="the realm that the principal joins, whatever it asks for; else any that has the role"
+        None,
+        description="realm that the principal always joins, whichever one it requests; by default, it may join any "
+        "realm that has the role",
     )
 
 
 class Method(Section):
-    """One way to be let in. Its principals stand in this file, or a procedure of yours knows them."""
+    """An authentication method. Its principals come from this file or from an authenticator procedure."""
 
     type: Literal["static", "dynamic"] = Field(
-        "static", description="where the principals come from: this file, or an authenticator"
+        "static", description="source of the principals. static: this file; dynamic: an authenticator procedure"
     )
     authenticator: Uri | None = Field(
-        None, description="procedure (realm, authid, details) -> role or details of the principal, for type dynamic"
+        None,
+        description="for type dynamic: URI of a procedure that gets (realm, authid, details) and returns the "
+        "principal's role or details",
     )
     authenticator_realm: RealmName | None = Field(
         None,
         alias="authenticator-realm",
-        description="the realm in which the authenticator is registered; else the one that the client asks for",
+        description="realm in which the authenticator is registered; default: the realm that the client requests",
     )
 
-    LISTED: ClassVar[str] = "principals"  # what type static needs
+    LISTED: ClassVar[str] = "principals"  # the key that type static requires
 
     @model_validator(mode="after")
     def _check_type(self) -> Self:
@@ -93,18 +97,22 @@ class Method(Section):
 
 
 class Anonymous(Method):
-    """Lets in clients that say nothing about themselves."""
+    """Anonymous access: admits clients without credentials."""
 
     LISTED: ClassVar[str] = "role"
 
-    role: RoleName | None = Field(None, description="the role that such clients get, in the realm they ask for")
-    authid: Authid | None = Field(None, description="the name of all such clients; else one is drawn for each")
+    role: RoleName | None = Field(None, description="role of anonymous clients, in the realm that they request")
+    authid: Authid | None = Field(
+        None, description="authid shared by all anonymous clients; default: a random one per client"
+    )
 
 
 class TicketPrincipal(Principal):
-    """Who says a ticket."""
+    """A principal that logs in with a ticket (a password or token)."""
 
-    ticket: str | None = Field(None, min_length=1, repr=False, description="the ticket; better `ticket_hash`")
+    ticket: str | None = Field(
+        None, min_length=1, repr=False, description="the ticket in plain text; prefer `ticket_hash`"
+    )
     ticket_hash: Annotated[str, AfterValidator(_check_hash)] | None = Field(
         None, repr=False, description="argon2id hash of the ticket, in the PHC string format"
     )
@@ -117,65 +125,71 @@ class TicketPrincipal(Principal):
 
 
 class TicketAuth(Method):
-    """Method ticket: a password in the clear; only over TLS or loopback."""
+    """Ticket authentication. The client sends its password or token in plain text, so use TLS or loopback."""
 
-    principals: dict[Authid, TicketPrincipal] = Field({}, description="by authid, for type static")
+    principals: dict[Authid, TicketPrincipal] = Field({}, description="principals by authid, for type static")
 
 
 class WampCraUser(Principal):
-    """Who signs by a shared secret."""
+    """A user that logs in with WAMP-CRA and a shared secret."""
 
     secret: str = Field(
-        min_length=1, repr=False, description="the secret; with a salt, the password or better the key derived from it"
+        min_length=1,
+        repr=False,
+        description="the shared secret; with a salt, either the password or (better) the key derived from it",
     )
-    salt: str | None = Field(None, min_length=1, description="salt of the password from which the secret is derived")
-    iterations: int = Field(1000, ge=1, le=ITERATIONS_MAX, description="of PBKDF2, if there is a salt")
-    keylen: int = Field(32, ge=16, le=64, description="bytes of the derived key, if there is a salt")
+    salt: str | None = Field(None, min_length=1, description="salt for deriving the key from the password")
+    iterations: int = Field(
+        1000, ge=1, le=ITERATIONS_MAX, description="number of PBKDF2 iterations; used only with a salt"
+    )
+    keylen: int = Field(32, ge=16, le=64, description="length of the derived key, in bytes; used only with a salt")
 
 
 class WampCraAuth(Method):
-    """Method wampcra: a challenge is signed by a shared secret."""
+    """WAMP-CRA authentication. The client signs a challenge with a shared secret."""
 
     LISTED: ClassVar[str] = "users"
 
-    users: dict[Authid, WampCraUser] = Field({}, description="by authid, for type static")
+    users: dict[Authid, WampCraUser] = Field({}, description="users by authid, for type static")
 
 
 class ScramPrincipal(Principal):
-    """Who proves to know a password."""
+    """A principal that logs in with SCRAM and a password."""
 
-    kdf: Kdf = Field("argon2id-13", description="how keys come from the password; argon2id13 is the same")
+    kdf: Kdf = Field("argon2id-13", description="key derivation function; argon2id13 is an alias of argon2id-13")
     salt: Annotated[str, AfterValidator(_check_salt)] = Field(
-        min_length=1, description="base64 or hexadecimal, of this user only"
+        min_length=1, description="this user's unique salt, in base64 or hexadecimal"
     )
-    iterations: int = Field(ge=1, le=10_000_000, description="cost in time")
-    memory: int | None = Field(None, ge=8, le=4 * 1024 * 1024, description="cost in KiB, of argon2id")
+    iterations: int = Field(ge=1, le=10_000_000, description="time cost of the key derivation")
+    memory: int | None = Field(None, ge=8, le=4 * 1024 * 1024, description="memory cost of argon2id, in KiB")
     stored_key: Key = Field(alias="stored-key", repr=False, description="RFC 5802's StoredKey, hexadecimal")
     server_key: Key = Field(alias="server-key", repr=False, description="RFC 5802's ServerKey, hexadecimal")
 
     @model_validator(mode="after")
     def _check_memory(self) -> ScramPrincipal:
         if (self.kdf == "argon2id-13") != (self.memory is not None):
-            raise ValueError("should have memory with kdf argon2id-13, and only with it")
+            raise ValueError("should have memory if kdf is argon2id-13, and no memory otherwise")
         return self
 
 
 class ScramAuth(Method):
-    """Methods wamp-scram and scram: the password is never sent, and what is stored does not give it away."""
+    """SCRAM authentication (wamp-scram, scram). The client never sends its password, and the node never stores it."""
 
-    principals: dict[Authid, ScramPrincipal] = Field({}, description="by authid, for type static")
+    principals: dict[Authid, ScramPrincipal] = Field({}, description="principals by authid, for type static")
 
 
 class CryptosignPrincipal(Principal):
-    """Who signs by a private key."""
+    """A principal that logs in with an Ed25519 private key."""
 
-    authorized_keys: tuple[Key, ...] = Field(min_length=1, description="Ed25519 public keys, hexadecimal; any will do")
+    authorized_keys: tuple[Key, ...] = Field(
+        min_length=1, description="Ed25519 public keys in hexadecimal; the client may use any of them"
+    )
 
 
 class CryptosignAuth(Method):
-    """Method cryptosign: a challenge is signed by an Ed25519 key."""
+    """Cryptosign authentication. The client signs a challenge with an Ed25519 key."""
 
-    principals: dict[Authid, CryptosignPrincipal] = Field({}, description="by authid, for type static")
+    principals: dict[Authid, CryptosignPrincipal] = Field({}, description="principals by authid, for type static")
 
 
 def _check_fingerprint(text: str) -> str:
@@ -189,29 +203,32 @@ Fingerprint = Annotated[str, AfterValidator(_check_fingerprint)]
 
 
 class TlsPrincipal(Principal):
-    """Who has a certificate."""
+    """A principal that logs in with a TLS client certificate."""
 
     certificate_sha1: Fingerprint | None = Field(
-        None, alias="certificate-sha1", description="fingerprint of the client's certificate, as in Crossbar"
+        None, alias="certificate-sha1", description="SHA-1 fingerprint of the client's certificate, as in Crossbar"
     )
-    certificate_sha256: Fingerprint | None = Field(None, alias="certificate-sha256", description="likewise, and safer")
+    certificate_sha256: Fingerprint | None = Field(
+        None,
+        alias="certificate-sha256",
+        description="SHA-256 fingerprint of the client's certificate; safer than SHA-1",
+    )
 
     @property
     def fingerprints(self) -> tuple[str, ...]:
-        """Those that are given."""
         return tuple(filter(None, (self.certificate_sha1, self.certificate_sha256)))
 
     @model_validator(mode="after")
-    def _check_some(self) -> Self:
+    def _check_fingerprint_given(self) -> Self:
         if not self.fingerprints:
             raise ValueError("should have certificate-sha256 or certificate-sha1")
         return self
 
 
 class TlsAuth(Method):
-    """Method tls: the client's certificate, on a listener whose tls section has a client_ca."""
+    """Authentication with a client certificate (mutual TLS). The listener's `tls` section needs a `client_ca`."""
 
-    principals: dict[Authid, TlsPrincipal] = Field({}, description="by authid, for type static")
+    principals: dict[Authid, TlsPrincipal] = Field({}, description="principals by authid, for type static")
 
     @model_validator(mode="after")
     def _check_fingerprints(self) -> Self:
@@ -224,54 +241,66 @@ class TlsAuth(Method):
 
 
 class CookieStore(Section):
-    """Where cookies are kept."""
+    """Storage for login cookies."""
 
     type: Literal["memory"] = Field(
         "memory",
-        description="in the memory of all nodes, and in node.data_dir; without that they are lost when all stop",
+        description="cookies are kept in memory on all nodes, and in `node.data_dir` if it is set; without it, they "
+        "are lost when all nodes stop",
     )
 
 
 class CookieAuth(Section):
-    """Method cookie, for WebSocket: browsers are known again once ticket, wampcra, scram or cryptosign let them in."""
+    """Cookie authentication for WebSocket and long-poll. After a ticket, wampcra, scram or cryptosign login, a browser
+    can log in again with its cookie.
+    """
 
     login: bool = Field(
-        True, description="whether they are let in by it; else authenticators are only told which browser it is"
+        True,
+        description="allow login with the cookie; if false, the cookie only identifies the browser to authenticators",
     )
     name: Annotated[str, AfterValidator(_check_cookie_name)] = Field("cbtid", description="the cookie's name")
-    length: int = Field(24, ge=COOKIE_LENGTH_MIN, le=64, description="characters of the cookie, 6 random bits each")
+    length: int = Field(
+        24, ge=COOKIE_LENGTH_MIN, le=64, description="length of the cookie, in characters of 6 random bits each"
+    )
     max_age: int = Field(
         86400,
         ge=1,
         le=315_360_000,
-        description="seconds for which a browser is known; browsers forget every cookie after 400 days (34560000)",
+        description="lifetime of the cookie, in seconds; browsers drop every cookie after 400 days (34560000)",
     )
-    store: CookieStore = Field(CookieStore(), description="where cookies are kept")
+    store: CookieStore = Field(CookieStore(), description="storage for login cookies")
     same_site: Literal["strict", "lax", "none"] = Field(
         "strict",
-        description="whether browsers send it with requests of pages of other sites; none: always, which needs tls",
+        description="the cookie's SameSite attribute, which controls cross-site requests; none always sends the "
+        "cookie, and requires TLS",
     )
     secure: bool = Field(
-        False, description="browsers send it only over TLS, which a proxy ends; with a tls section it is so anyway"
+        False,
+        description="set the Secure attribute, for use behind a proxy that terminates TLS; it is always set if the "
+        "listener has `tls`",
     )
     authmethod: Literal["cookie", "first"] = Field(
         "cookie",
-        description="what WELCOME says of a login by it: authmethod cookie, or the method of the first time with "
-        "authprovider cookie, as by Crossbar",
+        description="authmethod that WELCOME reports after a cookie login. first: the method of the original login, "
+        "with authprovider cookie, as in Crossbar",
     )
 
 
 class Auth(Section):
-    """The ways to be let in through a listener; a client gets the first of those it offers."""
+    """The authentication methods of a listener or path. A client gets the first configured method that it offers."""
 
-    anonymous: Anonymous | None = Field(None, description="whether, and as which role, anyone is let in")
-    ticket: TicketAuth | None = Field(None, description="who is let in by a ticket")
-    wampcra: WampCraAuth | None = Field(None, description="who is let in by a signed challenge")
-    scram: ScramAuth | None = Field(None, description="who is let in by a password that is never sent")
-    cryptosign: CryptosignAuth | None = Field(None, description="who is let in by a key pair")
-    tls: TlsAuth | None = Field(None, description="who is let in by a client certificate")
-    cookie: CookieAuth | None = Field(None, description="whether browsers are known again by a cookie")
+    anonymous: Anonymous | None = Field(None, description="access without credentials")
+    ticket: TicketAuth | None = Field(None, description="login with a password or token")
+    wampcra: WampCraAuth | None = Field(
+        None, description="login with a challenge signed with a shared secret (WAMP-CRA)"
+    )
+    scram: ScramAuth | None = Field(None, description="login with a password that is never sent (SCRAM)")
+    cryptosign: CryptosignAuth | None = Field(None, description="login with an Ed25519 key pair")
+    tls: TlsAuth | None = Field(None, description="login with a client certificate (mutual TLS)")
+    cookie: CookieAuth | None = Field(None, description="repeated login of browsers with a cookie")
     reasons: Literal["wamp", "crossbar"] = Field(
         "wamp",
-        description="what a wrong proof is called: wamp.error.authentication_failed, or not_authorized as by Crossbar",
+        description="error URI for wrong credentials. wamp: wamp.error.authentication_failed; crossbar: "
+        "wamp.error.not_authorized",
     )

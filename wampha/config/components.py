@@ -1,4 +1,4 @@
-"""Programs that a node runs beside itself: section `components`."""
+"""Settings for components: programs that a node starts and supervises. Also checks that their code exists."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, mod
 from wampha.config.section import Authid, Name, RealmName, RoleName, Section, Uri
 
 
-def _words(command: Any) -> Any:
-    """A text is split as a shell would; ValueError if one could not."""
+def _split_command(command: Any) -> Any:
+    """Split a command string into words as a shell would. Raise ValueError for invalid quoting."""
     if not isinstance(command, str):
         return command
     try:
@@ -28,16 +28,16 @@ def _words(command: Any) -> Any:
         raise ValueError(f"cannot be split into words: {str(error).lower()}") from None
 
 
-# A text in the file, or a list of texts; always the latter in the settings.
+# The file may give a string or a list. The settings always hold a tuple.
 Command = Annotated[
     tuple[str, ...],
     Field(min_length=1),
-    BeforeValidator(_words),
+    BeforeValidator(_split_command),
     WithJsonSchema({"anyOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}, "minItems": 1}]}),
 ]
 
 
-# No `import` could name a module with a hyphen; it can be loaded all the same, and people have such.
+# Hyphens are allowed: `import` cannot name such a module, but importlib can load it, and users have them.
 _CLASS: Final = re.compile(r"([\w-]+\.)+[^\W\d]\w*")
 
 
@@ -48,7 +48,7 @@ def _check_class(name: str) -> str:
 
 
 def check_function(name: str) -> str:
-    """Return the name; ValueError if it has no module."""
+    """Return the name unchanged. Raise ValueError unless it has the form module.function."""
     if _CLASS.fullmatch(name) is None:
         raise ValueError("should be a module and a function, as in package.module.function")
     return name
@@ -63,25 +63,28 @@ _PORTS: Final = {"ws": 80, "wss": 443, "rs": None, "rss": None}
 
 
 class RouterSettings(Section):
-    """Where a class connects that logs in by itself: to this node or to another router, like any client."""
+    """The router that a component connects to as an ordinary client, with its own login. It may be this node."""
 
     url: str = Field(
-        description="its URL, as in wss://router.example.com/ws: ws or wss for WebSocket, rs or rss for RawSocket"
+        description="URL of the router, such as wss://router.example.com/ws; ws or wss for WebSocket, rs or rss for "
+        "RawSocket"
     )
     address: str | None = Field(
         None, description="HOST:PORT or unix:/PATH to connect to instead of the host and port in the URL"
     )
     ca: tuple[Annotated[str, Field(min_length=1)], ...] = Field(
-        (), description="PEM files with whom to believe who the router is, as seen from this file; else this machine's"
+        (),
+        description="PEM files with the CA certificates that verify the router, relative to this file; default: the "
+        "system's CAs",
     )
     certificate: str | None = Field(
-        None, min_length=1, description="the certificate that is shown to the router, as seen from this file"
+        None, min_length=1, description="client certificate to present to the router, relative to this file"
     )
-    key: str | None = Field(None, min_length=1, description="the private key of that certificate")
+    key: str | None = Field(None, min_length=1, description="private key of the client certificate")
 
     @property
     def place(self) -> tuple[str, int] | str:
-        """Host and port, or the path of a Unix socket; ValueError with a sentence."""
+        """The host and port, or the Unix socket path, to connect to. Raises ValueError if the settings name neither."""
         if self.address is not None and self.address.startswith("unix:"):
             return self.address.removeprefix("unix:")
         url = urlsplit(self.url)
@@ -102,11 +105,13 @@ class RouterSettings(Section):
 
 
 class ComponentSettings(Section):
-    """A program that runs beside the node and joins a realm; or Python code that does, in a process of its own."""
+    """A supervised program that joins a realm: a command, or Python code that runs in a separate process."""
 
-    name: Name = Field(description="name of the component, by which logs and status call it")
+    name: Name = Field(description="name of the component in logs and status output")
     command: Command | None = Field(
-        None, description="program and arguments, as a list or as one text with quotes; no shell runs it"
+        None,
+        description="program and arguments, as a list or as one string with shell-style quotes; it runs without a "
+        "shell",
     )
     class_: ClassName | None = Field(
         None,
@@ -115,76 +120,85 @@ class ComponentSettings(Section):
     )
     callbacks: dict[Literal["connect", "join", "ready", "leave", "disconnect"], FunctionName] = Field(
         {},
-        description="instead of a class: functions by what they are told of, as in {join: package.module.function}; "
-        "they are called like listeners of an ApplicationSession, with the session first",
+        description="instead of a class: functions by session event, as in {join: package.module.function}; they are "
+        "called like ApplicationSession listeners, with the session as first argument",
     )
     create: FunctionName | None = Field(
         None,
-        description="instead of a class: package.module.function, called with `extra` and None; what it returns is a "
-        "function that only the router may call, such as an authenticator",
+        description="instead of a class: a factory, package.module.function, that is called with `extra` and None; "
+        "it returns a function that only the router may call, such as an authenticator",
     )
-    procedure: Uri | None = Field(None, description="the URI by which the function that `create` returns is registered")
-    realm: RealmName | None = Field(None, description="the realm that it joins; a command may do without")
-    role: RoleName | None = Field(None, description="the role that it has there, whatever the listeners say")
-    authid: Authid | None = Field(None, description="who it is there; else its name")
+    procedure: Uri | None = Field(None, description="URI under which to register the function that `create` returns")
+    realm: RealmName | None = Field(None, description="realm that the component joins; optional for a command")
+    role: RoleName | None = Field(
+        None, description="the component's role in that realm, regardless of the listeners' `auth`"
+    )
+    authid: Authid | None = Field(None, description="the component's authid; default: its name")
     router: RouterSettings | None = Field(
-        None, description="instead of a role: where a class connects that has a login of its own"
+        None, description="instead of a role: the router to connect to, for a class that performs its own login"
     )
     run: Literal["each", "one"] = Field(
-        "each", description="where it runs: on each node, or on one node of the cluster, and another if that one dies"
+        "each",
+        description="each: one instance on every node; one: a single instance in the cluster, with failover to "
+        "another node",
     )
     restart: Literal["always", "on_failure"] = Field(
         "always",
-        description="when it is started again after it has ended; on_failure: not if it ended with status 0, or, of a "
-        "class, if it left its realm by itself",
+        description="restart policy; on_failure: do not restart after exit status 0, or after a class has left its "
+        "realm voluntarily",
     )
     directory: str | None = Field(
-        None, min_length=1, description="the folder that it runs in, as seen from this file; else that of this file"
+        None, min_length=1, description="working directory, relative to this file; default: this file's directory"
     )
     environment: dict[str, str] = Field(
-        {}, repr=False, description="variables of its environment, beside those of the node"
+        {}, repr=False, description="environment variables, in addition to those inherited from the node"
     )
     inherit: tuple[str, ...] | None = Field(
-        None, description="the variables of the node that it has, too, as in [PATH, HOME]; without it, all of them"
+        None, description="environment variables to inherit from the node, such as [PATH, HOME]; default: all"
     )
     python_path: tuple[str, ...] = Field(
-        (), description="folders in which Python finds its modules first, as seen from this file"
+        (), description="directories that Python searches first for modules, relative to this file"
     )
     watch: tuple[str, ...] = Field(
-        (), description="folders, as seen from this file: when a file below them changes, the component begins anew"
+        (),
+        description="directories to watch, relative to this file; the component restarts when a file in them changes",
     )
     extra: dict[str, Any] = Field(
-        {}, repr=False, description="what a class finds in self.config.extra, and a function to `create` gets"
+        {},
+        repr=False,
+        description="data for the component: a class finds it in self.config.extra, and the `create` function gets "
+        "it as an argument",
     )
 
     @property
     def python_names(self) -> tuple[tuple[str, str], ...]:
-        """See `Program`."""
         named = (("class", self.class_), *(("callbacks", name) for name in self.callbacks.values()))
         return tuple((key, name) for key, name in (*named, ("create", self.create)) if name is not None)
 
     @model_validator(mode="after")
     def _check_kind(self) -> Self:
         if sum(bool(getattr(self, kind)) for kind in _KINDS) != 1:
-            raise ValueError("should have either a command or a class, or else callbacks or create")
+            raise ValueError("should have exactly one of command, class, callbacks and create")
         if (self.create is None) != (self.procedure is None):
             raise ValueError("should have create and procedure, or neither")
         if self.router is not None:
             if not (self.class_ or self.callbacks) or self.role or self.authid or not self.realm:
-                raise ValueError("should have router only with a class and a realm, and then no role and no authid")
+                raise ValueError(
+                    "has router, so it should have a realm and a class or callbacks, but no role and no authid"
+                )
             return self
         if (self.realm is None) != (self.role is None) or not (self.command or self.realm):
-            raise ValueError("should have a realm and a role there" + (", or neither" if self.command else ""))
+            raise ValueError("should have a realm and a role" + (", or neither" if self.command else ""))
         if self.command and self.extra:
-            raise ValueError("should have extra only with a class; a command has arguments and environment")
+            raise ValueError("should not have extra with a command; use arguments or environment instead")
         return self
 
 
-# ---- what would keep it from running, without running any of it
+# ---- static checks, which never run the program's code
 
 
 class Program(Protocol):
-    """A section about a program that runs beside the node."""
+    """The settings of a component or of a web program."""
 
     @property
     def directory(self) -> str | None: ...
@@ -194,81 +208,81 @@ class Program(Protocol):
 
     @property
     def python_names(self) -> Sequence[tuple[str, str]]:
-        """The keys that name something of a module, and its name with that of the module before it."""
+        """Pairs of a setting's key and the dotted Python name (module.attribute) that it holds."""
 
 
-def obstacles(program: Program) -> Iterator[tuple[str, str]]:
-    """The key that is to blame, and a sentence."""
+def startup_problems(program: Program) -> Iterator[tuple[str, str]]:
+    """Yield (key, message) for each file, directory or Python name that the program needs and that is missing."""
     if program.directory is not None and not os.path.isdir(program.directory):
-        yield "directory", f"names {program.directory}, which is no folder here; without it the component cannot run"
+        yield "directory", f"names {program.directory}, which is not a directory; the component cannot run without it"
         return
-    file = getattr(program, "file", None)  # of a WSGI application
+    file = getattr(program, "file", None)  # only WSGI applications have one
     if file is not None and not os.path.isfile(file):
-        yield "file", f"names {file}, which is no file here"
+        yield "file", f"names {file}, which is not a file"
     for key in ("python_path", "watch"):
-        for folder in getattr(program, key, ()):
-            if not os.path.isdir(folder):
-                yield key, f"names {folder}, which is no folder here"
+        for directory in getattr(program, key, ()):
+            if not os.path.isdir(directory):
+                yield key, f"names {directory}, which is not a directory"
     router: RouterSettings | None = getattr(program, "router", None)
     for name in (router.certificate, router.key, *router.ca) if router is not None else ():
         if name is not None and not os.path.isfile(name):
-            yield "router", f"names {name}, which is no file here"
-    folders = list(dict.fromkeys([*program.python_path, *([program.directory] if program.directory else [])]))
+            yield "router", f"names {name}, which is not a file"
+    directories = list(dict.fromkeys([*program.python_path, *([program.directory] if program.directory else [])]))
     for key, name in program.python_names:
-        if sentence := _missing(name, folders):
-            yield key, sentence
+        if message := _import_problem(name, directories):
+            yield key, message
 
 
-def _missing(name: str, folders: Sequence[str]) -> str | None:
-    """Why Python would not find the class or function; None if it would, or if only running its module could tell."""
+def _import_problem(name: str, directories: Sequence[str]) -> str | None:
+    """Explain why Python would not find a class or function. Return None if it would, or if only an import can tell."""
     module, _, wanted = name.rpartition(".")
-    above: Sequence[Path] = [Path(folder) for folder in folders]
+    search_path: Sequence[Path] = [Path(directory) for directory in directories]
     source: Path | None = None
     for at, part in enumerate(module.split("."), 1):
-        found = _found(part, above) or (_installed(part) if at == 1 else None)
+        found = _find_module(part, search_path) or (_find_installed(part) if at == 1 else None)
         if found is None:
             path = ".".join(module.split(".")[:at])
-            where = ", ".join(map(str, above)) or "the folder of this file"
+            where = ", ".join(map(str, search_path)) or "this file's directory"
             return f"names a module {path}, which is not in {where}" + (
-                "; python_path says where else to look" if at == 1 else ""
+                "; add its directory to python_path" if at == 1 else ""
             )
-        source, above = found
+        source, search_path = found
     if source is None or source.suffix != ".py":
         return None
     try:
         tree = ast.parse(source.read_bytes())
     except (OSError, SyntaxError, ValueError) as error:
         return f"names a module that Python cannot read: {source}: {error}"
-    return None if {wanted, "*"} & set(_bound(tree)) else f"names {wanted}, which {source} does not have"
+    return None if {wanted, "*"} & set(_defined_names(tree)) else f"names {wanted}, which {source} does not define"
 
 
-def _found(module: str, folders: Sequence[Path]) -> tuple[Path | None, Sequence[Path]] | None:
-    """The source of a module in one of these folders, and the folders of what is below it."""
-    folders = list(filter(os.path.isdir, folders))  # a Path raises an error if this user may not look, here and below
-    for folder in folders:
-        if os.path.isfile(source := folder / module / "__init__.py"):
-            return source, [folder / module]
-        if os.path.isfile(source := folder / f"{module}.py"):
+def _find_module(module: str, directories: Sequence[Path]) -> tuple[Path | None, Sequence[Path]] | None:
+    """Search directories for a module. Return its source file and its submodule directories, or None if missing."""
+    directories = list(filter(os.path.isdir, directories))  # unlike Path.is_dir, never raises PermissionError
+    for directory in directories:
+        if os.path.isfile(source := directory / module / "__init__.py"):
+            return source, [directory / module]
+        if os.path.isfile(source := directory / f"{module}.py"):
             return source, []
-        if any(folder.glob(f"{glob.escape(module)}.*.so")):
+        if any(directory.glob(f"{glob.escape(module)}.*.so")):
             return None, []
-    below = [folder / module for folder in folders if os.path.isdir(folder / module)]
+    below = [directory / module for directory in directories if os.path.isdir(directory / module)]
     return (None, below) if below else None  # a package without an __init__.py
 
 
-def _installed(module: str) -> tuple[Path | None, Sequence[Path]] | None:
-    """Likewise, of what the node's own Python has."""
+def _find_installed(module: str) -> tuple[Path | None, Sequence[Path]] | None:
+    """Like `_find_module`, but search the packages installed in the node's own Python."""
     try:
         spec = importlib.util.find_spec(module)
-    except ValueError:  # it is loaded in a way of its own
+    except ValueError:  # already loaded, but without a spec
         return None, []
     if spec is None:
         return None
     return Path(spec.origin) if spec.origin else None, [Path(each) for each in spec.submodule_search_locations or ()]
 
 
-def _bound(tree: ast.Module) -> Iterator[str]:
-    """The names that a module has once it was imported, and `*` for what cannot be known."""
+def _defined_names(tree: ast.Module) -> Iterator[str]:
+    """Yield the names that a module may define, and `*` for a star import."""
     for node in ast.walk(tree):
         if isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
             yield node.name

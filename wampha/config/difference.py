@@ -1,7 +1,7 @@
-"""What differs between two settings, and what of it may change while a node runs.
+"""Compare two configurations, decide which changes a reload can apply, and compute fingerprints.
 
-Lists of sections are compared by what tells their entries apart, and not by their order: a listener by its endpoint, a
-realm or role by its name. So a path names what has changed as its owner would: `realms[realm1].roles[guest]`.
+List entries are matched by identity instead of position: a listener by its endpoint, a realm or role by its name. A
+changed path therefore reads like `realms[realm1].roles[guest]`.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from wampha.config.schema import Settings
 from wampha.limits import LIVE as LIVE_LIMITS
 from wampha.routing.config_check import SECRETS
 
-Path = tuple[str, ...]  # of keys; an entry of a list has brackets around what tells it apart
+Path = tuple[str, ...]  # keys; a list entry appears as its identity in brackets
 
 _EACH: Final = "*"
 _ENTRIES: Final[tuple[Path, ...]] = (("listeners", _EACH), ("listeners", _EACH, "paths", _EACH))
-# What may change while a node runs, with all that is below it; anything else waits for a restart.
+# Paths that a reload can change, with everything below them. All other changes need a restart.
 LIVE: Final[tuple[Path, ...]] = (
     ("node", "drain"),
     ("cluster", "voters", _EACH, "address"),
@@ -37,83 +37,75 @@ LIVE: Final[tuple[Path, ...]] = (
     ("log",),
     *(("limits", name) for name in sorted(LIVE_LIMITS)),
 )
-_NAMES: Final = (
-    "name",
-    "endpoint",
-    "path",
-    "uri",
-)  # keys that tell the entries of a list apart, the first that there is
+_NAMES: Final = ("name", "endpoint", "path", "uri")  # the first of these keys that a list entry has identifies it
 
 _Value = TypeVar("_Value")
 
 
 class Difference(NamedTuple):
-    """One value that differs. It is not shown: it may be a secret."""
+    """A changed setting. It omits the value, which may be a secret."""
 
     path: Path
-    how: str = ""  # "added" or "removed"; else it has another value
+    how: str = ""  # "added", "removed", or "" for a changed value
 
     @property
     def live(self) -> bool:
-        """Whether it may change while a node runs."""
+        """True if a reload can apply this change without a restart."""
         return _is_live(self.path)
 
     def __str__(self) -> str:
-        spelt = "".join(step if step.startswith("[") else f".{step}" for step in self.path).removeprefix(".")
-        return f"{spelt} ({self.how})" if self.how else spelt
+        text = "".join(step if step.startswith("[") else f".{step}" for step in self.path).removeprefix(".")
+        return f"{text} ({self.how})" if self.how else text
 
 
 def differences(before: Settings, after: Settings) -> list[Difference]:
-    """All that differs, in the order of the keys."""
+    """List all changed settings, in key order."""
     return list(_compare(before, after, ()))
 
 
 def merged(before: Settings, after: Settings) -> Settings:
-    """The settings `after`, but for what cannot change while a node runs: that is as `before`."""
+    """Return `after`, but keep the values from `before` for all settings that need a restart."""
     return _merged(before, after, ())
 
 
 def _compare(before: Any, after: Any, path: Path) -> Iterator[Difference]:
     if before == after:
         return
-    if not _is_divided(before, after):
+    if not _has_parts(before, after):
         how = "added" if before is None else "removed" if after is None else ""
         yield Difference(path, how)
         return
-    mine, theirs = parts(before), parts(after)
-    found = [
-        difference for step in {**mine, **theirs} for difference in _compare_part(mine, theirs, step, (*path, step))
-    ]
+    old, new = parts(before), parts(after)
+    found = [difference for step in {**old, **new} for difference in _compare_part(old, new, step, (*path, step))]
     yield from found or [Difference(path)]  # the same entries in another order
 
 
-def _compare_part(mine: dict[str, Any], theirs: dict[str, Any], step: str, path: Path) -> Iterator[Difference]:
-    if step not in mine:
+def _compare_part(old: dict[str, Any], new: dict[str, Any], step: str, path: Path) -> Iterator[Difference]:
+    if step not in old:
         yield Difference(path, "added")
-    elif step not in theirs:
+    elif step not in new:
         yield Difference(path, "removed")
     else:
-        yield from _compare(mine[step], theirs[step], path)
+        yield from _compare(old[step], new[step], path)
 
 
 def _merged(before: _Value, after: _Value, path: Path) -> _Value:
     if before == after or _is_live(path):
         return after
-    if not _is_divided(before, after):
+    if not _has_parts(before, after):
         return before
-    theirs = parts(after)
-    made = {
-        step: _merged(part, theirs[step], (*path, step)) if step in theirs else part
-        for step, part in parts(before).items()
+    new = parts(after)
+    result = {
+        step: _merged(part, new[step], (*path, step)) if step in new else part for step, part in parts(before).items()
     }
     if isinstance(before, BaseModel):
         names = {field.alias or name: name for name, field in type(before).model_fields.items()}
-        return before.model_copy(update={names[step]: part for step, part in made.items()})
-    return tuple(made.values())  # type: ignore[return-value]  # a dictionary is below what is live
+        return before.model_copy(update={names[step]: part for step, part in result.items()})
+    return tuple(result.values())  # type: ignore[return-value]  # dicts occur only below live paths
 
 
-def _is_divided(before: Any, after: Any) -> bool:
-    """Whether both are made of parts that can be compared one by one."""
+def _has_parts(before: Any, after: Any) -> bool:
+    """Return True if both values consist of parts that can be compared one by one."""
     if isinstance(before, BaseModel):
         return type(before) is type(after)
     if isinstance(before, dict):
@@ -130,7 +122,7 @@ def parts(value: Any) -> dict[str, Any]:
 
 
 def _entries(value: Sequence[BaseModel]) -> dict[str, Any]:
-    """The entries of a list, each by what tells it apart; of two that nothing does, the second has a number."""
+    """Index list entries by their identity in brackets. Duplicates get a number, such as `[name #2]`."""
     entries: dict[str, Any] = {}
     for each in value:
         step = plain = _name(each)
@@ -155,19 +147,18 @@ def _is_live(path: Path) -> bool:
     )
 
 
-# By what nodes see whether they run the same configuration: digests of what should be the same on all of them.
+# Nodes compare fingerprints to detect configuration drift. A fingerprint has one digest for each part that should be
+# the same on all nodes. It omits node-specific settings: names, addresses, files and `_NODE_SPECIFIC_LIMITS`.
 #
-# What belongs to one node or machine is left out: names, addresses, files, and the limits of `_OF_THE_MACHINE`. Secrets
-# are in a digest of their own, under a key that only nodes of the cluster have: so a change of one is seen, and who
-# sees the digest cannot try out guesses. It goes to other nodes only, and is shown nowhere.
+# Secrets have a separate digest, keyed with the cluster secret. It reveals a change, but an outsider cannot use it to
+# test guesses. It is sent only to other nodes, and never shown.
 #
-# A node of the first release does not know what came later, and took other values where a file says nothing. It is
-# given the digests that it would have made of the same file: so nobody says in a rolling upgrade that configurations
-# differ. Later nodes are given the present ones, in which a key that some of them do not know stands only where it is
-# used.
+# The first release lacks later keys and had other defaults. Its nodes get the digests that they would compute from the
+# same file, so a rolling upgrade causes no warning. Later nodes get the current digests, which include a key that some
+# of them don't know only if it is in use.
 
-_BYTES: Final = 8  # of a digest: it tells versions of a file apart, and need not resist anybody
-_OF_THE_MACHINE: Final = frozenset(
+_BYTES: Final = 8  # per digest; it only distinguishes versions of a file, and need not resist attacks
+_NODE_SPECIFIC_LIMITS: Final = frozenset(
     (
         "connections_max",
         "clients_queue_bytes_max",
@@ -177,12 +168,12 @@ _OF_THE_MACHINE: Final = frozenset(
         "link_queue_bytes_max",
         "link_ring_bytes_max",
         "link_handshakes_max",
-        "busy_timeout_s",  # how clients reach a node differs, too
+        "busy_timeout_s",  # depends on the proxies in front of a node
     )
 )
 
 
-# Keys that came after the first release, by the section of `schema.py` or `limits.py` that they are in.
+# Keys added after the first release, by the name of their model class.
 _LATER: Final[Mapping[str, frozenset[str]]] = {
     "Limits": frozenset(("authenticator_wait_s", "busy_timeout_s", "logins_waiting_max")),
     "Realm": frozenset(("pattern_subscriptions", "session_details")),
@@ -190,13 +181,13 @@ _LATER: Final[Mapping[str, frozenset[str]]] = {
     "Anonymous": frozenset(("authid",)),
     "CookieAuth": frozenset(("login", "authmethod")),
 }
-# Those of them that came after nodes compare the present digests: with its default such a key is left out.
+# Keys from `_LATER` that are newer than the current digest format. They are omitted while they have their default.
 _LATEST: Final[Mapping[str, frozenset[str]]] = {
     "Limits": frozenset(("authenticator_wait_s",)),
     "Realm": frozenset(("session_details",)),
     "CookieAuth": frozenset(("authmethod",)),
 }
-# Defaults that are no more what they were then: key -> (now, then). What is the default now was no value then.
+# Changed defaults: key -> (current, first release). The current default was not a valid value in the first release.
 _FORMERLY: Final[Mapping[str, tuple[str, str]]] = {
     "undeclared_features": ("tolerated", "refused"),
     "call_timeout_unit": ("library", "ms"),
@@ -204,23 +195,25 @@ _FORMERLY: Final[Mapping[str, tuple[str, str]]] = {
 
 
 def fingerprint(settings: Settings, *, first: bool = False) -> Mapping[str, str]:
-    """A digest of each part of the configuration that should be the same on all nodes, by its name.
+    """Return a digest for each part of the configuration that should be the same on all nodes, by part name.
 
-    `first`: those that a node of the first release makes of the same file. No digest is one of both kinds.
+    With `first`, return the digests that the first release computes from the same file. The two kinds never collide.
     """
     entries: list[Any] = [entry for listener in settings.listeners for entry in (listener, *listener.paths)]
     auths = [entry.auth for entry in entries if isinstance(getattr(entry, "auth", None), Auth)]
-    limits = {name: value for name, value in _plain(settings.limits, first).items() if name not in _OF_THE_MACHINE}
+    limits = {
+        name: value for name, value in _json_data(settings.limits, first).items() if name not in _NODE_SPECIFIC_LIMITS
+    }
     secret = settings.cluster.secret if settings.cluster and settings.cluster.secret else ""
-    # Listeners with other addresses may let in the same people.
-    told = {
+    # Ignore listener addresses: different listeners may admit the same principals.
+    texts = {
         "realms": _text(settings.realms, first) + _text(settings.realm_templates, first),
         "limits": _text(limits, first),
         "principals": "".join(sorted({_text(auth, first) for auth in auths})),
         SECRETS: "".join(sorted({_text(list(_secrets(auth, first)), first) for auth in auths})),
     }
     kind = "" if first else "now "
-    return {part: _digest(kind + text, secret if part == SECRETS else "") for part, text in told.items()}
+    return {part: _digest(kind + text, secret if part == SECRETS else "") for part, text in texts.items()}
 
 
 def _digest(text: str, key: str) -> str:
@@ -230,22 +223,22 @@ def _digest(text: str, key: str) -> str:
 
 
 def _text(value: Any, first: bool) -> str:
-    return json.dumps(_plain(value, first), sort_keys=True)
+    return json.dumps(_json_data(value, first), sort_keys=True)
 
 
-def _plain(value: Any, first: bool) -> Any:
-    """As JSON knows it, without secrets and the order of sections."""
+def _json_data(value: Any, first: bool) -> Any:
+    """Convert a value to JSON data that omits secrets and does not depend on the order of sections."""
     if isinstance(value, BaseModel):
-        plain = {each.step: _plain(getattr(value, each.name), first) for each in _keys(value, first) if each.shown}
-        return _as_it_was(plain) if first else plain
+        plain = {each.step: _json_data(getattr(value, each.name), first) for each in _keys(value, first) if each.shown}
+        return _with_old_defaults(plain) if first else plain
     if isinstance(value, tuple) and value and isinstance(value[0], BaseModel):
-        return {step: _plain(part, first) for step, part in parts(value).items()}
+        return {step: _json_data(part, first) for step, part in parts(value).items()}
     if isinstance(value, dict):
-        return {f"[{key}]": _plain(part, first) for key, part in value.items()}
+        return {f"[{key}]": _json_data(part, first) for key, part in value.items()}
     return list(value) if isinstance(value, tuple) else value
 
 
-def _as_it_was(section: dict[str, Any]) -> dict[str, Any]:
+def _with_old_defaults(section: dict[str, Any]) -> dict[str, Any]:
     return {
         key: _FORMERLY[key][1] if key in _FORMERLY and value == _FORMERLY[key][0] else value
         for key, value in section.items()
@@ -256,25 +249,25 @@ _NOTHING: Final = object()
 
 
 class _Key(NamedTuple):
-    """One key of a section that counts."""
+    """A section's key that is part of the fingerprint."""
 
     name: str
-    step: str  # as the file has it
-    shown: bool  # else its value is a secret
-    but_for: Any = _NOTHING  # where this is its value, it is left out
+    step: str  # as written in the file
+    shown: bool  # False for a secret
+    omit_if: Any = _NOTHING  # the key is omitted if it has this value
 
 
 def _keys(section: BaseModel, first: bool) -> Iterable[_Key]:
-    """The keys that count; `first`: those that the first release knew."""
+    """Return the section's keys that enter the fingerprint. With `first`, only keys that the first release knew."""
     keys = _keys_of(type(section), first)
     if keys.optional:
-        return [each for each in keys.all if each.but_for is _NOTHING or getattr(section, each.name) != each.but_for]
+        return [each for each in keys.all if each.omit_if is _NOTHING or getattr(section, each.name) != each.omit_if]
     return keys.all
 
 
 class _Keys(NamedTuple):
     all: Sequence[_Key]
-    optional: bool  # whether some may be left out
+    optional: bool  # True if some keys are omitted at their default
 
 
 @cache
@@ -286,11 +279,11 @@ def _keys_of(section: type[BaseModel], first: bool) -> _Keys:
         for name, field in section.model_fields.items()
         if not (first and name in later)
     ]
-    return _Keys(keys, any(each.but_for is not _NOTHING for each in keys))
+    return _Keys(keys, any(each.omit_if is not _NOTHING for each in keys))
 
 
 def _secrets(value: Any, first: bool, path: str = "") -> Iterator[tuple[str, str]]:
-    """Every secret with its path."""
+    """Yield (path, value) for each secret."""
     if isinstance(value, BaseModel):
         for each in _keys(value, first):
             part = getattr(value, each.name)

@@ -1,4 +1,4 @@
-"""Where one listens and where one is reached: Twisted endpoint strings and host:port addresses."""
+"""Parse and validate Twisted endpoint strings and host:port addresses."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from twisted.internet.endpoints import serverFromString
 from twisted.python.failure import Failure
 from zope.interface.exceptions import Invalid
 
-# What a client or a peer can connect to; Twisted has more kinds (stdio, ...), which make no listener.
+# The endpoint types that accept connections. Twisted has others, such as stdio.
 _KINDS: Final = ("tcp", "tcp6", "unix", "ssl", "systemd")
 _ADDRESS: Final = re.compile(
     r"(?:\[(?P<ipv6>[0-9A-Fa-f:.]+)\]|(?P<host>[A-Za-z0-9_]([A-Za-z0-9._-]*[A-Za-z0-9.])?)):(?P<port>[0-9]{1,5})"
 )
-# An IPv6 interface as one would write it; in an endpoint string colons divide.
+# An IPv6 interface with unescaped colons, which an endpoint string treats as separators.
 _BARE_IPV6: Final = re.compile(r"(?P<before>.*:interface=)\[?(?P<address>[0-9A-Fa-f:.]+)\]?(?P<behind>:\w+=.*)?")
 PORT_MAX: Final = 65535
 _PATH_BYTES: Final = 107  # unix(7)
@@ -26,7 +26,7 @@ _PATH_BYTES: Final = 107  # unix(7)
 
 @dataclass(frozen=True, slots=True)
 class BindAddress:
-    """What an endpoint string binds: a port of an interface ("" is all of them), or a path."""
+    """The address that an endpoint binds: a port and an interface ("" means all), or a Unix socket path."""
 
     port: int | None = None
     interface: str = ""
@@ -34,40 +34,40 @@ class BindAddress:
 
     @property
     def is_local(self) -> bool:
-        """Whether only this machine can reach it."""
+        """True if only this machine can reach the address."""
         return self.path is not None or is_loopback(self.interface)
 
 
 class _Recorder:
-    """Stands in for the reactor, and notes what an endpoint would have bound."""
+    """A fake reactor that records the address that an endpoint would bind."""
 
-    place: BindAddress | None = None
+    bound: BindAddress | None = None
 
     def listenTCP(  # noqa: N802 - Twisted's name
         self, port: int, factory: object, backlog: int = 50, interface: str = ""
     ) -> None:
-        self.place = BindAddress(port=port, interface=interface)
+        self.bound = BindAddress(port=port, interface=interface)
 
     def listenSSL(  # noqa: N802 - Twisted's name
         self,
         port: int,
         factory: object,
-        contextFactory: Any,  # noqa: N803 - likewise
+        contextFactory: Any,  # noqa: N803 - Twisted's name
         backlog: int = 50,
         interface: str = "",
     ) -> None:
         contextFactory.getContext()
-        self.place = BindAddress(port=port, interface=interface)
+        self.bound = BindAddress(port=port, interface=interface)
 
     def listenUNIX(self, address: str, factory: object, **_options: Any) -> None:  # noqa: N802 - Twisted's name
-        self.place = BindAddress(path=address)
+        self.bound = BindAddress(path=address)
 
 
 def bind_address(endpoint: str) -> BindAddress | None:
-    """Return what a Twisted endpoint string binds (None: only its environment knows, as for `systemd:`).
+    """Return the address that an endpoint string would bind, or None for `systemd:`, where it is unknown.
 
-    Nothing is bound; an `ssl:` endpoint has its certificate files read. Raises ValueError with a sentence that begins
-    with a verb, as a continuation of the key's name.
+    Binds nothing, but reads the certificate files of an `ssl:` endpoint. Raises ValueError with a message that starts
+    with a verb, to follow the setting's name.
     """
     kind = endpoint.partition(":")[0]
     if kind not in _KINDS:
@@ -80,41 +80,41 @@ def bind_address(endpoint: str) -> BindAddress | None:
     try:
         parse(recorder, str(endpoint)).listen(None).addErrback(failures.append)
     except (ValueError, TypeError, LookupError, OSError, Invalid) as error:
-        raise ValueError(f"is no usable endpoint: {_ipv6(endpoint) or _words(error)}") from None
-    except Exception:  # of OpenSSL's and Twisted's own kinds, for what is wrong with files
+        raise ValueError(f"is not a valid endpoint: {_ipv6_advice(endpoint) or _parser_message(error)}") from None
+    except Exception:  # OpenSSL and Twisted raise their own types for bad files
         if kind != "ssl":
             raise
-        raise ValueError(
-            "is no usable endpoint: its key and certificate cannot be read, or do not fit each other"
-        ) from None
-    place = recorder.place
-    if place is None:
-        why = failures[0].getErrorMessage() if failures else "it binds nothing"
-        raise ValueError(f"is no usable endpoint: {why}")
-    if place.port is not None and not 0 <= place.port <= PORT_MAX:
-        raise ValueError(f"has port {place.port}; ports go from 0 to {PORT_MAX}")
-    if place.path == "":
+        raise ValueError("is not a valid endpoint: its key and certificate cannot be read, or do not match") from None
+    bound = recorder.bound
+    if bound is None:
+        reason = failures[0].getErrorMessage() if failures else "it binds nothing"
+        raise ValueError(f"is not a valid endpoint: {reason}")
+    if bound.port is not None and not 0 <= bound.port <= PORT_MAX:
+        raise ValueError(f"has port {bound.port}; ports go from 0 to {PORT_MAX}")
+    if bound.path == "":
         raise ValueError("should name the path of the socket, as in unix:/run/wampha.sock")
-    if place.path is not None and len(os.fsencode(place.path)) > _PATH_BYTES:
-        raise ValueError(f"has a path of {len(os.fsencode(place.path))} bytes; a socket's has {_PATH_BYTES} at most")
-    return place
+    if bound.path is not None and len(os.fsencode(bound.path)) > _PATH_BYTES:
+        raise ValueError(
+            f"has a path of {len(os.fsencode(bound.path))} bytes; a socket path may have at most {_PATH_BYTES}"
+        )
+    return bound
 
 
 def _unknown_kind(endpoint: str, kind: str) -> str:
     if kind.lower() in _KINDS:
-        return f'begins with "{kind}"; write it in small letters: "{kind.lower()}"'
+        return f'begins with "{kind}"; write it in lowercase: "{kind.lower()}"'
     if near := difflib.get_close_matches(kind, _KINDS, n=1):
-        return f'begins with "{kind}", which is no kind of endpoint. Did you mean "{near[0]}"?'
+        return f'begins with "{kind}", which is not an endpoint type. Did you mean "{near[0]}"?'
     if kind.isdigit() and kind == endpoint:
         return f'should be a Twisted endpoint string. Did you mean "tcp:{kind}"?'
     if found := _ADDRESS.fullmatch(endpoint):
         version, host = ("6", found["ipv6"].replace(":", "\\:")) if found["ipv6"] else ("", found["host"])
         return f'should be a Twisted endpoint string. Did you mean "tcp{version}:{found["port"]}:interface={host}"?'
-    return f'begins with "{kind}", which is no kind of endpoint ({", ".join(_KINDS)})'
+    return f'begins with "{kind}", which is not an endpoint type ({", ".join(_KINDS)})'
 
 
-def _ipv6(endpoint: str) -> str | None:
-    """What is wrong if it is the colons of an address."""
+def _ipv6_advice(endpoint: str) -> str | None:
+    """Return advice if the endpoint has an IPv6 address with unescaped colons."""
     found = _BARE_IPV6.fullmatch(endpoint)
     try:
         address = str(ipaddress.IPv6Address(found["address"])) if found else ""
@@ -123,11 +123,11 @@ def _ipv6(endpoint: str) -> str | None:
     if not found or not address:
         return None
     written = found["before"] + address.replace(":", "\\:") + (found["behind"] or "")
-    return f"the colons of an address need a backslash each. Did you mean {written}, without quotes?"
+    return f"each colon in an IPv6 address needs a backslash. Did you mean {written}, without quotes?"
 
 
-def _words(error: Exception) -> str:
-    """Say what Twisted's parser, which calls its functions with what it read, means by its exceptions."""
+def _parser_message(error: Exception) -> str:
+    """Translate an exception from Twisted's parser, which passes the endpoint's parts as function arguments."""
     if isinstance(error, TypeError):
         if wrong := re.search(r"keyword argument '(\w+)'", str(error)):
             return f'it has no parameter "{wrong[1]}"'
@@ -138,7 +138,7 @@ def _words(error: Exception) -> str:
 
 
 def check_endpoint(endpoint: str) -> str:
-    """Return a usable endpoint string unchanged; raises ValueError."""
+    """Return the endpoint string unchanged. Raise ValueError if it is invalid."""
     bind_address(endpoint)
     return endpoint
 
@@ -158,7 +158,7 @@ def check_address(address: str) -> str:
 
 
 def is_loopback(host: str) -> bool:
-    """Tell whether a host name or address can only mean this machine; names other than localhost are not looked up."""
+    """Return True for `localhost` and loopback addresses. Other host names are not resolved."""
     if host == "localhost":
         return True
     try:

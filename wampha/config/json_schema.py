@@ -1,4 +1,4 @@
-"""The JSON Schema of a configuration file, for editors and for the chart."""
+"""Generate the JSON Schema of a configuration file, for editors and the Helm chart."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def json_schema() -> dict[str, Any]:
 
 
 _REFERENCE: Final[dict[str, Any]] = {
-    "description": "a value that stands in an environment variable, or in a file beside this one",
+    "description": "a value read from an environment variable, or from a file relative to this one",
     "oneOf": [
         {
             "type": "object",
@@ -31,15 +31,15 @@ _REFERENCE: Final[dict[str, Any]] = {
         for key in ("env", "file")
     ],
 }
-_ABOUT: Final = ("title", "description", "default")
+_ANNOTATIONS: Final = ("title", "description", "default")
 
 
 def _with_references(schema: dict[str, Any]) -> dict[str, Any]:
-    """Let every scalar of a JSON Schema be a reference instead."""
+    """Return a copy of the schema that also accepts a reference in place of each scalar."""
     if schema.get("type") in ("string", "integer", "number", "boolean") or "const" in schema:
-        about: dict[str, Any] = {key: schema[key] for key in _ABOUT if key in schema}
-        rule = {key: value for key, value in schema.items() if key not in _ABOUT}
-        return {**about, "anyOf": [rule, {"$ref": "#/$defs/Reference"}]}
+        annotation: dict[str, Any] = {key: schema[key] for key in _ANNOTATIONS if key in schema}
+        rule = {key: value for key, value in schema.items() if key not in _ANNOTATIONS}
+        return {**annotation, "anyOf": [rule, {"$ref": "#/$defs/Reference"}]}
     replaced = dict(schema)
     if "properties" in schema:
         replaced["properties"] = {name: _with_references(value) for name, value in schema["properties"].items()}

@@ -1,4 +1,4 @@
-"""From a YAML file to `Settings`, or to a list of all that is wrong with it. Nothing else in wampha reads YAML."""
+"""Load a YAML file into `Settings`, or report all its problems. No other package reads YAML."""
 
 from __future__ import annotations
 
@@ -16,73 +16,77 @@ from pydantic_core import ErrorDetails
 from wampha.cluster import authorities
 from wampha.cluster.encryption import link_context
 from wampha.config import access_warnings, consistency, error_messages, lookalikes, precedence
-from wampha.config.archives import flaws
-from wampha.config.components import Program, obstacles
+from wampha.config.archives import archive_problems
+from wampha.config.components import Program, startup_problems
 from wampha.config.crossbar.file import NAMES, is_node, is_node_file
-from wampha.config.paths import ArchivePath, ResourcePath, StaticPath, WsgiPath
+from wampha.config.paths import ArchivePath, PathSettings, ResourcePath, StaticPath, WsgiPath
 from wampha.config.private_files import PrivateFiles
 from wampha.config.schema import Settings
 from wampha.config.tls import ClusterTls, Tls
-from wampha.config.yaml_document import Document, PathInFile, is_open, plain, read
+from wampha.config.yaml_document import Document, PathInFile, is_world_readable, parse_scalar, read
 from wampha.errors import ConfigError
 from wampha.memory import uncollected
 from wampha.tls import CertificateError, out_of_date
 from wampha.transport.tls import context_of
 
-_PROGRAMS: Final = ("wsgi", "resource")  # the types of paths behind which programs run
-_FILES: Final = ("directory", "archive")  # keys of what is served
-_NAMED: Final = 8  # files that one warning names
-_NOT_TEXT: Final = ("int_type", "float_type", "bool_type")  # what a text may stand for: of a reference, or in quotes
+_PROGRAMS: Final = ("wsgi", "resource")  # path types that run a program
+_FILES: Final = ("directory", "archive")  # keys that name the files to serve
+_FILES_LISTED: Final = 8  # maximum number of files to list in a warning
+_TYPE_ERRORS: Final = (
+    "int_type",
+    "float_type",
+    "bool_type",
+)  # errors that parsing a quoted or referenced string may fix
 
 
 class Loaded(NamedTuple):
-    """What a configuration file says."""
+    """The result of loading a configuration file."""
 
     settings: Settings
-    warnings: tuple[str, ...] = ()  # what can be used, but is hardly meant; as the problems of a ConfigError
-    files: frozenset[Path] = frozenset()  # the file and those that it names, certificates too
-    remarks: tuple[str, ...] = ()  # what is good to know, and nothing to mend
+    warnings: tuple[str, ...] = ()  # valid but probably unintended settings, formatted like errors
+    files: frozenset[Path] = frozenset()  # the file itself and all files that it references, including certificates
+    remarks: tuple[str, ...] = ()  # information that needs no action
     private: PrivateFiles = PrivateFiles()  # never served; includes `files`
 
 
 def load(path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ) -> Settings:
-    """The settings of `examine`."""
+    """Like `examine`, but return only the settings."""
     return examine(path, environment).settings
 
 
 def examine(path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ) -> Loaded:
-    """Read and check a configuration file.
+    """Read and validate a configuration file.
 
-    `environment` is what `{env: NAME}` refers to; `{file: path}` starts at the folder of the configuration file.
-    Raises ConfigError with every problem of the file, each as `file:line:column: path: sentence`.
+    `{env: NAME}` reads from `environment`, and `{file: path}` is relative to the file's directory. Raises ConfigError
+    with all problems, each as `file:line:column: path: message`.
     """
     path = Path(path)
     with uncollected():
         try:
             document = read(path, environment)
         except ConfigError:
-            if is_node_file(path):  # JSON may have what YAML does not take
-                raise ConfigError([_of_crossbar(path)]) from None
+            if is_node_file(path):  # valid JSON is not always valid YAML
+                raise ConfigError([_crossbar_advice(path)]) from None
             raise
         if is_node(document.data):
-            raise ConfigError([_of_crossbar(path)])
+            raise ConfigError([_crossbar_advice(path)])
         return check(document, path.parent)
 
 
-def _of_crossbar(path: Path) -> str:
+def _crossbar_advice(path: Path) -> str:
     named = "" if path.name in NAMES else f" --config {path.name}"
     return (
-        f"{path}: this is the configuration of a Crossbar.io node; start it by: wampha start --cbdir {path.parent}"
-        f"{named}, or make it one of wampha's by: wampha convert crossbar-config"
+        f"{path}: this is the configuration of a Crossbar.io node; run it with: wampha start --cbdir "
+        f"{path.parent}{named}, or convert it with: wampha convert crossbar-config"
     )
 
 
-def check(document: Document, folder: Path, *, converted: bool = False) -> Loaded:
-    """The settings in a document, whose relative paths start at `folder`; raises ConfigError like `examine`.
+def check(document: Document, directory: Path, *, converted: bool = False) -> Loaded:
+    """Validate a document whose relative paths start at `directory`. Raises ConfigError like `examine`.
 
-    `converted`: it was just made of another router's, so nobody has used it with an earlier release.
+    Set `converted` for a document converted from Crossbar, to skip warnings about upgrades and variable syntax.
     """
-    document.data = _placed(document, folder)
+    document.data = _resolve_paths(document, directory)
     settings = _validate(document)
     private = PrivateFiles.named(document.files)
     consistency.report(document)
@@ -92,15 +96,15 @@ def check(document: Document, folder: Path, *, converted: bool = False) -> Loade
             from wampha.config import workers  # noqa: PLC0415 - most nodes are one process
 
             workers.report(document)
-        _try_certificates(document, settings)
+        _check_certificates(document, settings)
         if not converted:
             precedence.report(document, settings)
         for section, program in _programs(settings):
-            for key, sentence in obstacles(program):
-                document.warn((*section, key), sentence)
+            for key, message in startup_problems(program):
+                document.warn((*section, key), message)
         private |= PrivateFiles.of(settings)
-        _try_directories(document, settings, private)
-        _try_archives(document, settings)
+        _check_directories(document, settings, private)
+        _check_archives(document, settings)
     document.raise_problems()
     assert settings is not None
     access_warnings.report(document, settings)  # it needs consistent settings
@@ -108,21 +112,24 @@ def check(document: Document, folder: Path, *, converted: bool = False) -> Loade
 
 
 def _programs(settings: Settings) -> Iterator[tuple[PathInFile, Program]]:
-    """All that runs beside the node, with the place of its section."""
+    """Yield the path and settings of each component and web program."""
     for index, component in enumerate(settings.components):
         yield ("components", index), component
+    yield from ((key, path) for key, path in _paths(settings) if isinstance(path, WsgiPath | ResourcePath))
+
+
+def _paths(settings: Settings) -> Iterator[tuple[PathInFile, PathSettings]]:
     for index, listener in enumerate(settings.listeners):
         for at, path in enumerate(listener.paths):
-            if isinstance(path, WsgiPath | ResourcePath):
-                yield ("listeners", index, "paths", at), path
+            yield ("listeners", index, "paths", at), path
 
 
 def development() -> Settings:
-    """Return the settings of a node without configuration: loopback only, one realm, everybody may do everything."""
+    """Return the settings for a node without a configuration file: loopback only, one realm, full anonymous access."""
     everything = {"uri": "*", "allow": {"call": True, "register": True, "publish": True, "subscribe": True}}
     return Settings.model_validate(
         {
-            "node": {"drain": {"spread_s": 0.0, "answer_s": 0.2, "deadline_s": 3.0}},  # Ctrl-C ends it soon
+            "node": {"drain": {"spread_s": 0.0, "answer_s": 0.2, "deadline_s": 3.0}},  # exit quickly on Ctrl-C
             "realms": ({"name": "realm1", "roles": ({"name": "anonymous", "permissions": (everything,)},)},),
             "listeners": ({"endpoint": "tcp:8080:interface=127.0.0.1", "auth": {"anonymous": {"role": "anonymous"}}},),
         },
@@ -130,15 +137,15 @@ def development() -> Settings:
     )
 
 
-def _placed(document: Document, folder: Path) -> Any:
-    """Return the data with the paths of certificates and folders as seen from the folder of the configuration file."""
+def _resolve_paths(document: Document, directory: Path) -> Any:
+    """Return the document's data with all file paths resolved against `directory`, and record the certificate files."""
     data = document.data
     for section, given in consistency.select(data, "listeners", consistency.EACH, "paths", consistency.EACH):
         if isinstance(given, dict):
-            data = _replaced(data, section, _path_placed(given, folder))
+            data = _replaced(data, section, _resolve_web_path(given, directory))
     for path, name in list(consistency.select(data, "node", "data_dir")):
         if isinstance(name, str) and name:
-            data = _replaced(data, path, str(folder.absolute() / name))
+            data = _replaced(data, path, str(directory.absolute() / name))
     sections = (
         consistency.select(data, "listeners", consistency.EACH, "tls"),
         consistency.select(data, "cluster", "tls"),
@@ -146,93 +153,90 @@ def _placed(document: Document, folder: Path) -> Any:
     for section, given in itertools.chain(*sections):
         for key in ("certificate", "key", "client_ca", "ca"):
             if isinstance(given, dict) and isinstance(given.get(key), str):
-                document.files.add(folder / given[key])
-                data = _replaced(data, (*section, key), str(folder / given[key]))
+                document.files.add(directory / given[key])
+                data = _replaced(data, (*section, key), str(directory / given[key]))
         for key in ("chain_certificates", "client_ca"):
             for path, name in list(consistency.select(data, *section, key, consistency.EACH)):
                 if isinstance(name, str):
-                    document.files.add(folder / name)
-                    data = _replaced(data, path, str(folder / name))
+                    document.files.add(directory / name)
+                    data = _replaced(data, path, str(directory / name))
     for section, given in consistency.select(data, "components", consistency.EACH):
         if isinstance(given, dict):
-            placed = _component_placed(given, folder)
-            document.files.update(_certificates_of(placed.get("router")))
-            data = _replaced(data, section, placed)
+            resolved = _resolve_program(given, directory)
+            document.files.update(_certificates_of(resolved.get("router")))
+            data = _replaced(data, section, resolved)
     return data
 
 
-def _path_placed(given: dict[str, Any], folder: Path) -> dict[str, Any]:
+def _resolve_web_path(given: dict[str, Any], directory: Path) -> dict[str, Any]:
     if given.get("type") in _PROGRAMS:
-        return _component_placed(given, folder)
-    files = {key: str(folder / given[key]) for key in _FILES if isinstance(given.get(key), str) and given[key]}
+        return _resolve_program(given, directory)
+    files = {key: str(directory / given[key]) for key in _FILES if isinstance(given.get(key), str) and given[key]}
     return given | files
 
 
-def _component_placed(given: dict[str, Any], folder: Path) -> dict[str, Any]:
-    """The section of a program, which runs in the folder of the configuration file unless it names another one.
+def _resolve_program(given: dict[str, Any], directory: Path) -> dict[str, Any]:
+    """Resolve a program's paths, and default its working directory to the configuration's directory.
 
-    Its folders begin at the root: the program is where the node is not.
+    The paths become absolute, because the program and the node have different working directories.
     """
-    placed, folder = dict(given), folder.absolute()
+    resolved, directory = dict(given), directory.absolute()
     if isinstance(given.get("file"), str):
-        placed["file"] = str(folder / given["file"])
+        resolved["file"] = str(directory / given["file"])
     if isinstance(given.get("directory", ""), str) and given.get("directory") != "":
-        placed["directory"] = str(folder / given.get("directory", ""))
+        resolved["directory"] = str(directory / given.get("directory", ""))
     for key in ("python_path", "watch"):
-        if isinstance(folders := given.get(key), tuple):
-            placed[key] = tuple(str(folder / each) if isinstance(each, str) else each for each in folders)
+        if isinstance(directories := given.get(key), tuple):
+            resolved[key] = tuple(str(directory / each) if isinstance(each, str) else each for each in directories)
     if isinstance(router := given.get("router"), dict):
-        placed["router"] = _router_placed(router, folder)
-    return placed
+        resolved["router"] = _resolve_router(router, directory)
+    return resolved
 
 
-def _router_placed(given: dict[str, Any], folder: Path) -> dict[str, Any]:
-    placed: dict[str, Any] = {
-        key: str(folder / given[key]) for key in ("certificate", "key") if isinstance(given.get(key), str)
+def _resolve_router(given: dict[str, Any], directory: Path) -> dict[str, Any]:
+    resolved: dict[str, Any] = {
+        key: str(directory / given[key]) for key in ("certificate", "key") if isinstance(given.get(key), str)
     }
     if isinstance(files := given.get("ca"), tuple):
-        placed["ca"] = tuple(str(folder / each) if isinstance(each, str) else each for each in files)
-    return given | placed
+        resolved["ca"] = tuple(str(directory / each) if isinstance(each, str) else each for each in files)
+    return given | resolved
 
 
 def _certificates_of(router: Any) -> Iterator[Path]:
-    """The files of a component that shows a certificate of its own."""
+    """Yield the certificate, key and CA files in a component's `router` section."""
     if isinstance(router, dict):
         ca = router.get("ca")
         given = (router.get("certificate"), router.get("key"), *(ca if isinstance(ca, tuple) else ()))
         yield from (Path(each) for each in given if isinstance(each, str))
 
 
-def _try_directories(document: Document, settings: Settings, private: PrivateFiles) -> None:
+def _check_directories(document: Document, settings: Settings, private: PrivateFiles) -> None:
     """Warn if a served directory is missing, or contains files of the node."""
-    for index, listener in enumerate(settings.listeners):
-        for at, path in enumerate(listener.paths):
-            if not isinstance(path, StaticPath):
-                continue
-            key = ("listeners", index, "paths", at, "directory")
+    for section, path in _paths(settings):
+        if isinstance(path, StaticPath):
+            key = (*section, "directory")
             if not os.path.isdir(path.directory):
                 document.warn(
-                    key, f"there is no folder {path.directory}; until there is one, requests are answered by 404"
+                    key, f"the directory {path.directory} does not exist; requests get HTTP 404 until it does"
                 )
             elif names := private.inside(path.directory):
-                more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
+                more = f" and {len(names) - _FILES_LISTED} more" if len(names) > _FILES_LISTED else ""
                 document.warn(
                     key,
-                    f"has files of the node in it: {', '.join(names[:_NAMED])}{more}. These are not served, but other "
-                    "files beside them are. Give the pages their own directory",
+                    f"contains files of the node: {', '.join(names[:_FILES_LISTED])}{more}. The node hides these, but "
+                    "serves all other files there. Move the web pages to a separate directory",
                 )
 
 
-def _try_archives(document: Document, settings: Settings) -> None:
-    """An archive is none of the node's files: it may come later, and change at any time."""
-    for index, listener in enumerate(settings.listeners):
-        for at, path in enumerate(listener.paths):
-            if isinstance(path, ArchivePath):
-                for key, sentence in flaws(path):
-                    document.warn(("listeners", index, "paths", at, key), sentence)
+def _check_archives(document: Document, settings: Settings) -> None:
+    """Warn about unusable archives. They are never an error, because an archive may appear or change at any time."""
+    for section, path in _paths(settings):
+        if isinstance(path, ArchivePath):
+            for key, message in archive_problems(path):
+                document.warn((*section, key), message)
 
 
-def _try_certificates(document: Document, settings: Settings) -> None:
+def _check_certificates(document: Document, settings: Settings) -> None:
     for index, listener in enumerate(settings.listeners):
         if listener.tls:
             with _reported(document, ("listeners", index, "tls")):
@@ -242,13 +246,13 @@ def _try_certificates(document: Document, settings: Settings) -> None:
         with _reported(document, ("cluster", "tls")):
             link_context(settings.cluster.tls, settings.node.name)
             _warn_of_files(document, ("cluster", "tls"), settings.cluster.tls)
-            if sentence := authorities.warning(settings):
-                document.warn(("cluster", "tls", "ca"), sentence)
+            if message := authorities.warning(settings):
+                document.warn(("cluster", "tls", "ca"), message)
 
 
 @contextlib.contextmanager
 def _reported(document: Document, section: PathInFile) -> Iterator[None]:
-    """Report a certificate that cannot be used at its key in the section."""
+    """Turn a CertificateError into a problem at the corresponding key of `section`."""
     try:
         yield
     except CertificateError as error:
@@ -258,19 +262,19 @@ def _reported(document: Document, section: PathInFile) -> Iterator[None]:
 def _warn_of_files(document: Document, section: PathInFile, tls: Tls | ClusterTls) -> None:
     chain = tls.chain_certificates if isinstance(tls, Tls) else ()
     for key, path in (("certificate", tls.certificate), *(("chain_certificates", each) for each in chain)):
-        if sentence := out_of_date(path, time.time()):
-            document.warn((*section, key), sentence)
+        if message := out_of_date(path, time.time()):
+            document.warn((*section, key), message)
     with contextlib.suppress(OSError), Path(tls.key).open("rb") as file:
-        if is_open(file):
-            document.warn((*section, "key"), consistency.everybody_reads(tls.key))
+        if is_world_readable(file):
+            document.warn((*section, "key"), consistency.world_readable_warning(tls.key))
 
 
 def _validate(document: Document) -> Settings | None:
-    """Return the settings, or note in the document what the schema says against it."""
+    """Validate the data against the schema. On failure, add the errors to the document and return None."""
     try:
         return Settings.model_validate(document.data, strict=True)
     except ValidationError as error:
-        document.data = _typed(document.data, error.errors())
+        document.data = _parse_strings(document.data, error.errors())
     try:
         return Settings.model_validate(document.data, strict=True)
     except ValidationError as error:
@@ -278,11 +282,11 @@ def _validate(document: Document) -> Settings | None:
         return None
 
 
-def _typed(data: Any, errors: Iterable[ErrorDetails]) -> Any:
-    """Return the data with texts read as numbers or booleans where the schema wants such."""
+def _parse_strings(data: Any, errors: Iterable[ErrorDetails]) -> Any:
+    """Return the data with strings parsed as numbers or booleans wherever the schema expects those."""
     for error in errors:
-        if error["type"] in _NOT_TEXT and isinstance(error["input"], str):
-            data = _replaced(data, error_messages.in_file(error["loc"]), plain(error["input"]))
+        if error["type"] in _TYPE_ERRORS and isinstance(error["input"], str):
+            data = _replaced(data, error_messages.in_file(error["loc"]), parse_scalar(error["input"]))
     return data
 
 
@@ -296,18 +300,18 @@ def _replaced(data: Any, path: PathInFile, value: Any) -> Any:
 
 
 class ConfigFile:
-    """A configuration file that is read again and again, with what it named the last time."""
+    """A reloadable configuration file that remembers which other files it referenced."""
 
     def __init__(self, path: str | os.PathLike[str], read: Callable[[Path], Loaded] = examine) -> None:
-        """`read` is `examine`, or what does the same for files of another form."""
+        """`read` loads the file. Pass a replacement for `examine` to load another format."""
         self.files: frozenset[Path] = frozenset((Path(path),))
-        # It only grows: a file stays secret when a reload drops it, and some settings apply until a restart.
+        # This set only grows: a file stays private after a reload drops it, since some settings apply until a restart.
         self.private = PrivateFiles.named(self.files)
         self._path: Final = Path(path)
         self._read: Final = read
 
     def read(self) -> Loaded:
-        """As `examine`."""
+        """Load the file and update `files` and `private`. Raises ConfigError like `examine`."""
         try:
             loaded = self._read(self._path)
         except ConfigError as error:
@@ -319,7 +323,7 @@ class ConfigFile:
         return loaded
 
     def transformed(self, change: Callable[[Loaded], Loaded]) -> ConfigFile:
-        """The same file, of which `change` makes something else whenever it was read."""
-        seen = ConfigFile(self._path, lambda path: change(self._read(path)))
-        seen.files, seen.private = self.files, self.private
-        return seen
+        """Return a ConfigFile for the same path that applies `change` to the result of each read."""
+        file = ConfigFile(self._path, lambda path: change(self._read(path)))
+        file.files, file.private = self.files, self.private
+        return file

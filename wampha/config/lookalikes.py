@@ -1,6 +1,6 @@
-"""Texts that are hardly what their writer meant, though nothing is wrong with them: to be warned of, not refused.
+"""Warn about valid strings that the author probably did not intend, such as `$NAME` or typographic quotes.
 
-An earlier release took them as they are, so they must go on meaning the same.
+Earlier releases accepted these strings literally, so their meaning must not change.
 """
 
 from __future__ import annotations
@@ -10,72 +10,73 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from wampha.config.schema import SECRETS
-from wampha.config.yaml_document import Document, Given, PathInFile
-from wampha.config.yaml_mistakes import UNSEEN, named
+from wampha.config.yaml_document import Document, PathInFile, ReferencedValue
+from wampha.config.yaml_mistakes import INVISIBLE, character_name
 
 _WHOLE: Final = re.compile(r"\$(?:[A-Za-z_]\w*|\{[^{}]+\}|\([A-Za-z_]\w*\))|%[A-Za-z_]\w*%|\{\{.*\}\}", re.ASCII)
 _INSIDE: Final = re.compile(r"\$(?:\{([A-Za-z_]\w*)\}|([A-Z_][A-Z0-9_]*)\b)", re.ASCII)
 _NAME: Final = re.compile(r"[A-Za-z_]\w*", re.ASCII)
-_UNSEEN: Final = re.compile(f"[{UNSEEN}\\x00-\\x1f\\x7f-\\x9f]")
+_INVISIBLE: Final = re.compile(f"[{INVISIBLE}\\x00-\\x1f\\x7f-\\x9f]")
 _QUOTED: Final = re.compile("[\u2018-\u201f\u00ab\u2039].*[\u2018-\u201f\u00bb\u203a]", re.DOTALL)
 _FOREIGN_WILDCARDS: Final = frozenset((">", "+", "%"))
-# What is passed on as it is: to browsers, to programs, to a shell.
-_FREE: Final = ("value", "extra", "command", "success_response", "error_response")
+# Keys whose values go unchanged to browsers or programs.
+_OPAQUE_KEYS: Final = ("value", "extra", "command", "success_response", "error_response")
 
-_PASSED_ON: Final = "environment"  # of programs, which may well want lines or other blanks
+_ENVIRONMENT: Final = "environment"  # its values may contain line breaks and other whitespace on purpose
 
 
 def report(document: Document, *, variables: bool = True) -> None:
-    """Warn of each, or report it beside other problems, which may follow from it.
+    """Warn about each suspicious string. If the document has errors, report an error, since the string may be the
+    cause.
 
-    Without `variables`: not of those, and of wildcards, that another router takes as they are, too.
+    With `variables=False`, skip variable and wildcard syntax, which Crossbar also takes literally.
     """
-    tell = document.report if document.problems else document.warn
-    for path, text in _texts(document.data, ()):
-        written = variables and not isinstance(text, Given)  # and not what a reference has given
-        sentence = (_variable(path, text) or _wildcard(path, text)) if written else None
-        if sentence is None and _PASSED_ON not in path:
-            sentence = _typography(text)
-        if sentence is not None:
-            tell(path, sentence)
+    add = document.report if document.problems else document.warn
+    for path, text in _strings(document.data, ()):
+        written = variables and not isinstance(text, ReferencedValue)  # skip values from references
+        message = (_variable(path, text) or _wildcard(path, text)) if written else None
+        if message is None and _ENVIRONMENT not in path:
+            message = _typography(text)
+        if message is not None:
+            add(path, message)
 
 
-def _texts(data: Any, path: PathInFile) -> Iterator[tuple[PathInFile, str]]:
+def _strings(data: Any, path: PathInFile) -> Iterator[tuple[PathInFile, str]]:
     if isinstance(data, str):
         yield path, data
     elif isinstance(data, tuple):
         for index, item in enumerate(data):
-            yield from _texts(item, (*path, index))
+            yield from _strings(item, (*path, index))
     elif isinstance(data, dict):
         for key, item in data.items():
-            if key not in _FREE:
-                yield from _texts(item, (*path, key))
+            if key not in _OPAQUE_KEYS:
+                yield from _strings(item, (*path, key))
 
 
 def _variable(path: PathInFile, text: str) -> str | None:
-    """A variable as shells and other routers write it. A secret is not shown, not even one that is a bad one."""
+    """Warn about shell-style variable syntax. Never quote a secret, even a bad one."""
     if path and path[-1] in SECRETS:
         if _WHOLE.fullmatch(text) is None:
             return None
         return (
-            "looks like a variable, but this very text is the secret, and easily guessed; for what the variable holds "
+            "looks like a variable, but is used literally as the secret, which is easy to guess; to read a variable, "
             "write {env: NAME}"
         )
-    meant = reference(text)
-    return f'"{text}" is taken as it is written; for what the variable holds write {meant}' if meant else None
+    meant = suggest_reference(text)
+    return f'"{text}" is used literally; to read the variable, write {meant}' if meant else None
 
 
 def _wildcard(path: PathInFile, text: str) -> str | None:
-    """A wildcard of NATS, MQTT or SQL, which is the name of a topic here."""
+    """Warn about NATS, MQTT or SQL wildcards, which are ordinary characters in a WAMP URI."""
     components = text.split(".")
     if path[-1:] != ("uri",) or _FOREIGN_WILDCARDS.isdisjoint(components):
         return None
     meant = ".".join("*" if component in _FOREIGN_WILDCARDS else component for component in components)
-    return f'"{text}" is a name of its own, not a pattern; if it is to match others, too, write "{meant}"'
+    return f'"{text}" is an exact URI, not a pattern; for a pattern, write "{meant}"'
 
 
-def reference(text: str) -> str | None:
-    """How a text with variables, as shells have them, is written in a configuration; None if it has none."""
+def suggest_reference(text: str) -> str | None:
+    """Return the `{env: ...}` form of a string with shell-style variables, or None if it has none."""
     if _WHOLE.fullmatch(text) is not None and (name := _NAME.search(text)) is not None:
         return f"{{env: {name[0]}}}"
     if _INSIDE.search(text) is None:
@@ -85,7 +86,7 @@ def reference(text: str) -> str | None:
 
 def _typography(text: str) -> str | None:
     if _QUOTED.fullmatch(text) is not None:
-        return f'has typographic quotes ({text[0]}{text[-1]}), which belong to the text here; type plain ones: "..."'
-    if (found := _UNSEEN.search(text)) is not None and (text.isprintable() is False or text != text.strip()):
-        return f"has a {named(found[0])} in it, which one does not see; type it anew, if it is not meant"
+        return f'has typographic quotes ({text[0]}{text[-1]}), which become part of the value; use plain quotes: "..."'
+    if (found := _INVISIBLE.search(text)) is not None and (text.isprintable() is False or text != text.strip()):
+        return f"contains an invisible {character_name(found[0])}; retype the value if that is unintended"
     return None

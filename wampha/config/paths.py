@@ -1,4 +1,4 @@
-"""What the `paths` of a listener may say: one section for each path, told apart by its `type`."""
+"""Settings for a listener's HTTP `paths`. Each entry's `type` selects its model."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from wampha.config.components import ClassName
 from wampha.config.section import Origin, RealmName, RoleName, Section, Uri
 from wampha.limits import MIB, ConnectionLimits
 
-_ODD: Final = re.compile(r"[?#%\\\x00-\x20\x7f]")
+_FORBIDDEN: Final = re.compile(r"[?#%\\\x00-\x20\x7f]")
 _URL: Final = re.compile(r"(https?://[^\s/?#\x00-\x20\x7f]+|/|\.\.?/)[\x21-\x7e]*")
 _BACKEND: Final = re.compile(
     r"https?://(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?(/[A-Za-z0-9._~/%!$&'()*+,;=:@-]*)?"
@@ -21,38 +21,38 @@ _BACKEND: Final = re.compile(
 _DOWNLOAD: Final = re.compile(r"https?://[^\s/?#@\x00-\x20\x7f]+(/[\x21-\x7e]*)?")
 _SHA256: Final = re.compile(r"[0-9a-fA-F]{64}")
 _CONTENT_TYPE: Final = re.compile(r"[a-z]+/[A-Za-z0-9.+-]+(; ?[a-z]+=[A-Za-z0-9-]+)?")
-_EMPTY_STEPS: Final = ("", ".", "..")
+_BAD_SEGMENTS: Final = ("", ".", "..")
 
 
 def canonical(path: str) -> str:
-    """The path as requests are compared with it: `/ws` for `ws`, `/ws` and `/ws/`."""
+    """Normalize a path for comparison: `ws`, `/ws` and `/ws/` all become `/ws`."""
     return f"/{path.strip('/')}"
 
 
 def _check_path(path: str) -> str:
-    if odd := _ODD.search(path):
-        raise ValueError(f"should be a path as in /files/public, without {odd[0]!r}")
-    steps = canonical(path)[1:].split("/")
-    if steps != [""] and any(step in _EMPTY_STEPS for step in steps):
-        raise ValueError("should be a path as in /files/public, without empty steps, . and ..")
+    if forbidden := _FORBIDDEN.search(path):
+        raise ValueError(f"should be a path as in /files/public, without {forbidden[0]!r}")
+    segments = canonical(path)[1:].split("/")
+    if segments != [""] and any(segment in _BAD_SEGMENTS for segment in segments):
+        raise ValueError("should be a path as in /files/public, without empty segments, . or ..")
     return canonical(path)
 
 
 def _check_url(url: str) -> str:
     if _URL.fullmatch(url) is None:
-        raise ValueError("should be an address such as https://example.com/new, /new or ../new, without spaces")
+        raise ValueError("should be a URL such as https://example.com/new, /new or ../new, without spaces")
     return url
 
 
 def _check_backend(url: str) -> str:
     if _BACKEND.fullmatch(url) is None:
-        raise ValueError("should be the address of a web server, as in http://127.0.0.1:3000 or http://[::1]:3000/app")
+        raise ValueError("should be the URL of a web server, as in http://127.0.0.1:3000 or http://[::1]:3000/app")
     return url.rstrip("/")
 
 
 def _check_download(url: str) -> str:
     if _DOWNLOAD.fullmatch(url) is None:
-        raise ValueError("should be an address such as https://example.com/app.zip, without spaces and a password")
+        raise ValueError("should be a URL such as https://example.com/app.zip, without spaces or a password")
     return url
 
 
@@ -76,150 +76,160 @@ ContentType = Annotated[str, Field(max_length=255), AfterValidator(_check_conten
 UrlPath = Annotated[str, Field(min_length=1, max_length=255), AfterValidator(_check_path)]
 
 
-GetStatus = Literal[200, 426]  # of what is answered to a GET that asks for no WebSocket
+GetStatus = Literal[200, 426]  # HTTP status for a plain GET request to a WebSocket path
 
 
 class PathSettings(Section):
-    """What the sections of all types have."""
+    """Settings common to all path types."""
 
-    # Without it, each would have a validator of its own that only few files need.
+    # Build each type's validator only on demand, because few files need it.
     model_config = ConfigDict(defer_build=True)
 
-    path: UrlPath = Field(description="where it is, with all below it; of several that match, the longest path decides")
+    path: UrlPath = Field(description="URL path, including everything below it; the longest matching path wins")
 
 
 class WebSocketPath(PathSettings):
-    """WAMP over WebSocket; what it does not say is as the listener says."""
+    """WAMP over WebSocket. Omitted settings come from the listener."""
 
     type: Literal["websocket"] = Field(description="WAMP over WebSocket")
-    auth: Auth | None = Field(None, description="the ways to be let in here")
+    auth: Auth | None = Field(None, description="authentication methods for this path")
     origins: tuple[Origin, ...] | None = Field(
-        None, max_length=100, description="the web pages from which browsers may connect here"
+        None, max_length=100, description="allowed origins (CORS) for browsers at this path"
     )
-    compression: bool | None = Field(None, description="whether messages are compressed here for clients that offer it")
-    get_status: GetStatus | None = Field(
-        None, description="the status of the answer to a GET here that asks for no WebSocket"
-    )
+    compression: bool | None = Field(None, description="compress messages at this path for clients that offer it")
+    get_status: GetStatus | None = Field(None, description="HTTP status for a plain GET request to this path")
     limits: ConnectionLimits | None = Field(
-        None, description="what holds for the connections here in the place of the listener's and the node's limits"
+        None,
+        description="limits and timeouts for this path's clients; they override those of the listener and the node",
     )
 
 
 class LongPollPath(PathSettings):
-    """WAMP over HTTP requests, for browsers behind proxies that let no WebSocket through.
+    """WAMP over HTTP long-poll, for browsers behind proxies that block WebSocket.
 
-    What it does not say is as the listener says.
+    Omitted settings come from the listener.
     """
 
     type: Literal["longpoll"] = Field(description="WAMP over HTTP long-poll")
-    auth: Auth | None = Field(None, description="the ways to be let in here")
+    auth: Auth | None = Field(None, description="authentication methods for this path")
     origins: tuple[Origin, ...] | None = Field(
-        None, max_length=100, description="the web pages from which browsers may connect here"
+        None, max_length=100, description="allowed origins (CORS) for browsers at this path"
     )
     limits: ConnectionLimits | None = Field(
-        None, description="what holds for the clients here in the place of the listener's and the node's limits"
+        None,
+        description="limits and timeouts for this path's clients; they override those of the listener and the node",
     )
     request_timeout_s: float = Field(
         10.0,
         gt=0,
         le=3600,
-        description="seconds after which a request for messages is answered though there are none; Autobahn|JS waits "
-        "for 12",
+        description="seconds after which a poll returns without messages; Autobahn|JS gives up after 12",
     )
     session_timeout_s: float = Field(
-        30.0, gt=0, le=86400, description="seconds after which a client is cut that asks for no messages"
+        30.0, gt=0, le=86400, description="seconds without a poll after which the session expires"
     )
 
 
 class FilesPath(PathSettings):
-    """What files are sent with, wherever they are."""
+    """Settings common to paths that serve files."""
 
-    listing: bool = Field(False, description="whether a folder without index.html is answered by a list of its files")
+    listing: bool = Field(False, description="show a directory listing if a directory has no index.html")
     fallback: str | None = Field(
-        None, min_length=1, description="the file that is sent where there is none, for applications of one page"
+        None, min_length=1, description="file to serve instead of a missing one, for single-page applications"
     )
     cache_s: int = Field(
         0,
         ge=0,
         le=31_536_000,
-        description="seconds for which browsers do not ask again; 0: they ask each time",
+        description="seconds that browsers may cache a file; 0: they revalidate it each time",
     )
-    cross_origin: bool = Field(False, description="whether scripts of pages of other hosts may read the files")
+    cross_origin: bool = Field(False, description="allow scripts from other origins to read the files (CORS)")
     content_types: dict[str, ContentType] = Field(
-        {}, description="by the ending of a name, as in .glb: model/gltf-binary, before those that are known"
+        {},
+        description="content types by file extension, as in .glb: model/gltf-binary; they override the built-in types",
     )
 
 
 class StaticPath(FilesPath):
-    """Files of a folder.
+    """Static files from a directory.
 
-    Never shown are names that begin with a dot, but `.well-known`, private keys (`.key`, `.pem`, `.priv`, `.p12`,
-    `.pfx`), the node's own files, and what a link leads to outside of the folder.
+    The node never serves dotfiles (except `.well-known`), private keys (`.key`, `.pem`, `.priv`, `.p12`, `.pfx`), its
+    own files, or link targets outside the directory.
     """
 
-    type: Literal["static"] = Field(description="files of a folder")
-    directory: str = Field(min_length=1, description="the folder; relative names start at the folder of this file")
+    type: Literal["static"] = Field(description="static files from a directory")
+    directory: str = Field(min_length=1, description="directory to serve, relative to this file")
 
 
 class ArchivePath(FilesPath):
-    """Files of a ZIP archive, which is not unpacked; a new one in its place is noticed.
+    """Static files from a ZIP archive, served without unpacking it. The node notices when the archive is replaced.
 
-    Never shown are names that begin with a dot, but `.well-known`, and private keys, as of a folder.
+    As with a directory, the node never serves dotfiles (except `.well-known`) or private keys.
     """
 
-    type: Literal["archive"] = Field(description="files of a ZIP archive")
-    archive: str = Field(min_length=1, description="the archive; relative names start at the folder of this file")
-    folder: str = Field("", max_length=1000, description="the folder in it whose files are here; else all are")
-    index: str = Field("index.html", min_length=1, max_length=255, description="the file that answers for a folder")
-    sha256: tuple[Sha256, ...] = Field(
-        (), max_length=100, description="one of these the archive must have; without them, any archive is used"
+    type: Literal["archive"] = Field(description="static files from a ZIP archive")
+    archive: str = Field(min_length=1, description="path of the archive, relative to this file")
+    folder: str = Field(
+        "", max_length=1000, description="directory inside the archive to serve; default: the whole archive"
     )
-    origin: DownloadUrl | None = Field(None, description="the web address from which it is fetched if it is not there")
+    index: str = Field(
+        "index.html", min_length=1, max_length=255, description="file to serve when a directory is requested"
+    )
+    sha256: tuple[Sha256, ...] = Field(
+        (), max_length=100, description="accepted SHA-256 checksums of the archive; by default, any archive is accepted"
+    )
+    origin: DownloadUrl | None = Field(
+        None, description="URL from which to download the archive if the file is missing"
+    )
 
 
 class JsonPath(PathSettings):
-    """A JSON document that stands in the configuration."""
+    """A fixed JSON document from the configuration."""
 
     type: Literal["json"] = Field(description="a JSON document")
-    value: Any = Field(description="what the document says")
-    cross_origin: bool = Field(False, description="whether scripts of pages of other hosts may read it")
+    value: Any = Field(description="content of the document")
+    cross_origin: bool = Field(False, description="allow scripts from other origins to read the document (CORS)")
 
 
 class RedirectPath(PathSettings):
-    """Another address for whoever comes here."""
+    """An HTTP redirect."""
 
-    type: Literal["redirect"] = Field(description="another address")
-    url: Url = Field(description="the address, as in https://example.com/new, /new or ../new")
+    type: Literal["redirect"] = Field(description="an HTTP redirect")
+    url: Url = Field(description="target URL, such as https://example.com/new, /new or ../new")
     status: Literal[301, 302, 303, 307, 308] = Field(
-        302, description="how it is said; 301 and 308 are remembered by browsers, 307 and 308 repeat a POST"
+        302, description="HTTP status; browsers cache 301 and 308, and repeat a POST after 307 and 308"
     )
 
 
 class InfoPath(PathSettings):
-    """A page with the version of the router, and how to connect."""
+    """A page that shows the router's version and how to connect."""
 
-    type: Literal["info"] = Field(description="a page that says what is here")
+    type: Literal["info"] = Field(description="an information page about the router")
 
 
 class ProxyPath(PathSettings):
-    """Requests are passed on to another web server, WebSocket too, and its answers back."""
+    """A reverse proxy that forwards HTTP requests and WebSocket connections to another web server."""
 
-    type: Literal["proxy"] = Field(description="another web server")
+    type: Literal["proxy"] = Field(description="a reverse proxy to another web server")
     url: BackendUrl = Field(
-        description="the server, as in http://127.0.0.1:3000; a path behind it takes the place of `path`"
+        description="URL of the backend server, such as http://127.0.0.1:3000; the URL's path replaces `path` in "
+        "forwarded requests"
     )
     body_bytes_max: int = Field(
         64 * MIB,
         ge=0,
         le=16 * 1024 * MIB,
-        description="largest body of a request, in bytes; passed on as it comes",
+        description="maximum size of a request body, in bytes; the body is streamed",
     )
-    timeout_s: float = Field(60.0, gt=0, le=3600, description="seconds for which the server may say nothing")
+    timeout_s: float = Field(
+        60.0, gt=0, le=3600, description="idle timeout: seconds to wait for data from the backend server"
+    )
     requests_max: int = Field(
         100,
         ge=1,
         le=10_000,
-        description="requests and WebSocket connections at once; more are answered by 503. Each takes an open file",
+        description="maximum number of concurrent requests and WebSocket connections; further ones get HTTP 503. "
+        "Each uses a file descriptor",
     )
 
 
@@ -231,26 +241,34 @@ def _check_network(text: str) -> str:
 
 
 class BridgePath(PathSettings):
-    """What HTTP requests do in a realm; one session of each node does it for all requests to the path."""
+    """Settings common to the HTTP bridges. On each node, one session handles all requests to the path."""
 
-    realm: RealmName = Field(description="the realm in which it happens")
-    role: RoleName = Field(description="the role by whose permissions it happens")
+    realm: RealmName = Field(description="realm that the bridge joins")
+    role: RoleName = Field(description="role whose permissions apply to the requests")
     key: str | None = Field(
-        None, min_length=1, max_length=255, description="the name of the `secret`; with both, requests must be signed"
+        None, min_length=1, max_length=255, description="key id for `secret`; if both are set, requests must be signed"
     )
-    secret: str | None = Field(None, min_length=1, repr=False, description="what clients sign their requests with")
+    secret: str | None = Field(
+        None, min_length=1, repr=False, description="shared secret with which clients sign their requests"
+    )
     timestamp_tolerance_s: float = Field(
         300.0,
         ge=0,
         le=86400,
-        description="seconds by which the timestamp of a signed request may differ from this node's time; 0: any",
+        description="maximum difference between a signed request's timestamp and this node's clock, in seconds; 0: "
+        "no limit",
     )
     networks: tuple[Annotated[str, AfterValidator(_check_network)], ...] = Field(
-        (), max_length=100, description="the addresses and networks from which requests are accepted; none: all"
+        (),
+        max_length=100,
+        description="IP allowlist: addresses and networks from which requests are accepted; default: all",
     )
-    only_tls: bool = Field(False, description="whether requests without TLS are refused")
+    only_tls: bool = Field(False, description="reject requests without TLS")
     body_bytes_max: int = Field(
-        16 * MIB - 1, ge=64, le=16 * MIB - 1, description="longest body; never more than `limits.message_bytes_max`"
+        16 * MIB - 1,
+        ge=64,
+        le=16 * MIB - 1,
+        description="maximum size of a request body, in bytes; `limits.message_bytes_max` applies too",
     )
 
     @model_validator(mode="after")
@@ -261,23 +279,26 @@ class BridgePath(PathSettings):
 
 
 class PublisherPath(BridgePath):
-    """Publishes an event for each POST of a JSON document with `topic`, `args` and `kwargs`."""
+    """An HTTP (REST) bridge that publishes an event for each POST of JSON with `topic`, `args` and `kwargs`."""
 
-    type: Literal["publisher"] = Field(description="events by POST")
+    type: Literal["publisher"] = Field(description="publish events with HTTP POST")
 
 
 class CallerPath(BridgePath):
-    """Calls a procedure for each POST of a JSON document with `procedure`, `args` and `kwargs`."""
+    """An HTTP (REST) bridge that calls a procedure for each POST of JSON with `procedure`, `args` and `kwargs`."""
 
-    type: Literal["caller"] = Field(description="calls by POST")
+    type: Literal["caller"] = Field(description="call procedures with HTTP POST")
     timeout_s: float = Field(
-        300.0, gt=0, le=86400, description="seconds for the call to end; then it is canceled, and answered with 504"
+        300.0,
+        gt=0,
+        le=86400,
+        description="call timeout, in seconds; after it, the call is canceled and the request gets HTTP 504",
     )
 
 
 def _check_name(name: str) -> str:
     if not all(part.isidentifier() for part in name.split(".")):
-        raise ValueError("should be a name of Python, as in package.module")
+        raise ValueError("should be a dotted Python name, as in package.module")
     return name
 
 
@@ -285,54 +306,64 @@ PythonName = Annotated[str, AfterValidator(_check_name)]
 
 
 class WebhookPath(BridgePath):
-    """Publishes an event for whatever another service sends by POST: its body, as text, and its headers."""
+    """A webhook receiver that publishes each POST as an event, with its headers and its body as a string."""
 
-    type: Literal["webhook"] = Field(description="calls of another service")
-    topic: Uri = Field(description="where they are published, as {headers: ..., body: ...}")
+    type: Literal["webhook"] = Field(description="receive webhooks from another service")
+    topic: Uri = Field(description="topic to which requests are published, as {headers: ..., body: ...}")
     github_secret: str | None = Field(
-        None, min_length=1, repr=False, description="the secret of a webhook of GitHub; others are refused then"
+        None,
+        min_length=1,
+        repr=False,
+        description="secret of a GitHub webhook; if it is set, requests without a valid signature are rejected",
     )
-    success_response: str = Field("OK", max_length=10_000, description="what the service is answered")
-    error_response: str = Field("NOT OK", max_length=10_000, description="likewise, if nothing was published")
+    success_response: str = Field("OK", max_length=10_000, description="response body if the event was published")
+    error_response: str = Field("NOT OK", max_length=10_000, description="response body if the event was not published")
 
 
 class ProgramPath(PathSettings):
-    """A Python program of your own: in a process beside the node, which is started again when it ends."""
+    """Settings common to Python web programs. Each runs in a child process, which the node restarts when it exits."""
 
     directory: str | None = Field(
-        None, min_length=1, description="the folder that it runs in, as seen from this file; else that of this file"
+        None, min_length=1, description="working directory, relative to this file; default: this file's directory"
     )
     environment: dict[str, str] = Field(
-        {}, repr=False, description="variables of its environment, beside those of the node"
+        {}, repr=False, description="environment variables, in addition to those inherited from the node"
     )
     inherit: tuple[str, ...] | None = Field(
-        None, description="the variables of the node that it has, too, as in [PATH, HOME]; without it, all of them"
+        None, description="environment variables to inherit from the node, such as [PATH, HOME]; default: all"
     )
     python_path: tuple[str, ...] = Field(
-        (), description="folders in which Python finds its modules first, as seen from this file"
+        (), description="directories that Python searches first for modules, relative to this file"
     )
     body_bytes_max: int = Field(
-        64 * MIB, ge=0, le=16 * 1024 * MIB, description="largest body of a request, in bytes; passed on as it comes"
+        64 * MIB, ge=0, le=16 * 1024 * MIB, description="maximum size of a request body, in bytes; the body is streamed"
     )
-    timeout_s: float = Field(300.0, gt=0, le=86400, description="seconds for which the program may say nothing")
+    timeout_s: float = Field(
+        300.0, gt=0, le=86400, description="idle timeout: seconds to wait for data from the program"
+    )
     requests_max: int = Field(
-        1000, ge=1, le=10_000, description="requests at once; more are answered by 503. Each takes an open file"
+        1000,
+        ge=1,
+        le=10_000,
+        description="maximum number of concurrent requests; further ones get HTTP 503. Each uses a file descriptor",
     )
 
     @property
     def url(self) -> str:
-        """What stands for its socket."""
+        """A placeholder backend URL. Requests really go to the program's socket."""
         return "http://program"
 
 
 class WsgiPath(ProgramPath):
-    """A WSGI application, such as one of Django or Flask."""
+    """A WSGI application, such as a Django or Flask app."""
 
     type: Literal["wsgi"] = Field(description="a WSGI application")
-    module: PythonName | None = Field(None, description="the module that has it, as in project.wsgi")
-    file: str | None = Field(None, min_length=1, description="instead of a module: a Python file, as seen from this")
-    object: PythonName = Field("application", description="its name there")
-    threads: int = Field(20, ge=1, le=1000, description="requests that it works on at once")
+    module: PythonName | None = Field(None, description="module that contains the application, such as project.wsgi")
+    file: str | None = Field(
+        None, min_length=1, description="instead of a module: a Python file, relative to this file"
+    )
+    object: PythonName = Field("application", description="name of the application object in the module or file")
+    threads: int = Field(20, ge=1, le=1000, description="number of threads that handle requests")
 
     @model_validator(mode="after")
     def _check_one(self) -> Self:
@@ -342,24 +373,22 @@ class WsgiPath(ProgramPath):
 
     @property
     def python_names(self) -> tuple[tuple[str, str], ...]:
-        """See `config.components.Program`."""
         return () if self.module is None else (("module", f"{self.module}.{self.object.partition('.')[0]}"),)
 
 
 class ResourcePath(ProgramPath):
-    """A resource of twisted.web: any class of your own, made as Crossbar makes it."""
+    """A custom twisted.web resource, instantiated as in Crossbar."""
 
-    type: Literal["resource"] = Field(description="a resource of twisted.web")
-    class_: ClassName = Field(alias="class", description="package.module.Class; it is called with `extra`")
-    extra: Any = Field({}, repr=False, description="what it is made with")
+    type: Literal["resource"] = Field(description="a twisted.web resource")
+    class_: ClassName = Field(alias="class", description="the resource's class, as package.module.Class")
+    extra: Any = Field({}, repr=False, description="argument for the class's constructor")
 
     @property
     def python_names(self) -> tuple[tuple[str, str], ...]:
-        """Likewise."""
         return (("class", self.class_),)
 
 
-# Each type stands here, and in the table of `wampha/web/resources.py`.
+# Add a new type here and to the table in `wampha/web/resources.py`.
 AnyPath = Annotated[
     WebSocketPath
     | LongPollPath

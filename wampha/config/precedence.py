@@ -1,7 +1,7 @@
-"""Which permissions and realm templates decide otherwise than at commit 0d2ede2.
+"""Warn about permissions and realm templates whose precedence has changed since commit 0d2ede2.
 
-There a prefix went before all wildcards, so that `com.*.admin` had no effect beside `com.*` or `*`. Now what covers
-less decides, and who upgrades is told of each rule that has an effect by that.
+At that commit, a prefix beat every wildcard, so `com.*.admin` had no effect next to `com.*` or `*`. Now the most
+specific pattern wins. Users who upgrade get a warning for each rule whose effect changes.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from wampha.names.patterns import PatternIndex, common
 from wampha.names.uri import WILDCARD
 from wampha.routing.access.permissions import ACTIONS, Permission, verdict_of
 
-_TOLD_MAX: Final = 20  # lines; who has more rules of this kind sees by these what it is about
-_PAIRS_MAX: Final = 50_000  # of permissions of one role that are compared: some 0.2 s
+_TOLD_MAX: Final = 20  # enough to show the problem
+_PAIRS_MAX: Final = 50_000  # pairs of permissions to compare per role; takes about 0.2 s
 
 _Pattern = tuple[str, str]  # match, and the pattern without stars
 _Found = tuple[PathInFile, str]
 
 
 def report(document: Document, settings: Settings) -> None:
-    """Warn of each permission and template that decides where another one did."""
+    """Warn about each permission or template that now wins over one that won at commit 0d2ede2."""
     found = _differences(document, settings)
-    for path, sentence in islice(found, _TOLD_MAX):
-        document.warn(path, sentence)
+    for path, message in islice(found, _TOLD_MAX):
+        document.warn(path, message)
     if (one_more := next(found, None)) is not None:
-        document.warn(one_more[0], "decides otherwise than at commit 0d2ede2, too, and so may others below")
+        document.warn(one_more[0], "also has a different effect than at commit 0d2ede2, and later entries may too")
 
 
 def _differences(document: Document, settings: Settings) -> Iterator[_Found]:
@@ -48,21 +48,24 @@ def _of_role(document: Document, path: PathInFile, role: Role) -> Iterator[_Foun
     index = _indexed([(each.match, each.uri) for each in permissions])
     compared = 0
     for number, permission in enumerate(permissions):
-        if permission.match != WILDCARD:  # others decide where they did, or together with one of these
+        if permission.match != WILDCARD:  # only wildcards have gained precedence
             continue
         for other, former in enumerate(permissions):
             if _same(permission, former):
                 continue
             compared += 1
             if compared > _PAIRS_MAX:
-                yield path, "are too many to say which of them decide otherwise than at commit 0d2ede2: see wampha may"
+                yield (
+                    path,
+                    "are too many to check for changed precedence since commit 0d2ede2; test them with: wampha may",
+                )
                 return
             uri = common(permission.match, permission.uri, former.match, former.uri)
             if uri is None or index.first(uri) != other or number not in (deciding := index.narrowest(uri)):
                 continue
             if change := _change(former, [permissions[each] for each in deciding]):
-                where = _where(document, path, number, other, "uri")
-                yield (*path, number), f"{where} at commit 0d2ede2; {change}"
+                override = _describe_override(document, path, number, other, "uri")
+                yield (*path, number), f"{override}; {change}"
                 break
 
 
@@ -71,17 +74,19 @@ def _same(one: Permission, other: Permission) -> bool:
 
 
 def _change(former: Permission, deciding: Sequence[Permission]) -> str:
-    """What it means for the role; empty if nothing."""
+    """Describe how the role's rights change. Return "" if they stay the same."""
     verdicts = {action: (verdict_of([former], action), verdict_of(deciding, action)) for action in ACTIONS}
     refused = [action for action, (before, now) in verdicts.items() if before.allowed and not now.allowed]
     allowed = [action for action, (before, now) in verdicts.items() if now.allowed and not before.allowed]
-    told = [action for action, (before, now) in verdicts.items() if before.allowed and now.allowed and before != now]
+    disclosed = [
+        action for action, (before, now) in verdicts.items() if before.allowed and now.allowed and before != now
+    ]
     return "; ".join(
         f"{what}: {', '.join(actions)}"
         for what, actions in (
             ("refused now", refused),
             ("allowed now", allowed),
-            ("other disclosure or trustlevel", told),
+            ("other disclosure or trustlevel", disclosed),
         )
         if actions
     )
@@ -94,21 +99,21 @@ def _of_templates(document: Document, templates: Sequence[RealmTemplate]) -> Ite
             name = common(*template.pattern, *former.pattern)
             if name is None or index.first(name) != other or index.narrowest(name)[0] != number or number == other:
                 continue
-            where = _where(document, ("realm_templates",), number, other, "name")
-            yield ("realm_templates", number), f"{where} at commit 0d2ede2, for realms such as {name.replace('#', 'x')}"
+            override = _describe_override(document, ("realm_templates",), number, other, "name")
+            yield ("realm_templates", number), f"{override}, for realms such as {name.replace('#', 'x')}"
             break
 
 
 def _indexed(patterns: Sequence[_Pattern]) -> PatternIndex[int]:
-    """The numbers of the patterns; of equal ones the last holds."""
+    """Index the patterns by their position in the list. The last of equal patterns wins."""
     index: PatternIndex[int] = PatternIndex()
     for (match, uri), number in {pattern: number for number, pattern in enumerate(patterns)}.items():
         index.add(match, uri, number)
     return index
 
 
-def _where(document: Document, path: PathInFile, number: int, other: int, key: str) -> str:
-    """Which entry of a list decides in the place of which other one, in the words of the file."""
+def _describe_override(document: Document, path: PathInFile, number: int, other: int, key: str) -> str:
+    """Describe which list entry now wins over which other one, quoting the file."""
     _, entries = next(select(document.data, *path))
     line = document.line((*path, other))
-    return f'"{entries[number][key]}" decides where "{entries[other][key]}" in line {line} did'
+    return f'"{entries[number][key]}" now overrides "{entries[other][key]}" in line {line}, which won at commit 0d2ede2'

@@ -1,4 +1,4 @@
-"""Whom a listener believes who its clients are."""
+"""Settings for the proxies that a listener trusts to report client addresses."""
 
 from __future__ import annotations
 
@@ -24,34 +24,36 @@ def _check_proxy(text: str) -> str:
             network = ipaddress.ip_network(text, strict=False)
             raise ValueError(f"is an address within a network; the network is {network}") from None
         raise ValueError(
-            "should be an address or a network, as in 10.1.0.0/16, or unix for all that connect to a Unix socket"
+            "should be an address, a network such as 10.1.0.0/16, or unix for all connections to a Unix socket"
         ) from None
 
 
-def covers_everybody(addresses: Iterable[str]) -> bool:
-    """Whether these are all addresses of IPv4 or IPv6."""
+def covers_all_addresses(addresses: Iterable[str]) -> bool:
+    """Return True if the networks together cover all of IPv4 or all of IPv6."""
     try:
         networks = [ipaddress.ip_network(each) for each in addresses if each != UNIX]
-    except ValueError:  # reported as no address
+    except ValueError:  # the schema reports the invalid address
         return False
     for version in (4, 6):
-        some: list[ipaddress.IPv4Network] = [each for each in networks if each.version == version]  # type: ignore[misc]
-        if any(each.prefixlen == 0 for each in ipaddress.collapse_addresses(some)):
+        of_version: list[ipaddress.IPv4Network] = [each for each in networks if each.version == version]  # type: ignore[misc]
+        if any(each.prefixlen == 0 for each in ipaddress.collapse_addresses(of_version)):
             return True
     return False
 
 
 class TrustedProxies(Section):
-    """Proxies in front of a listener, which say who the client is. Nobody else is believed."""
+    """Load balancers and reverse proxies that may report the client's address. Reports from other peers are not
+    trusted.
+    """
 
     addresses: tuple[Annotated[str, AfterValidator(_check_proxy)], ...] = Field(
         min_length=1,
         max_length=100,
-        description="their addresses and networks, as in 10.1.0.0/16; unix: whoever can connect to the listener's Unix "
-        "socket",
+        description="addresses and networks of the proxies, such as 10.1.0.0/16; unix: every process that can "
+        "connect to the listener's Unix socket",
     )
     header: Literal["x-forwarded-for", "forwarded", "proxy-protocol"] = Field(
-        description="how they tell the client's address; it is required from them, and nothing else counts. "
-        "x-forwarded-for: that header, with X-Forwarded-Proto and X-Forwarded-Host; forwarded: the header of RFC 7239; "
-        "proxy-protocol: HAProxy's, version 1 or 2, before all else, TLS too"
+        description="source of the client's address; the proxies must send it, and other sources are ignored. "
+        "x-forwarded-for: that header, with X-Forwarded-Proto and X-Forwarded-Host; forwarded: the RFC 7239 header; "
+        "proxy-protocol: HAProxy's PROXY protocol, version 1 or 2, sent before TLS and all other data"
     )

@@ -1,17 +1,6 @@
-"""What a configuration may say: frozen models, unknown keys forbidden, one line of meaning per key.
+"""The configuration schema: frozen models that reject unknown keys and describe each setting.
 
-    Settings
-    |-- node       who this process is
-    |-- cluster    the others, if there are any
-    |-- realms     each with its roles, each with its permissions
-    |-- realm_templates  realms by a pattern of their names
-    |-- listeners  where clients come in, and as which role
-    |-- components programs that run beside the node
-    |-- limits     the bounds of `wampha/limits.py`
-    |-- monitoring where health, metrics and the status page are
-    `-- log
-
-What must hold *between* keys (a listener's role exists, names are unique, ...) is in `consistency.py`.
+`Settings` is the root. Rules that involve several sections, such as unique names, are in `consistency.py`.
 """
 
 from __future__ import annotations
@@ -45,30 +34,34 @@ from wampha.names.uri import EXACT, is_reserved
 from wampha.transport.browsers import SAME_HOST
 from wampha.transport.http_responses import PATHS
 
-WORKERS_MAX: Final = 32  # each has links to all others, and the leader of the cluster to each
-SECRET_LENGTH_MIN: Final = 16  # characters; whoever records a handshake can try shorter ones one by one
+WORKERS_MAX: Final = 32  # each worker has links to all others, and to the cluster's leader
+SECRET_LENGTH_MIN: Final = 16  # characters; a shorter secret can be brute-forced from a recorded handshake
 
 
 class Drain(Section):
-    """How a node stops on SIGTERM: clients are sent away one after the other, and served until their turn."""
+    """Graceful shutdown on SIGTERM. The node disconnects clients gradually, and serves each one until then."""
 
     spread_s: float = Field(
-        10.0, ge=0, le=3600, description="seconds over which clients are sent away; at least 100 per second are"
+        10.0,
+        ge=0,
+        le=3600,
+        description="drain period: seconds over which clients are disconnected, at a rate of at least 100 per second",
     )
     answer_s: float = Field(
-        2.0, ge=0, le=300, description="seconds that a client has for calls in progress when its turn has come"
+        2.0, ge=0, le=300, description="seconds to finish a client's pending calls before disconnecting it"
     )
     deadline_s: float = Field(
         25.0,
         ge=1,
         le=3600,
-        description="seconds after which the node has stopped, whatever is left; Kubernetes kills after 30",
+        description="shutdown timeout: the node stops after this many seconds, even if work remains; Kubernetes "
+        "kills it after 30",
     )
 
 
 def _check_workers(given: Any) -> Any:
-    # Of a number and a word, pydantic would tell two problems, one for each.
-    if isinstance(given, str) and given.isdecimal():  # in quotes, or of a reference
+    # Without this check, pydantic reports two errors: one for each member of the union.
+    if isinstance(given, str) and given.isdecimal():  # quoted, or from a reference
         given = int(given)
     if given == "auto" or (type(given) is int and 1 <= given <= WORKERS_MAX):
         return given
@@ -82,72 +75,75 @@ Workers = Annotated[
 
 
 class NodeSettings(Section):
-    """Who this process is."""
+    """The name, directories and processes of this node."""
 
-    name: Name = Field("wampha", description="name of this node; in a cluster no other node may have it")
+    name: Name = Field("wampha", description="name of this node; must be unique in the cluster")
     run_dir: str | None = Field(
         None,
         min_length=1,
-        description="local folder, made if it is missing, for the socket of `wampha sessions`, `reload`, `drain` and "
-        "others, and for a file by which a restarted node proves that its former process is dead, so that nobody "
-        "waits until that one's lease is over",
+        description="local directory, created if missing. It holds the admin socket for `wampha sessions`, `reload`, "
+        "`drain` and other commands. It also holds a lock file that proves after a restart that the old process is "
+        "dead, so the cluster need not wait for its lease to expire",
     )
     data_dir: str | None = Field(
         None,
         min_length=1,
-        description="local folder, made if it is missing, in which a node that is alone keeps retained events, "
-        "histories and logins by cookie over a restart; the nodes of a cluster keep them for each other",
+        description="local directory, created if missing, where a standalone node persists retained events, event "
+        "histories and login cookies across restarts; cluster nodes replicate this data instead",
     )
     workers: Workers = Field(
         1,
-        description="processes that share the clients of this node, each on a core of its own; auto: as many as there "
-        "are cores",
+        description="number of worker processes that share this node's clients, to use several CPU cores; auto: one "
+        "per core",
     )
     watch_files_s: float = Field(
         0.0,
         ge=0,
         le=3600,
-        description="seconds between looks whether this file, or one that it names, has changed; then it is read "
-        "again, as for SIGHUP; 0: only for SIGHUP",
+        description="polling interval for automatic reload, in seconds: the node reloads when this file or a file "
+        "that it references changes; 0: reload only on request, such as SIGHUP",
     )
-    drain: Drain = Field(Drain(), description="how this node stops")
+    drain: Drain = Field(Drain(), description="graceful shutdown")
 
 
 class Voter(Section):
-    """One of the nodes that decide together."""
+    """A node that votes in leader elections and counts towards the quorum."""
 
     name: Name = Field(description="the voter's node.name")
-    address: Address = Field(description="where other nodes reach the voter, as host:port")
+    address: Address = Field(description="address at which other nodes reach the voter, as host:port")
 
 
 class ClusterSettings(Section):
-    """The cluster of this node. A node that is not one of the voters is an observer; it serves clients alike."""
+    """Clustering for high availability and failover. Nodes that are not voters are observers, and serve clients too."""
 
-    name: Name = Field(description="name of the cluster, the same on all its nodes")
-    listen: Endpoint = Field(description="Twisted endpoint for the other nodes, e.g. tcp:8071:interface=127.0.0.1")
-    advertise: Address = Field(description="where other nodes reach this node, as host:port")
+    name: Name = Field(description="name of the cluster; must be the same on all nodes")
+    listen: Endpoint = Field(
+        description="Twisted endpoint on which to listen for other nodes, e.g. tcp:8071:interface=127.0.0.1"
+    )
+    advertise: Address = Field(description="address at which other nodes reach this node, as host:port")
     secret: str | None = Field(
         None,
         min_length=SECRET_LENGTH_MIN,
         repr=False,
-        description="what the nodes prove to each other that they know; required beyond loopback, unless there is tls",
+        description="shared secret with which nodes authenticate each other; required beyond loopback, unless `tls` "
+        "is set",
     )
     tls: ClusterTls | None = Field(
-        None, description="encryption between nodes, by which they prove who they are; on all nodes or on none"
+        None, description="encryption and mutual authentication between nodes; set it on all nodes or on none"
     )
-    voters: tuple[Voter, ...] = Field(description="the 1, 3 or 5 nodes that decide, in the same order on all nodes")
+    voters: tuple[Voter, ...] = Field(description="the 1, 3 or 5 voting nodes, in the same order on all nodes")
     election_timeout_s: float = Field(
         0.5,
         ge=0.35,
         le=2.0,
-        description="shortest silence of a leader before another one is elected, in seconds; all times of the cluster "
-        "follow from it, and all nodes must have the same",
+        description="minimum seconds without contact to the leader before a new election. All other cluster "
+        "timeouts, and so the failover time, derive from it; must be the same on all nodes",
     )
 
     @field_validator("voters")
     @classmethod
     def _check_count(cls, voters: tuple[Voter, ...]) -> tuple[Voter, ...]:
-        # An even number tolerates no more failures than the odd one below it, and needs more nodes to agree.
+        # An even number tolerates no more failures than the odd number below it, but needs a larger quorum.
         if len(voters) not in (1, 3, 5):
             raise ValueError(f"should name 1, 3 or 5 voters, not {len(voters)}; any further node joins as an observer")
         return voters
@@ -156,27 +152,26 @@ class ClusterSettings(Section):
 class Allow(Section):
     """The actions that a permission grants."""
 
-    call: bool = Field(False, description="whether matching procedures may be called")
-    # A field called `register` would hide a method of pydantic's metaclass: readers use the property.
-    register_: bool = Field(False, alias="register", description="whether matching procedures may be registered")
-    publish: bool = Field(False, description="whether events may be published to matching topics")
-    subscribe: bool = Field(False, description="whether matching topics may be subscribed to")
+    call: bool = Field(False, description="allow calls to matching procedures")
+    # A field named `register` would hide a method of pydantic's metaclass. Read it through the property.
+    register_: bool = Field(False, alias="register", description="allow registering matching procedures")
+    publish: bool = Field(False, description="allow publishing to matching topics")
+    subscribe: bool = Field(False, description="allow subscribing to matching topics")
 
     @property
     def register(self) -> bool:
-        """Whether matching procedures may be registered."""
         return self.register_
 
 
 class Disclose(Section):
-    """Whose identity the router tells to the other side without being asked: session, authid and authrole."""
+    """Automatic disclosure of a client's session id, authid and authrole, even if the client does not ask for it."""
 
-    caller: bool = Field(False, description="whether callees learn who calls")
-    publisher: bool = Field(False, description="whether subscribers learn who publishes")
+    caller: bool = Field(False, description="disclose the caller's identity to callees")
+    publisher: bool = Field(False, description="disclose the publisher's identity to subscribers")
 
 
 def _read_stars(given: Any) -> Any:
-    """The section with `match`, if its `uri` says by stars how it matches."""
+    """If a section has stars in `uri` and no `match`, derive `match` and remove the stars."""
     if not isinstance(given, Mapping) or "match" in given or not isinstance(given.get("uri"), str):
         return given
     match, uri = parse_stars(given["uri"])
@@ -184,30 +179,39 @@ def _read_stars(given: Any) -> Any:
 
 
 def _check_pattern(uri: str, match: str) -> str:
-    """As `check_uri`, and tell who left out `match` how patterns are written."""
+    """Validate a pattern like `check_uri`. If the user seems to have forgotten `match`, suggest the star syntax."""
     if match == EXACT and uri.endswith(".") and len(uri) > 1:
-        raise ValueError(f'{uri!r} is not a valid URI, since it ends with a dot; all that begins so is "{uri}*"')
+        raise ValueError(
+            f'{uri!r} is not a valid URI, since it ends with a dot; to match it as a prefix, write "{uri}*"'
+        )
     if match == EXACT and ".." in uri:
-        starry = re.sub(r"(?<=[.])(?=[.])", "*", uri)
-        raise ValueError(f'{uri!r} is not a valid URI; where any component may stand is a star: "{starry}"')
+        with_stars = re.sub(r"(?<=[.])(?=[.])", "*", uri)
+        raise ValueError(f'{uri!r} is not a valid URI; to match any component, write a star: "{with_stars}"')
     return check_uri(uri, match)
 
 
 class Permission(Section):
-    """What a role may do with the URIs that match; the permission that covers least decides.
+    """The actions that a role may perform on matching URIs. The most specific permission wins.
 
-    Without `match`, the URI says it with stars, as in Crossbar: `a.b` is exact, `a.*` the prefix `a.`, and any other
-    use of stars (`a.*.c`) a wildcard. The fields hold the canonical form, without stars.
+    Without `match`, stars in the URI select the policy, as in Crossbar: `a.b` is exact, `a.*` is the prefix `a.`, and
+    any other use of stars (`a.*.c`) is a wildcard. The fields hold the canonical form, without stars.
     """
 
-    match: Literal["exact", "prefix", "wildcard"] = Field(EXACT, description="how `uri` is compared with a URI")
-    uri: str = Field(description="the URI or pattern; without `match`, stars stand for a prefix or for components")
-    allow: Allow = Field(Allow(), description="the actions that are granted; all others are refused")
-    disclose: Disclose = Field(Disclose(), description="whose identity is told to the other side, though not asked for")
+    match: Literal["exact", "prefix", "wildcard"] = Field(EXACT, description="match policy for `uri`")
+    uri: str = Field(description="the URI or pattern; without `match`, `a.*` is a prefix and `a.*.c` is a wildcard")
+    allow: Allow = Field(Allow(), description="the allowed actions; all others are denied")
+    disclose: Disclose = Field(Disclose(), description="identities to disclose automatically")
     trustlevel: int | None = Field(
-        None, ge=0, le=2**31 - 1, description="how far callees and subscribers may trust what comes by this permission"
+        None,
+        ge=0,
+        le=2**31 - 1,
+        description="trust level that callees and subscribers receive with calls and events allowed by this permission",
     )
-    cache: bool = Field(False, description="accepted as in Crossbar; permissions of a file are always at hand")
+    cache: bool = Field(
+        False,
+        description="accepted for compatibility with Crossbar; has no effect, because static permissions are always "
+        "in memory",
+    )
 
     @model_validator(mode="before")
     @classmethod
@@ -221,18 +225,22 @@ class Permission(Section):
 
 
 class Role(Section):
-    """What a session may do after it was let in as this role: nothing, but for its permissions."""
+    """A role for authorization. Its sessions may do only what its permissions or its authorizer allow."""
 
-    name: RoleName = Field(description="the name that a listener's auth refers to")
-    permissions: tuple[Permission, ...] = Field((), description="what the role may do; what is not granted is refused")
+    name: RoleName = Field(description="name of the role, as used in a listener's `auth`")
+    permissions: tuple[Permission, ...] = Field(
+        (), description="the role's permissions; anything that they do not allow is denied"
+    )
     authorizer: Uri | None = Field(
-        None, description="instead of permissions: procedure (session, uri, action, options) -> whether it is allowed"
+        None,
+        description="dynamic authorization instead of `permissions`: URI of a procedure that gets (session, uri, "
+        "action, options) and allows or denies the action",
     )
     authorizer_cache_s: float = Field(
-        60.0, ge=0, le=86400, description="seconds for which a decision holds that the authorizer lets be cached"
+        60.0, ge=0, le=86400, description="seconds to cache an authorizer's decision, if the authorizer allows caching"
     )
     limits: RoleLimits | None = Field(
-        None, description="what holds for this role's sessions in the place of the node's limits"
+        None, description="limits and rate limits for this role's sessions; they override the node's limits"
     )
 
     @model_validator(mode="after")
@@ -243,15 +251,21 @@ class Role(Section):
 
 
 class HistorySettings(Section):
-    """Topics whose events are kept on every node, for those who ask later (`wamp.subscription.get_events`)."""
+    """Event history: every node keeps recent events of these topics for `wamp.subscription.get_events`."""
 
-    match: Literal["exact", "prefix", "wildcard"] = Field(EXACT, description="how `uri` is compared with a topic")
-    uri: str = Field(description="the topic or pattern; without `match`, stars say it as in permissions")
+    match: Literal["exact", "prefix", "wildcard"] = Field(EXACT, description="match policy for `uri`")
+    uri: str = Field(description="the topic or pattern; without `match`, stars work as in permissions")
     limit: int = Field(
-        1000, ge=1, le=100_000, description="events that are kept of all these topics together; the oldest go first"
+        1000,
+        ge=1,
+        le=100_000,
+        description="maximum number of events kept for all matching topics together; the oldest are dropped first",
     )
     bytes_max: int = Field(
-        4 * MIB, ge=128 * KIB, le=1024 * MIB, description="bytes that they may have together, likewise"
+        4 * MIB,
+        ge=128 * KIB,
+        le=1024 * MIB,
+        description="maximum total size of the kept events, in bytes; the oldest are dropped first",
     )
 
     @model_validator(mode="before")
@@ -266,166 +280,177 @@ class HistorySettings(Section):
             return uri
         _check_pattern(uri, info.data["match"])
         if is_reserved(uri):
-            raise ValueError("is a name of the router's own events, which have no history")
+            raise ValueError("is reserved for the router's own events, which have no history")
         return uri
 
 
 class ResumableSessions(Section):
-    """Sessions that a client may take up again after its connection was lost, if it asks for that in HELLO."""
+    """Session resumption: a client that asks for it in HELLO can resume its session after a lost connection."""
 
     grace_s: float = Field(
-        30.0, gt=0, le=3600, description="seconds that a session waits for its client; its procedures stay registered"
+        30.0,
+        gt=0,
+        le=3600,
+        description="seconds that a disconnected session waits for its client; its procedures stay registered",
     )
     buffer_bytes: int = Field(
         1 * MIB,
         ge=4 * KIB,
         le=64 * MIB,
-        description="bytes that wait for one session before `slow_clients` applies: disconnect ends the session",
+        description="bytes to queue for one disconnected session; beyond it, `slow_clients` applies, and "
+        "`disconnect` ends the session",
     )
     sessions: int = Field(
-        1000, ge=1, le=100_000, description="sessions that wait at one node; any further one ends with its connection"
+        1000,
+        ge=1,
+        le=100_000,
+        description="maximum number of disconnected sessions per node; further sessions end with their connection",
     )
 
 
 class Realm(Section):
-    """A name space of topics and procedures; sessions of one realm never see another."""
+    """A namespace for topics and procedures. Sessions in different realms are isolated from each other."""
 
-    name: RealmName = Field(description="the realm that clients ask for, a URI such as realm1")
-    roles: tuple[Role, ...] = Field((), description="the roles that sessions of this realm can have")
+    name: RealmName = Field(description="name of the realm that clients join, a URI such as realm1")
+    roles: tuple[Role, ...] = Field((), description="the roles that sessions in this realm can have")
     uri_check: Literal["loose", "strict"] = Field(
-        "loose", description="WAMP's URI rule for requests; strict allows only lower-case letters, digits and '_'"
+        "loose", description="WAMP's URI rule for requests; strict allows only lowercase letters, digits and '_'"
     )
     slow_clients: Literal["disconnect", "drop_newest", "drop_oldest"] = Field(
         "disconnect",
-        description="what happens to a client for which more than limits.client_queue_bytes_max waits: it is cut, or "
-        "loses events, never anything else, at either end of what waits",
+        description="policy for a slow client whose queue exceeds `limits.client_queue_bytes_max`: disconnect it, or "
+        "drop its newest or oldest events; other messages are never dropped",
     )
     undeclared_features: Literal["refused", "tolerated", "accepted"] = Field(
         "tolerated",
-        description="what becomes of features that a client uses and did not announce in HELLO, as Autobahn|JS and "
-        "wampy.js do with progressive calls; tolerated: it may use them, and is sent nothing that it may not "
-        "understand; accepted: it is sent payloads in passthru mode too, and a callee's wamp.error.unavailable sends "
-        "the call on",
+        description="policy for features that a client uses without announcing them in HELLO, as Autobahn|JS and "
+        "wampy.js do with progressive calls. refused: it may not use them; tolerated: it may use them, but gets no "
+        "message that it might not understand; accepted: it also gets payloads in passthru mode, and a callee's "
+        "wamp.error.unavailable reroutes the call",
     )
     history: tuple[HistorySettings, ...] = Field(
-        (), max_length=32, description="topics whose events are kept for those who ask later; the same on all nodes"
+        (), max_length=32, description="topics with an event history; must be the same on all nodes"
     )
     history_answer: Literal["arguments", "list"] = Field(
         "arguments",
-        description="how wamp.subscription.get_events answers: each event is an argument; or, as in Crossbar, one list "
-        "is, with the newest event first and 10 of them unless the call says otherwise",
+        description="result format of wamp.subscription.get_events. arguments: one argument per event; list: one "
+        "list as in Crossbar, newest event first, with 10 events unless the call sets a limit",
     )
     pattern_subscriptions: Literal["whole", "filtered"] = Field(
         "whole",
-        description="when a role may subscribe to a pattern; whole: if it may to all topics that match; filtered: also "
-        "if some narrower permissions refuse a part of them, of which it gets no events",
+        description="rule for subscribing to a pattern. whole: the role needs permission for all matching topics; "
+        "filtered: more specific permissions may deny some topics, and the subscriber gets no events for those",
     )
     session_details: Literal["wamp", "crossbar"] = Field(
         "wamp",
-        description="what is told of sessions; crossbar: wamp.session.get and on_join tell `realm`, `authextra` and "
-        "the headers of the client's HTTP request, too, in which clients may have secrets (cookies and passwords are "
-        "left out), on_leave tells the session's id alone, and wamp.subscription.list leaves out the router's own "
-        "topics; and each client is told in WELCOME which node has answered (`authextra`)",
+        description="format of session details. With crossbar, wamp.session.get and on_join also report `realm`, "
+        "`authextra` and the client's HTTP headers, which may contain secrets (cookies and passwords are omitted). "
+        "Also, on_leave reports only the session id, wamp.subscription.list omits the router's own topics, and "
+        "WELCOME names the node in `authextra`",
     )
     resumable_sessions: ResumableSessions | None = Field(
-        None, description="whether, and how long, sessions outlive their connections; without it they never do"
+        None, description="session resumption after a lost connection; off by default"
     )
     call_timeout_unit: Literal["library", "ms", "s"] = Field(
         "library",
-        description="what the `timeout` of a CALL counts; library: seconds from Autobahn|Python, as its CallOptions "
-        "say, and milliseconds from all others; s for clients that were written for Crossbar",
+        description="unit of the `timeout` option in CALL. library: seconds for Autobahn|Python, as its CallOptions "
+        "document, and milliseconds for all other clients; use s for clients written for Crossbar",
     )
     call_queue_max: int = Field(
         0,
         ge=0,
         le=1_000_000,
-        description="calls that wait at one callee whose `concurrency` is reached; more are refused with "
-        "crossbar.error.max_concurrency_reached",
+        description="maximum number of calls queued for a callee that has reached its `concurrency`; further calls "
+        "fail with crossbar.error.max_concurrency_reached",
     )
 
 
 class RealmTemplate(Realm):
-    """Realms that come to be when somebody joins them whose role is here, and go when nobody is left."""
+    """A template for dynamic realms, such as one per tenant.
+    A realm is created when a client joins it with one of the template's roles, and removed after the last one left.
+    """
 
     name: RealmPattern = Field(
-        description="the names of the realms, with stars: tenants.* for all that begin with tenants., tenants.*.eu for "
-        "any component in between; what realms names, and a template that covers less, goes before"
+        description="pattern for realm names: `tenants.*` matches a prefix, and `tenants.*.eu` any one component. "
+        "Entries in `realms` and more specific templates take precedence"
     )
     linger_s: float = Field(
         60.0,
         ge=0,
         le=86400,
-        description="seconds for which a node remembers such a realm of which it has no session left",
+        description="seconds that a node keeps such a realm after its last session on that node has left",
     )
 
     @property
     def pattern(self) -> tuple[str, str]:
-        """Match policy, and the pattern without stars."""
+        """The match policy and the pattern without stars."""
         return parse_stars(self.name)
 
 
 class ListenerSettings(Section):
-    """A place where clients connect; WebSocket and RawSocket share it and are told apart by their first byte."""
+    """A port or Unix socket for clients. WebSocket and RawSocket can share it; the first byte tells them apart."""
 
     endpoint: Endpoint = Field(
         description="Twisted endpoint, e.g. tcp:8080 (IPv4), tcp6:8080 (IPv6 and IPv4) or unix:/run/wampha.sock"
     )
     protocols: tuple[Literal["websocket", "rawsocket"], ...] = Field(
-        ("websocket", "rawsocket"), min_length=1, description="what clients may speak here"
+        ("websocket", "rawsocket"), min_length=1, description="the transports that clients may use"
     )
-    tls: Tls | None = Field(None, description="encryption; without it, use tcp only where nobody listens in")
+    tls: Tls | None = Field(
+        None, description="TLS encryption (wss, https); without it, use TCP only on a trusted network"
+    )
     origins: tuple[Origin, ...] = Field(
         (SAME_HOST,),
         max_length=100,
-        description="the web pages from which browsers may connect: same-host (as the listener's name in the request), "
-        "null (files, sandboxes), * (all), or origins such as https://*.example.com; other clients may in any case",
+        description="allowed origins (CORS) for browsers: `same-host` (the host in the request), `null` (local "
+        "files, sandboxes), `*` (all), or patterns such as `https://*.example.com`; other clients are not affected",
     )
     trusted_proxies: TrustedProxies | None = Field(
         None,
-        description="balancers and reverse proxies that say who their client is; without it, their address is that of "
-        "all clients",
+        description="load balancers and reverse proxies that may report their client's address; without it, all "
+        "their clients share the proxy's address",
     )
     compression: bool = Field(
         False,
-        description="whether WebSocket messages are compressed for clients that offer it (permessage-deflate); an "
-        "event is compressed once, however many get it",
+        description="compress WebSocket messages for clients that offer permessage-deflate; an event is compressed "
+        "once for all its receivers",
     )
     get_status: GetStatus = Field(
         426,
-        description="the status of the answer to a GET that asks for no WebSocket where one is: 426 (Upgrade Required),"
-        " or 200 for health checks that take nothing else",
+        description="HTTP status for a plain GET request to a WebSocket path: 426 (Upgrade Required), or 200 for "
+        "health checks that need it",
     )
     unnamed_subprotocol: Literal["wamp.2.json", "wamp.2.msgpack", "wamp.2.cbor"] | None = Field(
         None,
-        description="what a WebSocket client speaks that asks for no subprotocol, as small devices do; without it, "
-        "such a client is refused",
+        description="subprotocol to assume for a WebSocket client that requests none, as some small devices do; by "
+        "default, such a client is rejected",
     )
-    auth: Auth = Field(Auth(), description="the ways to be let in")
+    auth: Auth = Field(Auth(), description="authentication methods")
     limits: ConnectionLimits | None = Field(
-        None, description="what holds for the connections here in the place of the node's limits"
+        None, description="limits and timeouts for this listener's connections; they override the node's limits"
     )
     paths: tuple[AnyPath, ...] = Field(
         (),
         max_length=200,
-        description="what HTTP requests find here, by path and type. Without a path of type websocket, WebSocket stays "
-        "at /ws and /, unless another section has that path",
+        description="HTTP routes, each with a path and a type. Without a path of type websocket, WebSocket is served "
+        "at /ws and /, unless another entry uses that path",
     )
-    access_log: bool = Field(False, description="whether each HTTP request to one of the paths gets a line in the log")
+    access_log: bool = Field(False, description="log each HTTP request to the `paths`")
     hsts_max_age: int | None = Field(
         None,
         ge=0,
-        description="seconds for which browsers that came to one of the paths by TLS are to come by it alone "
-        "(Strict-Transport-Security)",
+        description="max-age of the Strict-Transport-Security (HSTS) header, in seconds; sent in responses from the "
+        "`paths` over TLS",
     )
 
     @property
     def lets_in(self) -> bool:
-        """Whether the listener's own `auth` lets anybody in."""
+        """True if the listener's own `auth` has an authentication method."""
         return any(method for name, method in self.auth if name != "reasons")
 
     @property
     def websocket_paths(self) -> tuple[str, ...]:
-        """Where WebSocket is: at the paths of that type, or at the usual ones that no other section has."""
+        """The paths of type websocket. If there are none, the default paths that no other entry uses."""
         named = tuple(section.path for section in self.paths if section.type == "websocket")
         if named or "websocket" not in self.protocols or not self.lets_in:
             return named
@@ -441,13 +466,17 @@ class ListenerSettings(Section):
     @model_validator(mode="after")
     def _check_paths(self) -> Self:
         if not self.paths and (self.access_log or self.hsts_max_age is not None):
-            raise ValueError("has access_log or hsts_max_age, which are about HTTP requests to its paths; add paths")
+            raise ValueError(
+                "has access_log or hsts_max_age, which apply only to HTTP paths; add paths, or remove these keys"
+            )
         return self
 
     @model_validator(mode="after")
     def _check_compression(self) -> Self:
         if self.compression and "websocket" not in self.protocols:
-            raise ValueError("has compression, for which RawSocket has no place; leave it out, or add websocket")
+            raise ValueError(
+                "has compression, which RawSocket does not support; remove it, or add websocket to protocols"
+            )
         return self
 
     @model_validator(mode="after")
@@ -456,22 +485,22 @@ class ListenerSettings(Section):
         if proxies is None:
             return self
         kind = self.endpoint.partition(":")[0]
-        by_request = proxies.header != PROXY_PROTOCOL
-        if by_request and "rawsocket" in self.protocols and self.lets_in:
+        uses_http_header = proxies.header != PROXY_PROTOCOL
+        if uses_http_header and "rawsocket" in self.protocols and self.lets_in:
             raise ValueError(
-                f"has trusted_proxies with header: {proxies.header}, for which RawSocket has no place; say protocols: "
-                f"[websocket] here, or header: {PROXY_PROTOCOL}"
+                f"has trusted_proxies with header: {proxies.header}, but RawSocket has no HTTP headers; set "
+                f"protocols: [websocket], or header: {PROXY_PROTOCOL}"
             )
-        if not by_request and kind == "ssl":
+        if not uses_http_header and kind == "ssl":
             raise ValueError(
-                f"has header: {PROXY_PROTOCOL}, which comes before TLS; say tls: {{certificate: ..., key: ...}} and a "
-                "tcp: endpoint instead of ssl:"
+                f"has header: {PROXY_PROTOCOL}, which must be read before the TLS handshake; use tls: "
+                f"{{certificate: ..., key: ...}} and a tcp: endpoint instead of ssl:"
             )
         if kind != "systemd" and (kind == "unix") != (UNIX in proxies.addresses):
             raise ValueError(
-                "is a Unix socket, which only trusted_proxies.addresses: [unix] can mean"
+                "is a Unix socket, so trusted_proxies.addresses should be [unix]"
                 if kind == "unix"
-                else "has trusted_proxies.addresses with unix, which only a unix: endpoint can mean"
+                else "has unix in trusted_proxies.addresses, which needs a unix: endpoint"
             )
         return self
 
@@ -483,59 +512,62 @@ def _check_host_pattern(pattern: str) -> str:
 
 
 class MonitoringSettings(Section):
-    """Health, metrics and the status page, over HTTP, for whoever can connect; there is no secret, and no change."""
+    """The HTTP port for health checks, Prometheus metrics and the dashboard. It is read-only and has no login."""
 
     endpoint: Endpoint = Field(
-        "tcp:9180:interface=127.0.0.1", description="Twisted endpoint; without an interface, all of them"
+        "tcp:9180:interface=127.0.0.1",
+        description="Twisted endpoint; without an interface, it listens on all interfaces",
     )
     show_clients: bool = Field(
         False,
-        description="whether whoever can connect there, without a login, sees who is connected to the cluster: names "
-        "and addresses of clients, topics and procedures, and the hosts of the nodes",
+        description="show the names and addresses of clients, topics, procedures and the nodes' hosts; anyone who "
+        "can reach this port sees them without a login",
     )
     url: BackendUrl | None = Field(
         None,
-        description="where people open this node's page, as in https://node1.example.com; the other nodes' pages link "
-        "to it",
+        description="public URL of this node's dashboard, such as https://node1.example.com; the other nodes' "
+        "dashboards link to it",
     )
     hosts: tuple[Annotated[str, AfterValidator(_check_host_pattern)], ...] = Field(
         (),
-        description="further host names by which browsers reach this port, such as status.example.com or "
-        "*.example.com; the node refuses unknown names to prevent DNS rebinding",
+        description="additional host names that browsers use for this port, such as `status.example.com` or "
+        "`*.example.com`; the node rejects unknown names to prevent DNS rebinding",
     )
 
 
 class LogSettings(Section):
-    """What the log shows."""
+    """The log level and format."""
 
     level: Literal["debug", "info", "warn", "error", "critical"] = Field(
-        "info", description="the least important lines that are shown"
+        "info", description="minimum level of the messages to log"
     )
     format: Literal["auto", "text", "json"] = Field(
-        "auto", description="how a line looks; auto: text on a terminal, else one JSON object a line"
+        "auto", description="log format; auto: text on a terminal, otherwise one JSON object per line"
     )
 
 
 class Settings(Section):
-    """Everything one node is told; a frozen value that is swapped as a whole."""
+    """The complete configuration of one node. It is immutable: a reload replaces it as a whole."""
 
-    node: NodeSettings = Field(NodeSettings(), description="who this process is")
-    cluster: ClusterSettings | None = Field(None, description="the other nodes; leave it out for a node on its own")
+    node: NodeSettings = Field(NodeSettings(), description="name, directories and worker processes of this node")
+    cluster: ClusterSettings | None = Field(
+        None, description="clustering for high availability; omit it for a standalone node"
+    )
     realms: tuple[Realm, ...] = Field(min_length=1, description="the realms that clients can join")
     realm_templates: tuple[RealmTemplate, ...] = Field(
-        (), description="realms that come to be when somebody joins them; the same on all nodes"
+        (), description="templates for realms that are created on demand; must be the same on all nodes"
     )
     listeners: tuple[ListenerSettings, ...] = Field(
-        description="where clients connect; []: nowhere, for a node that has components alone, or only votes"
+        description="ports and sockets for clients; use [] for a node that only runs components or only votes"
     )
     components: tuple[ComponentSettings, ...] = Field(
-        (), description="programs that run beside the node, and join its realms"
+        (), description="programs that the node starts and supervises, and that join its realms"
     )
-    limits: Limits = Field(Limits(), description="every bound of the node; the defaults suit most")
+    limits: Limits = Field(Limits(), description="limits, rate limits and timeouts; the defaults suit most deployments")
     monitoring: MonitoringSettings | None = Field(
-        MonitoringSettings(), description="where health, metrics and the status page are; null: nowhere"
+        MonitoringSettings(), description="health checks, metrics and the dashboard; null turns them off"
     )
-    log: LogSettings = Field(LogSettings(), description="what the log shows")
+    log: LogSettings = Field(LogSettings(), description="log level and format")
 
 
 def _sections(of: type[Section]) -> Iterator[type[Section]]:
@@ -544,7 +576,7 @@ def _sections(of: type[Section]) -> Iterator[type[Section]]:
         yield from _sections(each)
 
 
-# The keys of secrets: they are never shown, nor what is calculated from them alone.
+# Keys that hold secrets. Never show their values, or an unkeyed hash of them.
 SECRETS: Final = frozenset(
     field.alias or name
     for section in _sections(Section)

@@ -1,4 +1,4 @@
-"""What every section of the configuration is made of."""
+"""The base class and the common field types of all configuration sections."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ def _check_name(name: str) -> str:
 
 
 def check_uri(uri: str, match: str = EXACT) -> str:
-    """Return the URI or pattern; ValueError with a sentence if it breaks WAMP's rules."""
+    """Return the URI or pattern unchanged. Raise ValueError if it breaks WAMP's URI rules."""
     if any(character.isspace() for character in uri):
-        raise ValueError(f"{uri!r} is not a valid URI: it has a space in it")
+        raise ValueError(f"{uri!r} is not a valid URI: it contains a space")
     try:
         _URIS.check_pattern(match, uri)
     except InvalidUri as error:
@@ -36,7 +36,7 @@ def check_uri(uri: str, match: str = EXACT) -> str:
 
 
 def parse_stars(pattern: str) -> tuple[str, str]:
-    """Match policy and pattern without stars, as in Crossbar: `a.*` is the prefix `a.`, `a.*.c` a wildcard."""
+    """Return the match policy and the pattern without stars: `a.*` is the prefix `a.`, and `a.*.c` is a wildcard."""
     if "*" not in pattern:
         return EXACT, pattern
     if pattern.index("*") == len(pattern) - 1:
@@ -45,7 +45,7 @@ def parse_stars(pattern: str) -> tuple[str, str]:
 
 
 def with_stars(match: str, pattern: str) -> str:
-    """As people write a pattern; what `parse_stars` understands, but for a wildcard whose one gap is at the end."""
+    """Format a pattern with stars. `parse_stars` reverses this, unless a wildcard's only gap is at the end."""
     if match == WILDCARD:
         return ".".join(component or "*" for component in pattern.split("."))
     return f"{pattern}*" if match == PREFIX else pattern
@@ -54,7 +54,7 @@ def with_stars(match: str, pattern: str) -> str:
 def _check_pattern(pattern: str) -> str:
     match, uri = parse_stars(pattern)
     if match == EXACT:
-        raise ValueError("should have a star, as in tenants.*; a realm of one name belongs to realms")
+        raise ValueError("should contain a star, as in tenants.*; list a realm with a fixed name under realms")
     check_uri(uri, match)
     return pattern
 
@@ -71,6 +71,6 @@ Origin = Annotated[str, AfterValidator(check_pattern)]
 
 
 class Section(BaseModel):
-    """A part of the configuration: frozen, and strict about its keys."""
+    """A configuration section. It is immutable and rejects unknown keys."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")

@@ -1,4 +1,4 @@
-"""Encryption of a listener, and between nodes."""
+"""TLS settings for listeners and for links between nodes."""
 
 from __future__ import annotations
 
@@ -12,42 +12,47 @@ _File = Annotated[str, Field(min_length=1)]
 
 
 class Tls(Section):
-    """TLS for clients. Files are PEM; relative paths start at the folder of this file, and SIGHUP reads them again."""
+    """TLS (SSL) for clients. Files are PEM, and paths are relative to this file. SIGHUP reloads them."""
 
-    certificate: str = Field(min_length=1, description="the listener's certificate, and behind it those that signed it")
+    certificate: str = Field(
+        min_length=1, description="the listener's certificate, optionally followed by its intermediate certificates"
+    )
     key: str = Field(min_length=1, description="the private key of the certificate, without a passphrase")
     chain_certificates: tuple[_File, ...] = Field(
         (),
         max_length=10,
-        description="files with those that signed it, the next one first, if they do not stand in `certificate`",
+        description="files with the intermediate certificates, starting with the issuer, if `certificate` does not "
+        "include them",
     )
     client_ca: _File | tuple[_File, ...] | None = Field(
         None,
-        description="whose signature a client's certificate must have, in one file or a list of them; else none is "
-        "asked for",
+        description="file or list of files with the CAs that must have signed client certificates; by default, no "
+        "client certificate is requested",
     )
     client_certificate: Literal["required", "optional"] = Field(
-        "required", description="whether a client without a certificate is refused, if there is a client_ca"
+        "required", description="required: reject clients without a certificate; applies only with `client_ca`"
     )
-    minimum_version: Literal["1.2", "1.3"] = Field("1.2", description="the oldest version of TLS that is spoken")
+    minimum_version: Literal["1.2", "1.3"] = Field("1.2", description="oldest TLS version to accept")
 
     @model_validator(mode="after")
     def _check_client(self) -> Self:
         if self.client_ca == ():
-            raise ValueError("should name a file as client_ca, or not have it: an empty list would let in everybody")
+            raise ValueError("should name a file in client_ca, or omit that key: an empty list would admit all clients")
         if self.client_certificate == "optional" and not self.client_ca:
             raise ValueError("should have a client_ca, since client_certificate is optional")
         return self
 
 
 class ClusterTls(Section):
-    """Mutual TLS 1.3 between nodes. Files are PEM; relative paths start at the folder of this file.
+    """Mutual TLS 1.3 between nodes. Files are PEM, and paths are relative to this file.
 
-    SIGHUP reads them again, for links to come.
+    SIGHUP reloads them for new links.
     """
 
     certificate: str = Field(
-        min_length=1, description="this node's certificate, with node.name among its DNS names; behind it who signed it"
+        min_length=1,
+        description="this node's certificate, followed by its intermediate certificates; its DNS names must include "
+        "`node.name`",
     )
     key: str = Field(min_length=1, description="the private key of the certificate, without a passphrase")
     ca: str = Field(

@@ -1,4 +1,4 @@
-"""What must hold where a node has several workers: they can share its ports, and each has one for other nodes."""
+"""Checks for a node with several workers: they must be able to share its listeners, and each needs a cluster port."""
 
 from __future__ import annotations
 
@@ -11,30 +11,30 @@ from wampha.config.endpoints import PORT_MAX, bind_address
 from wampha.config.yaml_document import Document, PathInFile
 
 KEY: Final = ("node", "workers")
-_FEWEST: Final = 2  # if the machine says how many
+_AUTO_WORKERS: Final = 2  # assumed for `workers: auto`
 
 
 def report(document: Document) -> None:
-    """Note what is in the way of several workers; the document asks for them."""
+    """Report settings that prevent several workers. Call this only if the document sets node.workers."""
     _, given = next(select(document.data, *KEY))
-    count = int(given) if str(given).isdecimal() else _FEWEST
-    for path, sentence in (
+    count = int(given) if str(given).isdecimal() else _AUTO_WORKERS
+    for path, message in (
         *_platform(),
         *_data_dir(document.data),
         *_listeners(document.data),
         *_cluster(document.data, count),
     ):
-        document.report(path, sentence)
+        document.report(path, message)
 
 
 def _platform() -> Iterator[tuple[PathInFile, str]]:
     if platform.system() != "Linux":
-        yield KEY, "should be 1 here: only Linux spreads clients over processes that share a port"
+        yield KEY, "should be 1 on this system: only Linux balances connections over processes that share a port"
 
 
 def _data_dir(data: Any) -> Iterator[tuple[PathInFile, str]]:
     for path, _ in select(data, "node", "data_dir"):
-        yield path, "is for a node of one process; take it out, or let node.workers be 1"
+        yield path, "works only with a single worker; remove it, or set node.workers to 1"
 
 
 def _listeners(data: Any) -> Iterator[tuple[PathInFile, str]]:
@@ -46,23 +46,23 @@ def _listeners(data: Any) -> Iterator[tuple[PathInFile, str]]:
 def _cluster(data: Any, count: int) -> Iterator[tuple[PathInFile, str]]:
     for path, listen in select(data, "cluster", "listen"):
         if isinstance(listen, str) and not _port(listen):
-            yield path, "should be a TCP port, as in tcp:8071: each worker but the first takes one behind it"
+            yield path, "should be a TCP port, as in tcp:8071: the other workers use the ports that follow it"
     voters = [address for _, address in select(data, "cluster", "voters", EACH, "address")]
     for path, advertise in select(data, "cluster", "advertise"):
         host, _, port = str(advertise).rpartition(":")
         if not port.isdecimal() or int(port) > PORT_MAX:
-            continue  # reported as no address
+            continue  # the schema reports the invalid address
         if int(port) + count - 1 > PORT_MAX:
-            yield path, f"leaves no ports for the other workers (node.workers: {count}); take a lower one"
+            yield path, f"leaves no ports for the other workers (node.workers: {count}); use a lower port"
         for number in range(1, count):
             if (address := f"{host}:{int(port) + number}") in voters:
-                yield path, f"is followed by {address}, which is a voter's and a worker of this node needs"
+                yield path, f"is followed by {address}, which a worker of this node needs but a voter uses"
 
 
 def _port(endpoint: str) -> int | None:
-    """The TCP port that an endpoint names; None if it is of another kind, or cannot be read."""
+    """Return an endpoint's TCP port, or None for other endpoint types."""
     try:
-        place = bind_address(endpoint)
+        address = bind_address(endpoint)
     except ValueError:
-        return PORT_MAX  # reported as no endpoint
-    return None if place is None else place.port
+        return PORT_MAX  # the schema reports the invalid endpoint, so don't report it again
+    return None if address is None else address.port

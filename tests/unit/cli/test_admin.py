@@ -30,7 +30,7 @@ def test_the_status_address_comes_from_the_configuration(tmp_path: Path, text: s
 def test_a_configuration_without_a_usable_address_is_an_error(tmp_path: Path) -> None:
     for text, message in (
         ("monitoring: null", "node.run_dir is not set"),
-        ("monitoring: {endpoint: 'tcp:x'}", "no usable"),
+        ("monitoring: {endpoint: 'tcp:x'}", "not a valid endpoint"),
     ):
         (tmp_path / "a.yaml").write_text(text)
         with pytest.raises(CommandFailed, match=message):

@@ -91,7 +91,7 @@ def test_either_word_for_argon2id_means_the_same(tmp_path: Path) -> None:
             'no realm has a role "usr". Did you mean "user"?',
         ),
         ("secret: secret2, role: user", "role: user", "secret: is missing"),
-        ("            memory: 512\n", "", "carol: should have memory with kdf argon2id-13, and only with it"),
+        ("            memory: 512\n", "", "carol: should have memory if kdf is argon2id-13, and no memory otherwise"),
         ("argon2id-13", "scrypt", "kdf: should be 'argon2id-13', 'argon2id13' or 'pbkdf2', not \"scrypt\""),
         (f"stored-key: {KEY}", "stored-key: abcd", "stored-key: should be 64 hexadecimal digits"),
         ("salt: acc", "salt: '?'\n            #", "salt: should be base64, or 16 hexadecimal digits or more"),

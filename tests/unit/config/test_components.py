@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from wampha.config.components import RouterSettings, obstacles
+from wampha.config.components import RouterSettings, startup_problems
 from wampha.config.difference import differences, merged
 from wampha.config.load import examine
 from wampha.errors import ConfigError
@@ -38,24 +38,24 @@ def warnings(folder: Path, *components: str) -> list[str]:
 @pytest.mark.parametrize(
     "component, sentence",
     [
-        ("name: a", "components[0]: should have either a command or a class"),
-        ("name: a, command: x, class: a.B", "components[0]: should have either a command or a class"),
+        ("name: a", "components[0]: should have exactly one of command, class"),
+        ("name: a, command: x, class: a.B", "components[0]: should have exactly one of command, class"),
         ('name: a, command: "python3 \'x"', "components[0].command: cannot be split into words: no closing quotation"),
-        ("name: a, command: x, realm: realm1", "components[0]: should have a realm and a role there, or neither"),
-        ("name: a, class: a.B", "components[0]: should have a realm and a role there"),
+        ("name: a, command: x, realm: realm1", "components[0]: should have a realm and a role, or neither"),
+        ("name: a, class: a.B", "components[0]: should have a realm and a role"),
         (f"name: a, class: Backend, {JOINS}", "components[0].class: should be a module and a class"),
-        (f"name: a, class: a.B, callbacks: {{join: a.b}}, {JOINS}", "components[0]: should have either a command"),
-        (f"name: a, callbacks: {{}}, {JOINS}", "components[0]: should have either a command or a class, or else"),
+        (f"name: a, class: a.B, callbacks: {{join: a.b}}, {JOINS}", "components[0]: should have exactly one of"),
+        (f"name: a, callbacks: {{}}, {JOINS}", "components[0]: should have exactly one of"),
         (
             f"name: a, callbacks: {{join: b}}, {JOINS}",
             "components[0].callbacks.join: should be a module and a function",
         ),
-        ("name: a, callbacks: {join: a.b}", "components[0]: should have a realm and a role there"),
+        ("name: a, callbacks: {join: a.b}", "components[0]: should have a realm and a role"),
         (f"name: a, create: a.b, {JOINS}", "components[0]: should have create and procedure, or neither"),
         (f"name: a, class: a.B, procedure: a.b, {JOINS}", "components[0]: should have create and procedure"),
-        (f"name: a, command: x, {JOINS}, extra: {{a: 1}}", "components[0]: should have extra only with a class"),
-        (f"name: a, class: a.B, {JOINS}, router: {{url: 'ws://a'}}", "components[0]: should have router only with"),
-        ("name: a, command: x, realm: realm1, router: {url: 'ws://a'}", "components[0]: should have router only with"),
+        (f"name: a, command: x, {JOINS}, extra: {{a: 1}}", "components[0]: should not have extra with a command"),
+        (f"name: a, class: a.B, {JOINS}, router: {{url: 'ws://a'}}", "components[0]: has router, so it should have"),
+        ("name: a, command: x, realm: realm1, router: {url: 'ws://a'}", "components[0]: has router, so it should have"),
         ("name: a, class: a.B, realm: a, router: {url: a}", "components[0].router: should have a url such as ws://"),
         ("name: a, class: a.B, realm: a, router: {url: 'rs://a'}", "components[0].router: should name the port"),
         (
@@ -83,7 +83,7 @@ def test_a_class_with_a_login_of_its_own_may_be_at_home_elsewhere(tmp_path: Path
     assert router is not None and router.place == ("a", 1)
     assert (router.ca, router.key) == ((str(tmp_path / "ca.crt"),), str(tmp_path / "a.key"))
     assert [line.rpartition("names ")[2] for line in told.warnings if "].router" in line] == [
-        f"{tmp_path / 'a.crt'}, which is no file here"
+        f"{tmp_path / 'a.crt'}, which is not a file"
     ]
 
 
@@ -142,7 +142,7 @@ def test_folders_and_classes_that_are_not_there_are_told_without_running_anythin
     sections = [f"name: c{number}, class: {name}, {JOINS}, python_path: [lib]" for number, name in enumerate(found)]
     assert warnings(tmp_path, *sections) == []
     missing = {
-        "package.module.Missing": f"names Missing, which {package}/module.py does not have",
+        "package.module.Missing": f"names Missing, which {package}/module.py does not define",
         "package.missing.Class": f"names a module package.missing, which is not in {package}",
         "nowhere.Class": "names a module nowhere, which is not in",
         "package.broken.Class": f"names a module that Python cannot read: {package}/broken.py",
@@ -151,7 +151,7 @@ def test_folders_and_classes_that_are_not_there_are_told_without_running_anythin
         (told,) = warnings(tmp_path, f"name: a, class: {name}, {JOINS}, python_path: [lib]")
         assert told.startswith(f"components[0].class: warning: {sentence}")
     (told,) = warnings(tmp_path, "name: a, command: x, directory: gone")
-    assert told.startswith(f"components[0].directory: warning: names {tmp_path}/gone, which is no folder here")
+    assert told.startswith(f"components[0].directory: warning: names {tmp_path}/gone, which is not a directory")
     (told,) = warnings(tmp_path, "name: a, command: x, python_path: [gone]")
     assert told.startswith("components[0].python_path: warning:")
 
@@ -170,9 +170,9 @@ def test_functions_that_are_not_there_are_told_too(tmp_path: Path) -> None:
 def test_folders_that_nobody_may_look_at_are_told_likewise(tmp_path: Path) -> None:
     refused = "x" * 300  # by the system, as a foreign folder
     (told,) = warnings(tmp_path, f"name: a, command: x, directory: {refused}")
-    assert "is no folder here" in told
+    assert "is not a directory" in told
     name, folder = warnings(tmp_path, f"name: a, class: nowhere.Class, {JOINS}, python_path: [{refused}]")
-    assert "is no folder here" in folder and "names a module nowhere" in name
+    assert "is not a directory" in folder and "names a module nowhere" in name
 
 
 def test_components_may_change_while_a_node_runs(tmp_path: Path) -> None:
@@ -190,4 +190,4 @@ def test_components_may_change_while_a_node_runs(tmp_path: Path) -> None:
 
 def test_obstacles_of_a_component_that_may_run_are_none(tmp_path: Path) -> None:
     (component,) = examine(written(tmp_path, "name: a, command: 'true'")).settings.components
-    assert list(obstacles(component)) == []
+    assert list(startup_problems(component)) == []

@@ -47,7 +47,7 @@ def test_nothing_has_to_be_said(tmp_path: Path) -> None:
             "anonymous: {role: user}",
             "7:15: .*another method",
         ),
-        ("[websocket, rawsocket]", "[rawsocket]", "7:15: .*WebSocket requests only"),
+        ("[websocket, rawsocket]", "[rawsocket]", "7:15: .*works only with WebSocket"),
         ("cookie: {}", "cookie: {same_site: none}", "7:27: .*only with a tls section"),
         ("cookie: {}", "cookie: {name: __Host-id}", "7:22: .*only with a tls section"),
         ("cookie: {}", "cookie: {name: a b}", "7:22: .*should be letters"),

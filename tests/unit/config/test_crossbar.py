@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 
 from wampha.certs import CA, Authority, write
 from wampha.cli import main
+from wampha.config.crossbar.endpoints import Relocation
 from wampha.config.crossbar.node import Conversion, convert
 from wampha.config.crossbar.variables import Variables
 from wampha.config.load import load
@@ -39,7 +40,7 @@ def node(*transports: Any, realms: Any = (REALM,), **more: Any) -> dict[str, Any
 
 def made(data: Any) -> Conversion:
     """The conversion, which must give a valid file."""
-    return convert(data, lambda path: path)
+    return convert(data, Relocation())
 
 
 def run(*arguments: str | Path) -> Result:
@@ -186,7 +187,7 @@ def test_the_realms_of_several_routers_are_together_and_a_second_one_of_the_same
     settings, left = converted(tmp_path, data)
     assert [realm["name"] for realm in settings["realms"]] == ["realm1", "realm2"]
     assert [listener["endpoint"] for listener in settings["listeners"]] == ["tcp:8080", "tcp:8081"]
-    assert left == ["workers[1].realms[0]: realm realm1 is there already, of another router; this one is left out"]
+    assert left == ["workers[1].realms[0]: another router already has the realm realm1; this one is left out"]
 
 
 # ---- transports
@@ -223,7 +224,7 @@ def test_an_endpoint_that_speaks_the_proxy_protocol_trusts_whom_it_did(
     (listener,) = settings["listeners"]
     assert listener["endpoint"] == below
     assert listener["trusted_proxies"] == {"addresses": addresses, "header": "proxy-protocol"}
-    assert any("name your proxies in trusted_proxies" in line for line in left)
+    assert any("list your proxies in trusted_proxies" in line for line in left)
 
 
 def test_kinds_of_transports_say_which_protocols_are_spoken(tmp_path: Path) -> None:
@@ -395,7 +396,7 @@ def test_messages_are_compressed_where_they_were() -> None:
     said = [section.get("compression") for section in listener["paths"]]
     assert (listener["compression"], said) == (True, [None, False])
     assert conversion.different == (
-        "workers[0].transports[0].paths.a.options.compression.deflate.novel: has no counterpart",
+        "workers[0].transports[0].paths.a.options.compression.deflate.novel: is not supported",
     )
     universal = {"type": "universal", "endpoint": TCP, "rawsocket": {}, "websocket": {"ws": websocket(deflate={})}}
     listener = made(node(universal)).settings["listeners"][0]
@@ -458,7 +459,7 @@ def test_options_of_rawsocket_may_stand_in_a_section_of_their_own(tmp_path: Path
     transport = {"type": "rawsocket", "endpoint": TCP, "options": {"max_message_size": 2_000_000, "novel": 1}}
     settings, left = converted(tmp_path, node(transport))
     assert settings["listeners"][0]["limits"] == {"message_bytes_max": 2_097_152, **BUSY}
-    assert left == ["workers[0].transports[0].options.novel: has no counterpart"]
+    assert left == ["workers[0].transports[0].options.novel: is not supported"]
 
 
 def test_tls_comes_along_with_paths_as_seen_from_the_new_file(tmp_path: Path) -> None:
@@ -633,7 +634,7 @@ def test_data_that_would_mean_something_in_our_file_is_listed() -> None:
     data = node({"type": "websocket", "endpoint": TCP, "auth": {"ticket": create}})
     (line,) = made(data).missing
     assert line.startswith("workers[0].transports[0].auth.ticket.config: would be read as a reference")
-    assert convert(data, str, Variables({})).missing == ()  # `wampha start` writes no file
+    assert convert(data, Relocation(), Variables({})).missing == ()  # `wampha start` writes no file
 
 
 def test_functions_that_nobody_could_call_are_listed() -> None:
@@ -645,7 +646,7 @@ def test_functions_that_nobody_could_call_are_listed() -> None:
         "workers[0].transports[1]",  # so nobody could come in there
         "workers[0].transports[1].auth.ticket",
     ]
-    assert "workers[0].components[1].callbacks.joined: has no counterpart" in result.different
+    assert "workers[0].components[1].callbacks.joined: is not supported" in result.different
 
 
 def test_authenticators_have_a_minute_since_crossbar_waits_for_them() -> None:
@@ -840,7 +841,7 @@ def test_where_proxies_take_connections_nodes_do(tmp_path: Path) -> None:
     data["workers"][2]["transports"] = [{**WEB, "paths": {**WEB["paths"], "more": {"type": "json", "value": 1}}}]
     (tmp_path / "config.yaml").unlink()
     (line,) = converted(tmp_path, data)[1]
-    assert "has this endpoint already, and differs" in line
+    assert "has this endpoint already, with other settings" in line
 
 
 def test_yaml_is_read_as_well_and_standard_output_written(tmp_path: Path) -> None:
@@ -863,14 +864,14 @@ def test_an_output_that_is_there_already_stays(tmp_path: Path) -> None:
     [
         ("", "the file is empty"),
         ("{", "this is not JSON: expecting property name"),
-        ("[1, 2]", "no Crossbar node configuration"),
-        ("realms: []", "no Crossbar node configuration"),
-        ('{"workers": []}', "too little of this configuration is of use"),
-        ('{"workers": [{"type": "novel"}]}', "workers: none is a router, and none has a program that can run here"),
-        ('{"workers": 5}', "workers: is not understood"),
+        ("[1, 2]", "not a Crossbar node configuration"),
+        ("realms: []", "not a Crossbar node configuration"),
+        ('{"workers": []}', "too little of this configuration is usable"),
+        ('{"workers": [{"type": "novel"}]}', "workers: none is a router, and none has a program that Wampha can run"),
+        ('{"workers": 5}', "workers: has the wrong type"),
         ("[" * 100_000, "levels deep"),
         ('{"a":' * 100_000, "levels deep"),
-        ("x" * 5_000_000, "this is no configuration"),
+        ("x" * 5_000_000, "too many for a configuration"),
     ],
 )
 def test_a_file_that_is_none_gets_a_sentence(tmp_path: Path, content: str, words: str) -> None:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import pytest
 
+from wampha.config.crossbar.endpoints import Relocation
 from wampha.config.crossbar.node import Conversion, convert
 from wampha.errors import ConfigError
 from wampha.routing.access.permissions import ACTIONS
@@ -30,7 +31,7 @@ def converted(
     web = {"type": "web", "endpoint": endpoint, "paths": {"ws": {"type": "websocket"}, **(paths or {})}, **transport}
     realms = [{"name": "realm1", "roles": [ANYBODY], **(realm or {})}]
     router = {"type": "router", "realms": realms, "transports": [web], "components": list(components)}
-    return convert({"version": 2, "workers": [router, *workers]}, lambda path: path)
+    return convert({"version": 2, "workers": [router, *workers]}, Relocation())
 
 
 def container(name: str = "app.App", **transport: Any) -> dict[str, Any]:
@@ -77,7 +78,7 @@ def test_a_path_for_some_networks_is_not_there_for_all(networks: Any) -> None:
     made = converted({"publish": {"type": "publisher", "realm": "realm1", "role": "anonymous", "options": options}})
     assert [path["path"] for path in made.settings["listeners"][0]["paths"]] == ["/ws"]
     (line,) = made.missing
-    assert line.endswith(f"what it guards, {AT}.paths.publish, is left out")
+    assert line.endswith(f"what it protects, {AT}.paths.publish, is left out")
 
 
 def test_one_network_needs_no_list() -> None:
@@ -89,7 +90,7 @@ def test_one_network_needs_no_list() -> None:
 def test_a_port_with_half_of_its_tls_is_not_open_without() -> None:
     with pytest.raises(ConfigError) as caught:
         converted(endpoint={**TCP, "tls": {"certificate": "server.crt"}})
-    assert f"{AT}.endpoint.tls: key is missing; what it guards, {AT}, is left out" in caught.value.problems
+    assert f"{AT}.endpoint.tls: key is missing; what it protects, {AT}, is left out" in caught.value.problems
 
 
 def test_clients_still_need_a_certificate_whatever_else_is_there() -> None:
@@ -107,7 +108,7 @@ def test_a_port_whose_clients_have_nobody_to_sign_for_them_is_not_open() -> None
     with pytest.raises(ConfigError) as caught:
         converted(endpoint={**TCP, "tls": tls})
     assert any(
-        problem.startswith(f"{AT}.endpoint.tls: should name a file as client_ca") for problem in caught.value.problems
+        problem.startswith(f"{AT}.endpoint.tls: should name a file in client_ca") for problem in caught.value.problems
     )
 
 
@@ -143,7 +144,7 @@ def test_a_secret_is_salted_if_all_is_said_about_it(stated: Any, kept: Any) -> N
 @pytest.mark.parametrize(
     ("option", "words"),
     [
-        ({"max_connections": 100}, "max_connections: the node has one limit for all its ports"),
+        ({"max_connections": 100}, "max_connections: is ignored; limits.connections_max applies to all ports"),
     ],
 )
 def test_options_of_a_transport_that_have_no_effect_say_what_has(option: Any, words: str) -> None:
@@ -177,7 +178,7 @@ def test_serializers_matter_if_none_of_them_is_spoken() -> None:
 
     assert missing("ubjson", "json.batched") == ()
     assert missing("ubjson") == (
-        f"{AT}.paths.ws.serializers: are not spoken here; clients have to take JSON, MessagePack or CBOR",
+        f"{AT}.paths.ws.serializers: are not supported; clients must use JSON, MessagePack or CBOR",
     )
 
 
@@ -261,7 +262,7 @@ def test_a_class_that_says_nowhere_where_it_connects_is_not_taken() -> None:
     del given["components"][0]["transport"]
     made = converted(None, given)
     assert "components" not in made.settings
-    assert made.missing == ("workers[1].components[0]: does not say where it connects",)
+    assert made.missing == ("workers[1].components[0]: has no role and no transport endpoint to connect to",)
 
 
 def test_classes_of_crossbar_itself_are_named() -> None:
@@ -305,7 +306,7 @@ def test_programs_have_the_variables_of_the_node_that_they_had(inherit: Any, var
 def test_payloads_that_nobody_checks_are_told() -> None:
     permission = {**ANYBODY["permissions"][0], "validate": {"call": "trading.Period"}}
     (line,) = converted(realm={"roles": [{"name": "anonymous", "permissions": [permission]}]}).missing
-    assert line.endswith("validate: payloads are not checked here; let the program that gets them do it")
+    assert line.endswith("validate: payload validation is not supported; validate payloads in the receiving program")
 
 
 # ---- what a universal transport has twice, or for nobody
@@ -316,7 +317,7 @@ def universal(**more: Any) -> Conversion:
     transport = {"type": "universal", "endpoint": TCP, "websocket": principal("user"), **more}
     realms = [{"name": "realm1", "roles": [{**ANYBODY, "name": "user"}]}]
     router = {"type": "router", "realms": realms, "transports": [transport]}
-    return convert({"version": 2, "workers": [router]}, lambda path: path)
+    return convert({"version": 2, "workers": [router]}, Relocation())
 
 
 def test_websocket_of_a_universal_transport_goes_before_pages_of_the_same_path() -> None:
@@ -333,7 +334,7 @@ def test_a_way_in_that_was_for_nobody_is_not_missed() -> None:
     made = universal(rawsocket={})
     assert made.missing == ()
     (line,) = made.different
-    assert line.startswith(f'{AT}.rawsocket: is of no use: it has no auth, and no realm has the role "anonymous"')
+    assert line.startswith(f'{AT}.rawsocket: is unusable: it has no auth, and no realm has the role "anonymous"')
 
 
 def test_what_makes_no_difference_is_not_told() -> None:
@@ -341,14 +342,12 @@ def test_what_makes_no_difference_is_not_told() -> None:
     endpoint = {**TCP, "tls": {"key": "a.key", "certificate": "a.crt", "dhparam": "dh.pem"}}
     web = {"type": "web", "endpoint": endpoint, "paths": {"ws": {"type": "websocket"}}}
     router = {"type": "router", "realms": [{"name": "realm1", "roles": [ANYBODY]}], "transports": [web]}
-    made = convert({**node, "workers": [router]}, lambda path: path)
+    made = convert({**node, "workers": [router]}, Relocation())
     assert made.missing == made.different == ()
 
     shutdown = {"options": {"shutdown": ["shutdown_on_last_worker_exit"]}}
-    made = convert({**node, "controller": shutdown, "workers": [router]}, lambda path: path)
-    assert made.different == (
-        "controller.options.shutdown: the node ends when it is told to, whatever its programs do",
-    )
+    made = convert({**node, "controller": shutdown, "workers": [router]}, Relocation())
+    assert made.different == ("controller.options.shutdown: is ignored; the node keeps running when its programs exit",)
     for shutdown, told in (("shutdown-manual", 0), ("shutdown-on-last-component-stopped", 1)):
         made = converted(None, {**container(), "options": {"shutdown": shutdown}})
         assert [line.split(":")[0] for line in made.different] == ["workers[1].options.shutdown"] * told
@@ -375,7 +374,7 @@ def test_a_node_without_realms_has_its_pages_and_nobody_joins() -> None:
     pages = {"/": {"type": "wsgi", "module": "myapp", "object": "app"}, "old": {"type": "redirect", "url": "/new"}}
     for more in ({"ws": {"type": "websocket"}}, principal("trusted"), {}):
         web = {"type": "web", "endpoint": TCP, "paths": {**pages, **more}}
-        made = convert({"workers": [{"type": "router", "transports": [web]}]}, lambda path: path)
+        made = convert({"workers": [{"type": "router", "transports": [web]}]}, Relocation())
         assert made.settings["realms"] == [{"name": "realm1", "roles": []}]
         (listener,) = made.settings["listeners"]
         assert [path["path"] for path in listener["paths"] if path["type"] != "websocket"] == ["/", "/old"]
@@ -416,7 +415,7 @@ def test_an_onion_service_is_told_how_to_come_here() -> None:
     port = {"type": "websocket", "endpoint": {"type": "onion", "port": 80, "private_key_file": "service_key"}}
     (line, other) = converted(None, {"type": "router", "transports": [port]}).missing
     assert other.startswith("workers[1].transports[0].endpoint: ") and "HiddenServicePort" in other
-    assert line == "workers[1].transports[0]: becomes no listener"
+    assert line == "workers[1].transports[0]: has nothing usable, and is left out"
 
 
 @pytest.mark.parametrize("kind", ["flashpolicy", "websocket.testee", "stream.testee"])

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from tests.model.test_patterns import fits
 from tests.model.test_permissions import UNIVERSE
-from wampha.config.crossbar.permissions import Converted, alike
+from wampha.config.crossbar.permissions import Converted, convert_permissions
 from wampha.config.schema import Permission as Stated
 from wampha.errors import NotAuthorized
 from wampha.routing.access.permissions import ACTIONS, Permission, Permissions
@@ -76,7 +76,7 @@ wildcard = st.builds(
 @example([{"match": "exact", "uri": "a", "allow": ALL}, {"match": "prefix", "uri": "a", "allow": {}}])
 @given(st.lists(plain, max_size=6))
 def test_each_uri_is_judged_as_before(stated: list[dict[str, Any]]) -> None:
-    permissions = here(alike(stated))
+    permissions = here(convert_permissions(stated))
     for uri in UNIVERSE:
         assert allowed(permissions, uri) == crossbar(stated, uri), uri
 
@@ -84,8 +84,8 @@ def test_each_uri_is_judged_as_before(stated: list[dict[str, Any]]) -> None:
 @settings(max_examples=60)
 @given(st.lists(plain | wildcard, max_size=5))
 def test_with_stars_in_the_middle_it_is_so_or_there_is_a_sentence(stated: list[dict[str, Any]]) -> None:
-    converted = alike(stated)
-    if not any("judged otherwise" in sentence for sentence in converted.differences):
+    converted = convert_permissions(stated)
+    if not any("work differently" in sentence for sentence in converted.differences):
         permissions = here(converted)
         for uri in UNIVERSE:
             assert allowed(permissions, uri) == crossbar(stated, uri), uri
@@ -100,7 +100,7 @@ def test_who_may_call_everything_may_change_things_by_the_meta_api() -> None:
         ([{"uri": "com.*", "allow": ALL}], []),
         ([{"uri": "*", "allow": {"subscribe": True}}], []),
     ):
-        converted = alike(stated)
+        converted = convert_permissions(stated)
         assert converted.permissions == [*stated, *more]
         if more:
             here(converted).require_meant("call", "wamp.session.kill")
@@ -118,22 +118,24 @@ def _may_kill(permissions: Permissions) -> bool:
 
 
 def test_a_pattern_that_crossbar_lets_a_role_subscribe_to_is_filtered() -> None:
-    converted = alike([EVERYTHING, {"uri": "com.secret", "allow": {"register": True}}])
+    converted = convert_permissions([EVERYTHING, {"uri": "com.secret", "allow": {"register": True}}])
     assert converted.filtered
     here(converted).require_pattern("subscribe", "prefix", "com.")
-    assert not alike([EVERYTHING]).filtered
-    assert not alike([{"uri": "com.*", "allow": ALL}, {"uri": "org.x"}]).filtered
+    assert not convert_permissions([EVERYTHING]).filtered
+    assert not convert_permissions([{"uri": "com.*", "allow": ALL}, {"uri": "org.x"}]).filtered
 
 
 def test_what_hides_is_said_in_the_words_of_its_neighbour() -> None:
-    assert alike([EVERYTHING, {"uri": "com.a", "allow": {"call": True}}]).permissions == [
+    assert convert_permissions([EVERYTHING, {"uri": "com.a", "allow": {"call": True}}]).permissions == [
         EVERYTHING,
         {"uri": "com.a", "allow": {"call": True}},
         {"uri": "com.a*", "allow": {}},
         META,
     ]
     given_match = {"uri": "com.a", "match": "exact", "allow": {}}
-    assert {"uri": "com.a", "match": "prefix", "allow": {}} in alike([EVERYTHING, given_match]).permissions
+    assert {"uri": "com.a", "match": "prefix", "allow": {}} in convert_permissions(
+        [EVERYTHING, given_match]
+    ).permissions
 
 
 @pytest.mark.parametrize(
@@ -143,13 +145,15 @@ def test_what_hides_is_said_in_the_words_of_its_neighbour() -> None:
             [{"uri": "com.secret.*", "allow": {}}, {"uri": "com.*.read", "allow": ALL}],
             "for example with com.secret.read, refused here: call, publish, register, subscribe",
         ),
-        ([EVERYTHING, {"uri": "com.a", "allow": {}}], 'cannot register a pattern that matches "com.a" too'),
+        ([EVERYTHING, {"uri": "com.a", "allow": {}}], 'cannot register a pattern that also matches "com.a"'),
     ],
 )
 def test_what_is_judged_otherwise_is_told_by_an_example(stated: list[dict[str, Any]], words: str) -> None:
-    assert any(words in sentence for sentence in alike(stated).differences), alike(stated).differences
+    assert any(words in sentence for sentence in convert_permissions(stated).differences), convert_permissions(
+        stated
+    ).differences
 
 
 def test_every_combination_of_words_comes_out() -> None:
     for match, uri in product(("exact", "prefix", "wildcard"), ("", "*", "a b", "a..b", "a.*", ".a", "a.", "#")):
-        alike([{"uri": uri, "match": match, "allow": ALL}, {"uri": uri, "allow": ALL}])
+        convert_permissions([{"uri": uri, "match": match, "allow": ALL}, {"uri": uri, "allow": ALL}])

@@ -58,7 +58,8 @@ def test_a_node_that_may_not_write_starts_and_says_what_it_forgets(
     monkeypatch.setattr("os.access", lambda *_: False)
     loaded = started(tmp_path, json.dumps(data))
     assert loaded.settings.node.data_dir is None
-    assert any("cannot be written: logins by cookie and histories are lost" in remark for remark in loaded.remarks)
+    expected = "is not writable, so a restart loses login cookies and event histories"
+    assert any(expected in remark for remark in loaded.remarks)
 
 
 def test_what_looks_like_a_comment_in_a_text_stays(tmp_path: Path) -> None:
@@ -72,11 +73,11 @@ def test_what_looks_like_a_comment_in_a_text_stays(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        (json.dumps(node(version=3)), "version: is 3; the versions that are understood are 1 and 2"),
+        (json.dumps(node(version=3)), "version: is 3; the supported versions are 1 and 2"),
         ('{"workers":\n [}', "config.json:2:3: this is not JSON: expecting value"),
-        ("{}", "no Crossbar node configuration"),
+        ("{}", "not a Crossbar node configuration"),
         (json.dumps(node({"type": "tcp", "port": "$PORT"})), "endpoint.port: the environment variable PORT is not set"),
-        (json.dumps(node({"type": "tcp", "port": "$WORD"})), 'holds "word", which is no port'),
+        (json.dumps(node({"type": "tcp", "port": "$WORD"})), 'holds "word", which is not a port number'),
         (json.dumps(node({"type": "tcp", "port": 8080, "tls": {"key": "a", "certificate": "b"}})), "b cannot be read"),
     ],
 )
@@ -212,7 +213,7 @@ def test_a_second_file_that_is_not_read_is_told(tmp_path: Path) -> None:
 
     (tmp_path / "config.yaml").write_text(json.dumps(node()))
     (line,) = remarks(node(auth={"anonymous": {"type": "static", "role": "guest"}}))
-    assert line == f"{tmp_path}/config.yaml: goes before config.json, which is there too and is not read"
+    assert line == f"{tmp_path}/config.yaml: takes precedence over config.json, which also exists and is ignored"
     assert remarks(node()) == remarks({"name": "something else"}) == ()
     assert started(tmp_path, json.dumps(node(version=1))).remarks == ()
 
@@ -265,7 +266,7 @@ def test_classes_are_found_in_the_folder_of_the_application(tmp_path: Path) -> N
         assert not loaded.warnings
     (tmp_path / "backend.py").unlink()
     warnings = started(folder, json.dumps(data)).warnings
-    assert len(warnings) == 2 and all("; pythonpath says where else to look" in each for each in warnings)
+    assert len(warnings) == 2 and all("; add its directory to pythonpath" in each for each in warnings)
 
 
 def test_a_missing_part_of_crossbar_is_told_once(tmp_path: Path) -> None:

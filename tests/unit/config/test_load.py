@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from wampha.certs import CA, Authority, write
 from wampha.config.load import ConfigFile, development, examine, load
-from wampha.config.yaml_document import DEPTH_MAX, FILE_BYTES_MAX, Given, Position, plain, read
+from wampha.config.yaml_document import DEPTH_MAX, FILE_BYTES_MAX, Position, ReferencedValue, parse_scalar, read
 from wampha.errors import ConfigError
 
 SMALLEST = """\
@@ -135,7 +135,7 @@ def test_a_folder_is_no_file(files: Files) -> None:
 
 
 def test_a_file_that_is_too_large_is_not_parsed(files: Files) -> None:
-    with pytest.raises(ConfigError, match="this is no configuration"):
+    with pytest.raises(ConfigError, match="too many for a configuration"):
         load(files.write(b"#" * (FILE_BYTES_MAX + 1)))
 
 
@@ -149,7 +149,7 @@ def test_bytes_that_are_not_utf_8_are_located(files: Files) -> None:
 
 
 def test_a_syntax_error_is_located(files: Files) -> None:
-    assert files.problem("node: {name: a\nrealms: []\n").startswith("1:7: this is not YAML: the { here has no end")
+    assert files.problem("node: {name: a\nrealms: []\n").startswith("1:7: this is not YAML: the { here is not closed")
 
 
 def test_a_character_that_yaml_forbids_is_located(files: Files) -> None:
@@ -230,7 +230,7 @@ d: {x: 9, <<: *b}
 
 
 def test_what_a_map_cannot_take_over_is_told(files: Files) -> None:
-    assert files.problem("log: {<<: 5}\n" + SMALLEST) == "1:11: log: << takes a map, as in <<: *name"
+    assert files.problem("log: {<<: 5}\n" + SMALLEST) == "1:11: log: << takes a mapping, as in <<: *name"
     assert "once its aliases are followed" in files.problem("log: &a {<<: *a}\n")
 
 
@@ -268,13 +268,13 @@ def test_an_unknown_key_without_neighbour_gets_the_list(files: Files) -> None:
 
 def test_an_unknown_key_in_a_long_section_points_to_the_schema(files: Files) -> None:
     assert files.problem(SMALLEST + "limits:\n  zzz: 1\n") == (
-        "9:3: limits.zzz: unknown key; `wampha schema` has the known ones"
+        "9:3: limits.zzz: unknown key; `wampha schema` lists the known keys"
     )
 
 
 def test_a_key_given_twice_names_the_line_of_the_first(files: Files) -> None:
     problem = files.problem("log: {}\n" + SMALLEST + "log: {}\n")
-    assert problem == "9:1: log: given twice; the first is in line 1: add to it what is below this one"
+    assert problem == "9:1: log: given twice; the first is in line 1: move this one's content there"
 
 
 def test_a_key_is_what_is_written(files: Files) -> None:
@@ -295,7 +295,7 @@ def test_a_key_in_the_wrong_column_is_told_where_it_belongs(files: Files, line: 
 
 
 def test_a_key_that_is_a_list_is_refused(files: Files) -> None:
-    assert files.problem(SMALLEST + "? [a]\n: 1\n") == "8:3: a key should be plain text"
+    assert files.problem(SMALLEST + "? [a]\n: 1\n") == "8:3: a key should be a plain string"
 
 
 def test_a_missing_key_is_reported_where_its_section_begins(files: Files) -> None:
@@ -308,12 +308,12 @@ def test_a_missing_key_is_reported_where_its_section_begins(files: Files) -> Non
 @pytest.mark.parametrize(
     ("value", "sentence"),
     [
-        ("yes", "should be text, but YAML reads true here; write it in quotes"),
-        ("12", "should be text, but YAML reads a number here; write it in quotes"),
-        ("", "should be text, not nothing"),
-        ("[a]", "should be text, not a list"),
-        ("{a: b}", "should be text, not a section"),
-        ("!secret x", "has the tag !secret; tags are not used here, a reference is {env: NAME}"),
+        ("yes", "should be a string, but YAML reads true here; write it in quotes"),
+        ("12", "should be a string, but YAML reads a number here; write it in quotes"),
+        ("", "should be a string, not nothing"),
+        ("[a]", "should be a string, not a list"),
+        ("{a: b}", "should be a string, not a section"),
+        ("!secret x", "has the tag !secret, but tags are not supported; to read a variable, write {env: NAME}"),
         ("a b", "should be 1 to 63 letters, digits, '.', '_' or '-', with a letter or digit at both ends"),
     ],
 )
@@ -395,7 +395,7 @@ def test_a_node_needs_a_realm(files: Files) -> None:
 def test_a_node_may_do_without_clients_if_it_is_of_use_by_something_else(files: Files) -> None:
     nobodys = SMALLEST.partition("listeners")[0] + "listeners: []\n"
     problem = files.problem(nobodys)
-    assert "listeners: is empty, and so are components and cluster: nobody could connect" in problem
+    assert "listeners: is empty, and the node has no components and no cluster" in problem
     (files.folder / "backend.py").touch()
     program = "components: [{name: backend, class: backend.Backend, realm: realm1, role: guest}]\n"
     assert load(files.write(nobodys + program)).listeners == ()
@@ -439,7 +439,7 @@ def test_a_reference_stays_text_where_text_is_wanted(files: Files) -> None:
 
 def test_a_reference_of_the_wrong_kind_is_reported_without_its_content(files: Files) -> None:
     problem = files.problem(SMALLEST + "limits: {message_bytes_max: {env: BYTES}}\n", BYTES="hush")
-    assert problem == "8:29: limits.message_bytes_max: should be a whole number, not what the reference names"
+    assert problem == "8:29: limits.message_bytes_max: should be a whole number, not the referenced value"
 
 
 def test_a_variable_that_is_not_set_is_the_only_problem_of_its_key(files: Files) -> None:
@@ -456,7 +456,7 @@ def test_a_variable_that_is_not_set_is_the_only_problem_of_its_section(files: Fi
 def test_a_referenced_file_that_is_missing_is_named(files: Files) -> None:
     assert files.problem(SMALLEST + "node: {name: {file: none}}\n") == (
         "8:14: node.name: the file none cannot be read: No such file or directory; "
-        "relative names start at the folder of this file"
+        "relative paths start at this file's directory"
     )
 
 
@@ -479,7 +479,7 @@ def test_a_role_that_no_realm_has_gets_the_nearest_one(files: Files) -> None:
 
 def test_a_listener_that_lets_nobody_in_is_a_mistake(files: Files) -> None:
     text = SMALLEST.replace("    auth: {anonymous: {role: guest}}\n", "")
-    assert files.problem(text).startswith("6:5: listeners[0]: nobody could join here")
+    assert files.problem(text).startswith("6:5: listeners[0]: has no authentication method")
 
 
 @pytest.mark.parametrize(
@@ -502,7 +502,7 @@ def test_two_permissions_for_one_pattern_are_refused(files: Files) -> None:
 
 def test_two_listeners_cannot_share_a_port(files: Files) -> None:
     text = SMALLEST + "  - {endpoint: 'tcp:port=8080:interface=127.0.0.1', auth: {anonymous: {role: guest}}}\n"
-    assert files.problem(text).startswith("8:16: listeners[1].endpoint: binds the same place as")
+    assert files.problem(text).startswith("8:16: listeners[1].endpoint: binds the same address as")
 
 
 def test_two_listeners_on_a_free_port_each_are_fine(files: Files) -> None:
@@ -580,9 +580,9 @@ def test_a_folder_for_what_is_kept_is_for_a_node_alone(files: Files) -> None:
     alone = files.write(SMALLEST + "node: {name: a, data_dir: data}\n")
     assert load(alone, {}).node.data_dir == str(files.folder / "data")
     problem = files.problem(SMALLEST + CLUSTER.replace("{name: a}", "{name: a, data_dir: data}"))
-    assert "node.data_dir: is for a node alone; take it out: the nodes of a cluster keep" in problem
+    assert "node.data_dir: works only on a standalone node; remove it: cluster nodes replicate" in problem
     problem = files.problem(SMALLEST + "node: {name: a, data_dir: data, workers: 2}\n")
-    assert "node.data_dir: is for a node of one process" in problem
+    assert "node.data_dir: works only with a single worker" in problem
 
 
 def test_a_node_of_a_cluster_has_a_name_of_its_own(files: Files) -> None:
@@ -609,7 +609,7 @@ def test_voters_are_named_and_reached_once(files: Files) -> None:
 )
 def test_a_cluster_beyond_loopback_needs_a_secret(files: Files, beyond: tuple[str, str]) -> None:
     assert files.problem(SMALLEST + CLUSTER.replace(*beyond)).startswith(
-        "10:3: cluster.secret: is missing, and so is cluster.tls; a cluster beyond 127.0.0.1 needs one of both"
+        "10:3: cluster.secret: is missing, and so is cluster.tls; a cluster beyond 127.0.0.1 needs one of them"
     )
     with_secret = CLUSTER.replace(*beyond).replace("  name: demo", "  name: demo\n  secret: 0123456789abcdef")
     assert load(files.write(SMALLEST + with_secret)).cluster is not None
@@ -767,7 +767,7 @@ def test_positions_are_those_of_the_lines_of_the_file(
     ("text", "value"), [("true", True), ("7", 7), ("1.5", 1.5), ("x", "x"), ("", None), ("0x", "0x")]
 )
 def test_a_referenced_text_is_read_like_a_plain_scalar(text: str, value: object) -> None:
-    assert plain(Given(text)) == value
+    assert parse_scalar(ReferencedValue(text)) == value
 
 
 HISTORY = """\
@@ -790,7 +790,7 @@ listeners:
     [
         ("{uri: com.log.}", "{uri: com.log., match: prefix}", "7:15", 'the realm has a history of "com.log." already'),
         ("{uri: com.log.}", "{match: prefix}", "7:9", "is missing"),
-        ("{uri: com.log.}", "{uri: wamp.x}", "7:15", "is a name of the router's own events, which have no history"),
+        ("{uri: com.log.}", "{uri: wamp.x}", "7:15", "is reserved for the router's own events, which have no history"),
         (
             "{uri: com.log.}",
             "{uri: com.log, match: prefx}",
@@ -798,7 +798,7 @@ listeners:
             'Did you mean "prefix"?',
         ),
         ("{uri: com.log.}", "{uri: com.log, limit: 0}", "7:31", "should be at least 1"),
-        ("{uri: com.log.}", "{uri: com.log, bytes_max: 300_000_000}", "7:35", "may have 268435456 bytes together"),
+        ("{uri: com.log.}", "{uri: com.log, bytes_max: 300_000_000}", "7:35", "may total at most 268435456 bytes"),
         ("{uri: com.log.}", "{uri: com.log, limt: 5}", "7:24", 'Did you mean "limit"?'),
     ],
 )
@@ -838,8 +838,8 @@ def test_roles_and_realms_of_a_template_count(files: Files) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "problem"),
     [
-        ("tenants.*", "tenants", "9:11: realm_templates[0].name: should have a star, as in tenants.*"),
-        ("tenants.*", "tenants #.*", "9:11: realm_templates[0].name: should have a star"),
+        ("tenants.*", "tenants", "9:11: realm_templates[0].name: should contain a star, as in tenants.*"),
+        ("tenants.*", "tenants #.*", "9:11: realm_templates[0].name: should contain a star"),
         ("name: tenants.*", "name: 'a b.*'", "9:11: realm_templates[0].name: 'a b.' is not a valid URI"),
         ("roles: [{name: tenant}]", "roles: [{name: t}, {name: t}]", '"t" is given twice'),
     ],
@@ -871,7 +871,9 @@ def test_a_role_that_grants_nothing_is_warned_of_with_a_remedy(files: Files, mor
 
 def test_a_realm_with_a_star_in_its_name_is_told_of_templates(files: Files) -> None:
     (line,) = warnings(files, GRANTING.replace("name: realm1", 'name: "*"'))
-    assert line.endswith('warning: is one realm that is called "*"; for all whose names match, use realm_templates')
+    assert line.endswith(
+        'warning: is a single realm named "*", not a pattern; to match several names, use realm_templates'
+    )
 
 
 def test_a_role_that_grants_something_or_asks_an_authorizer_is_not(files: Files) -> None:
@@ -888,8 +890,8 @@ def test_a_secret_in_a_file_that_everybody_may_read_is_warned_of_and_no_other_fi
     (files.folder / "role").write_text("guest")
     (line,) = warnings(files, text)
     assert line == (
-        "7:48: listeners[0].auth.ticket.principals.joe.ticket: warning: everybody on this machine may read ticket; "
-        "if they should not: chmod o= ticket"
+        "7:48: listeners[0].auth.ticket.principals.joe.ticket: warning: all users on this machine can read ticket; "
+        "to prevent that, run: chmod o= ticket"
     )
     (files.folder / "ticket").chmod(0o640)
     assert warnings(files, text) == []
@@ -902,7 +904,7 @@ def test_a_private_key_that_everybody_may_read_is_warned_of(files: Files) -> Non
     assert warnings(files, text) == []
     (files.folder / "a.key").chmod(0o604)
     (line,) = warnings(files, text)
-    assert line.startswith(f"8:36: listeners[0].tls.key: warning: everybody on this machine may read {files.folder}")
+    assert line.startswith(f"8:36: listeners[0].tls.key: warning: all users on this machine can read {files.folder}")
 
 
 @pytest.mark.parametrize(
@@ -926,7 +928,7 @@ def test_a_certificate_that_is_none_or_does_not_fit_its_key_gets_a_line(
 
 @pytest.mark.parametrize(
     ("days", "words"),
-    [(20, "a.pem ended on "), (-20, "a.pem begins on "), (0, None)],
+    [(20, "a.pem expired on "), (-20, "a.pem is not valid before "), (0, None)],
 )
 def test_a_certificate_out_of_its_time_is_warned_of(
     files: Files, monkeypatch: pytest.MonkeyPatch, days: int, words: str | None
@@ -1001,17 +1003,17 @@ def behind(addresses: str, header: str = "proxy-protocol") -> str:
 def test_a_list_that_trusts_everybody_is_warned_of(files: Files) -> None:
     for everybody in ("0.0.0.0/0", "10.0.0.1, '::/0'", "0.0.0.0/1, 128.0.0.0/1"):
         (line,) = [each for each in warnings(files, behind(everybody)) if "trusts" in each]
-        assert "listeners[0].trusted_proxies.addresses: warning: trusts everybody" in line
+        assert "listeners[0].trusted_proxies.addresses: warning: trusts all addresses" in line
     assert not [each for each in warnings(files, behind("10.0.0.0/8")) if "trusts" in each]
 
 
 @pytest.mark.parametrize(
     ("addresses", "header", "more", "told"),
     [
-        ("10.0.0.0/8", "x-forwarded-for", "", "say protocols: [websocket] here, or header: proxy-protocol"),
+        ("10.0.0.0/8", "x-forwarded-for", "", "set protocols: [websocket], or header: proxy-protocol"),
         ("10.0.0.1/8", "proxy-protocol", "", "is an address within a network; the network is 10.0.0.0/8"),
-        ("balancer", "proxy-protocol", "", "should be an address or a network, as in 10.1.0.0/16, or unix"),
-        ("unix", "proxy-protocol", "", "has trusted_proxies.addresses with unix, which only a unix: endpoint can mean"),
+        ("balancer", "proxy-protocol", "", "should be an address, a network such as 10.1.0.0/16, or unix"),
+        ("unix", "proxy-protocol", "", "has unix in trusted_proxies.addresses, which needs a unix: endpoint"),
         ("10.0.0.1", "x-real-ip", "", 'not "x-real-ip"'),
         ("10.0.0.1", "forwarded", "    protocols: [websocket]\n", ""),
     ],
@@ -1029,5 +1031,5 @@ def test_a_proxy_that_could_tell_nothing_is_refused(
 def test_compression_is_for_websocket(files: Files) -> None:
     text = f"{SMALLEST}    compression: true\n"
     assert load(files.write(text), {}).listeners[0].compression
-    sentence = "has compression, for which RawSocket has no place; leave it out, or add websocket"
+    sentence = "has compression, which RawSocket does not support; remove it, or add websocket to protocols"
     assert sentence in files.problem(f"{text}    protocols: [rawsocket]\n")

@@ -48,18 +48,18 @@ def test_each_path_has_a_section_of_its_type(tmp_path: Path) -> None:
     ("wrong", "problem"),
     [
         ("{path: /a, type: jsn, value: 1}", '[0]: has the type "jsn". Did you mean "json"?'),
-        ("{path: /a, value: 1}", "[0]: has no type; say which, as in: type: static"),
+        ("{path: /a, value: 1}", "[0]: has no type; add one, as in: type: static"),
         ("{path: /a, type: json}", "[0].value: is missing"),
         ("{path: /a, type: static, direcory: x}", '[0].direcory: unknown key. Did you mean "directory"?'),
-        ("{path: /a, type: static, directory: 7}", '[0].directory: should be text, but YAML reads a number here; '
+        ("{path: /a, type: static, directory: 7}", '[0].directory: should be a string, but YAML reads a number here; '
          "write it in quotes"),
         ("{path: /a, type: archive, archive: x, sha256: [abc]}", "[0].sha256[0]: should be 64 hexadecimal digits, as "
          "sha256sum prints them"),
-        ("{path: /a, type: archive, archive: x, origin: 'ftp://a/b'}", "[0].origin: should be an address such as "
-         "https://example.com/app.zip, without spaces and a password"),
+        ("{path: /a, type: archive, archive: x, origin: 'ftp://a/b'}", "[0].origin: should be a URL such as "
+         "https://example.com/app.zip, without spaces or a password"),
         ("{path: '/a?b', type: json, value: 1}", "[0].path: should be a path as in /files/public, without '?'"),
         ("{path: /a/../b, type: json, value: 1}", "[0].path: should be a path as in /files/public, without empty "
-         "steps, . and .."),
+         "segments, . or .."),
     ],
 )  # fmt: skip
 def test_what_is_wrong_is_told_at_its_place(tmp_path: Path, wrong: str, problem: str) -> None:
@@ -77,13 +77,13 @@ def test_a_folder_that_is_not_there_or_has_more_than_pages_is_no_mistake_but_tol
     paths = [f"{{path: /{at}, type: static, directory: {name}}}" for at, name in enumerate(("www", "gone", "."))]
     listener(tmp_path, *paths)
     told = [warning.partition("paths")[2] for warning in examine(tmp_path / "config.yaml", {}).warnings]
-    assert [warning[:25] for warning in told] == ["[1].directory: warning: t", "[2].directory: warning: h"]
+    assert [warning[:25] for warning in told] == ["[1].directory: warning: t", "[2].directory: warning: c"]
 
 
 def test_a_folder_that_nobody_may_look_at_is_told_likewise(tmp_path: Path) -> None:
     listener(tmp_path, f"{{path: /, type: static, directory: {'x' * 300}}}")  # as the system refuses a foreign folder
     (told,) = examine(tmp_path / "config.yaml", {}).warnings
-    assert "there is no folder" in told
+    assert "does not exist; requests get HTTP 404" in told
 
 
 def test_an_archive_that_cannot_be_served_is_told(tmp_path: Path) -> None:
@@ -105,9 +105,9 @@ def test_an_archive_that_cannot_be_served_is_told(tmp_path: Path) -> None:
         "requests for them get 404: app-1/index.html",
         "[6].archive: gone.zip does not exist",
         f"[7].archive: {tmp_path} is not a regular file",
-        "[8].archive: gone.zip is not there",
+        "[8].archive: gone.zip does not exist",
     ]
-    assert told[-1].endswith("; the node fetches it from https://example.com/a.zip when it starts")
+    assert told[-1].endswith("; the node downloads it from https://example.com/a.zip at startup")
 
 
 def sha256(file: Path) -> str:
@@ -131,7 +131,7 @@ def test_a_listener_of_pages_alone_lets_nobody_in(tmp_path: Path) -> None:
     file.write_text(page)
     assert load(file, {}).listeners[0].websocket_paths == ()
     file.write_text(page.replace("type: json, value: 1", "type: websocket"))
-    with pytest.raises(ConfigError, match=r"paths\[0\]: nobody could join here"):
+    with pytest.raises(ConfigError, match=r"paths\[0\]: has no authentication method"):
         load(file, {})
 
 

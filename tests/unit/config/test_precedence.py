@@ -40,7 +40,8 @@ def warnings(
 def test_a_denial_that_had_no_effect_is_named(tmp_path: Path) -> None:
     (line,) = warnings(tmp_path, [ALL, {"uri": "com.*.admin", "allow": {"call": True}}])
     assert line.endswith(
-        '"com.*.admin" decides where "*" in line 19 did at commit 0d2ede2; refused now: register, publish, subscribe'
+        '"com.*.admin" now overrides "*" in line 19, which won at commit 0d2ede2; '
+        "refused now: register, publish, subscribe"
     )
 
 
@@ -65,7 +66,7 @@ def test_other_words_about_the_session_are_named_as_well(tmp_path: Path) -> None
 def test_a_realm_template_that_had_no_effect_is_named(tmp_path: Path) -> None:
     templates = [{"name": "tenants.*"}, {"name": "tenants.*.eu"}, {"name": "tenants.a.*"}]
     (line,) = warnings(tmp_path, [ALL], templates)
-    assert '"tenants.*.eu" decides where "tenants.*" in line' in line
+    assert '"tenants.*.eu" now overrides "tenants.*" in line' in line
     assert line.endswith("for realms such as tenants.x.eu")
 
 
@@ -82,14 +83,14 @@ def test_templates_that_match_the_same_are_refused(tmp_path: Path) -> None:
 def test_so_many_lines_are_enough(tmp_path: Path) -> None:
     lines = warnings(tmp_path, [ALL, *({"uri": f"com.*.x{number}"} for number in range(50))])
     assert len(lines) == precedence._TOLD_MAX + 1
-    assert lines[-1].endswith("and so may others below")
+    assert lines[-1].endswith("and later entries may too")
 
 
 def test_too_many_permissions_are_not_compared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(precedence, "_PAIRS_MAX", 10)
     kinds = [{"uri": f"org.x{number}.*", "allow": {"call": number % 2 == 0}} for number in range(9)]
     (line,) = warnings(tmp_path, [*kinds, {"uri": "com.*.a"}, {"uri": "com.*.b", "allow": EVERYTHING}])
-    assert "too many to say" in line
+    assert "too many to check" in line
 
 
 def formerly(stated: dict[Pattern, Stated], action: str, uri: str) -> bool:

@@ -72,14 +72,18 @@ def test_a_file_means_the_same_however_it_was_saved(tmp_path: Path, save: Callab
 @pytest.mark.parametrize(
     ("clean", "typed", "problem"),
     [
-        ("com.example.*", "*", "6:18: this is not YAML: a text that begins with * needs quotes, as in '*...'"),
-        ("grüße", "@home", "13:25: this is not YAML: a text that begins with @ needs quotes, as in '@...'"),
-        ("grüße", '"grüße', "13:25: this is not YAML: the quote that begins here does not end"),
-        ("    roles:", "\troles:", "3:1: this is not YAML: the line is indented by a tab; indent it by spaces"),
+        ("com.example.*", "*", "6:18: this is not YAML: a string that begins with * needs quotes, as in '*...'"),
+        ("grüße", "@home", "13:25: this is not YAML: a string that begins with @ needs quotes, as in '@...'"),
+        ("grüße", '"grüße', "13:25: this is not YAML: the quote that begins here is not closed"),
+        ("    roles:", "\troles:", "3:1: this is not YAML: the line is indented with a tab; use spaces"),
         ("realm1  ", "realm1\t", "2:17: this is not YAML: there is a tab here; use spaces"),
-        ("name: realm1", "name:realm1", "2:10: this is not YAML: there should be a space behind the colon"),
-        ("- endpoint", "-endpoint", '9:3: this is not YAML: there should be a space behind the "-"'),
-        ("- endpoint", "\u2013 endpoint", '9:3: this is not YAML: "\u2013" begins no list entry; type a plain "-"'),
+        ("name: realm1", "name:realm1", "2:10: this is not YAML: there should be a space after the colon"),
+        ("- endpoint", "-endpoint", '9:3: this is not YAML: there should be a space after the "-"'),
+        (
+            "- endpoint",
+            "\u2013 endpoint",
+            '9:3: this is not YAML: "\u2013" does not start a list entry; type a plain "-"',
+        ),
         (
             "endpoint:",
             "endpoint =",
@@ -88,25 +92,26 @@ def test_a_file_means_the_same_however_it_was_saved(tmp_path: Path, save: Callab
         (
             "realms:",
             "```\nrealms:",
-            "1:1: this is not YAML: ``` belongs to the page from which this was copied; remove these lines",
+            "1:1: this is not YAML: ``` is a Markdown code fence from a copied page; remove these lines",
         ),
         (
             "name: realm1",
             "name:\u00a0realm1",
-            "2:10: this is not YAML: there is a no-break space (U+00A0) here, which looks like a space or like "
-            "nothing; replace it by a plain space",
+            "2:10: this is not YAML: there is a no-break space (U+00A0) here, which is invisible or looks like a "
+            "space; replace it with a plain space",
         ),
         (
             "    auth:",
             "   auth:",
-            "10:4: this is not YAML: the line does not fit those above; what belongs together begins in the same "
+            "10:4: this is not YAML: the indentation does not match the lines above; entries of one section must "
+            "begin in the same "
             "column",
         ),
         (
             "listeners:",
             "\u200blisteners:",
-            "8:1: \u200blisteners: this name has a zero width space (U+200B) in it; replace it by plain spaces, or by "
-            "nothing",
+            "8:1: \u200blisteners: this key contains a zero width space (U+200B); remove it, or replace it with a "
+            "plain space",
         ),
         (
             "{call: true, subscribe: true}",
@@ -114,12 +119,12 @@ def test_a_file_means_the_same_however_it_was_saved(tmp_path: Path, save: Callab
             "7:20: realms[0].roles[0].permissions[0].allow: should be a section (keys with values), not a list; as in: "
             "allow: {call: true, subscribe: true}",
         ),
-        ("realm1 ", "My realm ", "2:11: realms[0].name: 'My realm' is not a valid URI: it has a space in it"),
-        ("tcp:8080", "TCP:8080", '9:15: listeners[0].endpoint: begins with "TCP"; write it in small letters: "tcp"'),
+        ("realm1 ", "My realm ", "2:11: realms[0].name: 'My realm' is not a valid URI: it contains a space"),
+        ("tcp:8080", "TCP:8080", '9:15: listeners[0].endpoint: begins with "TCP"; write it in lowercase: "tcp"'),
         (
             "tcp:8080",
             "tcp:$PORT",
-            "9:15: listeners[0].endpoint: is no usable endpoint: '$PORT' is not a port number; a variable is written "
+            "9:15: listeners[0].endpoint: is not a valid endpoint: '$PORT' is not a port number; a variable is written "
             '{env: "tcp:${PORT}"}',
         ),
         ("limits:", "LIMITS:", '14:1: LIMITS: unknown key. Did you mean "limits"?'),
@@ -131,7 +136,7 @@ def test_a_file_means_the_same_however_it_was_saved(tmp_path: Path, save: Callab
         (
             "permissions:\n",
             "permissions:\n          -\n",
-            '6:12: realms[0].roles[0].permissions[0]: is an empty entry; write what belongs to it, or remove its "-"',
+            '6:12: realms[0].roles[0].permissions[0]: is an empty entry; fill it in, or remove its "-"',
         ),
     ],
 )
@@ -145,7 +150,9 @@ def test_a_code_page_is_not_guessed(tmp_path: Path, encoding: str) -> None:
 
 
 def test_utf_16_without_a_mark_is_named(tmp_path: Path) -> None:
-    assert "UTF-16 without a mark" in refusal(tmp_path, CLEAN.replace("ü", "u").replace("ß", "s").encode("utf-16-le"))
+    assert "UTF-16 without a byte order mark" in refusal(
+        tmp_path, CLEAN.replace("ü", "u").replace("ß", "s").encode("utf-16-le")
+    )
 
 
 @pytest.mark.parametrize(
@@ -154,19 +161,19 @@ def test_utf_16_without_a_mark_is_named(tmp_path: Path) -> None:
         (
             "grüße",
             "$TICKET",
-            "this very text is the secret, and easily guessed; for what the variable holds write {env: NAME}",
+            "is used literally as the secret, which is easy to guess; to read a variable, write {env: NAME}",
         ),
-        ("grüße", '"${TICKET}"', "this very text is the secret"),
-        ("realm1 ", "$REALM ", '"$REALM" is taken as it is written; for what the variable holds write {env: REALM}'),
-        ("grüße", "\u201cgrüße\u201d", "has typographic quotes (\u201c\u201d), which belong to the text here"),
+        ("grüße", '"${TICKET}"', "is used literally as the secret"),
+        ("realm1 ", "$REALM ", '"$REALM" is used literally; to read the variable, write {env: REALM}'),
+        ("grüße", "\u201cgrüße\u201d", "has typographic quotes (\u201c\u201d), which become part of the value"),
         ("com.example.*", "\u2018com.*\u2019", "has typographic quotes"),
         (
             "com.example.*",
             "com.example.>",
-            'is a name of its own, not a pattern; if it is to match others, too, write "com.example.*"',
+            'is an exact URI, not a pattern; for a pattern, write "com.example.*"',
         ),
-        ("com.example.*", "com.+.example", 'too, write "com.*.example"'),
-        ("realm1 ", "realm1\u200b ", "has a zero width space (U+200B) in it"),
+        ("com.example.*", "com.+.example", 'for a pattern, write "com.*.example"'),
+        ("realm1 ", "realm1\u200b ", "contains an invisible zero width space (U+200B)"),
     ],
 )
 def test_what_is_hardly_meant_is_used_and_warned_of(tmp_path: Path, clean: str, typed: str, warning: str) -> None:
@@ -184,7 +191,7 @@ def test_an_authenticator_that_would_have_to_let_itself_in_is_warned_of(tmp_path
         "ticket: {type: dynamic, authenticator: com.example.judge}",
     )
     (warning,) = saved(tmp_path, dynamic).warnings
-    assert ".auth.ticket.authenticator: warning: nobody on this node can register com.example.judge" in warning
+    assert ".auth.ticket.authenticator: warning: no client can register com.example.judge" in warning
     assert saved(tmp_path, dynamic.replace("auth:\n", "auth:\n      anonymous: {role: guest}\n")).warnings == ()
 
 

@@ -66,7 +66,7 @@ def test_a_history_takes_stars_as_a_permission_does() -> None:
 
 @pytest.mark.parametrize("section", [Permission, HistorySettings])
 def test_who_leaves_out_match_is_told_how_a_prefix_is_written(section: type[Section]) -> None:
-    with pytest.raises(ValueError, match=r'all that begins so is "com\.shop\.\*"'):
+    with pytest.raises(ValueError, match=r'to match it as a prefix, write "com\.shop\.\*"'):
         section.model_validate({"uri": "com.shop."}, strict=True)
 
 
@@ -87,7 +87,7 @@ def test_a_permission_for_no_uri_is_refused(given: dict[str, str]) -> None:
 
 
 def test_who_leaves_a_component_out_is_told_of_the_star() -> None:
-    with pytest.raises(ValueError, match=r'any component may stand is a star: "a\.\*\.b\.\*\.\*\.c"'):
+    with pytest.raises(ValueError, match=r'any component, write a star: "a\.\*\.b\.\*\.\*\.c"'):
         Permission.model_validate({"uri": "a..b...c"}, strict=True)
 
 
@@ -111,7 +111,7 @@ def test_an_endpoint_tells_what_it_binds(endpoint: str, place: BindAddress | Non
 @pytest.mark.parametrize(
     ("endpoint", "sentence"),
     [
-        ("", 'begins with "", which is no kind of endpoint'),
+        ("", 'begins with "", which is not an endpoint type'),
         ("8080", 'should be a Twisted endpoint string. Did you mean "tcp:8080"?'),
         ("localhost:8080", 'Did you mean "tcp:8080:interface=localhost"?'),
         ("tpc:8080", 'Did you mean "tcp"?'),
@@ -123,7 +123,7 @@ def test_an_endpoint_tells_what_it_binds(endpoint: str, place: BindAddress | Non
         ("tcp6:8080:interface=[fe80::1]:backlog=5", "Did you mean tcp6:8080:interface=fe80\\:\\:1:backlog=5,"),
         ("tcp:65536", "has port 65536"),
         ("tcp:-1", "has port -1"),
-        (f"unix:/{'long' * 27}", "has a path of 109 bytes; a socket's has 107 at most"),
+        (f"unix:/{'long' * 27}", "has a path of 109 bytes; a socket path may have at most 107"),
         ("unix:", "should name the path"),
         ("ssl:443:privateKey=/none.pem", "No such file"),
     ],
@@ -142,10 +142,10 @@ def test_an_endpoint_with_tls_is_one_and_its_files_are_tried(tmp_path: Path) -> 
     endpoint = f"ssl:443:interface=127.0.0.1:privateKey={tmp_path}/a.key:certKey={tmp_path}/a.pem"
     place = bind_address(endpoint)
     assert place is not None and (place.port, place.interface) == (443, "127.0.0.1")
-    with pytest.raises(ValueError, match="no usable endpoint: its key and certificate"):
+    with pytest.raises(ValueError, match="not a valid endpoint: its key and certificate"):
         bind_address(endpoint.replace("a.pem", "b.pem"))
     (tmp_path / "a.pem").write_text("no certificate")
-    with pytest.raises(ValueError, match="no usable endpoint: its key and certificate"):
+    with pytest.raises(ValueError, match="not a valid endpoint: its key and certificate"):
         bind_address(endpoint)
 
 

@@ -121,4 +121,4 @@ def test_check_names_the_private_files_in_a_served_directory(tmp_path: Path) -> 
         "environment": {"A": "www/users.json", "B": "www/a.b"},
     }
     (warning,) = configure(tmp_path, "www", node={"data_dir": "www/data"}, components=[component]).read().warnings
-    assert "directory: warning: has files of the node in it: backend.py, data, users.json. " in warning
+    assert "directory: warning: contains files of the node: backend.py, data, users.json. " in warning

@@ -1,5 +1,5 @@
-"""From a Crossbar node configuration to one of ours: what it says, and what has no counterpart here.
+"""Convert a Crossbar.io node configuration to Wampha's settings, and report what is unsupported or different.
 
-The format is Crossbar's, version 2, as its documentation describes it: workers of several types, of which the routers
-have realms (with roles, with permissions) and transports (with endpoints, paths and authentication).
+The input is Crossbar's documented format, version 2. It lists workers of several types. A router worker has realms
+(with roles and permissions) and transports (with endpoints, paths and authentication).
 """

@@ -1,56 +1,59 @@
-"""Where a transport listens, and with which certificates."""
+"""Convert a Crossbar transport's endpoint and TLS settings."""
 
 from __future__ import annotations
 
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from wampha.config.crossbar.part import Part
-from wampha.config.crossbar.variables import PORT, within
+from wampha.config.crossbar.variables import PORT, embed
 from wampha.config.proxies import PROXY_PROTOCOL, UNIX
 
-_BY_TOR: Final = (
-    "is not asked of Tor here: make it one of type tcp with the interface 127.0.0.1, and lead Tor's own onion service "
-    "to its port (HiddenServicePort in torrc)"
+_ONION_ADVICE: Final = (
+    "onion endpoints are not supported; use type tcp with interface 127.0.0.1, and point a Tor onion service at its "
+    "port (HiddenServicePort in torrc)"
 )
-_BEHIND_PROXY: Final = "haproxy:"  # how a Twisted endpoint string says that the PROXY protocol comes first
-
-Relocate = Callable[[str], str]  # a path as the old file has it -> as the new one must
+_BEHIND_PROXY: Final = "haproxy:"  # Twisted's endpoint prefix for the PROXY protocol
 
 
-def endpoint(part: Part, relocate: Relocate) -> dict[str, Any] | None:
-    """The keys `endpoint` and `tls` of a listener; None, with a note, if nobody could connect."""
+@dataclass(frozen=True)
+class Relocation:
+    """The rule for rewriting relative paths in a Crossbar file. By default, they stay unchanged."""
+
+    source: Path | None = None  # the directory at which Crossbar's paths start
+    target: Path | None = None  # the directory of the converted file; without it, paths are joined to `source`
+
+    def __call__(self, path: str) -> str:
+        if self.source is None:
+            return path
+        if self.target is None:
+            return os.path.normpath(self.source / path)
+        return path if os.path.isabs(path) or path.startswith("$") else os.path.relpath(self.source / path, self.target)
+
+
+def endpoint(part: Part, relocation: Relocation) -> dict[str, Any] | None:
+    """Return a listener's `endpoint` and `tls` settings. Add a note and return None if the endpoint is unusable."""
     kind = part.take("type", str)
     convert = _KINDS.get(kind or "")
     if convert is None:
-        part.note(_BY_TOR if kind == "onion" else f'an endpoint of type "{kind}" has no counterpart')
+        part.note(_ONION_ADVICE if kind == "onion" else f'an endpoint of type "{kind}" is not supported')
         return None
-    made = convert(part, relocate)
+    result = convert(part, relocation)
     part.close()
-    return made
+    return result
 
 
-def relocation(source: Path, target: Path | None) -> Relocate:
-    """How relative paths change between the folders of two files; Crossbar's too start at the folder of its file."""
-
-    def relocate(path: str) -> str:
-        if os.path.isabs(path) or target is None or path.startswith("$"):
-            return path
-        return os.path.relpath(source.parent / path, target.parent)
-
-    return relocate
-
-
-def _tcp(part: Part, relocate: Relocate) -> dict[str, Any] | None:
+def _tcp(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     port, version = _port(part), part.take("version", int, 4)
     interface, backlog = part.take("interface", str, "").strip(), part.take("backlog", int)
-    part.ignore("shared")  # there is one process here
+    part.ignore("shared")  # only needed to share a port between Crossbar workers
     for key in ("user_timeout", "user-timeout"):
-        part.leave(key, "clients that are silent are cut by limits.ping_timeout_s")
-    tls = _tls(part.part("tls"), relocate)
+        part.skip(key, "is ignored; limits.ping_timeout_s disconnects unresponsive clients")
+    tls = _tls(part.part("tls"), relocation)
     if port is None:
         return None
     text = f"{'tcp6' if version == 6 else 'tcp'}:{port}"
@@ -62,11 +65,11 @@ def _tcp(part: Part, relocate: Relocate) -> dict[str, Any] | None:
 
 
 def _port(part: Part) -> str | None:
-    """The port, as a part of an endpoint string."""
+    """Return the port for an endpoint string. It may be a `${NAME}` variable."""
     if "portrange" in part:
         ports: Sequence[Any] = part.take("portrange", (list, tuple), ())
         first = ports[0] if ports else None
-        part.leave("portrange", f"the port is {first}: one is enough for all processes here")
+        part.skip("portrange", f"only port {first} is used, because all processes share one port")
         return None if first is None else str(first)
     given = part.take("port", (int, str))
     matched = PORT.fullmatch(given) if isinstance(given, str) else None
@@ -76,62 +79,62 @@ def _port(part: Part) -> str | None:
             part.fail("port", f"the environment variable {matched[1]} is not set")
             return None
         if isinstance(value, str) and not value.strip().isdigit():
-            part.fail("port", f'the environment variable {matched[1]} holds "{value}", which is no port')
+            part.fail("port", f'the environment variable {matched[1]} holds "{value}", which is not a port number')
             return None
-        return within(value).strip()
+        return embed(value).strip()
     if given is None or (isinstance(given, str) and not re.fullmatch(r"[0-9]+", given)):
-        part.note("has no port" if given is None else f'has the port "{given}", which is no number')
+        part.note("has no port" if given is None else f'has the port "{given}", which is not a number')
         return None
     return str(given)
 
 
-def _unix(part: Part, relocate: Relocate) -> dict[str, Any] | None:
+def _unix(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     path = part.take("path", str)
     part.ignore("backlog", "mode")
     if path is None:
         part.note("has no path")
         return None
     variables = part.notes.variables
-    return {"endpoint": variables.text("unix:" + _escaped(relocate(variables.path(path))))}
+    return {"endpoint": variables.text("unix:" + _escaped(relocation(variables.path(path))))}
 
 
-def _twisted(part: Part, relocate: Relocate) -> dict[str, Any] | None:
+def _twisted(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     text = part.take("server_string", str)
     if text is None:
         return None
-    below = text.removeprefix(_BEHIND_PROXY)
-    if below == text:
+    inner = text.removeprefix(_BEHIND_PROXY)
+    if inner == text:
         return {"endpoint": text}
-    part.note("whoever connects there may claim any address; name your proxies in trusted_proxies", missing=False)
-    addresses = [UNIX] if below.startswith("unix:") else ["0.0.0.0/0", "::/0"]
-    return {"endpoint": below, "trusted_proxies": {"addresses": addresses, "header": PROXY_PROTOCOL}}
+    part.note("any client there can forge its address; list your proxies in trusted_proxies", missing=False)
+    addresses = [UNIX] if inner.startswith("unix:") else ["0.0.0.0/0", "::/0"]
+    return {"endpoint": inner, "trusted_proxies": {"addresses": addresses, "header": PROXY_PROTOCOL}}
 
 
 def _escaped(text: str) -> str:
-    """As a value in a Twisted endpoint string."""
+    """Escape a value for a Twisted endpoint string."""
     return text.replace("\\", "\\\\").replace(":", "\\:")
 
 
-def _tls(part: Part | None, relocate: Relocate) -> dict[str, Any] | None:
+def _tls(part: Part | None, relocation: Relocation) -> dict[str, Any] | None:
     if part is None:
         return None
     files = {key: part.take(key, str) for key in ("certificate", "key")}
-    chain, authorities = part.texts("chain_certificates"), part.texts("ca_certificates")
+    chain, ca_files = part.strings("chain_certificates"), part.strings("ca_certificates")
     version = part.take("min_version", str)
-    part.ignore("dhparam")  # keys are agreed on by elliptic curves
-    part.leave("ciphers", "TLS 1.2 with forward secrecy and TLS 1.3 are spoken, with nothing to choose")
+    part.ignore("dhparam")  # key exchange uses elliptic curves
+    part.skip("ciphers", "is ignored; Wampha always uses TLS 1.3, or TLS 1.2 with forward secrecy")
     part.close()
-    made: dict[str, Any] = {key: relocate(value) for key, value in files.items() if value}
+    result: dict[str, Any] = {key: relocation(value) for key, value in files.items() if value}
     if chain:
-        made["chain_certificates"] = [relocate(each) for each in chain]
-    if "ca_certificates" in part:  # then clients need a certificate of one of these; an empty list is refused later
-        made["client_ca"] = relocate(authorities[0]) if len(authorities) == 1 else [relocate(a) for a in authorities]
+        result["chain_certificates"] = [relocation(each) for each in chain]
+    if "ca_certificates" in part:  # requires client certificates; validation rejects an empty list later
+        result["client_ca"] = relocation(ca_files[0]) if len(ca_files) == 1 else [relocation(a) for a in ca_files]
     if version is not None:
-        made["minimum_version"] = version
-    return made
+        result["minimum_version"] = version
+    return result
 
 
-_KINDS: Final[Mapping[str, Callable[[Part, Relocate], dict[str, Any] | None]]] = {
+_KINDS: Final[Mapping[str, Callable[[Part, Relocation], dict[str, Any] | None]]] = {
     "tcp": _tcp,
     "unix": _unix,
     "twisted": _twisted,

@@ -1,4 +1,4 @@
-"""The file of a Crossbar node: where it is, and its content as plain data."""
+"""Find and read the configuration file of a Crossbar node."""
 
 from __future__ import annotations
 
@@ -14,42 +14,44 @@ from wampha.config.text import decoded
 from wampha.config.yaml_document import FILE_BYTES_MAX, Document, read
 from wampha.errors import ConfigError
 
-NAMES: Final = ("config.yaml", "config.json")  # in this order, as Crossbar looks for them
+NAMES: Final = ("config.yaml", "config.json")  # in Crossbar's search order
 VERSIONS: Final = (1, 2)
-NODE_DIRECTORY: Final = ".crossbar"  # if none is named: it is in the folder of an application
-# What JSON has not and people write all the same; texts are matched first, so that nothing inside them is touched.
-_TEXT: Final = r'"(?:\\.|[^"\\\n])*"'
-_COMMENT: Final = re.compile(rf"({_TEXT})|//[^\n]*|/\*.*?\*/", re.DOTALL)
-_COMMA_TOO_MANY: Final = re.compile(rf"({_TEXT})|,(?=\s*[}}\]])")
+NODE_DIRECTORY: Final = ".crossbar"  # the default, inside the application's directory
+# Users add comments and trailing commas to JSON. Strings are matched first, so that their content stays intact.
+_STRING: Final = r'"(?:\\.|[^"\\\n])*"'
+_COMMENT: Final = re.compile(rf"({_STRING})|//[^\n]*|/\*.*?\*/", re.DOTALL)
+_TRAILING_COMMA: Final = re.compile(rf"({_STRING})|,(?=\s*[}}\]])")
 
 
 def node_directory(named: str | None) -> Path:
-    """The node directory, chosen as Crossbar does; who names a file in it means the folder."""
-    folder = Path(named or os.environ.get("CROSSBAR_DIR") or (NODE_DIRECTORY if os.path.isdir(NODE_DIRECTORY) else "."))
-    return (folder.parent if folder.is_file() else folder).absolute()
+    """Choose the node directory as Crossbar does. If the given path is a file, use its directory."""
+    directory = Path(
+        named or os.environ.get("CROSSBAR_DIR") or (NODE_DIRECTORY if os.path.isdir(NODE_DIRECTORY) else ".")
+    )
+    return (directory.parent if directory.is_file() else directory).absolute()
 
 
-def find(folder: Path, name: str | None = None) -> Path:
-    """The configuration file of a node directory; `name` starts there, too. Raises ConfigError, saying what is there.
+def find(directory: Path, name: str | None = None) -> Path:
+    """Return the configuration file of a node directory, or of its `.crossbar` subdirectory.
 
-    A folder that has its node directory `.crossbar` inside is understood as well.
+    An explicit `name` is relative to the node directory. Raises ConfigError if the file does not exist.
     """
-    if not folder.is_dir():
-        raise ConfigError([f"{folder}: there is no such directory; name the node directory by --cbdir"])
+    if not directory.is_dir():
+        raise ConfigError([f"{directory}: there is no such directory; set the node directory with --cbdir"])
     if name is not None:
-        file = folder / name
+        file = directory / name
         if file.is_file():
             return file
-        raise ConfigError([f"{file}: there is no such file; --config starts at the node directory, {folder}"])
-    for place in (folder, folder / NODE_DIRECTORY):
+        raise ConfigError([f"{file}: there is no such file; --config is relative to the node directory, {directory}"])
+    for candidate in (directory, directory / NODE_DIRECTORY):
         for each in NAMES:
-            if (place / each).is_file():
-                return place / each
-    raise ConfigError([f"{folder}: has neither {' nor '.join(NAMES)}; name the file by --config, or try `wampha run`"])
+            if (candidate / each).is_file():
+                return candidate / each
+    raise ConfigError([f"{directory}: has neither {' nor '.join(NAMES)}; pass --config, or try `wampha run`"])
 
 
 def has_transports(path: Path) -> bool:
-    """Whether clients could connect to the node in this file; also if something else is wrong with it."""
+    """Return True if a worker in this file has a transport, or if the file is too broken to tell."""
     with suppress(ConfigError):
         workers = read_node(path)["workers"]
         if isinstance(workers, list | tuple):
@@ -58,76 +60,76 @@ def has_transports(path: Path) -> bool:
 
 
 def read_node(path: Path) -> dict[str, Any]:
-    """The node configuration in a file, JSON or YAML; raises ConfigError with a sentence if it is none."""
+    """Read a Crossbar node configuration in JSON or YAML. Raise ConfigError if the file is something else."""
     data = _data(path)
     if not is_node(data):
-        raise ConfigError([f"{path}: workers: is missing; this is no Crossbar node configuration"])
+        raise ConfigError([f"{path}: workers: is missing; this is not a Crossbar node configuration"])
     version = data.get("version", 1)
-    if version not in (*VERSIONS, *map(str, VERSIONS)):  # it may stand in quotes
+    if version not in (*VERSIONS, *map(str, VERSIONS)):  # it may be quoted
         known = " and ".join(map(str, VERSIONS))
-        raise ConfigError([f"{path}: version: is {version!r}; the versions that are understood are {known}"])
+        raise ConfigError([f"{path}: version: is {version!r}; the supported versions are {known}"])
     return dict(data)
 
 
-def unread(path: Path) -> Iterator[str]:
-    """A sentence if the other file of a node directory says something else: who writes into that one would wonder."""
+def ignored_file_remarks(path: Path) -> Iterator[str]:
+    """Yield a remark if config.yaml hides a different config.json, since edits to that file would have no effect."""
     first, other = NAMES
     beside = path.with_name(other)
     if path.name == first and is_node_file(beside) and _data(beside) != _data(path):
-        yield f"goes before {other}, which is there too and is not read"
+        yield f"takes precedence over {other}, which also exists and is ignored"
 
 
 def is_node(data: Any) -> bool:
-    """Whether data is a Crossbar node configuration, and not one of ours."""
+    """Return True if the data is a Crossbar node configuration rather than a Wampha configuration."""
     return isinstance(data, Mapping) and "workers" in data and "listeners" not in data
 
 
 def is_node_file(path: Path) -> bool:
-    """Whether a file is a Crossbar node configuration, of whatever version."""
+    """Return True if the file is a Crossbar node configuration of any version."""
     text = ""
     if not os.path.isfile(path):
         return False  # a pipe can be read only once
     with suppress(OSError, UnicodeDecodeError), path.open("rb") as file:
         text = decoded(file.read(FILE_BYTES_MAX + 1))
     if "workers" not in text:
-        return False  # a long file takes seconds to read
+        return False  # a long file takes seconds to parse
     with suppress(ConfigError):
         return is_node(_data(path))
     with suppress(ConfigError):
-        return is_node(read(path, None).data)  # it is one, though values in it cannot be read
-    return path.suffix == ".json" and "listeners" not in text  # with a mistake, which is told as one of JSON
+        return is_node(read(path, None).data)  # tolerates unreadable values
+    return path.suffix == ".json" and "listeners" not in text  # the syntax error is then reported as a JSON error
 
 
 def _data(path: Path) -> Any:
-    """Strict JSON may have tabs where YAML has none; and people's JSON has comments, and commas before a bracket."""
+    """Parse JSON with comments and trailing commas, or else YAML. YAML alone would reject JSON with tabs."""
     try:
         with path.open("rb") as file:
             content = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
         raise ConfigError([f"{path}: cannot be read: {error.strerror}"]) from None
     if len(content) > FILE_BYTES_MAX:
-        return _yaml(path)  # which says so
+        return _yaml(path)  # reports the size limit
     try:
         text = decoded(content)
     except UnicodeDecodeError:
         return _yaml(path)
-    plain = _COMMA_TOO_MANY.sub(_blank, _COMMENT.sub(_blank, text))
+    plain = _TRAILING_COMMA.sub(_blank, _COMMENT.sub(_blank, text))
     if plain.lstrip()[:1] != "{":
         return _yaml(path)
     try:
         return json.loads(plain)
     except json.JSONDecodeError as error:
         try:
-            return _yaml(path)  # `{a: 1}` is YAML and no JSON
+            return _yaml(path)  # `{a: 1}` is valid YAML, but not JSON
         except ConfigError:
             what = f"this is not JSON: {error.msg[:1].lower()}{error.msg[1:]}"
             raise ConfigError([f"{path}:{error.lineno}:{error.colno}: {what}"]) from None
     except RecursionError:
-        return _yaml(path)  # which says how deep a file may be
+        return _yaml(path)  # reports the depth limit
 
 
 def _blank(found: re.Match[str]) -> str:
-    """A text as it is; all else as blanks, so that what follows stays in its line and column."""
+    """Keep a matched string. Replace any other match with spaces, to preserve lines and columns."""
     return found[0] if found[1] is not None else re.sub(r"[^\n]", " ", found[0])
 
 

@@ -1,6 +1,6 @@
-"""Authenticators of type `function`: Crossbar calls them in its router, and here a component of their own offers them.
+"""Convert authenticators of type `function`. Crossbar calls them inside its router; Wampha runs each as a component.
 
-They are asked in a realm that no client can join, since what they answer may be a secret.
+They are registered in a realm that no client can join, because their results may contain secrets.
 """
 
 from __future__ import annotations
@@ -19,31 +19,31 @@ _NAME_MAX: Final = 60  # leaves room for a number
 
 
 class Names:
-    """Those of programs, for logs and status; each gets one of its own."""
+    """A source of unique component names."""
 
     def __init__(self) -> None:
         self._taken: Final[set[str]] = set()
 
-    def take(self, wish: str) -> str:
-        """The name that is wished for, or one like it."""
-        base = _NOT_IN_A_NAME.sub("-", wish).strip("-_")[:_NAME_MAX] or "component"
-        name = _free(base, self._taken)
+    def take(self, preferred: str) -> str:
+        """Reserve and return a valid, unique name that is as close as possible to `preferred`."""
+        base = _NOT_IN_A_NAME.sub("-", preferred).strip("-_")[:_NAME_MAX] or "component"
+        name = _unique(base, self._taken)
         self._taken.add(name)
         return name
 
 
 class Functions:
-    """Those of all transports. Where the same is said of several methods, one component answers for all of them."""
+    """The function authenticators of all transports. Methods with identical settings share one component."""
 
     def __init__(self, names: Names, realms: Collection[str], roles: Collection[str]) -> None:
-        """`realms` and `roles`: names that are there already."""
+        """`realms` and `roles` are the names already in use."""
         self._names: Final = names
-        self._realm: Final = _free("authenticators", {*realms, *roles})  # and its role, which no principal can have
-        self._made: Final[dict[str, dict[str, Any]]] = {}  # what is said of it -> component
-        self.around: Mapping[str, Any] = {}  # where programs of the present router run
+        self._realm: Final = _unique("authenticators", {*realms, *roles})  # also the name of its only role
+        self._components: Final[dict[str, dict[str, Any]]] = {}  # settings as JSON -> component
+        self.program_settings: Mapping[str, Any] = {}  # directory and environment of the current router
 
     def method(self, part: Part) -> dict[str, Any]:
-        """The section of an authentication method that asks one; empty if nobody could load it."""
+        """Convert a function authenticator and add its component. Return {} if the function's name is malformed."""
         create, config = part.take("create", str), part.take("config", Mapping, {})
         try:
             check_function(create or "")
@@ -51,27 +51,30 @@ class Functions:
             part.note(f"create {error}")
             return {}
         assert create is not None
-        part.leave("expose_controller", "there is no controller here; the function gets None for it")
+        part.skip("expose_controller", "Wampha has no controller; the function gets None instead")
         part.close()
-        said = {"create": create, **({"extra": dict(config)} if config else {}), **self.around}
-        made = self._made.setdefault(json.dumps(said, sort_keys=True, default=str), {})
-        if not made:
+        settings = {"create": create, **({"extra": dict(config)} if config else {}), **self.program_settings}
+        component = self._components.setdefault(json.dumps(settings, sort_keys=True, default=str), {})
+        if not component:
             name = self._names.take(create.split(".")[-2])
-            made |= {"name": name, "create": create, "procedure": f"authenticate.{name}"}
-            made |= {"realm": self._realm, "role": self._realm, **said}
-            part.notes.origins.add(made, part.path, {"extra": (*part.path, "config")})
-        return {"type": "dynamic", "authenticator": made["procedure"], "authenticator-realm": self._realm}
+            component |= {"name": name, "create": create, "procedure": f"authenticate.{name}"}
+            component |= {"realm": self._realm, "role": self._realm, **settings}
+            part.notes.origins.add(component, part.path, {"extra": (*part.path, "config")})
+        return {"type": "dynamic", "authenticator": component["procedure"], "authenticator-realm": self._realm}
 
     def components(self) -> list[dict[str, Any]]:
-        """One for each function."""
-        return list(self._made.values())
+        return list(self._components.values())
 
     def realms(self) -> list[dict[str, Any]]:
-        """The realm in which they are asked, if there are some."""
+        """Return the private realm for the authenticators, or [] if there are none."""
         offers = {"uri": "authenticate.*", "allow": {"register": True}}
-        return [{"name": self._realm, "roles": [{"name": self._realm, "permissions": [offers]}]}] if self._made else []
+        return (
+            [{"name": self._realm, "roles": [{"name": self._realm, "permissions": [offers]}]}]
+            if self._components
+            else []
+        )
 
 
-def _free(wish: str, taken: Collection[str]) -> str:
-    names = itertools.chain([wish], (f"{wish}-{number}" for number in itertools.count(2)))
+def _unique(preferred: str, taken: Collection[str]) -> str:
+    names = itertools.chain([preferred], (f"{preferred}-{number}" for number in itertools.count(2)))
     return next(name for name in names if name not in taken)

@@ -1,4 +1,4 @@
-"""Transports of a router: each becomes one listener, with all that is at its paths."""
+"""Convert each transport of a Crossbar router to one listener with its paths."""
 
 from __future__ import annotations
 
@@ -8,53 +8,47 @@ from typing import Any, Final, NamedTuple
 
 from wampha.config.crossbar import authentication
 from wampha.config.crossbar.authentication import Known
-from wampha.config.crossbar.endpoints import Relocate, endpoint
+from wampha.config.crossbar.endpoints import Relocation, endpoint
 from wampha.config.crossbar.part import Part
 from wampha.config.crossbar.paths import joined, longpoll, services
 from wampha.config.yaml_document import PathInFile
 from wampha.limits import Limits
 from wampha.transport.browsers import ANY, NULL, check_pattern
 
-# Options of WebSocket transports that need no counterpart at these values, as that is how it is done here.
+# WebSocket options that are ignored without a note.
 _IRRELEVANT: Final = (
-    *("close_handshake_timeout", "max_frame_size", "auto_fragment_size", "tcp_nodelay"),
-    *(
-        "auto_ping_size",
-        "echo_close_codereason",
-        "fail_by_drop",
-        "external_port",
-        "show_server_version",
-        "hixie76_aware",
-    ),
+    *("close_handshake_timeout", "max_frame_size", "auto_fragment_size", "tcp_nodelay", "auto_ping_size"),
+    *("echo_close_codereason", "fail_by_drop", "external_port", "show_server_version", "hixie76_aware"),
     *("enable_hybi10", "enable_hixie76", "enable_flash_policy", "flash_policy"),
 )
-# Of compression: sizes of windows, and whether they are kept, are for memory that is not taken here.
-_OF_DEFLATE: Final = (
+# Compression options that only tune per-connection memory, which Wampha does not use.
+_DEFLATE_OPTIONS: Final = (
     *("request_no_context_takeover", "request_max_window_bits", "no_context_takeover"),
     *("max_window_bits", "memory_level"),
 )
-# Limits of a transport, ours, and how many of the old unit make one of the new.
+# Crossbar's key -> (Wampha's key, divisor that converts the unit)
 _LIMITS: Final = {
     "max_message_size": ("message_bytes_max", 1),
     "auto_ping_interval": ("ping_interval_s", 1000),
     "auto_ping_timeout": ("ping_timeout_s", 1000),
     "open_handshake_timeout": ("opening_timeout_s", 1000),
 }
-_HSTS_MAX_AGE_S: Final = 31_536_000  # that Crossbar tells, unless it is told
-# Crossbar pings WebSocket clients only if told to, others never, and cuts nobody without. Here all are watched; but
-# a client that answers nothing since it is busy for hours stays, too: its system says that it is there.
+_HSTS_MAX_AGE_S: Final = 31_536_000  # Crossbar's default
+# Crossbar pings WebSocket clients only if configured, never pings other clients, and disconnects none without pings.
+# Wampha monitors all clients. This timeout keeps a client that is busy for hours, while its TCP stack responds.
 _NOT_PINGED: Final = {"busy_timeout_s": 86_400.0}
-_NEEDLESS: Final = {
-    "flashpolicy": "is for browsers with Flash, which none has any more; all have WebSocket",
-    "websocket.testee": "is not run here; it is for tests of clients",
-    "stream.testee": "is not run here; it is for tests of clients",
+_UNNEEDED: Final = {
+    "flashpolicy": "is not needed: browsers support WebSocket and no longer have Flash",
+    "websocket.testee": "is not started; it only serves to test clients",
+    "stream.testee": "is not started; it only serves to test clients",
 }
 _BRIDGES: Final = ("publisher", "caller", "webhook")
 _SERIALIZERS: Final = ("json", "msgpack", "cbor")
 _DEFAULTS: Final = Limits()
-_REFUSED: Final = 426  # a GET that asks for no WebSocket, unless the listener says otherwise
-_EVERY_HOST: Final = "*://*"  # but not pages without one
-_AS_HERE: Final[Mapping[str, tuple[Any, ...]]] = {
+_UPGRADE_REQUIRED: Final = 426  # the default status for a plain GET request to a WebSocket path
+_EVERY_HOST: Final = "*://*"  # excludes the null origin
+# Options, and the values that match Wampha's fixed behavior.
+_FIXED_OPTIONS: Final[Mapping[str, tuple[Any, ...]]] = {
     "validate_utf8": (True,),
     "mask_server_frames": (False,),
     "require_masked_client_frames": (True,),
@@ -65,111 +59,117 @@ _AS_HERE: Final[Mapping[str, tuple[Any, ...]]] = {
 
 
 @dataclass(frozen=True)
-class Way:
-    """One way to join: WebSocket at a path, or RawSocket."""
+class ClientEndpoint:
+    """An entry point for WAMP clients: WebSocket at one path, or RawSocket."""
 
     source: PathInFile
     path: str | None  # None: RawSocket
-    auth: dict[str, Any]  # empty: nobody could join
+    auth: dict[str, Any]  # empty if no client can join
     origins: list[str]
     limits: dict[str, Any]
     compression: bool = False
-    get_status: int = _REFUSED
-    named_subprotocol: bool = True  # whether clients have to say what they speak
+    get_status: int = _UPGRADE_REQUIRED
+    named_subprotocol: bool = True  # True if clients must request a subprotocol
 
     @property
     def keys(self) -> dict[str, PathInFile]:
-        """Where each of our keys came from."""
+        """The source path in the Crossbar file for each converted key."""
         options = (*self.source, "options")
         return {"auth": (*self.source, "auth"), "limits": options, "origins": (*options, "allowed_origins")}
 
     def section(self, listener: Mapping[str, Any]) -> dict[str, Any]:
-        """As one of `listeners[].paths`: what is not as its listener says."""
+        """Return a `listeners[].paths` entry with only the settings that differ from the listener's."""
         common = listener.get("limits", {})
         limits = {**{name: getattr(_DEFAULTS, name) for name in common}, **self.limits}
         own: dict[str, Any] = {"auth": self.auth, "origins": self.origins}
         own |= {"limits": limits} if limits != common else {}
         own |= {"compression": self.compression} if self.compression != listener.get("compression", False) else {}
-        own |= {"get_status": self.get_status} if self.get_status != listener.get("get_status", _REFUSED) else {}
+        own |= (
+            {"get_status": self.get_status} if self.get_status != listener.get("get_status", _UPGRADE_REQUIRED) else {}
+        )
         different = {key: value for key, value in own.items() if value != listener.get(key)}
         return {"path": self.path, "type": "websocket", **different}
 
 
-class Stranger(NamedTuple):
-    """What becomes of somebody without a login."""
+class AnonymousAccess(NamedTuple):
+    """The access that a client without credentials gets at an endpoint."""
 
-    role: str | None  # None: is not let in, or the file does not say
-    alone: bool  # nobody has a login there
+    role: str | None  # None if it is rejected, or if an authenticator decides
+    only_method: bool  # True if the endpoint has no other authentication method
 
 
 class Transports:
-    """Converts transports one after the other."""
+    """The converter for the transports of all routers."""
 
-    def __init__(self, known: Known, relocate: Relocate) -> None:
-        self.doors: Final[dict[str, dict[str | None, Stranger]]] = {}  # see `Doors`
+    def __init__(self, known: Known, relocation: Relocation) -> None:
+        self.anonymous_access: Final[dict[str, dict[str | None, AnonymousAccess]]] = {}
         self._known: Final = known
-        self._relocate: Final = relocate
-        self._made: Final[dict[str, dict[str, Any]]] = {}  # listeners by endpoint
-        self._around: Mapping[str, Any] = {}
-        self._of_web: dict[str, Any] = {}  # what the present transport says of its web server
+        self._relocation: Final = relocation
+        self._listeners: Final[dict[str, dict[str, Any]]] = {}  # listeners by endpoint
+        self._program_settings: Mapping[str, Any] = {}
+        self._web_options: dict[str, Any] = {}  # web server options of the current transport
 
-    def listener(self, part: Part, around: Mapping[str, Any]) -> dict[str, Any] | None:
-        """One of our listeners, or None if nobody could do anything there.
+    def listener(self, part: Part, program_settings: Mapping[str, Any]) -> dict[str, Any] | None:
+        """Convert a transport to a listener. Return None if it is unusable or duplicates another one.
 
-        `around`: where programs of its router run.
+        `program_settings` holds the directory and environment for the programs of the transport's router.
         """
-        self._around = self._known.functions.around = around
-        self._of_web = {}
+        self._program_settings = self._known.functions.program_settings = program_settings
+        self._web_options = {}
         part.ignore("id")
-        part.leave("max_connections", "the node has one limit for all its ports, limits.connections_max")
+        part.skip("max_connections", "is ignored; limits.connections_max applies to all ports together")
         kind = part.take("type", str)
         convert = _KINDS.get(kind or "")
         if convert is None:
-            needless = _NEEDLESS.get(kind or "")
-            part.note(needless or f'a transport of type "{kind}" has no counterpart', missing=needless is None)
+            unneeded = _UNNEEDED.get(kind or "")
+            part.note(unneeded or f'a transport of type "{kind}" is not supported', missing=unneeded is None)
             return None
-        place = part.part("endpoint")
+        source = part.part("endpoint")
         found = list(convert(self, part))
         part.close()
-        made = endpoint(place, self._relocate) if place is not None else None
-        ways = [each for each in found if isinstance(each, Way) and each.auth]
+        result = endpoint(source, self._relocation) if source is not None else None
+        entries = [each for each in found if isinstance(each, ClientEndpoint) and each.auth]
         sections = [each for each in found if isinstance(each, dict)]
-        if made is None or not (ways or sections):
-            part.note("becomes no listener", missing=not authentication.is_for_proxies(part))
+        if result is None or not (entries or sections):
+            part.note("has nothing usable, and is left out", missing=not authentication.is_for_proxies(part))
             return None
-        listener = _listener(made, ways, sections, part)
+        listener = _listener(result, entries, sections, part)
         if "paths" in listener:
-            listener |= self._of_web
-        other = self._made.setdefault(str(made["endpoint"]), listener)
+            listener |= self._web_options
+        other = self._listeners.setdefault(str(result["endpoint"]), listener)
         if other is not listener:
-            differs = ", and differs: there, chance decides which one a client gets" if other != listener else ""
-            sentence = f"another transport has this endpoint already{differs}; this one is left out"
-            part.note(sentence, missing=bool(differs))
+            differs = (
+                ", with other settings, so Crossbar picks one at random for each client" if other != listener else ""
+            )
+            message = f"another transport has this endpoint already{differs}; this one is left out"
+            part.note(message, missing=bool(differs))
             return None
-        if place is not None:
-            self.doors[door(place)] = {way.path: _stranger(way.auth) for way in ways}
+        if source is not None:
+            self.anonymous_access[endpoint_key(source)] = {
+                entry.path: _anonymous_access(entry.auth) for entry in entries
+            }
         return listener
 
-    # ---- kinds of transports: the ways to join, and what else is at their paths
+    # ---- one converter per transport type; each yields client endpoints and other paths
 
-    def _websocket(self, part: Part, path: str = "/") -> Iterator[Way]:
+    def _websocket(self, part: Part, path: str = "/") -> Iterator[ClientEndpoint]:
         part.ignore("url", "id", "debug")
         _check_serializers(part)
         options = part.part("options") or Part(part.notes, (*part.path, "options"), {})
         origins, limits, compression = _origins(options), _limits(options, *_LIMITS), _compression(options)
         if "ping_interval_s" not in limits or "ping_timeout_s" not in limits:
             limits |= _NOT_PINGED
-        # Crossbar has a page there, and health checks that look at its status.
-        get_status = 200 if options.take("enable_webstatus", bool, True) else _REFUSED
+        # Crossbar serves a page at this path, and health checks may rely on its status.
+        get_status = 200 if options.take("enable_webstatus", bool, True) else _UPGRADE_REQUIRED
         options.ignore(*_IRRELEVANT)
         named = options.take("require_websocket_subprotocol", bool, True)
-        for key, values in _AS_HERE.items():
-            options.satisfied(key, *values)
+        for key, values in _FIXED_OPTIONS.items():
+            options.expect(key, *values)
         options.close()
         auth = authentication.auth(part.part("auth"), part, self._known)
-        yield Way(part.path, path, auth, origins, limits, compression, get_status, named)
+        yield ClientEndpoint(part.path, path, auth, origins, limits, compression, get_status, named)
 
-    def _rawsocket(self, part: Part) -> Iterator[Way]:
+    def _rawsocket(self, part: Part) -> Iterator[ClientEndpoint]:
         part.ignore("id", "debug")
         _check_serializers(part)
         limits = _limits(part, "max_message_size") | _NOT_PINGED
@@ -178,11 +178,11 @@ class Transports:
             limits |= _limits(options, "max_message_size")
             options.close()
         bytes_max = limits.get("message_bytes_max")
-        if bytes_max:  # the handshake can name only powers of two: Crossbar takes the next one, we the last one
+        if bytes_max:  # the handshake allows only powers of two; round up as Crossbar does, since Wampha rounds down
             limits["message_bytes_max"] = min(1 << (int(bytes_max) - 1).bit_length(), _DEFAULTS.message_bytes_max)
-        yield Way(part.path, None, authentication.auth(part.part("auth"), part, self._known), [], limits)
+        yield ClientEndpoint(part.path, None, authentication.auth(part.part("auth"), part, self._known), [], limits)
 
-    def _universal(self, part: Part) -> Iterator[Way | dict[str, Any]]:
+    def _universal(self, part: Part) -> Iterator[ClientEndpoint | dict[str, Any]]:
         sockets = set()
         for path, websocket in part.named_parts("websocket"):
             websocket.ignore("type")
@@ -197,20 +197,20 @@ class Transports:
         if web is not None:
             yield from self._web(web, sockets)
             web.close()
-        part.leave("mqtt", "MQTT is not spoken here", missing=True)
+        part.skip("mqtt", "MQTT is not supported", missing=True)
 
-    def _web(self, part: Part, sockets: Collection[str] = ()) -> Iterator[Way | dict[str, Any]]:
-        """`sockets`: paths of WebSocket beside it, which get all requests for them and for what is below."""
+    def _web(self, part: Part, sockets: Collection[str] = ()) -> Iterator[ClientEndpoint | dict[str, Any]]:
+        """Convert the web services, except those at or below `sockets`: a universal transport's WebSocket paths."""
         options = part.part("options")
         if options is not None:
             if options.take("access_log", bool):
-                self._of_web["access_log"] = True
+                self._web_options["access_log"] = True
             age = options.take("hsts_max_age", int, _HSTS_MAX_AGE_S)
             if options.take("hsts", bool):
-                self._of_web["hsts_max_age"] = age
+                self._web_options["hsts_max_age"] = age
             options.ignore("display_tracebacks", "client_timeout", "hixie76_aware")
             options.close()
-        for path, service in services(part, self._relocate, self._around):
+        for path, service in services(part, self._relocation, self._program_settings):
             if path.split("/")[1] in sockets:
                 continue
             if isinstance(service, Part) and service.take("type", str) == "longpoll":
@@ -225,104 +225,103 @@ class Transports:
                 yield service
 
 
-def door(place: Part) -> str:
-    """What an endpoint of a listener and one that connects there have in common."""
-    port, path = place.take("port", (int, str)), place.take("path", str)
+def endpoint_key(source: Part) -> str:
+    """Return a key that is equal for a listening endpoint and a client endpoint that connects to it."""
+    port, path = source.take("port", (int, str)), source.take("path", str)
     return f"unix:{path}" if path is not None else f"tcp:{port}"
 
 
-def _stranger(auth: Mapping[str, Any]) -> Stranger:
-    return Stranger(auth.get("anonymous", {}).get("role"), not auth.keys() - {"anonymous", "reasons"})
+def _anonymous_access(auth: Mapping[str, Any]) -> AnonymousAccess:
+    return AnonymousAccess(auth.get("anonymous", {}).get("role"), not auth.keys() - {"anonymous", "reasons"})
 
 
-def _listener(made: dict[str, Any], ways: list[Way], sections: list[dict[str, Any]], part: Part) -> dict[str, Any]:
-    """Put together what is at one endpoint. What RawSocket, or else the first way, has is that of the listener."""
-    raw = next((way for way in ways if way.path is None), None)
-    sockets = [way for way in ways if way.path is not None]
+def _listener(
+    result: dict[str, Any], entries: list[ClientEndpoint], sections: list[dict[str, Any]], part: Part
+) -> dict[str, Any]:
+    """Build one listener. Its own settings come from RawSocket, or else from the first WebSocket endpoint."""
+    raw = next((entry for entry in entries if entry.path is None), None)
+    sockets = [entry for entry in entries if entry.path is not None]
     first = raw or (sockets[0] if sockets else None)
     protocols = [*(["websocket"] if sockets or sections else []), *(["rawsocket"] if raw else [])]
-    listener = {**made, **({"protocols": protocols} if len(protocols) == 1 else {})}
+    listener = {**result, **({"protocols": protocols} if len(protocols) == 1 else {})}
     own_limits = first.limits if first is not None else {}
     if first is not None:
         own = {"origins": first.origins, "limits": own_limits, "compression": first.compression}
         listener |= {key: value for key, value in own.items() if value}
-        if sockets and sockets[0].get_status != _REFUSED:
+        if sockets and sockets[0].get_status != _UPGRADE_REQUIRED:
             listener["get_status"] = sockets[0].get_status
-        if not all(way.named_subprotocol for way in sockets):
+        if not all(entry.named_subprotocol for entry in sockets):
             listener["unnamed_subprotocol"] = "wamp.2.json"
         listener["auth"] = first.auth
     if any(section["type"] in _BRIDGES for section in sections):
-        # Pages of all hosts may post there, and as much as a message may have: what WebSocket takes stands at its path.
+        # Bridges accept all origins and full-size messages, so the stricter WebSocket settings move to their paths.
         listener["origins"] = [ANY]
         if raw is None and own_limits:
             listener["limits"] = {key: value for key, value in own_limits.items() if key != "message_bytes_max"}
     part.notes.origins.add(listener, part.path, first.keys if first else {})
-    paths = [*(way.section(listener) for way in sockets), *sections]
-    for section, way in zip(paths, sockets, strict=False):
-        part.notes.origins.add(section, way.source, way.keys)
+    paths = [*(entry.section(listener) for entry in sockets), *sections]
+    for section, entry in zip(paths, sockets, strict=False):
+        part.notes.origins.add(section, entry.source, entry.keys)
     if paths:
         listener["paths"] = paths
     return listener
 
 
 def _check_serializers(part: Part) -> None:
-    """All of ours are spoken everywhere, so it matters only if clients know none of them."""
-    stated = [each.partition(".")[0] for each in part.texts("serializers")]
+    """Add a note if Wampha supports none of the listed serializers. It always offers all of its own."""
+    stated = [each.partition(".")[0] for each in part.strings("serializers")]
     if stated and not set(stated) & set(_SERIALIZERS):
-        part.leave("serializers", "are not spoken here; clients have to take JSON, MessagePack or CBOR", missing=True)
+        part.skip("serializers", "are not supported; clients must use JSON, MessagePack or CBOR", missing=True)
 
 
 def _origins(options: Part) -> list[str]:
-    """Pages from which browsers may come.
-
-    Crossbar lets in those of all hosts unless it is told which, and those without a host unless it is told not to.
-    """
+    """Convert the allowed origins. By default, Crossbar allows all hosts and the null origin."""
     allowed, null = options.take("allowed_origins", (list, tuple), (ANY,)), options.take("allow_null_origin", bool)
-    made = []
+    result = []
     for origin in allowed:
         try:
-            made.append(_EVERY_HOST if origin == ANY and null is False else check_pattern(_with_scheme(origin)))
+            result.append(_EVERY_HOST if origin == ANY and null is False else check_pattern(_with_scheme(origin)))
         except (ValueError, TypeError, AttributeError) as error:
-            options.leave("allowed_origins", f'"{origin}" is left out: an entry of `origins` {error}')
-    if null is not False and ANY not in made:
-        made.append(NULL)
-    return list(dict.fromkeys(made))
+            options.skip("allowed_origins", f'"{origin}" is left out: an entry of `origins` {error}')
+    if null is not False and ANY not in result:
+        result.append(NULL)
+    return list(dict.fromkeys(result))
 
 
 def _with_scheme(origin: Any) -> Any:
-    """A pattern such as `*.example.com:*`, whose first star stands for the scheme, too."""
+    """Add `*://` to a pattern such as `*.example.com:*`, whose first star also matches the scheme in Crossbar."""
     return f"*://{origin}" if str(origin).startswith("*") and origin != ANY and "://" not in origin else origin
 
 
 def _compression(options: Part) -> bool:
-    """Whether messages are compressed."""
+    """Return True if the options enable deflate compression."""
     compression = options.part("compression")
     if compression is None:
         return False
     deflate = compression.part("deflate")
     if deflate is not None:
-        deflate.ignore(*_OF_DEFLATE)
+        deflate.ignore(*_DEFLATE_OPTIONS)
         deflate.close()
     compression.close()
     return deflate is not None
 
 
 def _limits(part: Part, *keys: str) -> dict[str, Any]:
-    """Our limits for these keys, as far as they are there."""
-    made: dict[str, Any] = {}
+    """Convert those of the given limit keys that are present."""
+    result: dict[str, Any] = {}
     for key in keys:
-        ours, divisor = _LIMITS[key]
+        name, divisor = _LIMITS[key]
         value = part.take(key, (int, float))
         if key == "max_message_size" and value is not None and not 0 < value <= _DEFAULTS.message_bytes_max + 1:
-            part.leave(key, "no message may be larger than 16 MiB", missing=True)
+            part.skip(key, "no message may be larger than 16 MiB", missing=True)
         if value and divisor > 1:
-            made[ours] = value / divisor
+            result[name] = value / divisor
         elif value:
-            made[ours] = min(int(value), _DEFAULTS.message_bytes_max)  # RawSocket cannot carry more
-    return made
+            result[name] = min(int(value), _DEFAULTS.message_bytes_max)  # RawSocket cannot carry more
+    return result
 
 
-_KINDS: Final[Mapping[str, Callable[[Transports, Part], Iterator[Way | dict[str, Any]]]]] = {
+_KINDS: Final[Mapping[str, Callable[[Transports, Part], Iterator[ClientEndpoint | dict[str, Any]]]]] = {
     "websocket": Transports._websocket,
     "rawsocket": Transports._rawsocket,
     "universal": Transports._universal,

@@ -1,4 +1,4 @@
-"""A whole node configuration: the routers among its workers, and that what comes out is valid."""
+"""Convert a whole Crossbar node configuration, and remove whatever would make the result invalid."""
 
 from __future__ import annotations
 
@@ -12,52 +12,56 @@ from pydantic import ValidationError
 from wampha.config import consistency, error_messages
 from wampha.config.crossbar.authentication import Known
 from wampha.config.crossbar.components import Components
-from wampha.config.crossbar.endpoints import Relocate
+from wampha.config.crossbar.endpoints import Relocation
 from wampha.config.crossbar.functions import Functions, Names
 from wampha.config.crossbar.listeners import Transports
 from wampha.config.crossbar.origins import Origins
 from wampha.config.crossbar.part import Notes, Part
-from wampha.config.crossbar.permissions import alike
+from wampha.config.crossbar.permissions import convert_permissions
 from wampha.config.crossbar.realms import ACTIONS, realm
 from wampha.config.crossbar.variables import Reference, Variables, example
-from wampha.config.crossbar.workers import ENDS_WHEN_TOLD, is_disabled, surroundings
+from wampha.config.crossbar.workers import SHUTDOWN_IGNORED, is_disabled, program_settings_of
 from wampha.config.schema import Settings
-from wampha.config.yaml_document import REFERENCES, Document, PathInFile, spell
+from wampha.config.yaml_document import REFERENCES, Document, PathInFile, format_path
 from wampha.errors import ConfigError
 
-_ROUTERS: Final = ("router", "proxy")  # what takes connections
-_REFUSALS_MAX: Final = 200  # values that are taken out because we would refuse them; more is no configuration
-# Crossbar waits for authenticators without end, and some ask a slow directory, or a person. This is the longest time
-# that they can have here, and then the usual one for the client itself. One that is not there is not waited for so
-# long: Crossbar refuses such a client at once.
-_PATIENT: Final = {"authenticator_timeout_s": 60.0, "hello_timeout_s": 70.0, "authenticator_wait_s": 10.0}
-_NO_ROUTER: Final = "workers: none is a router, and none has a program that can run here"
-_LACKS: Final[Mapping[PathInFile, str]] = {
-    ("realms",): "no router has a realm",
-    ("listeners",): "no router has a transport by which clients could come",
+_ROUTERS: Final = ("router", "proxy")  # worker types that accept connections
+_REFUSALS_MAX: Final = 200  # maximum number of invalid values to remove before giving up
+# Crossbar has no authenticator timeout, and some authenticators ask a slow directory or a person. So use the maximum
+# timeout, plus the usual time for the client. Wait only briefly for an unregistered authenticator, because Crossbar
+# rejects such a login at once.
+_AUTHENTICATOR_TIMEOUTS: Final = {
+    "authenticator_timeout_s": 60.0,
+    "hello_timeout_s": 70.0,
+    "authenticator_wait_s": 10.0,
 }
-_NOBODYS: Final = "realm1"  # where no router has a realm: there has to be one here, and nobody can join it
-_DATA: Final = "wampha-data"  # beside the file, where Crossbar has its own
-_TRUSTED: Final = "trusted"  # a role that Crossbar has in every realm; it may do everything
-# What keeps people out, by where it stands in a listener: without it, there must be nothing to come to.
+_NO_ROUTER: Final = "workers: none is a router, and none has a program that Wampha can run"
+_REQUIRED: Final[Mapping[PathInFile, str]] = {
+    ("realms",): "no router has a realm",
+    ("listeners",): "no router has a usable transport",
+}
+_PLACEHOLDER_REALM: Final = "realm1"  # Wampha requires a realm; no client can join this one
+_DATA: Final = "wampha-data"  # in the node directory, where Crossbar keeps its data too
+_TRUSTED: Final = "trusted"  # Crossbar's built-in role in every realm, which may do everything
+# Keys that restrict access -> path length of the listener or web path that must be removed if the key is invalid.
 _GUARDS: Final = {"tls": 2, "networks": 4, "github_secret": 4}
 
 
 @dataclasses.dataclass(frozen=True)
 class Conversion:
-    """Our settings as plain data, and one line for each thing that is not here, or otherwise."""
+    """The converted settings as plain data, with a message for each unsupported or changed feature."""
 
     settings: dict[str, Any]
-    missing: tuple[str, ...]  # applications that use it do not work without
+    missing: tuple[str, ...]  # features whose absence breaks applications that use them
     different: tuple[str, ...]
     origins: Origins
 
-    def place(self, path: PathInFile) -> str:
-        """Where the original has what is at a path of the settings, as far as that is known."""
-        return spell(self.origins.place(self.settings, path))
+    def source_path(self, path: PathInFile) -> str:
+        """Format the path in the Crossbar file that corresponds best to a path in the converted settings."""
+        return format_path(self.origins.source_path(self.settings, path))
 
     def text(self, source: str) -> str:
-        """The file, in YAML."""
+        """Return the settings as YAML, with the notes in a leading comment."""
         lines = [f"# Made from {source} by: wampha convert crossbar-config"]
         for title, notes in (("Missing here", self.missing), ("Different here", self.different)):
             lines += [f"# {title}:", *(f"#   {line}" for line in notes)] if notes else []
@@ -66,7 +70,7 @@ class Conversion:
 
 
 class _Dumper(yaml.SafeDumper):
-    """Without aliases: nobody would find `*id001` in a configuration readable."""
+    """A YAML dumper that repeats values instead of writing aliases such as `*id001`."""
 
     def ignore_aliases(self, data: Any) -> bool:
         return True
@@ -80,17 +84,17 @@ def _in_a_comment(line: str) -> str:
 
 
 def convert(
-    data: Mapping[str, Any], relocate: Relocate, variables: Variables | None = None, above: str | None = None
+    data: Mapping[str, Any], relocation: Relocation, variables: Variables | None = None, start_dir: str | None = None
 ) -> Conversion:
-    """Convert the data of a node configuration. Raises ConfigError if nothing in it is of use here.
+    """Convert a Crossbar node configuration. Raises ConfigError if it has nothing usable or lacks a port variable.
 
-    With an environment in `variables` it is for this moment; else variables become references of ours. `above` is the
-    folder in which `crossbar start` is called, as seen from the file, where that is another one than its own.
+    If `variables` has an environment, variables are expanded now. Otherwise they become `{env: ...}` references.
+    `start_dir` is the directory in which users run `crossbar start`, relative to the file, if that is another one.
     """
     notes = Notes(variables)
     node = Part(notes, (), data)
     node.ignore("$schema", "version")
-    _look_at_controller(node.part("controller"))
+    _check_controller(node.part("controller"))
     workers = [each for each in node.parts("workers") if not is_disabled(each)]
     node.close()
     routers = [each for each in workers if each.take("type", str) in _ROUTERS]
@@ -100,18 +104,18 @@ def convert(
     names = Names()
     functions = Functions(names, realms, roles)
     known = Known(realms, roles, functions)
-    transports = Transports(known, relocate)
+    transports = Transports(known, relocation)
     settings["listeners"] = []
     has_transports = False
     for router in routers:
-        around = surroundings(router, relocate, above)
+        program_settings = program_settings_of(router, relocation, start_dir)
         for part in router.parts("transports"):
             has_transports = True
-            listener = transports.listener(part, around)
+            listener = transports.listener(part, program_settings)
             if listener is not None:
                 settings["listeners"].append(listener)
-    components = Components(transports.doors, relocate, above, names)
-    hosted = [*functions.components(), *(made for worker in workers for made in components.of_worker(worker))]
+    components = Components(transports.anonymous_access, relocation, start_dir, names)
+    hosted = [*functions.components(), *(result for worker in workers for result in components.of_worker(worker))]
     if hosted:
         settings["components"] = hosted
     if notes.failures:
@@ -119,52 +123,52 @@ def convert(
     if workers and not routers and not hosted:
         raise ConfigError([_NO_ROUTER, *notes.lines(missing=True)])
     if _has(settings["listeners"], "type", "dynamic"):
-        settings["limits"] = dict(_PATIENT)
+        settings["limits"] = dict(_AUTHENTICATOR_TIMEOUTS)
     if _has(settings["listeners"], "role", _TRUSTED) or _has(hosted, "role", _TRUSTED):
         _add_trusted(settings["realms"])
     if (settings["listeners"] or hosted) and not settings["realms"]:  # a web server, or programs that connect elsewhere
-        settings["realms"] = [{"name": _NOBODYS, "roles": []}]
+        settings["realms"] = [{"name": _PLACEHOLDER_REALM, "roles": []}]
     settings["realms"] += functions.realms()
-    if notes.lasts:
-        settings["node"] = {"data_dir": relocate(_DATA)}
-    _take_out_what_is_refused(settings, notes)
-    if has_transports and not settings["listeners"]:  # else only its components are to talk to each other
-        raise _useless(notes, ("listeners",))
-    for path in () if notes.variables.known else _misread(settings):
-        sentence = f"would be read as a reference in a file of ours ({path[-1]}: ...); give it a second key"
-        notes.leave(notes.origins.place(settings, path[:-1]), sentence, missing=True)
+    if notes.needs_data_dir:
+        settings["node"] = {"data_dir": relocation(_DATA)}
+    _remove_invalid(settings, notes)
+    if has_transports and not settings["listeners"]:  # a node without transports may still run components
+        raise _unusable(notes, ("listeners",))
+    for path in () if notes.variables.known else _accidental_references(settings):
+        message = f"would be read as a reference ({path[-1]}: ...) in a Wampha file; add a second key next to it"
+        notes.skip(notes.origins.source_path(settings, path[:-1]), message, missing=True)
     return Conversion(settings, tuple(notes.lines(missing=True)), tuple(notes.lines(missing=False)), notes.origins)
 
 
-def _look_at_controller(controller: Part | None) -> None:
+def _check_controller(controller: Part | None) -> None:
     if controller is None:
         return
     controller.ignore("id")
     options = controller.part("options")
     if options is not None:
         options.ignore("title")
-        options.leave("shutdown", ENDS_WHEN_TOLD)
+        options.skip("shutdown", SHUTDOWN_IGNORED)
         options.close()
     controller.close()
 
 
 def _realms(routers: list[Part]) -> list[dict[str, Any]]:
-    """All realms of all routers, which are one here."""
-    made: list[dict[str, Any]] = []
+    """Convert the realms of all routers into one list."""
+    result: list[dict[str, Any]] = []
     for router in routers:
         for part in router.parts("realms"):
             converted = realm(part)
             if converted is None:
                 continue
-            if any(other["name"] == converted["name"] for other in made):
-                part.note(f"realm {converted['name']} is there already, of another router; this one is left out")
+            if any(other["name"] == converted["name"] for other in result):
+                part.note(f"another router already has the realm {converted['name']}; this one is left out")
             else:
-                made.append(converted)
-    return made
+                result.append(converted)
+    return result
 
 
 def _has(sections: Any, key: str, value: str) -> bool:
-    """Whether any section, however deep, has this value."""
+    """Return True if any nested section has `key` set to `value`."""
     if isinstance(sections, Mapping):
         return sections.get(key) == value or any(_has(each, key, value) for each in sections.values())
     return isinstance(sections, (list, tuple)) and any(_has(each, key, value) for each in sections)
@@ -174,32 +178,36 @@ def _add_trusted(realms: list[dict[str, Any]]) -> None:
     everything = {"uri": "*", "allow": dict.fromkeys(ACTIONS, True), "disclose": {"caller": True, "publisher": True}}
     for each in realms:
         if all(role["name"] != _TRUSTED for role in each["roles"]):
-            each["roles"].append({"name": _TRUSTED, "permissions": alike([everything]).permissions})
+            each["roles"].append({"name": _TRUSTED, "permissions": convert_permissions([everything]).permissions})
 
 
-def _take_out_what_is_refused(settings: dict[str, Any], notes: Notes) -> None:
-    """Our own checks have the last word: what they refuse is taken out, and noted with their sentence."""
+def _remove_invalid(settings: dict[str, Any], notes: Notes) -> None:
+    """Remove values until the settings pass validation, and add a note with the reason for each."""
     for _ in range(_REFUSALS_MAX):
         problem = _problem(settings)
         if problem is None:
             return
-        path, sentence = problem
-        if path in _LACKS:
-            raise _useless(notes, path)
+        path, message = problem
+        if path in _REQUIRED:
+            raise _unusable(notes, path)
         guarded = _guarded(path)
-        which = "it" if guarded == path else f"what it guards, {spell(notes.origins.place(settings, guarded))},"
-        notes.leave(notes.origins.place(settings, path), f"{sentence}; {which} is left out", missing=True)
+        which = (
+            "it"
+            if guarded == path
+            else f"what it protects, {format_path(notes.origins.source_path(settings, guarded))},"
+        )
+        notes.skip(notes.origins.source_path(settings, path), f"{message}; {which} is left out", missing=True)
         _remove(settings, guarded)
-    place = spell(notes.origins.place(settings, path))
-    raise ConfigError([*notes.lines(), f"{place}: {sentence}; too little of this configuration is of use here"])
+    place = format_path(notes.origins.source_path(settings, path))
+    raise ConfigError([*notes.lines(), f"{place}: {message}; too little of this configuration is usable"])
 
 
-def _useless(notes: Notes, lacking: PathInFile) -> ConfigError:
-    return ConfigError([*notes.lines(), f"workers: {_LACKS[lacking]}; too little of this configuration is of use here"])
+def _unusable(notes: Notes, lacking: PathInFile) -> ConfigError:
+    return ConfigError([*notes.lines(), f"workers: {_REQUIRED[lacking]}; too little of this configuration is usable"])
 
 
 def _guarded(path: PathInFile) -> PathInFile:
-    """What has to go with a value: the value itself, or all that it keeps people out of."""
+    """Return the path to remove for an invalid value: the value, or the listener or web path that it protects."""
     if path[0] == "listeners":
         for key, length in _GUARDS.items():
             if path[length : length + 1] == (key,):
@@ -208,33 +216,33 @@ def _guarded(path: PathInFile) -> PathInFile:
 
 
 def _problem(settings: dict[str, Any]) -> tuple[PathInFile, str] | None:
-    """The first thing that our checks have against the settings, at a value that is there."""
+    """Return the first validation error, at the closest path that exists in the settings, or None."""
     document = Document("made", frozen(settings))
     try:
         Settings.model_validate(document.data, strict=True)
     except ValidationError as error:
         error_messages.report(document, error.errors())
     consistency.report(document)
-    for (_, path), sentence in document.problems.items():
-        there = _there(settings, path)
-        return there, " ".join([*map(str, path[len(there) :]), sentence])  # `key is missing`
+    for (_, path), message in document.problems.items():
+        existing = _existing_prefix(settings, path)
+        return existing, " ".join([*map(str, path[len(existing) :]), message])  # `key is missing`
     return None
 
 
-def _misread(data: Any, path: PathInFile = ()) -> Iterator[PathInFile]:
-    """Keys of the user's own data that stand alone and would mean something in the file that is written."""
+def _accidental_references(data: Any, path: PathInFile = ()) -> Iterator[PathInFile]:
+    """Yield the paths of lone `env` or `file` keys in user data, which a Wampha file would treat as references."""
     if isinstance(data, Mapping):
         if len(data) == 1 and not isinstance(data, Reference):
             yield from ((*path, key) for key, value in data.items() if key in REFERENCES and isinstance(value, str))
         for key, value in data.items():
-            yield from _misread(value, (*path, key))
+            yield from _accidental_references(value, (*path, key))
     elif isinstance(data, (list, tuple)):
         for index, value in enumerate(data):
-            yield from _misread(value, (*path, index))
+            yield from _accidental_references(value, (*path, index))
 
 
-def _there(settings: Any, path: PathInFile) -> PathInFile:
-    """The longest beginning of a path that leads to something."""
+def _existing_prefix(settings: Any, path: PathInFile) -> PathInFile:
+    """Return the longest prefix of `path` that exists in the settings."""
     for length, step in enumerate(path):
         try:
             settings = settings[step]
@@ -250,7 +258,7 @@ def _remove(settings: Any, path: PathInFile) -> None:
 
 
 def frozen(data: Any, numbers: dict[str, int] | None = None) -> Any:
-    """As the reader of files gives it: lists are tuples. References stand for a value that they could have."""
+    """Convert data to the form that the YAML reader returns: lists become tuples, and references get example values."""
     numbers = {} if numbers is None else numbers
     if isinstance(data, Reference):
         return example(data, numbers)

@@ -1,4 +1,4 @@
-"""Which part of the original each section of the settings was made from: sentences name the place that people know."""
+"""Map converted settings back to the Crossbar file, so that messages name the paths that the user wrote."""
 
 from __future__ import annotations
 
@@ -17,23 +17,23 @@ _OF_WORKERS: Final[Mapping[str, PathInFile]] = {
     "python_path": ("options", "pythonpath"),
     "environment": ("options", "env", "vars"),
 }
-_WORKER: Final = 2  # how long the path of a worker is: `workers`, and its index
+_WORKER: Final = 2  # length of a worker's path: `workers` and an index
 _NONE: Final[Mapping[str, PathInFile]] = {}
 
 
 class Origins:
-    """Remembers sections by what they are, not by what is in them: two may be alike."""
+    """The source path of each converted section. Sections are keyed by identity, because two may be equal."""
 
     def __init__(self) -> None:
-        # The section is kept, too, so that no other one can have its id.
+        # Keep a reference to each section, so that its id cannot be reused.
         self._found: Final[dict[int, tuple[object, PathInFile, Mapping[str, PathInFile]]]] = {}
 
     def add(self, section: object, path: PathInFile, keys: Mapping[str, PathInFile] = _NONE) -> None:
-        """A section was made from what is at a path; `keys`: where those were that are not in it."""
+        """Record that `section` came from `path`. `keys` gives the sources of keys that came from elsewhere."""
         self._found[id(section)] = section, path, keys
 
-    def place(self, settings: Any, path: PathInFile) -> PathInFile:
-        """Where the original has what is at a path of the settings, as far as that is known."""
+    def source_path(self, settings: Any, path: PathInFile) -> PathInFile:
+        """Return the path in the Crossbar file that corresponds best to a path in the converted settings."""
         found: PathInFile = ("output", *path)
         for length, step in enumerate(path):
             try:
@@ -50,7 +50,7 @@ def _below(source: PathInFile, rest: PathInFile, keys: Mapping[str, PathInFile])
     key = str(rest[0]) if rest else ""
     if key in _OF_WORKERS:
         return (*source[:_WORKER], *_OF_WORKERS[key], *rest[1:])
-    if key == "permissions":  # there are others than before
+    if key == "permissions":  # conversion changes the list, so indexes don't correspond
         return (*source, key)
     if key in keys:
         return (*keys[key], *rest[1:])

@@ -1,9 +1,10 @@
-"""The permissions of a role, so that they give the answers that Crossbar gives.
+"""Convert a role's permissions so that Wampha makes the same decisions as Crossbar.
 
-Crossbar takes the permission whose text is the longest that the URI begins with, and what it then does not match is
-refused: `com.a` hides `*` from `com.ab`. Of two with the same text the last one counts. Permissions with a star between
-two dots go before those that are not exact; of several, only the one with the longest text before the star is looked
-at. Who may call everything may also call the procedures of the meta API that change something.
+Crossbar picks the permission with the longest text that the URI starts with, and denies the action if that permission
+does not match. So an exact `com.a` hides `*` from `com.ab`. Among permissions with the same text, the last wins.
+
+Wildcards (a star between two dots) beat all but exact permissions. Crossbar tries only the wildcard with the longest
+text before its star. A role that may call everything may also call the meta procedures that change state.
 """
 
 from __future__ import annotations
@@ -22,16 +23,16 @@ from wampha.names.uri import EXACT, PREFIX, WILDCARD
 from wampha.routing.access.permissions import ACTIONS, Permission, Permissions
 
 _META: Final = "wamp."
-_COMPONENT: Final = re.compile(r"[a-z0-9][a-z0-9_\-]*")  # others make a wildcard ineffective there
+_COMPONENT: Final = re.compile(r"[a-z0-9][a-z0-9_\-]*")  # Crossbar ignores wildcards with other components
 _NOTHING: Final[Mapping[str, Any]] = {}
 
 
-class _Given(NamedTuple):
-    """A permission of the old file."""
+class _Rule(NamedTuple):
+    """A permission from the Crossbar file."""
 
     match: str
     uri: str  # without stars
-    stated: Mapping[str, Any]  # in our words
+    stated: Mapping[str, Any]  # in Wampha's format
 
     @property
     def allow(self) -> Mapping[str, bool]:
@@ -40,120 +41,131 @@ class _Given(NamedTuple):
 
 
 class Converted(NamedTuple):
-    """What becomes of the permissions of a role."""
+    """The converted permissions of a role."""
 
     permissions: list[dict[str, Any]]
-    filtered: bool  # it may subscribe to patterns of which it may not have all
-    differences: list[str]  # sentences about what is judged otherwise here, without their subject: the role
+    filtered: bool  # True if the role may subscribe to a pattern, but not to all topics that match it
+    differences: list[str]  # decisions that differ from Crossbar; each message follows the role's name
 
 
-def alike(stated: Iterable[Mapping[str, Any]]) -> Converted:
-    """From permissions in our words, each with `uri`, `allow`, and perhaps `match` and `disclose`."""
+def convert_permissions(stated: Iterable[Mapping[str, Any]]) -> Converted:
+    """Return permissions that reproduce Crossbar's decisions.
+
+    Each input has Wampha's format, with `uri`, `allow`, and optionally `match` and `disclose`.
+    """
     rules = _Rules(stated)
-    made = [*rules.plain_ones(), *rules.wild_ones()]
-    if (meta := rules.about_meta()) is not None:
-        made.append(meta)
-    valid = [permission for each in made if (permission := _permission(each)) is not None]  # others are left out later
+    result = [*rules.literal_permissions(), *rules.wildcard_permissions()]
+    if (meta := rules.meta_permission()) is not None:
+        result.append(meta)
+    valid = [
+        permission for each in result if (permission := _permission(each)) is not None
+    ]  # invalid ones are removed later
     permissions = Permissions(valid)
-    differences = [sentence] if rules.wild and (sentence := _difference(rules, permissions, valid)) else []
+    differences = [message] if rules.wild and (message := _difference(rules, permissions, valid)) else []
     patterns = [(each.match, each.uri) for each in valid if each.match != EXACT]
-    filtered = any(_is_partly(permissions, "subscribe", *pattern) for pattern in patterns)
-    partly = next((pattern for pattern in patterns if _is_partly(permissions, "register", *pattern)), None)
+    filtered = any(_is_partly_allowed(permissions, "subscribe", *pattern) for pattern in patterns)
+    partly = next((pattern for pattern in patterns if _is_partly_allowed(permissions, "register", *pattern)), None)
     if partly is not None:
         refusing = next(each for each in permissions.judge("register", *partly)[1] if "register" not in each.allow)
         name = with_stars(refusing.match, refusing.uri)
-        differences.append(f'cannot register a pattern that matches "{name}" too, since it may not register that')
-    return Converted(made, filtered, differences)
+        differences.append(f'cannot register a pattern that also matches "{name}", since it may not register that')
+    return Converted(result, filtered, differences)
 
 
 class _Rules:
-    """The permissions of a role, found as Crossbar finds them."""
+    """A model of how Crossbar looks up a role's permissions."""
 
     def __init__(self, stated: Iterable[Mapping[str, Any]]) -> None:
-        self.plain: Final[dict[str, _Given]] = {}  # by their text, whatever the policy
-        self.wild: Final[dict[str, _Given]] = {}  # those with a star between two dots, by the text before it
+        self.plain: Final[dict[str, _Rule]] = {}  # exact and prefix permissions, by their text
+        self.wild: Final[dict[str, _Rule]] = {}  # wildcards, by the text before the first star
         for each in stated:
             match, uri = (each["match"], each["uri"]) if "match" in each else parse_stars(each["uri"])
-            given = _Given(match, uri, each)
+            rule = _Rule(match, uri, each)
             if ".." in uri:
-                self.wild[uri.partition("..")[0]] = given
+                self.wild[uri.partition("..")[0]] = rule
             else:
-                self.plain[uri] = given
+                self.plain[uri] = rule
 
-    def plain_ones(self) -> Iterator[dict[str, Any]]:
-        """In our words, with what they hide."""
-        for uri, given in self.plain.items():
-            if uri.startswith(".") or (not uri and given.match != PREFIX):
-                continue  # no URI is like this
-            if given.match == PREFIX:
-                yield dict(given.stated)
+    def literal_permissions(self) -> Iterator[dict[str, Any]]:
+        """Yield the exact and prefix permissions, plus deny rules for the URIs that an exact permission hides."""
+        for uri, rule in self.plain.items():
+            if uri.startswith(".") or (not uri and rule.match != PREFIX):
+                continue  # no URI can match it
+            if rule.match == PREFIX:
+                yield dict(rule.stated)
             else:
                 if not uri.endswith("."):
-                    yield {**given.stated, "uri": uri, **({} if "*" not in uri else {"match": EXACT})}
-                if "*" not in uri and any(self._behind(uri[:-1]).values()):
-                    yield {**_prefix(uri, given.stated), "allow": {}}
+                    yield {**rule.stated, "uri": uri, **({} if "*" not in uri else {"match": EXACT})}
+                if "*" not in uri and any(self._allowed_below(uri[:-1]).values()):
+                    yield {**_prefix(uri, rule.stated), "allow": {}}
 
-    def wild_ones(self) -> Iterator[dict[str, Any]]:
-        """Those with a star between two dots, in our words, if they have any effect."""
-        for given in self.wild.values():
-            if _is_possible(given.uri):
-                said = given.match == WILDCARD and "match" not in given.stated
-                yield {**given.stated, **({} if said else {"uri": given.uri, "match": WILDCARD})}
+    def wildcard_permissions(self) -> Iterator[dict[str, Any]]:
+        """Yield the wildcard permissions that have an effect in Crossbar."""
+        for rule in self.wild.values():
+            if _is_possible(rule.uri):
+                uses_stars = rule.match == WILDCARD and "match" not in rule.stated
+                yield {**rule.stated, **({} if uses_stars else {"uri": rule.uri, "match": WILDCARD})}
 
-    def _behind(self, text: str) -> Mapping[str, bool]:
-        """What is allowed with a longer URI that begins like this, and with no longer text of a permission."""
-        given = self._longest(text)
-        return given.allow if given is not None and given.match == PREFIX else _NOTHING
+    def _allowed_below(self, text: str) -> Mapping[str, bool]:
+        """Return the actions allowed for a URI that extends `text` and starts with no longer permission text."""
+        rule = self._longest(text)
+        return rule.allow if rule is not None and rule.match == PREFIX else _NOTHING
 
-    def _longest(self, uri: str) -> _Given | None:
+    def _longest(self, uri: str) -> _Rule | None:
         return next((self.plain[uri[:end]] for end in range(len(uri), -1, -1) if uri[:end] in self.plain), None)
 
-    def about_meta(self) -> dict[str, Any] | None:
-        """The permission for the meta API that here has to be meant for it; None if there is one, or none is due."""
-        given = self._longest(_META)
-        if given is None or given.uri == _META or not self._behind(_META).get("call"):
+    def meta_permission(self) -> dict[str, Any] | None:
+        """Return the explicit `wamp.` permission that Wampha needs for the meta API. None if it exists or is not
+        needed.
+        """
+        rule = self._longest(_META)
+        if rule is None or rule.uri == _META or not self._allowed_below(_META).get("call"):
             return None
-        return {**given.stated, **_prefix(_META, given.stated)}
+        return {**rule.stated, **_prefix(_META, rule.stated)}
 
     def allowed(self, uri: str) -> frozenset[str]:
-        """What the role may do with a URI."""
-        given = self._longest(uri)
-        if given is not None and given.match != PREFIX and given.uri != uri:
-            given = None
-        if given is None or given.match != EXACT:
-            begun = max((text for text in self.wild if uri.startswith(text)), key=len, default=None)
-            if begun is not None and _is_possible(pattern := self.wild[begun].uri) and matcher(WILDCARD, pattern)(uri):
-                given = self.wild[begun]
-        return frozenset(action for action in ACTIONS if given is not None and given.allow.get(action))
+        """Return the actions that Crossbar allows on a URI."""
+        rule = self._longest(uri)
+        if rule is not None and rule.match != PREFIX and rule.uri != uri:
+            rule = None
+        if rule is None or rule.match != EXACT:
+            longest = max((text for text in self.wild if uri.startswith(text)), key=len, default=None)
+            if (
+                longest is not None
+                and _is_possible(pattern := self.wild[longest].uri)
+                and matcher(WILDCARD, pattern)(uri)
+            ):
+                rule = self.wild[longest]
+        return frozenset(action for action in ACTIONS if rule is not None and rule.allow.get(action))
 
 
 def _prefix(text: str, like: Mapping[str, Any]) -> dict[str, Any]:
-    """All that begins with the text, said as another permission says it."""
+    """Return the keys for a prefix match on `text`, in the same style as `like`: with `match` or with a star."""
     return {"uri": text, "match": PREFIX} if "match" in like else {"uri": f"{text}*"}
 
 
 def _is_possible(wildcard: str) -> bool:
-    """Whether a permission with a star between two dots is ever found."""
+    """Return True if Crossbar can ever match this wildcard."""
     return all(not each or _COMPONENT.fullmatch(each) for each in wildcard.split("."))
 
 
-def _permission(made: Mapping[str, Any]) -> Permission | None:
+def _permission(result: Mapping[str, Any]) -> Permission | None:
     try:
-        return Permission.of(Stated.model_validate(made))
+        return Permission.of(Stated.model_validate(result))
     except ValidationError:
         return None
 
 
-def _is_partly(permissions: Permissions, action: str, match: str, pattern: str) -> bool:
-    """Whether the role may do it with most of what matches, and not with all."""
+def _is_partly_allowed(permissions: Permissions, action: str, match: str, pattern: str) -> bool:
+    """Return True if the action is allowed for a pattern in general, but denied for some URIs that match it."""
     return (
         permissions.judge(action, match, pattern, mostly=True)[0] and not permissions.judge(action, match, pattern)[0]
     )
 
 
-def _difference(rules: _Rules, permissions: Permissions, made: Sequence[Permission]) -> str | None:
-    """An example of what is judged otherwise here, if there is one."""
-    for uri in _examples(rules, made):
+def _difference(rules: _Rules, permissions: Permissions, result: Sequence[Permission]) -> str | None:
+    """Describe one URI on which Wampha and Crossbar decide differently, or return None."""
+    for uri in _examples(rules, result):
         before = rules.allowed(uri)
         now = frozenset(action for action in ACTIONS if permissions.judge(action, EXACT, uri)[0])
         if before != now:
@@ -161,13 +173,13 @@ def _difference(rules: _Rules, permissions: Permissions, made: Sequence[Permissi
             what = " and ".join(
                 filter(None, (f"allowed here: {more}" if more else "", f"refused here: {less}" if less else ""))
             )
-            return f"is judged otherwise by permissions with a star in the middle; for example with {uri}, {what}"
+            return f"has wildcard permissions that work differently than in Crossbar; for example with {uri}, {what}"
     return None
 
 
-def _examples(rules: _Rules, made: Sequence[Permission]) -> Iterator[str]:
-    """A URI for each two permissions that match one."""
-    patterns = [(each.match, each.uri) for each in made] + [(PREFIX, text) for text in rules.wild]
+def _examples(rules: _Rules, result: Sequence[Permission]) -> Iterator[str]:
+    """Yield an example URI for each pattern, and for each pair of overlapping patterns."""
+    patterns = [(each.match, each.uri) for each in result] + [(PREFIX, text) for text in rules.wild]
     for one, other in (*((each, each) for each in patterns), *combinations(patterns, 2)):
         if (uri := common(*one, *other)) is not None:
             yield uri.replace("#", "x")

@@ -1,75 +1,77 @@
-"""Realms, roles and permissions. Crossbar's words are ours, but for its stores and options."""
+"""Convert Crossbar's realms, roles and permissions. The keys match Wampha's, except for stores and options."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
 from wampha.config.crossbar.part import Part
-from wampha.config.crossbar.permissions import alike
+from wampha.config.crossbar.permissions import convert_permissions
 
-# What clients that were written for Crossbar may rely on (docs/guide/from-crossbar.md).
+# Behavior that clients written for Crossbar may rely on (docs/guide/from-crossbar.md).
 _LIKE_CROSSBAR: Final = {"call_timeout_unit": "s", "undeclared_features": "accepted", "session_details": "crossbar"}
-_OF_DATABASES: Final = ("path", "maxsize", "readonly", "sync", "buffer-flush")
+_DATABASE_KEYS: Final = ("path", "maxsize", "readonly", "sync", "buffer-flush")
 _META: Final = "wamp."
 ACTIONS: Final = ("call", "register", "publish", "subscribe")
 
 
 def realm(part: Part) -> dict[str, Any] | None:
-    """One of our realms, or None if it has no name."""
+    """Convert a realm. Return None if it has no name."""
     name = part.take("name", str)
     part.ignore("id")
     if name is None:
         part.note("has no name, and is left out")
         return None
-    made: dict[str, Any] = {"name": name, "roles": [], **_LIKE_CROSSBAR}
+    result: dict[str, Any] = {"name": name, "roles": [], **_LIKE_CROSSBAR}
     options = part.part("options")
     has_meta_api = options is None or options.take("enable_meta_api", bool, True)
     for each in part.parts("roles"):
-        made_role, filtered = role(each, has_meta_api=has_meta_api)
-        if made_role is None:
+        converted, filtered = role(each, has_meta_api=has_meta_api)
+        if converted is None:
             continue
         if filtered:
-            made["pattern_subscriptions"] = "filtered"
-        if any(other["name"] == made_role["name"] for other in made["roles"]):
-            each.note(f'realm {name} has a role "{made_role["name"]}" already; this one is left out')
+            result["pattern_subscriptions"] = "filtered"
+        if any(other["name"] == converted["name"] for other in result["roles"]):
+            each.note(f'realm {name} has a role "{converted["name"]}" already; this one is left out')
         else:
-            made["roles"].append(made_role)
-            part.notes.origins.add(made_role, each.path)
-    made.update(_options(options))
-    made.update(_store(part.part("store")))
-    part.leave("stats", "wamp.session.on_stats is not published; what nodes pass on is in their metrics", missing=True)
+            result["roles"].append(converted)
+            part.notes.origins.add(converted, each.path)
+    result.update(_options(options))
+    result.update(_store(part.part("store")))
+    part.skip(
+        "stats", "wamp.session.on_stats is not published; the nodes' metrics count the routed messages", missing=True
+    )
     part.close()
-    part.notes.origins.add(made, part.path)
-    return made
+    part.notes.origins.add(result, part.path)
+    return result
 
 
 def _options(part: Part | None) -> dict[str, Any]:
     if part is None:
         return {}
-    part.satisfied("bridge_meta_api", False)
-    part.ignore("event_dispatching_chunk_size")  # events to many are dispatched in portions here in any case
+    part.expect("bridge_meta_api", False)
+    part.ignore("event_dispatching_chunk_size")  # Wampha always dispatches events in chunks
     checked = part.take("uri_check", str)
     part.close()
     return {"uri_check": checked} if checked in ("strict", "loose") else {}
 
 
 def _store(part: Part | None) -> dict[str, Any]:
-    """Histories of topics, and calls that wait."""
+    """Convert a realm's store: event histories and call queues."""
     if part is None:
         return {}
     if part.take("type", str) not in (None, "memory"):
-        part.notes.lasts = True
-    part.ignore("limit", *_OF_DATABASES)
-    made: dict[str, Any] = {}
+        part.notes.needs_data_dir = True
+    part.ignore("limit", *_DATABASE_KEYS)
+    result: dict[str, Any] = {}
     histories = [history for each in part.parts("event-history") if (history := _history(each)) is not None]
     if histories:
-        made |= {"history": histories, "history_answer": "list"}
+        result |= {"history": histories, "history_answer": "list"}
     queues = [limit for each in part.parts("call-queue") if (limit := _queue(each)) is not None]
     if queues:
-        made["call_queue_max"] = max(queues)
-        part.leave("call-queue", "holds for all procedures of the realm here, with the largest limit")
+        result["call_queue_max"] = max(queues)
+        part.skip("call-queue", "the largest limit applies to all procedures of the realm")
     part.close()
-    return made
+    return result
 
 
 def _history(part: Part) -> dict[str, Any] | None:
@@ -78,8 +80,8 @@ def _history(part: Part) -> dict[str, Any] | None:
     part.close()
     if uri is None:
         return None
-    made = {"uri": uri, "limit": limit}
-    return {"match": match, **made} if match is not None else made
+    result = {"uri": uri, "limit": limit}
+    return {"match": match, **result} if match is not None else result
 
 
 def _queue(part: Part) -> int | None:
@@ -90,11 +92,11 @@ def _queue(part: Part) -> int | None:
 
 
 def role(part: Part, *, has_meta_api: bool = True) -> tuple[dict[str, Any] | None, bool]:
-    """One of our roles, or None if it has no name; and whether it may have only a part of some patterns' events."""
+    """Convert a role. Return it (None if it has no name), and True if it needs filtered pattern subscriptions."""
     name, authorizer = part.take("name", str), part.take("authorizer", str)
     part.ignore("id")
     permissions = _permissions(part)
-    if part.take("allow-by-default", bool) and "permissions" not in part:  # else it says nothing
+    if part.take("allow-by-default", bool) and "permissions" not in part:  # `permissions` overrides it
         permissions = [{"uri": "*", "allow": dict.fromkeys(ACTIONS, True)}]
     part.close()
     if name is None:
@@ -102,37 +104,39 @@ def role(part: Part, *, has_meta_api: bool = True) -> tuple[dict[str, Any] | Non
         return None, False
     if authorizer is not None:
         if permissions:
-            part.leave("permissions", "are not asked here, since the role has an authorizer")
+            part.skip("permissions", "are ignored, since the role has an authorizer")
         return {"name": name, "authorizer": authorizer}, False
-    if not has_meta_api:  # here it is there always; so nobody may use it
+    if not has_meta_api:  # Wampha always has the meta API, so deny access to it
         permissions = [each for each in permissions if not each["uri"].startswith(_META)]
         permissions.append({"uri": f"{_META}*", "allow": {}})
-    converted = alike(permissions)
-    for sentence in converted.differences:
-        part.note(f'role "{name}" {sentence}', missing=False)
+    converted = convert_permissions(permissions)
+    for message in converted.differences:
+        part.note(f'role "{name}" {message}', missing=False)
     return {"name": name, "permissions": converted.permissions}, converted.filtered
 
 
 def _permissions(part: Part) -> list[dict[str, Any]]:
-    return [made for each in part.parts("permissions") if (made := _permission(each)) is not None]
+    return [result for each in part.parts("permissions") if (result := _permission(each)) is not None]
 
 
 def _permission(part: Part) -> dict[str, Any] | None:
-    """In the form with `allow`, or in the older one in which the actions stand beside the URI."""
+    """Convert a permission, with its actions either under `allow` or, in the older format, next to `uri`."""
     uri, match = part.take("uri", str), part.take("match", str)
     flat = {action: True for action in ACTIONS if part.take(action, bool)}
     allow = _flags(part.part("allow"), ACTIONS) | flat
     disclose = _flags(part.part("disclose"), ("caller", "publisher"))
-    part.ignore("cache")  # permissions of a file are always at hand
-    part.leave("validate", "payloads are not checked here; let the program that gets them do it", missing=True)
+    part.ignore("cache")  # static permissions are always in memory
+    part.skip(
+        "validate", "payload validation is not supported; validate payloads in the receiving program", missing=True
+    )
     part.close()
     if uri is None:
         part.note("has no uri, and is left out")
         return None
-    made: dict[str, Any] = {"uri": uri, "allow": allow}
+    result: dict[str, Any] = {"uri": uri, "allow": allow}
     if match is not None:
-        made = {"uri": uri, "match": match, "allow": allow}
-    return {**made, "disclose": disclose} if disclose else made
+        result = {"uri": uri, "match": match, "allow": allow}
+    return {**result, "disclose": disclose} if disclose else result
 
 
 def _flags(part: Part | None, keys: tuple[str, ...]) -> dict[str, bool]:

@@ -16,6 +16,7 @@ from functools import partial, reduce
 from operator import or_
 from typing import Any, Final, NamedTuple, TypeVar
 
+import attrs
 import msgspec
 
 from wampha.errors import Unavailable
@@ -59,21 +60,19 @@ class _Kind(NamedTuple):
     decoder: msgspec.msgpack.Decoder[Any]  # decodes the answers
 
 
+@attrs.define(eq=False, repr=False)
 class _PendingQuery:
     """A query that waits for answers."""
 
-    __slots__ = ("answers", "asked", "done", "kind", "missing", "number", "timer", "unable", "waiting")
-
-    def __init__(self, number: int, kind: _Kind, asked: tuple[Owner, ...], done: Callable[[QueryResult], None]) -> None:
-        self.number: Final = number
-        self.kind: Final = kind
-        self.asked: Final = asked
-        self.done: Final = done
-        self.waiting: Final = dict.fromkeys(asked)
-        self.answers: Final[dict[Owner, Any]] = {}
-        self.missing: Final[dict[str, None]] = {}
-        self.unable: Final[list[Owner]] = []
-        self.timer: Cancellable | None = None
+    number: int
+    kind: _Kind
+    asked: tuple[Owner, ...]
+    done: Callable[[QueryResult], None]
+    waiting: dict[Owner, None]
+    answers: dict[Owner, Any] = attrs.Factory(dict)
+    missing: dict[str, None] = attrs.Factory(dict)
+    unable: list[Owner] = attrs.Factory(list)
+    timer: Cancellable | None = None
 
     def result(self) -> QueryResult:
         answers = {owner: self.answers[owner] for owner in self.asked if owner in self.answers}
@@ -115,12 +114,7 @@ class ClusterQueries:
         self._add(kind, handler, answers, later=True)
 
     def _add(
-        self,
-        kind: type[_Asked],
-        handler: Callable[[_Asked, Callable[[Any], None]], None],
-        answers: Any,
-        *,
-        later: bool,
+        self, kind: type[_Asked], handler: Callable[[_Asked, Callable[[Any], None]], None], answers: Any, *, later: bool
     ) -> None:
         assert kind not in self._kinds, f"{kind.__name__} already has a handler"
         self._kinds[kind] = _Kind(handler, later, msgspec.msgpack.Decoder(answers))
@@ -140,7 +134,8 @@ class ClusterQueries:
         kind = self._kinds[type(question)]
         self._number += 1
         self._counters.add("gathers")
-        pending = _PendingQuery(self._number, kind, tuple(self._ledger.tables.up if nodes is None else nodes), done)
+        asked = tuple(self._ledger.tables.up if nodes is None else nodes)
+        pending = _PendingQuery(self._number, kind, asked, done, waiting=dict.fromkeys(asked))
         self._pending[pending.number] = pending
         message = Query(pending.number, _encode(question))
         for owner in pending.asked:

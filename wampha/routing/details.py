@@ -78,8 +78,4 @@ def details_for_callee(details: Options, offer: Offer, caller: Originator, proce
 
 def caller_of(originator: Originator) -> dict[str, Any]:
     """Return the details that disclose a caller (advanced profile, "Caller Identification")."""
-    return {
-        "caller": originator.session,
-        "caller_authid": originator.authid,
-        "caller_authrole": originator.authrole,
-    }
+    return {"caller": originator.session, "caller_authid": originator.authid, "caller_authrole": originator.authrole}

@@ -29,7 +29,7 @@ class StandsAt(Question, frozen=True, tag="StandsAt"):
 
 
 class _Round:
-    """One round of questions to all nodes, and the readers that wait for it."""
+    """A round of questions to all nodes, and the readers that wait for it."""
 
     __slots__ = ("answered", "asked", "indexes", "missing", "readers", "timer")
 

@@ -177,11 +177,6 @@ class Realm:
         return self.rules.undeclared
 
     @property
-    def history_as_list(self) -> bool:
-        """True if event histories are returned in Crossbar's format."""
-        return self.rules.history_as_list
-
-    @property
     def timeout_unit_s(self) -> float:
         """The default unit of a call's `timeout` option, in seconds."""
         return self.rules.timeout_unit_s or MILLISECOND_S

@@ -80,7 +80,7 @@ class RealmRules:
 
 @dataclass(frozen=True, slots=True)
 class RealmTemplate:
-    """The rules for dynamic realms: those whose name matches a pattern and that have no configuration of their own."""
+    """The rules for dynamic realms. They apply to each matching name that has no realm in the configuration."""
 
     match: str
     pattern: str

@@ -16,6 +16,7 @@ from functools import partial
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple, Protocol
 
+import attrs
 import msgspec
 
 from wampha.metrics import Counters
@@ -47,7 +48,7 @@ Want = int | RegistrationTerms  # NOTHING, SUBSCRIBERS, or the terms of a regist
 
 
 class TableRow(msgspec.Struct, frozen=True, gc=False):
-    """One of this node's rows, as the table shows it."""
+    """A row of this node, as the table shows it."""
 
     value: Want
     id: int  # the subscription or registration id
@@ -124,10 +125,7 @@ class _Registrations:
         return RemoveRegistration(owner, row.flight, key.realm, key.match, key.uri, key.session)
 
 
-TABLES: Final[Mapping[str, type[_Routes] | type[_Registrations]]] = {
-    ROUTES: _Routes,
-    REGISTRATIONS: _Registrations,
-}
+TABLES: Final[Mapping[str, type[_Routes] | type[_Registrations]]] = {ROUTES: _Routes, REGISTRATIONS: _Registrations}
 _OF_ROUTES: Final = frozenset((RouteAdded, RouteRemoved))
 _OF_REGISTRATIONS: Final = frozenset((RegistrationAdded, RegistrationRemoved))
 _OF_ROWS: Final = _OF_ROUTES | _OF_REGISTRATIONS
@@ -167,35 +165,20 @@ class Watcher(Protocol):
         """Handle the removal of a confirmed row by another command. The row is already withdrawn."""
 
 
+@attrs.define(eq=False, repr=False)
 class _Row:
     """The wanted value of one key, and the state of its proposals."""
 
-    __slots__ = (
-        "confirmed_id",
-        "flight",
-        "generation",
-        "key",
-        "queued",
-        "reason",
-        "session",
-        "want",
-        "watcher",
-        "when_removed",
-    )
-
-    def __init__(
-        self, key: RowKey, generation: int, want: Want = NOTHING, watcher: Watcher | None = None, session: int = 0
-    ) -> None:
-        self.key: Final = key
-        self.generation = generation  # the row is in doubt unless this equals `Rows._generation`
-        self.want = want
-        self.watcher = watcher
-        self.session = session  # routes only: the first subscriber, or the last one to leave
-        self.confirmed_id = 0  # registrations only: the id that was confirmed to the watcher
-        self.reason = _DEFAULT_REVOKE_REASON  # why the row was revoked
-        self.flight = 0  # number of the proposal in flight; 0: none (rule 31)
-        self.queued = False  # the row is in `Rows._unclaimed`
-        self.when_removed: tuple[tuple[Want, Callable[[], None]], ...] = ()  # (value being removed, callback)
+    key: RowKey
+    generation: int  # the row is in doubt unless this equals `Rows._generation`
+    want: Want = NOTHING
+    watcher: Watcher | None = None
+    session: int = 0  # routes only: the first subscriber, or the last one to leave
+    confirmed_id: int = 0  # registrations only: the id that was confirmed to the watcher
+    reason: str = _DEFAULT_REVOKE_REASON  # why the row was revoked
+    flight: int = 0  # number of the proposal in flight; 0: none (rule 31)
+    queued: bool = False  # the row is in `Rows._unclaimed`
+    when_removed: tuple[tuple[Want, Callable[[], None]], ...] = ()  # (value being removed, callback)
 
 
 class Rows:
@@ -385,7 +368,7 @@ class Rows:
         self._awaiting = []
 
     def stop(self) -> None:
-        """Stop proposing and forget all rows. The entry by which the incarnation leaves removes them (rules 5, 28)."""
+        """Stop proposing and forget all rows. The log removes them when the incarnation leaves (rules 5, 28)."""
         self._stopped = True
         self.reset()
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final
 
 from wampha.auth.listener_methods import ListenerAuth
@@ -65,6 +65,7 @@ class Router:
         self.configuration_check: Final = ConfigurationCheck(ports, cluster_queries=self.cluster_queries)
         self._all_realms: Final = Realms(ports, host=self)
         self._realms: Final = self._all_realms.by_name
+        self.announce: Final = self._all_realms.announce
         self._internal_sessions: Final = InternalSessions(
             realms=self._all_realms, ids=ports.ids, calls=self._calls, timeout_s=ports.limits.authenticator_timeout_s
         )
@@ -99,11 +100,7 @@ class Router:
             ports, cluster_queries=self.cluster_queries, rows=self._rows, session_updates=self._session_updates
         )
         self._relay: Final = Relay(
-            ports,
-            realms=self._realms,
-            calls=self._calls,
-            cluster_queries=self.cluster_queries,
-            meta=self._meta,
+            ports, realms=self._realms, calls=self._calls, cluster_queries=self.cluster_queries, meta=self._meta
         )
         self._realm_services: Final = RealmServices(
             rows=self._rows,
@@ -191,20 +188,6 @@ class Router:
         self._read_index.reset()
         self.session_manager.close()
         self._calls.queued.refuse_all()
-
-    # ---- the router's own events
-
-    def announce(
-        self,
-        topic: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any] | None = None,
-        *,
-        realm: str | None = None,
-        everywhere: bool = False,
-    ) -> None:
-        """Publish one of the router's own events; see `Realms.announce`."""
-        self._all_realms.announce(topic, args, kwargs, realm=realm, everywhere=everywhere)
 
     # ---- other nodes
 

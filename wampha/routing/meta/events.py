@@ -92,7 +92,7 @@ class HistoryApi:
 
     def __init__(self, ports: Ports, *, realm: Realm) -> None:
         self._realm: Final = realm.name
-        self._style: Final = realm  # a reload can change its history format
+        self._live_realm: Final = realm  # a reload can change its history format
         self._retention: Final = realm.retention
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
@@ -106,12 +106,12 @@ class HistoryApi:
             raise HistoryUnavailable(f"No history is configured for topics that match {route.match} {route.topic!r}.")
         events = _selected(call, self._events(route))
         backwards = call.optional(-1, "reverse", bool, "true or false")
-        if self._style.history_as_list if backwards is None else backwards:
+        if self._live_realm.rules.history_as_list if backwards is None else backwards:
             events.reverse()
         limit = call.optional(1, "limit", int, "a positive integer")
         if limit is not None and limit < 1:
             raise InvalidArgument(f"{GET_EVENTS}: limit must be a positive integer.")
-        if limit is None and self._style.history_as_list:
+        if limit is None and self._live_realm.rules.history_as_list:
             limit = _CROSSBAR_LIMIT
         self._answer(call, route, islice((stored for stored in events if _may_see(call.caller, stored)), limit))
 
@@ -127,8 +127,8 @@ class HistoryApi:
                 more = {"more": True}
                 break
             described = _describe(route, stored)
-            answered.append(_as_crossbar(stored, described) if self._style.history_as_list else described)
-        if self._style.history_as_list:
+            answered.append(_as_crossbar(stored, described) if self._live_realm.rules.history_as_list else described)
+        if self._live_realm.rules.history_as_list:
             call.answer(answered, **more)
         else:
             call.answer(*answered, **more)

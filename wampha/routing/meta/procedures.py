@@ -90,10 +90,6 @@ class MetaCall:
         if not self.ended:
             self._calls.result(self._pending, NO_OPTIONS, Payload.of(args, kwargs))
 
-    def done(self) -> None:
-        """End the call with an empty RESULT."""
-        self.answer()
-
     def answer_gathered(self, result: QueryResult, *args: Any) -> None:
         """Answer with values collected from other nodes. If some are missing, add the keywords `partial` and `missing`.
 

@@ -101,7 +101,7 @@ class RegistrationApi:
 
         def on_answers(result: QueryResult) -> None:
             if any(result.answers.values()):
-                call.done()
+                call.answer()
             elif result.partial:
                 call.refuse(Unavailable(f"The callee's node has not answered: {', '.join(nodes_in(result.missing))}."))
             else:

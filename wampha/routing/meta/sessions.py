@@ -95,7 +95,9 @@ class SessionApi:
             raise _no_such_session(session)  # the specification requires this error for the caller's own id
         if self._ledger.tables.session_table.locks.lost(realm.name, session) is None:
             self._require_session(realm, session)
-        self._propose(call, kill, lambda affected: call.done() if affected else call.refuse(_no_such_session(session)))
+        self._propose(
+            call, kill, lambda affected: call.answer() if affected else call.refuse(_no_such_session(session))
+        )
 
     def _kill_by(self, realm: Realm, of: str, call: MetaCall) -> None:
         """Kill the sessions with an authid or authrole, except the caller's.
@@ -130,7 +132,7 @@ class SessionApi:
             raise InvalidArgument(f"The details of a session may have {limit} bytes; these would have {size}.")
         modify = Modify(realm.name, session, delta)
         self._propose(
-            call, modify, lambda affected: call.done() if affected else call.refuse(_no_such_session(session))
+            call, modify, lambda affected: call.answer() if affected else call.refuse(_no_such_session(session))
         )
 
     def _propose(self, call: MetaCall, fact: Kill | Modify, answer: Callable[[tuple[int, ...]], None]) -> None:

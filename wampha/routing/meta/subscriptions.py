@@ -142,7 +142,7 @@ class SubscriptionApi:
 
         def on_answers(result: QueryResult) -> None:
             if any(result.answers.values()):
-                call.done()
+                call.answer()
             elif result.partial:
                 call.refuse(Unavailable(f"Not every node has answered: {', '.join(nodes_in(result.missing))}."))
             else:

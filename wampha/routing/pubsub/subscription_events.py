@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+import attrs
+
 from wampha.names.uri import is_reserved
 from wampha.routing.ports import Ledger
 from wampha.routing.sessions.session_updates import SessionUpdates
@@ -19,13 +21,13 @@ ON_SUBSCRIBE: Final = "wamp.subscription.on_subscribe"
 ON_UNSUBSCRIBE: Final = "wamp.subscription.on_unsubscribe"
 
 
+@attrs.define(eq=False, repr=False)
 class SubscriptionEvents:
     """Reports the changes of this node's subscribers in one realm."""
 
-    def __init__(self, *, realm: str, ledger: Ledger, session_updates: SessionUpdates) -> None:
-        self._realm: Final = realm
-        self._ledger: Final = ledger
-        self._session_updates: Final = session_updates
+    _realm: str
+    _ledger: Ledger
+    _session_updates: SessionUpdates
 
     def gained(self, session: int, subscription: int, topic: str) -> None:
         """Report a new subscriber, if there is a listener. The route must already be confirmed."""

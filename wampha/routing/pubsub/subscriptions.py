@@ -152,7 +152,7 @@ class Subscriptions:
     # ---- SUBSCRIBE
 
     def subscribe(self, session: Session, subscribe: Subscribe) -> None:
-        """Send SUBSCRIBED at once if the route is confirmed (rule 23), else as soon as it is (rule 22)."""
+        """Send SUBSCRIBED when the route is confirmed (rule 22). An existing route needs no wait (rule 23)."""
         topic, options = subscribe.topic, subscribe.options
         match, retained = EXACT, False
         if options:

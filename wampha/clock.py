@@ -34,7 +34,7 @@ class _Timer:
 
 
 class ReactorClock:
-    """The `Clock` port on top of Twisted's IReactorTime. Call `steady` on a real reactor first."""
+    """The `Clock` port on top of Twisted's IReactorTime. Apply `use_boottime` to a real reactor first."""
 
     def __init__(self, reactor: Any) -> None:
         self._reactor: Final = reactor

@@ -78,7 +78,7 @@ _ELSE: Final = "choose another address"
 _TAKEN: Final = f"stop the program that uses it, or {_ELSE}"
 _REMEDIES: Final[Mapping[int | None, str]] = {
     errno.EADDRINUSE: _TAKEN,
-    errno.EADDRNOTAVAIL: "this machine has no such address: use one of its own, or omit `interface`",
+    errno.EADDRNOTAVAIL: "this machine has no such address: use a local address, or omit `interface`",
     errno.EACCES: "ports below 1024 need the capability CAP_NET_BIND_SERVICE: grant it, or choose a higher port",
 }
 _REMEDIES_OF_PATHS: Final[Mapping[int | None, str]] = {

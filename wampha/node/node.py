@@ -93,7 +93,7 @@ class Node:
         members have to agree on that.
 
         `reactor` provides Twisted's IReactorTime, IReactorTCP and IReactorPluggableNameResolver, and has been made
-        `steady`: the node reads no other clock. `machine`, `options` and `clock` are for tests.
+        `use_boottime`: the node reads no other clock. `machine`, `options` and `clock` are for tests.
         """
         self.settings = settings  # that hold; `reload` puts others in their place
         self._limits: Final = PresentLimits.of(settings.limits)

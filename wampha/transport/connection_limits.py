@@ -129,7 +129,7 @@ class ConnectionLimit:
         if not self._warned:
             self._warned = True
             self._log.warn(
-                "rejecting new clients: {THERE} are connected, the limit set by limits.connections_max; raise it or "
+                "rejecting new clients: {there} are connected, the limit set by limits.connections_max; raise it or "
                 "add nodes",
                 there=connected,
             )
@@ -229,7 +229,7 @@ class DescriptorReserve:
             self._warned = True
             self._log.warn(
                 "rejecting new clients: {connections} are connected, and the remaining file descriptors are reserved "
-                "for links and files; raise the limit on open files (ulimit -n, LimitNOFILE), now {MOST}",
+                "for links and files; raise the limit on open files (ulimit -n, LimitNOFILE), now {most}",
                 connections=connections,
                 most=self.descriptors,
             )

@@ -106,12 +106,12 @@ def masked_length(data: bytes, at: int, end: int) -> tuple[int, int]:
 
     The length is -1 if it is not encoded in its shortest form. An incomplete header yields `(end + 1, 0)`.
     """
-    octets = 2 if data[at + 1] == MASKED + 126 else 8
-    body = at + MASKED_HEADER_MIN + octets
+    length_bytes = 2 if data[at + 1] == MASKED + 126 else 8
+    body = at + MASKED_HEADER_MIN + length_bytes
     if body > end:
         return end + 1, 0
-    length = int.from_bytes(data[at + 2 : at + 2 + octets], "big")
-    shortest = _SHORT if octets == 2 else _LONG
+    length = int.from_bytes(data[at + 2 : at + 2 + length_bytes], "big")
+    shortest = _SHORT if length_bytes == 2 else _LONG
     return body, (length if length >= shortest else -1)
 
 

@@ -146,7 +146,7 @@ class ProtocolDetector(Protocol):
         """Log that the client's transport is disabled on this listener, since its library will not say so."""
         wanted = RAWSOCKET if data[0] == MAGIC else WEBSOCKET if b"websocket" in data.lower() else None
         if wanted is not None:
-            cause = f"This listener does not accept {wanted}; add it to the listener's `protocols`."
+            cause = f"This listener does not accept {wanted}: add it to the listener's `protocols`."
             self._service.audit.record("handshake_refused", {"peer": address_of(self.transport), "cause": cause})
 
     def _log_unexpected_proxy(self) -> None:

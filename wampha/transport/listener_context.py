@@ -68,7 +68,7 @@ class Router(Protocol):
 
     @property
     def needs_connection_details(self) -> bool:
-        """Whether somebody is told of sessions' connections: an authorizer, or who asks in a realm like Crossbar's."""
+        """Return True if an authorizer, or the meta API of a Crossbar-compatible realm, uses connection details."""
 
     def connected(self, client: Any, listener_auth: ListenerAuth) -> ClientHandler: ...
 

@@ -300,7 +300,7 @@ def test_who_speaks_tls_where_there_is_none_is_told_so_by_both_ends(serve: Serve
     finally:
         globalLogPublisher.removeObserver(observe)
     (line,) = [line for line in lines if "TLS" in line]
-    assert "wss://; the last from tcp4:127.0.0.1" in line and "has no `tls`" in line
+    assert "(wss://), the last from tcp4:127.0.0.1" in line and "has no `tls`" in line
     assert server.counters["undecided_refused"] == 2
 
 

@@ -89,7 +89,7 @@ def parsed(answer: bytes) -> tuple[int, dict[str, str], bytes]:
 GET = "GET {} HTTP/1.1\nHost: node\n\n"
 
 
-def test_a_request_gets_its_answer_with_headers_that_keep_others_out() -> None:
+def test_a_response_has_the_security_headers() -> None:
     served = Served()
     status, headers, body = served.ask(GET.format("/hello?verbose&a=1&a=2"))
     assert (status, body) == (200, b"hello\n")
@@ -107,7 +107,7 @@ def test_head_has_no_body() -> None:
     assert (status, headers["Content-Length"], body) == (200, "6", b"")
 
 
-def test_haproxy_may_ask_for_health_by_options() -> None:
+def test_options_works_for_haproxy_health_checks() -> None:
     status, _, body = Served().ask("OPTIONS /hello HTTP/1.0\n\n")
     assert (status, body) == (200, b"hello\n")
 
@@ -132,14 +132,14 @@ def test_other_paths_and_methods_are_refused(request_line: str, status: int) -> 
     assert (headers.get("Allow") is not None) == (status == 405)
 
 
-def test_a_header_in_another_encoding_is_no_mistake_of_ours() -> None:
+def test_a_header_with_invalid_utf8_is_accepted() -> None:
     served = Served()
     transport = served.connect()
     transport.protocol.dataReceived(b"GET /hello HTTP/1.1\r\nHost: node\r\nAccept: text/\xe9\r\n\r\n")
     assert parsed(transport.value())[0] == 200
 
 
-def test_a_connection_can_be_used_again_and_answers_may_come_later() -> None:
+def test_a_connection_is_reusable_and_a_handler_can_respond_later() -> None:
     served = Served()
     transport = served.connect()
     transport.protocol.dataReceived(GET.format("/later").replace("\n", "\r\n").encode())
@@ -150,7 +150,7 @@ def test_a_connection_can_be_used_again_and_answers_may_come_later() -> None:
     assert served.ask(GET.format("/hello"), transport)[2] == b"hello\n"
 
 
-def test_who_has_gone_is_told_nothing() -> None:
+def test_a_response_after_a_disconnect_is_dropped() -> None:
     served = Served()
     transport = served.connect()
     transport.protocol.dataReceived(GET.format("/later").replace("\n", "\r\n").encode())
@@ -160,14 +160,14 @@ def test_who_has_gone_is_told_nothing() -> None:
 
 
 @pytest.mark.logs_errors
-def test_a_mistake_of_ours_is_an_answer_and_a_line_in_the_log() -> None:
+def test_an_exception_in_a_handler_gives_500() -> None:
     served = Served()
     status, _, body = served.ask(GET.format("/wrong"))
     assert status == 500 and b"mistake" not in body
     assert served.ask(GET.format("/hello"))[0] == 200
 
 
-def test_one_connection_too_many_displaces_the_oldest() -> None:
+def test_a_connection_beyond_the_limit_replaces_the_oldest() -> None:
     served = Served()
     transports = [served.connect() for _ in range(CONNECTIONS_MAX)]
     assert not any(transport.aborted for transport in transports)
@@ -180,7 +180,7 @@ def test_one_connection_too_many_displaces_the_oldest() -> None:
     assert served.counters["monitoring_connections_displaced"] == 1
 
 
-def test_many_that_come_in_one_turn_displace_as_many(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_burst_of_connections_replaces_as_many_old_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Transport, "loseConnection", lambda transport: None)  # it ends in a later turn
     served = Served()
     transports = [served.connect() for _ in range(CONNECTIONS_MAX + 5)]
@@ -195,7 +195,7 @@ def test_many_that_come_in_one_turn_displace_as_many(monkeypatch: pytest.MonkeyP
         f"Transfer-Encoding: chunked\n\n{BODY_BYTES_MAX + 1:x}\n" + "x" * (BODY_BYTES_MAX + 1),
     ],
 )
-def test_a_body_beyond_the_bound_ends_the_connection(body: str) -> None:
+def test_an_oversized_body_closes_the_connection(body: str) -> None:
     served = Served()
     transport = served.connect()
     request = f"POST /do HTTP/1.1\nHost: node\n{body}".replace("\n", "\r\n").encode()
@@ -212,7 +212,7 @@ def test_a_length_of_thousands_of_digits_is_refused() -> None:
     assert transport.value().startswith(b"HTTP/1.1 400 ") and transport.disconnecting
 
 
-def test_a_head_beyond_the_bound_ends_the_connection() -> None:
+def test_oversized_headers_close_the_connection() -> None:
     transport = Served().connect()
     for _ in range(20):
         if transport.connected:
@@ -221,7 +221,7 @@ def test_a_head_beyond_the_bound_ends_the_connection() -> None:
     assert not transport.connected
 
 
-def test_a_silent_connection_ends() -> None:
+def test_an_idle_connection_times_out() -> None:
     served = Served()
     transport = served.connect()
     transport.protocol.dataReceived(b"GET /hel")
@@ -230,7 +230,7 @@ def test_a_silent_connection_ends() -> None:
     assert not served.clock.getDelayedCalls()
 
 
-def test_the_page_and_its_parts_are_served_and_name_nothing_outside() -> None:
+def test_the_dashboard_is_served_and_loads_nothing_external() -> None:
     served = Served()
     for path in monitor.routes():
         status, headers, body = served.ask(GET.format(path))
@@ -249,12 +249,12 @@ def test_the_page_and_its_parts_are_served_and_name_nothing_outside() -> None:
         assert b"://" not in body and b"innerHTML" not in body and b"eval(" not in body, name
 
 
-def test_replies_are_values() -> None:
+def test_text_and_json_build_responses() -> None:
     assert text("a") == HttpResponse(b"a\n", "text/plain; charset=utf-8", 200)
     assert json({"a": 1}).body == b'{"a":1}\n'
 
 
-def test_a_request_may_name_the_server() -> None:
+def test_an_absolute_url_is_accepted() -> None:
     assert Served().ask("GET http://example.com:9180/hello HTTP/1.1\nHost: example.com\n\n")[0] == 200
 
 

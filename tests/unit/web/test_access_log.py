@@ -21,7 +21,7 @@ def lines(logs: Any) -> list[str]:
     return [formatEvent(each) for each in logs if each["log_namespace"] == "wampha.web"]
 
 
-def test_each_request_has_a_line_if_somebody_wants_that() -> None:
+def test_access_log_has_a_line_for_each_request() -> None:
     website = Website(PAGE, access_log=True)
     with capturedLogs() as logs:
         website.ask("/page?key=secret", user_agent="Mozilla\x1b[2J")
@@ -36,7 +36,7 @@ def test_each_request_has_a_line_if_somebody_wants_that() -> None:
     assert (logs[0]["status"], logs[0]["path"], logs[0]["log_level"]) == (200, "/page", LogLevel.info)
 
 
-def test_the_id_of_a_session_is_in_no_log() -> None:
+def test_session_ids_are_not_logged() -> None:
     website = Website({"path": "/lp", "type": "longpoll"}, access_log=True)
     with capturedLogs() as logs:
         opened = json.loads(website.ask("/lp/open", "POST", b'{"protocols": ["wamp.2.json"]}').body)
@@ -45,7 +45,7 @@ def test_the_id_of_a_session_is_in_no_log() -> None:
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
-def test_browsers_that_came_by_tls_come_by_it_alone(scheme: str) -> None:
+def test_hsts_is_sent_only_over_tls(scheme: str) -> None:
     trusted = {"addresses": ("10.0.0.0/8",), "header": "forwarded"}
     browser = Website(PAGE, bench=Bench(proxies=trusted), hsts_max_age=100).connect()
     browser.peerAddr = IPv4Address("TCP", "10.0.0.1", 50000)
@@ -55,6 +55,6 @@ def test_browsers_that_came_by_tls_come_by_it_alone(scheme: str) -> None:
 
 
 @pytest.mark.parametrize("given", [{"access_log": True}, {"hsts_max_age": 0}])
-def test_without_paths_there_is_nothing_to_log_or_tell(given: dict[str, Any]) -> None:
+def test_access_log_and_hsts_require_paths(given: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="add paths"):
         ListenerSettings.model_validate({"endpoint": "tcp:8080", **given}, strict=True)

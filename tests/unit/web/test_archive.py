@@ -45,7 +45,7 @@ def bodies(website: Website, *paths: str) -> dict[str, bytes | int]:
     return {path: answer.body if answer.status == 200 else answer.status for path, answer in answers.items()}
 
 
-def test_it_is_answered_like_a_folder(tmp_path: Path) -> None:
+def test_an_archive_is_served_like_a_directory(tmp_path: Path) -> None:
     files = {"index.html": b"home", "docs/index.html": b"docs", "app.JS": b"1", "a/b/c.txt": b"c", "none": b""}
     website = site(write(tmp_path / "a.zip", files))
     assert bodies(website, "/", "/docs/", "/a/b/c.txt", "/none", "/app.js", "/a/", "/docs/index.html/", "/x") == {
@@ -66,7 +66,7 @@ def test_it_is_answered_like_a_folder(tmp_path: Path) -> None:
     assert bodies(site(tmp_path / "a.zip", fallback="docs/index.html"), "/users/7") == {"/users/7": b"docs"}
 
 
-def test_a_folder_of_it_can_be_the_top_and_any_file_its_index(tmp_path: Path) -> None:
+def test_folder_and_index_select_the_root_and_its_default_file(tmp_path: Path) -> None:
     files = {"app-1.0/": b"", "app-1.0/lib/app.min.js": b"js", "app-1.0/app.min.jgz": gzip.compress(b"js"), "x": b"x"}
     settings = {"index": "lib/app.min.js", "content_types": {".min.js": "text/x-min", ".js": "text/x-js"}}
     website = site(write(tmp_path / "a.zip", files), folder="app-1.0/", **settings)
@@ -79,7 +79,7 @@ def test_a_folder_of_it_can_be_the_top_and_any_file_its_index(tmp_path: Path) ->
     assert (gzip.decompress(packed.body), packed.headers["content-encoding"]) == (b"js", "gzip")
 
 
-def test_names_are_understood_whatever_program_wrote_them(tmp_path: Path) -> None:
+def test_names_from_different_zip_tools_are_normalized(tmp_path: Path) -> None:
     place = write(
         tmp_path / "a.zip", {"css\\app.css": b"1", "./b.txt": b"2", "/c.txt": b"3", "naive": b"4", "\\d\\": b""}
     )
@@ -91,7 +91,7 @@ def test_names_are_understood_whatever_program_wrote_them(tmp_path: Path) -> Non
     }
 
 
-def test_nothing_is_shown_that_a_folder_would_not_show(tmp_path: Path) -> None:
+def test_hidden_files_keys_and_links_are_not_served(tmp_path: Path) -> None:
     link = ZipInfo("link.txt")
     link.create_system, link.external_attr = 3, 0o120777 << 16
     hidden = (".env", ".git/config", "node.KEY", "../up.txt", "a/../../up.txt", "sub/.x", "nul\0")
@@ -113,7 +113,7 @@ def test_nothing_is_shown_that_a_folder_would_not_show(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("method", [ZIP_STORED, ZIP_DEFLATED])
-def test_a_part_and_what_the_browser_has(tmp_path: Path, method: int) -> None:
+def test_range_and_conditional_requests(tmp_path: Path, method: int) -> None:
     content = random.Random(1).randbytes(300_000)
     browser = site(write(tmp_path / "a.zip", {"a.txt": content}, method)).connect()
     whole = browser.ask("/a.txt")
@@ -132,9 +132,7 @@ def test_a_part_and_what_the_browser_has(tmp_path: Path, method: int) -> None:
     assert browser.ask("/a.txt", range="bytes=0-1", if_range='"other"').body == content
 
 
-def test_a_large_file_of_which_parts_are_wanted_is_unpacked_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_large_file_is_unpacked_once_for_range_requests(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(served, "_SKIPPED_MAX", len(TEXT) - 1)
     made = []
     monkeypatch.setattr(served, "Unpacked", lambda *given: made.append(given[1]) or zip_archive.Unpacked(*given))
@@ -148,7 +146,7 @@ def test_a_large_file_of_which_parts_are_wanted_is_unpacked_once(
     assert made == ["a.txt"]
 
 
-def test_what_cannot_be_unpacked_is_sent_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_that_cannot_be_unpacked_is_sent_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(served, "_SKIPPED_MAX", 1)
     monkeypatch.setattr(served, "_UNPACKED_MAX", len(TEXT))
     website = site(write(tmp_path / "a.zip", {"a.txt": TEXT, "b.txt": TEXT}))
@@ -176,7 +174,7 @@ def test_what_cannot_be_unpacked_is_sent_whole(tmp_path: Path, monkeypatch: pyte
         ("x-gzip-like", False),
     ],
 )
-def test_what_is_compressed_stays_so_for_browsers_that_take_it(tmp_path: Path, takes: str, packed: bool) -> None:
+def test_a_compressed_file_is_sent_as_gzip_if_the_client_accepts_it(tmp_path: Path, takes: str, packed: bool) -> None:
     browser = site(write(tmp_path / "a.zip", {"a.txt": TEXT})).connect()
     answer = browser.ask("/a.txt", accept_encoding=takes)
     assert answer.headers["vary"] == "Accept-Encoding"
@@ -187,7 +185,7 @@ def test_what_is_compressed_stays_so_for_browsers_that_take_it(tmp_path: Path, t
     assert other.headers["etag"] != answer.headers["etag"]
 
 
-def test_a_new_archive_takes_the_place_of_the_old_one(tmp_path: Path) -> None:
+def test_a_replaced_archive_is_served_while_old_downloads_finish(tmp_path: Path) -> None:
     place = write(tmp_path / "a.zip", {"same.txt": b"same", "other.txt": b"old", "gone.txt": TEXT}, ZIP_STORED)
     website = site(place)
     browser = website.connect()
@@ -200,7 +198,7 @@ def test_a_new_archive_takes_the_place_of_the_old_one(tmp_path: Path) -> None:
     assert slow.answer().body == TEXT
 
 
-def test_a_new_one_behind_the_same_link_is_noticed_as_kubernetes_brings_it(tmp_path: Path) -> None:
+def test_a_kubernetes_symlink_swap_is_detected(tmp_path: Path) -> None:
     for version in ("1", "2"):
         (tmp_path / version).mkdir()
         write(tmp_path / version / "a.zip", {"index.html": version.encode()})
@@ -213,7 +211,7 @@ def test_a_new_one_behind_the_same_link_is_noticed_as_kubernetes_brings_it(tmp_p
     assert bodies(website, "/") == {"/": b"2"}
 
 
-def test_without_an_archive_there_is_a_sentence_and_one_that_comes_is_served(tmp_path: Path) -> None:
+def test_a_missing_archive_gives_503_until_it_appears(tmp_path: Path) -> None:
     place = tmp_path / "a.zip"
     website = site(place)
     with capturedLogs() as events:
@@ -233,14 +231,14 @@ def test_without_an_archive_there_is_a_sentence_and_one_that_comes_is_served(tmp
     ]
 
 
-def test_only_an_archive_with_one_of_its_digests_is_served(tmp_path: Path) -> None:
+def test_only_an_archive_with_a_configured_digest_is_served(tmp_path: Path) -> None:
     place = write(tmp_path / "a.zip", {"index.html": b"home"})
     digest = hashlib.sha256(place.read_bytes()).hexdigest()
     assert bodies(site(place, sha256=("0" * 64, digest)), "/") == {"/": b"home"}
     assert bodies(site(place, sha256=("0" * 64,)), "/") == {"/": 503}
 
 
-def test_a_file_larger_than_memory_is_inflated_as_fast_as_it_is_read(tmp_path: Path) -> None:
+def test_a_huge_file_is_inflated_only_as_fast_as_the_client_reads(tmp_path: Path) -> None:
     with (
         ZipFile(tmp_path / "a.zip", "w", ZIP_DEFLATED) as archive,
         archive.open("zeros", "w", force_zip64=True) as file,
@@ -263,7 +261,7 @@ def test_a_file_larger_than_memory_is_inflated_as_fast_as_it_is_read(tmp_path: P
     assert int(website.ask("/zeros", "HEAD").headers["content-length"]) == 64 << 20
 
 
-def test_what_nobody_can_read_is_left_out_and_told(tmp_path: Path) -> None:
+def test_unsupported_files_are_skipped_and_reported(tmp_path: Path) -> None:
     place = write(tmp_path / "a.zip", {"old.txt": TEXT}, ZIP_BZIP2)
     with ZipFile(place, "a") as archive:
         archive.writestr("secret.txt", b"x")
@@ -278,7 +276,7 @@ def test_what_nobody_can_read_is_left_out_and_told(tmp_path: Path) -> None:
     assert ZipArchive(str(place)).left_out == ["old.txt", "secret.txt"]
 
 
-def test_a_file_that_is_not_what_the_list_says_ends_its_connection(tmp_path: Path) -> None:
+def test_a_damaged_file_aborts_the_connection(tmp_path: Path) -> None:
     place = write(tmp_path / "a.zip", {"a.txt": TEXT})
     website = site(place)
     assert website.ask("/a.txt").body == TEXT
@@ -295,7 +293,7 @@ def test_a_file_that_is_not_what_the_list_says_ends_its_connection(tmp_path: Pat
     assert bodies(website, "/a.txt") == {"/a.txt": 404}
 
 
-def test_a_list_that_would_fill_the_memory_is_not_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_oversized_file_list_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     place = write(tmp_path / "a.zip", {f"{number}.txt": b"" for number in range(100)})
     monkeypatch.setattr(zip_archive, "_LIST_BYTES_MAX", 5000)
     with pytest.raises(ArchiveError, match="has a file list of 5190 bytes; the limit is 5000"):
@@ -303,7 +301,7 @@ def test_a_list_that_would_fill_the_memory_is_not_read(tmp_path: Path, monkeypat
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_any_damage_is_understood_as_such(tmp_path: Path, seed: int) -> None:
+def test_random_damage_raises_only_the_expected_errors(tmp_path: Path, seed: int) -> None:
     """Nothing else is raised, and nothing stays open."""
     chance = random.Random(seed)
     files = {f"{name}/{name}.txt": chance.randbytes(5) * chance.randrange(30) for name in "abc"}

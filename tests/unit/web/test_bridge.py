@@ -101,7 +101,7 @@ def test_an_event_is_published_and_the_answer_is_its_id() -> None:
     "nothing",
     [{}, {"args": [], "kwargs": [], "options": []}, {"args": None, "kwargs": {}, "options": None}, {"options": ""}],
 )
-def test_what_php_and_python_write_for_no_arguments_is_taken(nothing: dict[str, Any]) -> None:
+def test_empty_arguments_from_php_and_python_are_accepted(nothing: dict[str, Any]) -> None:
     web = Web()
     subscriber = web.node.join()
     subscriber.subscribed("com.topic")
@@ -119,7 +119,7 @@ def test_receivers_can_be_chosen_and_unknown_options_do_not_matter() -> None:
     assert (one.take(), len(other.take())) == ([], 1)
 
 
-def test_the_session_has_the_permissions_of_the_role_and_a_refusal_is_no_200() -> None:
+def test_the_role_applies_and_a_denied_event_gets_an_error_status() -> None:
     some = Permission(uri="com.open", match="exact", allow=frozenset(("publish",)))
     web = Web(role="guest", node={"roles": {"guest": Permissions([some])}})
     assert web.ask("/publish", {"topic": "com.open"}).status == 200
@@ -129,7 +129,7 @@ def test_the_session_has_the_permissions_of_the_role_and_a_refusal_is_no_200() -
     assert web.ask("/publish", {"topic": "wamp.session.on_join"}).status == 400
 
 
-def test_all_requests_of_a_path_are_one_session_which_others_can_see() -> None:
+def test_all_requests_of_a_path_share_one_visible_session() -> None:
     web = Web()
     watcher = web.node.join()
     watcher.subscribed("com.topic", disclose_me=True)
@@ -188,7 +188,7 @@ def test_errors_of_a_call_are_answered_with_200_as_clients_expect() -> None:
     assert (answer.status, said(answer)["error"]) == (200, "wamp.error.no_such_procedure")
 
 
-def test_a_call_has_a_deadline_and_its_callee_is_told() -> None:
+def test_a_call_times_out_and_its_callee_is_interrupted() -> None:
     web = Web(timeout_s=5.0)
     adder = web.node.join(features={"callee": ("call_canceling",)})
     adder.registered("com.add")
@@ -202,7 +202,7 @@ def test_a_call_has_a_deadline_and_its_callee_is_told() -> None:
     assert type(adder.one()).__name__ == "Interrupt"
 
 
-def test_a_client_that_has_gone_disturbs_nobody_and_its_call_goes_on() -> None:
+def test_a_call_continues_after_its_client_disconnects() -> None:
     web = Web()
     adder = callee(web)
     connection = web.send("/call", b'{"procedure": "com.add"}')
@@ -216,7 +216,7 @@ def test_a_client_that_has_gone_disturbs_nobody_and_its_call_goes_on() -> None:
 # ---- what holds for sessions
 
 
-def test_while_the_node_may_not_serve_a_request_waits_and_is_then_told_to_come_again() -> None:
+def test_a_request_waits_for_the_lease_and_then_gets_503() -> None:
     web = Web()
     web.node.ledger.is_serving = False
     soon, late = (web.send("/publish", b'{"topic": "com.topic"}') for _ in range(2))
@@ -238,7 +238,7 @@ def test_while_the_node_may_not_serve_a_request_waits_and_is_then_told_to_come_a
     assert web.ask("/publish", {"topic": "com.topic"}).status == 503
 
 
-def test_a_session_that_was_killed_is_followed_by_another() -> None:
+def test_a_killed_session_is_reopened() -> None:
     web = Web()
     callee(web)
     connection = web.send("/call", b'{"procedure": "com.add"}')
@@ -251,7 +251,7 @@ def test_a_session_that_was_killed_is_followed_by_another() -> None:
     assert said(web.ask("/call", {"procedure": "com.nobody"}))["error"] == "wamp.error.no_such_procedure"
 
 
-def test_who_sends_too_fast_waits() -> None:
+def test_requests_above_the_rate_limit_wait() -> None:
     limits = RoleLimits(session_messages_per_s=1.0, session_messages_burst=1)
     web = Web(node={"role_limits": {"user": limits}})
     assert web.ask("/publish", {"topic": "com.topic"}).status == 200
@@ -264,7 +264,7 @@ def test_who_sends_too_fast_waits() -> None:
     assert connection.answer().status == 200
 
 
-def test_a_call_that_is_late_is_canceled_though_its_session_was_too_fast() -> None:
+def test_a_timed_out_call_is_canceled_despite_the_rate_limit() -> None:
     limits = RoleLimits(session_messages_per_s=0.5, session_messages_burst=1)
     web = Web(timeout_s=0.5, node={"role_limits": {"user": limits}})
     adder = web.node.join(features={"callee": ("call_canceling",)})
@@ -310,13 +310,13 @@ def test_a_dynamic_authorizer_is_asked() -> None:
         (b'{"topic": "a", "args": [' + b"[" * 100 + b"]" * 100 + b"]}", "deep"),
     ],
 )
-def test_a_document_that_is_none_gets_a_sentence(body: bytes, says: str) -> None:
+def test_an_invalid_document_gets_an_error_message(body: bytes, says: str) -> None:
     answer = Web().ask("/publish", body)
     assert answer.status == 400
     assert says in json.dumps(said(answer), ensure_ascii=False)
 
 
-def test_a_body_that_is_too_long_is_refused_and_the_connection_goes_on() -> None:
+def test_an_oversized_body_is_refused_and_the_connection_stays_open() -> None:
     web = Web(body_bytes_max=1000)
     body = json.dumps({"topic": "com.topic", "args": ["x" * 2000]}).encode()
     connection = web.send("/publish", body)
@@ -325,7 +325,7 @@ def test_a_body_that_is_too_long_is_refused_and_the_connection_goes_on() -> None
     assert connection.ask("/publish", "POST", b'{"topic": "com.topic"}', **CONTENT).status == 200
 
 
-def test_who_goes_on_sending_is_cut() -> None:
+def test_a_far_oversized_body_aborts_the_connection() -> None:
     connection = Web(body_bytes_max=1000).send("/publish", b"")
     connection.answer()
     connection.send(b"POST /publish HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n")
@@ -337,7 +337,7 @@ def test_who_goes_on_sending_is_cut() -> None:
     connection.lose()
 
 
-def test_a_body_that_nobody_wants_is_bounded_too() -> None:
+def test_the_body_is_limited_on_paths_that_read_none() -> None:
     answer = Web().ask("/elsewhere", b"x" * 70_000)
     assert answer.status == 413
 
@@ -365,7 +365,7 @@ def test_no_foreign_page_can_publish(headers: dict[str, str], status: int) -> No
 
 
 @pytest.mark.parametrize("origin", ["localhost:8080", "pc17", "*", ""])
-def test_what_no_browser_writes_as_origin_names_no_page(origin: str) -> None:
+def test_an_origin_that_no_browser_sends_is_ignored(origin: str) -> None:
     web = Web()
     for headers in ({"Origin": origin}, {**JSON, "Origin": origin}):
         answer = web.ask("/publish", {"topic": "com.topic"}, headers)
@@ -381,13 +381,13 @@ def test_what_no_browser_writes_as_origin_names_no_page(origin: str) -> None:
     ("header", "status"),
     [(b"Origin: http://caf\xe9", 403), (b"Content-Type: application/json; charset=\xe9", 400), (b"Host: caf\xe9", 200)],
 )
-def test_headers_in_another_encoding_are_judged_like_others(header: bytes, status: int) -> None:
+def test_headers_with_invalid_utf8_are_checked_as_usual(header: bytes, status: int) -> None:
     connection = Web(networks=("192.0.2.0/24",)).website.connect()
     connection.send(b'POST /publish HTTP/1.1\r\n%b\r\nContent-Length: 15\r\n\r\n{"topic":"a.b"}' % header)
     assert connection.answer().status == status
 
 
-def test_a_page_that_is_accepted_may_ask_and_read_the_answer() -> None:
+def test_an_allowed_origin_gets_cors_headers() -> None:
     web = Web(origins=("https://*.example.com",))
     asked = {"Origin": "https://app.example.com", "Access-Control-Request-Headers": "content-type"}
     answer = web.ask("/publish", b"", asked, method="OPTIONS")
@@ -399,7 +399,7 @@ def test_a_page_that_is_accepted_may_ask_and_read_the_answer() -> None:
     assert "access-control-allow-origin" not in foreign.headers
 
 
-def test_other_methods_are_told_what_to_do() -> None:
+def test_other_methods_get_405() -> None:
     answer = Web().ask("/publish", b"", {}, method="GET")
     assert (answer.status, answer.headers["allow"]) == (405, "POST, PUT, OPTIONS")
 
@@ -418,7 +418,7 @@ def signed(body: bytes, **changed: str) -> str:
     return "?" + urlencode({"signature": base64.urlsafe_b64encode(digest).decode(), **values})
 
 
-def test_only_signed_requests_are_taken_where_there_is_a_secret() -> None:
+def test_a_path_with_a_secret_accepts_only_signed_requests() -> None:
     web, body = Web(**SIGNED), b'{"topic": "com.topic"}'
     assert web.ask(f"/publish{signed(body)}", body).status == 200
     unsigned = web.ask("/publish", body)
@@ -439,14 +439,14 @@ def test_only_signed_requests_are_taken_where_there_is_a_secret() -> None:
         ({"timestamp": "2020-13-41T00:00:00.000Z"}, 400),
     ],
 )
-def test_a_wrong_signature_gets_a_sentence(changed: dict[str, str], status: int) -> None:
+def test_an_invalid_signature_gets_an_error_message(changed: dict[str, str], status: int) -> None:
     web, body = Web(**SIGNED), b'{"topic": "com.topic"}'
     answer = web.ask(f"/publish{signed(body, **changed)}", body)
     assert answer.status == status
     assert said(answer)["error"]
 
 
-def test_a_signature_is_good_for_its_body_only() -> None:
+def test_a_signature_is_valid_only_for_its_body() -> None:
     web, body = Web(**SIGNED), b'{"topic": "com.topic"}'
     assert web.ask(f"/publish{signed(body)}", b'{"topic": "com.other"}').status == 401
 
@@ -463,7 +463,7 @@ def hook(**settings: Any) -> tuple[Web, Peer]:
     return web, subscriber
 
 
-def test_what_another_service_sends_is_published_in_whatever_form() -> None:
+def test_a_webhook_publishes_any_content_type() -> None:
     web, subscriber = hook(success_response="thanks")
     answer = web.ask("/hook", b"a=1&b=2", {"Content-Type": "application/x-www-form-urlencoded", "X-Kind": "push"})
     assert (answer.status, answer.body) == (202, b"thanks")
@@ -471,7 +471,7 @@ def test_what_another_service_sends_is_published_in_whatever_form() -> None:
     assert (event["body"], event["headers"]["X-Kind"]) == ("a=1&b=2", ["push"])
 
 
-def test_a_service_may_write_an_origin_that_no_browser_writes() -> None:
+def test_a_webhook_ignores_an_origin_that_no_browser_sends() -> None:
     web, subscriber = hook()
     assert web.ask("/hook", b"a=1", {"Content-Type": "text/plain", "Origin": "localhost:8080"}).status == 202
     assert subscriber.one()
@@ -487,7 +487,7 @@ def test_a_web_page_cannot_pretend_to_be_a_service() -> None:
 
 
 @pytest.mark.parametrize(("header", "kind"), [("X-Hub-Signature-256", "sha256"), ("X-Hub-Signature", "sha1")])
-def test_with_a_secret_only_github_is_heard(header: str, kind: str) -> None:
+def test_github_secret_requires_a_valid_signature(header: str, kind: str) -> None:
     web, subscriber = hook(github_secret="shared")
     signature = f"{kind}={hmac.new(b'shared', b'{}', kind).hexdigest()}"
     assert web.ask("/hook", b"{}", {**JSON, header: signature}).status == 202
@@ -496,7 +496,7 @@ def test_with_a_secret_only_github_is_heard(header: str, kind: str) -> None:
     assert len(subscriber.take()) == 1
 
 
-def test_a_service_is_told_when_nothing_was_published() -> None:
+def test_a_webhook_reports_a_failed_publication() -> None:
     web, _ = hook(topic="wamp.reserved", error_response="no")
     answer = web.ask("/hook", b"{}")
     assert (answer.status, answer.body) == (500, b"no")

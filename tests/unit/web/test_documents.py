@@ -8,7 +8,7 @@ from tests.support.website import Website
 from wampha import __version__
 
 
-def test_the_page_names_long_poll_where_it_is() -> None:
+def test_the_info_page_lists_long_poll_paths() -> None:
     assert "http://router.example.com/lp" in info({"path": "/lp", "type": "longpoll"})
 
 
@@ -21,7 +21,7 @@ def test_a_json_document(tmp_path: Any) -> None:
     assert "access-control-allow-origin" not in Website({"path": "/c", "type": "json", "value": 1}).ask("/c").headers
 
 
-def test_another_address() -> None:
+def test_a_redirect() -> None:
     browser = Website({"path": "/old", "type": "redirect", "url": "/new?a=b", "status": 308}).connect()
     for method in ("GET", "POST", "HEAD"):
         answer = browser.ask("/old/x", method)
@@ -34,7 +34,7 @@ def info(*paths: dict[str, Any], host: str = "router.example.com", **listener: A
     return browser.answer().body.decode()
 
 
-def test_the_page_about_this_router_says_how_to_connect() -> None:
+def test_the_info_page_shows_how_to_connect() -> None:
     page = info()
     assert f"wampha {__version__}" in page
     assert "<h1>node-1</h1>" in page
@@ -45,5 +45,5 @@ def test_the_page_about_this_router_says_how_to_connect() -> None:
     assert "RawSocket" not in page
 
 
-def test_what_a_client_sends_stays_out_of_the_page() -> None:
+def test_the_info_page_does_not_reflect_client_input() -> None:
     assert "script" not in info(host="<script>alert(1)</script>")

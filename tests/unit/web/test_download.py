@@ -84,7 +84,7 @@ def origin(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         thread.join()
 
 
-def test_it_is_fetched_once_and_follows_where_the_server_sends_it(tmp_path: Path, origin: str) -> None:
+def test_an_archive_is_downloaded_once_and_redirects_are_followed(tmp_path: Path, origin: str) -> None:
     place = tmp_path / "app.zip"
     fetchers = [threading.Thread(target=fetch, args=(f"{origin}/moved.zip", place, ())) for _ in range(3)]
     for each in fetchers:
@@ -96,7 +96,7 @@ def test_it_is_fetched_once_and_follows_where_the_server_sends_it(tmp_path: Path
     assert [file.name for file in tmp_path.iterdir()] == ["app.zip"]
 
 
-def test_what_a_killed_process_has_left_is_written_anew(tmp_path: Path, origin: str) -> None:
+def test_a_partial_file_of_a_killed_process_is_overwritten(tmp_path: Path, origin: str) -> None:
     place = tmp_path / "app.zip"
     (tmp_path / ".app.zip.part").write_bytes(b"x" * 2 * len(GOOD))
     fetch(f"{origin}/good.zip", place, ())
@@ -104,9 +104,7 @@ def test_what_a_killed_process_has_left_is_written_anew(tmp_path: Path, origin: 
     assert list(tmp_path.iterdir()) == [place]
 
 
-def test_a_server_that_sends_a_byte_now_and_then_is_given_up_in_time(
-    tmp_path: Path, origin: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_very_slow_download_times_out(tmp_path: Path, origin: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(download, "_DOWNLOAD_S", 0.1)
     Origin.left.clear()
     with pytest.raises(ArchiveError, match="did not finish within"):
@@ -115,7 +113,7 @@ def test_a_server_that_sends_a_byte_now_and_then_is_given_up_in_time(
     assert Origin.asked == ["/dripping.zip"]
 
 
-def test_an_archive_does_not_wait_for_another_of_its_folder(tmp_path: Path, origin: str) -> None:
+def test_downloads_into_one_directory_do_not_block_each_other(tmp_path: Path, origin: str) -> None:
     slow, place = tmp_path / "slow.zip", tmp_path / "app.zip"
     fetcher = threading.Thread(target=fetch, args=(f"{origin}/slow.zip", slow, ()))
     Origin.goes_on.clear()
@@ -141,7 +139,7 @@ def test_an_archive_does_not_wait_for_another_of_its_folder(tmp_path: Path, orig
          "ftp://127.0.0.1/good.zip"),
     ],
 )  # fmt: skip
-def test_what_is_no_archive_of_ours_is_not_kept(
+def test_a_failed_or_invalid_download_is_deleted(
     tmp_path: Path, origin: str, path: str, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if path == "large.zip":
@@ -154,6 +152,6 @@ def test_what_is_no_archive_of_ours_is_not_kept(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_server_or_folder_that_is_not_there_is_told(tmp_path: Path, origin: str) -> None:
+def test_a_missing_server_or_directory_is_reported(tmp_path: Path, origin: str) -> None:
     with pytest.raises(ArchiveError, match=r"cannot be downloaded from .*: No such file or directory"):
         fetch(f"{origin}/good.zip", tmp_path / "gone" / "app.zip", ())

@@ -20,12 +20,12 @@ from wampha.web.child.loading import CannotLoad, load_object
         (lambda: load_object(None, "x", file="/nowhere.py"), "file '/nowhere.py' does not exist"),
     ],
 )
-def test_what_is_missing_is_named(load: Callable[[], Any], says: str) -> None:
+def test_the_error_names_the_missing_module_file_or_object(load: Callable[[], Any], says: str) -> None:
     with pytest.raises(CannotLoad, match=says):
         load()
 
 
-def test_a_module_that_imports_a_missing_one_shows_where(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_import_inside_the_module_propagates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "asks_for_more.py").write_text("import not_there_at_all")
     monkeypatch.syspath_prepend(tmp_path)
     with pytest.raises(ModuleNotFoundError, match="not_there_at_all"):

@@ -64,7 +64,7 @@ def longpoll(**given: Any) -> Website:
     return website
 
 
-def test_messages_go_both_ways_each_by_a_request_of_its_own() -> None:
+def test_each_message_uses_one_request_in_both_directions() -> None:
     website = longpoll()
     client = Client(website)
     waiting = client.begin("receive")
@@ -96,20 +96,20 @@ def test_a_batch_is_several_messages(protocol: str, sent: bytes, received: bytes
     assert client.receive().body == received
 
 
-def test_a_batch_is_not_much_longer_than_what_may_wait() -> None:
+def test_the_size_of_a_batch_is_limited() -> None:
     client = Client(longpoll(), "wamp.2.json.batched")
     for _ in range(3):
         client.conversation.client.send(["x" * 50_000])
     assert [client.receive().body.count(b"\x1e") for _ in range(2)] == [2, 1]
 
 
-def test_a_batch_that_does_not_hold_together_is_refused() -> None:
+def test_a_malformed_batch_is_refused() -> None:
     client = Client(longpoll(), "wamp.2.msgpack.batched")
     assert client.send(b"\0\0\0\x09[1]").status == 400
     assert len(client.conversation.violations) == 1
 
 
-def test_a_request_without_messages_ends_after_a_while_and_one_that_waits_when_another_comes() -> None:
+def test_a_receive_request_ends_after_a_timeout_or_when_another_arrives() -> None:
     website = longpoll(request_timeout_s=10.0)
     client = Client(website)
     first = client.begin("receive")
@@ -123,7 +123,7 @@ def test_a_request_without_messages_ends_after_a_while_and_one_that_waits_when_a
     assert client.receive().body == b"[5]"
 
 
-def test_a_client_that_asks_for_nothing_any_more_is_cut_and_its_id_is_worth_nothing() -> None:
+def test_a_session_expires_when_its_client_stops_polling() -> None:
     website = longpoll(session_timeout_s=30.0)
     client = Client(website)
     waiting = client.begin("receive")
@@ -139,7 +139,7 @@ def test_a_client_that_asks_for_nothing_any_more_is_cut_and_its_id_is_worth_noth
     assert len(website.services["/lp"].deadlines) == 0
 
 
-def test_the_client_closes_and_may_do_it_again() -> None:
+def test_closing_a_session_is_idempotent() -> None:
     website = longpoll()
     client = Client(website)
     waiting = client.begin("receive")
@@ -152,7 +152,7 @@ def test_the_client_closes_and_may_do_it_again() -> None:
     assert len(website.bench.connection_limit) == 0
 
 
-def test_what_is_no_message_ends_the_session_and_the_client_can_read_why() -> None:
+def test_an_invalid_message_ends_the_session_with_a_reason() -> None:
     client = Client(longpoll())
     assert client.post(f"{client.id}/send").status == 400  # nothing at all does no harm
     answer = client.send(b"{not json")
@@ -164,20 +164,20 @@ def test_what_is_no_message_ends_the_session_and_the_client_can_read_why() -> No
 @pytest.mark.parametrize(
     "body", [b"", b"[]", b"{}", b'{"protocols": "wamp.2.json"}', b'{"protocols": ["wamp.1"]}', b"\xff"]
 )
-def test_a_session_takes_a_protocol_that_is_spoken_here(body: bytes) -> None:
+def test_a_session_needs_a_supported_subprotocol(body: bytes) -> None:
     answer = longpoll().ask("/lp/open", "POST", body)
     assert answer.status == 400
     assert b"wamp.2.json" in answer.body
 
 
-def test_other_methods_and_paths_are_told_what_is_here() -> None:
+def test_other_methods_and_paths_get_a_usage_hint() -> None:
     website = longpoll()
     answer = website.ask("/lp")
     assert (answer.status, answer.headers["allow"], b"/lp/open" in answer.body) == (405, "POST, OPTIONS", True)
     assert [website.ask(f"/lp{path}", "POST").status for path in ("", "/x", "/x/y", "/x/send/y")] == [404] * 4
 
 
-def test_pages_of_other_hosts_are_let_in_by_their_origin_and_may_read_the_answers() -> None:
+def test_an_allowed_origin_gets_cors_headers() -> None:
     website = longpoll(origins=("https://app.example.com",))
     asked = {"Origin": "https://app.example.com", "Access_Control_Request_Headers": "content-type"}
     answer = website.ask("/lp/open", "OPTIONS", **asked)
@@ -189,13 +189,13 @@ def test_pages_of_other_hosts_are_let_in_by_their_origin_and_may_read_the_answer
     assert website.bench.counted["origins_refused"] == 1
 
 
-def test_a_message_may_be_as_long_as_those_of_other_clients() -> None:
+def test_the_usual_message_size_limit_applies() -> None:
     client = Client(longpoll(message_bytes_max=600))
     assert client.begin("send", b" " * 601).answer().status == 413
     assert client.send(b'["' + b"x" * 596 + b'"]').status == 204
 
 
-def test_messages_that_overtook_each_other_are_put_in_order() -> None:
+def test_reordered_messages_are_put_in_order() -> None:
     website = longpoll()
     client = Client(website)
     late = [client.begin("send", b'[16,%d,{},"a.b"]' % number) for number in (3, 2)]
@@ -206,7 +206,7 @@ def test_messages_that_overtook_each_other_are_put_in_order() -> None:
     assert [each.answer().status for each in late] == [204, 204]
 
 
-def test_while_the_node_may_not_serve_a_message_waits() -> None:
+def test_a_message_waits_for_the_lease() -> None:
     website = longpoll()
     client = Client(website)
     website.bench.serving = False
@@ -221,7 +221,7 @@ def test_while_the_node_may_not_serve_a_message_waits() -> None:
     assert website.ask("/lp/open", "POST", b'{"protocols": ["wamp.2.json"]}').status == 503
 
 
-def test_a_message_that_has_to_wait_is_answered_when_it_is_handled_and_so_are_those_behind_it() -> None:
+def test_queued_messages_are_answered_once_they_are_handled() -> None:
     website = longpoll()
     client = Client(website)
     delivery, came = website.bench.delivery, []
@@ -241,7 +241,7 @@ def test_a_message_that_has_to_wait_is_answered_when_it_is_handled_and_so_are_th
     assert client.conversation.received == [[1], [1], [2]]
 
 
-def test_what_waits_of_requests_that_were_given_up_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_queued_messages_of_abandoned_requests_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wampha.transport.longpoll._WAITING_BYTES_MAX", 3000)
     website = longpoll()
     client = Client(website)
@@ -255,7 +255,7 @@ def test_what_waits_of_requests_that_were_given_up_is_bounded(monkeypatch: pytes
     assert client.receive().status == 404
 
 
-def test_a_client_that_fetches_slowly_does_not_keep_its_node_from_ending() -> None:
+def test_a_slow_client_does_not_delay_shutdown() -> None:
     website = longpoll(goodbye_timeout_s=5.0)
     client = Client(website)
     for number in range(20):
@@ -269,7 +269,7 @@ def test_a_client_that_fetches_slowly_does_not_keep_its_node_from_ending() -> No
     assert website.bench.counted["close_timeouts"] == 1
 
 
-def test_a_client_that_does_not_fetch_loses_events_or_its_session_as_its_realm_says() -> None:
+def test_the_slow_client_policy_applies_to_a_client_that_does_not_poll() -> None:
     website = longpoll(client_queue_bytes_max=65536)
     message = ["x" * 1000]
     for policy, ends in ((SlowPolicy.DROP_OLDEST, 0), (SlowPolicy.DISCONNECT, 1)):
@@ -293,7 +293,7 @@ def test_a_client_that_does_not_fetch_loses_events_or_its_session_as_its_realm_s
     assert website.bench.counted["clients_cut_slow"] == 1
 
 
-def test_a_client_that_does_not_read_an_answer_gets_no_further_one() -> None:
+def test_a_client_gets_no_response_until_it_reads_the_previous_one() -> None:
     website = longpoll(session_timeout_s=5.0)
     client = Client(website)
     slow = client.begin("receive")
@@ -309,7 +309,7 @@ def test_a_client_that_does_not_read_an_answer_gets_no_further_one() -> None:
     assert other.answer().body == b"[1]"
 
 
-def test_a_session_is_one_of_the_connections_that_there_may_be() -> None:
+def test_a_session_counts_against_the_connection_limit() -> None:
     website = longpoll(connections_max=1)
     client = Client(website)
     answer = website.ask("/lp/open", "POST", b'{"protocols": ["wamp.2.json"]}')
@@ -335,7 +335,7 @@ def test_messages_that_did_not_arrive_end_the_session(
 
 
 @pytest.mark.parametrize(("used_before", "losses"), [(False, 0), (True, 1)])
-def test_an_answer_is_lost_with_a_connection_that_is_reset_unless_it_was_made_for_it(
+def test_a_reset_loses_a_response_only_on_a_reused_connection(
     monkeypatch: pytest.MonkeyPatch, used_before: bool, losses: int
 ) -> None:
     website = longpoll()
@@ -366,7 +366,7 @@ def cookie_of(answer: HttpAnswer) -> str:
 
 
 @pytest.mark.parametrize("protocol", ["wamp.2.json", "wamp.2.json.batched"])
-def test_a_request_that_a_browser_repeats_gets_the_same_answer_with_cookies_or_without(protocol: str) -> None:
+def test_a_retried_request_gets_the_same_response_with_or_without_cookies(protocol: str) -> None:
     client = Client(longpoll(), protocol)
     for number in range(2):
         client.conversation.client.send([number])
@@ -384,7 +384,7 @@ def test_a_request_that_a_browser_repeats_gets_the_same_answer_with_cookies_or_w
     assert not client.conversation.losses
 
 
-def test_a_browser_that_asks_for_the_same_messages_for_ever_loses_its_session() -> None:
+def test_a_browser_that_retries_forever_loses_its_session() -> None:
     client = Client(longpoll())
     client.conversation.client.send([1])
     answers = [asked(client, cookie="old").status for _ in range(8)]
@@ -392,7 +392,7 @@ def test_a_browser_that_asks_for_the_same_messages_for_ever_loses_its_session() 
     assert client.conversation.losses == 1
 
 
-def test_what_a_client_does_before_its_node_ends_is_told_to_it() -> None:
+def test_a_client_gets_its_last_messages_when_the_node_stops() -> None:
     website = longpoll()
     client = Client(website)
     waiting = client.begin("receive")

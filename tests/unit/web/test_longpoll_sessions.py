@@ -65,7 +65,7 @@ def test_messages_go_both_ways_through_another_node() -> None:
     assert balanced.ask("receive").status == 404
 
 
-def test_who_closes_at_another_node_has_closed() -> None:
+def test_closing_through_another_node_ends_the_session() -> None:
     balanced = Balanced()
     waiting = balanced.client.begin("receive")
     assert balanced.ask("close").status == 204
@@ -74,7 +74,7 @@ def test_who_closes_at_another_node_has_closed() -> None:
     assert [balanced.ask(step, b"[1]").status for step in ("send", "receive", "close")] == [404, 404, 204]
 
 
-def test_what_a_client_was_not_there_to_hear_is_kept_for_its_next_request() -> None:
+def test_messages_are_kept_if_the_client_has_disconnected() -> None:
     balanced = Balanced()
     waiting = balanced.client.begin("receive")
     balanced.settle()
@@ -85,7 +85,7 @@ def test_what_a_client_was_not_there_to_hear_is_kept_for_its_next_request() -> N
     assert [balanced.ask("receive").body for _ in range(3)] == [b"[0]", b"[1]", b"[2]"]
 
 
-def test_a_request_that_a_browser_repeats_gets_the_same_answer_from_another_node() -> None:
+def test_a_retried_request_gets_the_same_response_through_another_node() -> None:
     balanced = Balanced()
     for number in range(2):
         balanced.conversation.client.send([number])
@@ -93,7 +93,7 @@ def test_a_request_that_a_browser_repeats_gets_the_same_answer_from_another_node
         assert balanced.ask(step, more="User-Agent: Mozilla/5.0\r\n").body == body
 
 
-def test_a_request_without_messages_ends_at_another_node_too() -> None:
+def test_a_forwarded_receive_request_times_out() -> None:
     balanced = Balanced(request_timeout_s=5.0)
     waiting = balanced.client.begin("receive")
     balanced.pass_time(4)
@@ -124,7 +124,7 @@ def test_if_the_node_of_a_session_dies_its_requests_are_answered() -> None:
     assert late.answer().status == 404
 
 
-def test_what_is_lost_between_nodes_is_said_again_or_ends_the_session() -> None:
+def test_a_lost_reply_is_resent_or_ends_the_session() -> None:
     balanced = Balanced(request_timeout_s=5.0)
     wires = balanced.cluster.wires
     waiting = balanced.client.begin("receive")
@@ -145,7 +145,7 @@ def test_what_is_lost_between_nodes_is_said_again_or_ends_the_session() -> None:
     assert (waiting.answer().status, balanced.conversation.losses) == (404, 1)
 
 
-def test_a_node_that_has_become_another_incarnation_lets_its_clients_go() -> None:
+def test_a_new_incarnation_fails_its_pending_requests() -> None:
     balanced = Balanced()
     waiting = balanced.client.begin("receive")
     balanced.settle()
@@ -155,7 +155,7 @@ def test_a_node_that_has_become_another_incarnation_lets_its_clients_go() -> Non
     assert waiting.answer().status == 404
 
 
-def test_a_node_that_is_behind_is_asked_when_it_has_caught_up() -> None:
+def test_a_backlogged_node_is_queried_after_it_catches_up() -> None:
     balanced = Balanced()
     behind = balanced.cluster["b"].outbox.behind
     behind[balanced.cluster["a"].owner] = None
@@ -171,7 +171,7 @@ def test_a_node_that_is_behind_is_asked_when_it_has_caught_up() -> None:
     assert sending.answer().status == 404
 
 
-def test_an_id_is_worth_something_at_its_own_path_only() -> None:
+def test_a_session_id_is_valid_only_at_its_path() -> None:
     balanced = Balanced()
     sessions = balanced.sites["a"].sessions
     assert sessions is not None

@@ -78,14 +78,14 @@ GET = "GET {} HTTP/1.1\r\nHost: example.com\r\n{}\r\n"
         ("/", "http://h:1/x", "/", b"http://h:1/x/"),
     ],
 )
-def test_the_path_behind_its_own_is_passed_on_as_it_was_written(
+def test_the_rest_of_the_path_is_forwarded_unchanged(
     agent: Agent, path: str, url: str, asked: str, wanted: bytes
 ) -> None:
     website(url, path).connect().send(GET.format(asked, "").encode())
     assert agent.asked[0][:2] == (b"GET", wanted)
 
 
-def test_headers_of_the_connection_and_claims_about_the_client_are_not_passed_on(agent: Agent) -> None:
+def test_hop_by_hop_and_forwarding_headers_are_removed(agent: Agent) -> None:
     headers = (
         "Connection: close, X-Hop\r\nX-Hop: 1\r\nTE: x\r\nForwarded: for=1.1.1.1\r\nX-Real-IP: 1.1.1.1\r\nX-A: 2\r\n"
         "X-Forwarded-Port: 1\r\n"
@@ -120,7 +120,7 @@ def test_headers_of_the_connection_and_claims_about_the_client_are_not_passed_on
         ("[::1]:81", True, "81"),
     ],
 )
-def test_the_port_is_that_by_which_the_client_came(host: str, encrypted: bool, port: str) -> None:
+def test_the_forwarded_port_is_the_one_the_client_used(host: str, encrypted: bool, port: str) -> None:
     assert RequestOrigin("192.0.2.1", encrypted, host).port == port
 
 
@@ -145,7 +145,7 @@ def test_a_response_gets_the_hsts_header_unless_the_backend_sends_one(
     assert (refused.status, refused.headers.get("strict-transport-security")) == (413, expected and "max-age=100")
 
 
-def test_who_cannot_be_reached_or_is_late_is_told_of(agent: Agent) -> None:
+def test_an_unreachable_backend_gives_502_and_a_slow_one_504(agent: Agent) -> None:
     site = website(timeout_s=5.0)
     browser = site.connect()
     browser.send(GET.format("/api", "").encode())
@@ -160,7 +160,7 @@ def test_who_cannot_be_reached_or_is_late_is_told_of(agent: Agent) -> None:
     assert browser.ask("/one").status == 200
 
 
-def test_an_answer_that_stops_in_the_middle_is_not_taken_for_a_whole_one(agent: Agent) -> None:
+def test_a_truncated_response_aborts_the_connection(agent: Agent) -> None:
     site = website(timeout_s=5.0)
     for ends in (True, False):
         browser = site.connect()
@@ -176,7 +176,7 @@ def test_an_answer_that_stops_in_the_middle_is_not_taken_for_a_whole_one(agent: 
         browser.lose()
 
 
-def test_a_client_that_goes_takes_its_request_along(agent: Agent) -> None:
+def test_a_disconnect_cancels_the_backend_request(agent: Agent) -> None:
     site = website(requests_max=1)
     browser = site.connect()
     browser.send(GET.format("/api", "").encode())
@@ -194,7 +194,7 @@ def test_a_client_that_goes_takes_its_request_along(agent: Agent) -> None:
     assert response.transport.producerState == "stopped"
 
 
-def test_a_client_that_reads_slowly_slows_the_server_down(agent: Agent) -> None:
+def test_a_slow_client_pauses_the_backend(agent: Agent) -> None:
     site = website(timeout_s=5.0)
     browser = site.connect()
     browser.send(GET.format("/api", "").encode())
@@ -210,7 +210,7 @@ def test_a_client_that_reads_slowly_slows_the_server_down(agent: Agent) -> None:
     assert browser.answer().body == b"hello"
 
 
-def test_a_body_is_passed_on_as_fast_as_it_is_taken(agent: Agent) -> None:
+def test_a_slow_backend_pauses_the_upload(agent: Agent) -> None:
     site = website(body_bytes_max=200_000)
     browser = site.connect()
     browser.send(b"POST /api HTTP/1.1\r\nHost: a\r\nContent-Length: 150000\r\n\r\n")
@@ -232,7 +232,7 @@ def test_a_body_is_passed_on_as_fast_as_it_is_taken(agent: Agent) -> None:
     assert browser.ask("/one").status == 200
 
 
-def test_an_answer_before_the_body_has_come_closes_the_connection(agent: Agent) -> None:
+def test_a_response_before_the_end_of_the_body_closes_the_connection(agent: Agent) -> None:
     site = website()
     browser = site.connect()
     browser.send(b"POST /api HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
@@ -245,7 +245,7 @@ def test_an_answer_before_the_body_has_come_closes_the_connection(agent: Agent) 
     browser.lose()
 
 
-def test_a_body_beyond_its_bound_is_refused(agent: Agent) -> None:
+def test_an_oversized_body_is_refused(agent: Agent) -> None:
     site = website(body_bytes_max=10)
     browser = site.connect()
     browser.send(b"POST /api HTTP/1.1\r\nHost: a\r\nContent-Length: 11\r\n\r\n")

@@ -46,7 +46,7 @@ def website(echo: Echo) -> Website:
     return website
 
 
-def test_a_body_is_taken_where_it_is_wanted_and_within_bounds(website: Website) -> None:
+def test_a_resource_gets_the_body_up_to_its_limit(website: Website) -> None:
     browser = website.connect()
     assert browser.ask("/echo", "POST", b"0123456789").body == b"0123456789"
     chunked = b"POST /echo HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -62,7 +62,7 @@ def test_a_body_is_taken_where_it_is_wanted_and_within_bounds(website: Website) 
     assert website.bench.counted["web_requests_refused"] == 4
 
 
-def test_bodies_of_all_requests_are_bounded_together(
+def test_the_total_size_of_buffered_bodies_is_limited(
     website: Website, echo: Echo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(request_module, "_BUFFERED_BYTES", 15)
@@ -85,7 +85,7 @@ def test_bodies_of_all_requests_are_bounded_together(
         (b"POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\n01", 60),
     ],
 )
-def test_a_request_that_does_not_go_on_ends(website: Website, sent: bytes, seconds: int) -> None:
+def test_a_stalled_request_times_out(website: Website, sent: bytes, seconds: int) -> None:
     browser = website.connect()
     browser.send(sent)
     website.bench.pass_time(seconds - 1)
@@ -95,7 +95,7 @@ def test_a_request_that_does_not_go_on_ends(website: Website, sent: bytes, secon
     assert website.bench.counted["web_requests_timed_out"] == 1
 
 
-def test_a_connection_without_requests_ends(website: Website) -> None:
+def test_an_idle_connection_times_out(website: Website) -> None:
     browser = website.connect()
     assert browser.ask("/fixed").status == 200
     website.bench.pass_time(70)
@@ -106,7 +106,7 @@ def test_a_connection_without_requests_ends(website: Website) -> None:
     assert browser.aborted
 
 
-def test_an_answer_may_take_its_time(website: Website, echo: Echo) -> None:
+def test_a_slow_resource_does_not_time_out(website: Website, echo: Echo) -> None:
     echo.holds = True
     browser = website.connect()
     browser.send(b"POST /echo HTTP/1.1\r\nHost: a\r\n\r\n")
@@ -116,7 +116,7 @@ def test_an_answer_may_take_its_time(website: Website, echo: Echo) -> None:
     assert browser.answer().status == 200
 
 
-def test_a_node_that_stops_answers_what_it_was_asked_and_closes(website: Website, echo: Echo) -> None:
+def test_a_stopping_node_answers_pending_requests_and_closes(website: Website, echo: Echo) -> None:
     echo.holds = True
     idle, busy = website.connect(), website.connect()
     idle.ask("/fixed")
@@ -129,7 +129,7 @@ def test_a_node_that_stops_answers_what_it_was_asked_and_closes(website: Website
     assert busy.disconnecting
 
 
-def test_a_client_that_does_not_read_its_answer_does_not_keep_the_node_from_stopping(
+def test_a_client_that_does_not_read_cannot_block_shutdown(
     website: Website, echo: Echo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     echo.holds = True
@@ -148,20 +148,20 @@ def test_a_client_that_does_not_read_its_answer_does_not_keep_the_node_from_stop
     assert [each.aborted for each in (answered, under_way, reads)] == [True, True, False]
 
 
-def test_who_is_one_too_many_is_told_so() -> None:
+def test_a_connection_beyond_the_limit_gets_503() -> None:
     website = Website({"path": "/fixed", "type": "json", "value": 1}, bench=Bench())
     browser: Connection = website.connect()
     browser.refusal = "This node is full."
     assert browser.ask("/fixed")[::2] == (503, b"This node is full.\n")
 
 
-def test_a_path_of_thousands_of_steps_is_refused(website: Website) -> None:
+def test_a_path_with_thousands_of_segments_is_refused(website: Website) -> None:
     assert website.ask("/fixed" + "/a" * 199).status == 200
     browser = website.connect()
     assert (browser.ask("/fixed" + "/a" * 200).status, browser.disconnecting) == (414, True)
 
 
-def test_a_request_may_name_the_server(website: Website) -> None:
+def test_an_absolute_url_is_accepted(website: Website) -> None:
     browser = website.connect()
     browser.send(b"GET http://a/fixed HTTP/1.1\r\nHost: a\r\n\r\n")
     assert browser.answer().status == 200
@@ -183,9 +183,7 @@ def test_pipelined_requests_are_answered_in_order(website: Website) -> None:
 
 
 @pytest.mark.logs_errors
-def test_a_fault_of_a_resource_is_answered_and_does_no_more_harm(
-    website: Website, echo: Echo, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_exception_in_a_resource_gives_500(website: Website, echo: Echo, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(echo, "render_POST", lambda request: 1 / 0)
     browser = website.connect()
     answer = browser.ask("/echo", "POST")
@@ -214,7 +212,7 @@ PIECES = (
     st.lists(st.integers(1, 60), min_size=1, max_size=10),
 )
 @settings(max_examples=150, deadline=None)
-def test_any_bytes_in_any_portions_get_the_same_answers(sent: list[bytes], sizes: list[int]) -> None:
+def test_responses_do_not_depend_on_how_the_input_is_split(sent: list[bytes], sizes: list[int]) -> None:
     """And none of them makes anything fail, which the log would show."""
     answers = []
     data = b"GET /fixed HTTP/1.1\r\nHost: a\r\n\r\n" + b"".join(sent)

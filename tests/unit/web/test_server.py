@@ -19,7 +19,7 @@ def test_the_longest_path_that_matches_answers() -> None:
     assert browser.ask("/onetwo").status == 404
 
 
-def test_a_folder_is_served_and_a_websocket_follows_on_the_same_connection(tmp_path: Path) -> None:
+def test_a_websocket_can_follow_a_file_on_the_same_connection(tmp_path: Path) -> None:
     write_files(tmp_path, index__html="<h1>hello</h1>")
     browser = Website({"path": "/", "type": "static", "directory": str(tmp_path)}).connect()
     assert browser.ask("/").body == b"<h1>hello</h1>"
@@ -28,7 +28,7 @@ def test_a_folder_is_served_and_a_websocket_follows_on_the_same_connection(tmp_p
     assert (browser.protocol.TRANSPORT, browser.protocol.phase.name) == ("websocket", "OPEN")
 
 
-def test_websocket_stays_where_it_is_unless_another_section_has_the_path() -> None:
+def test_default_websocket_paths_work_unless_another_section_takes_them() -> None:
     website = Website({"path": "/", "type": "json", "value": 0})
     for path, status in (("/ws", b"101"), ("/ws/", b"101"), ("/", b"404"), ("/ws/x", b"404")):
         browser = website.connect()

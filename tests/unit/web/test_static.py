@@ -21,7 +21,7 @@ def site(folder: Path, **settings: Any) -> Website:
     return Website({"path": "/", "type": "static", "directory": str(folder), **settings})
 
 
-def test_a_file_has_its_type_and_a_folder_its_index(tmp_path: Path) -> None:
+def test_a_file_has_its_content_type_and_a_directory_its_index(tmp_path: Path) -> None:
     write_files(tmp_path, index__html="<p>ä</p>", app__js="1", photo__JPG="2", data__bin="3", model__glb="4")
     write_files(tmp_path / "docs", index__html="docs") if (tmp_path / "docs").mkdir() is None else None
     browser = site(tmp_path, content_types={".glb": "model/gltf-binary"}).connect()
@@ -43,7 +43,7 @@ def test_a_file_has_its_type_and_a_folder_its_index(tmp_path: Path) -> None:
     assert (refused.status, refused.headers["allow"]) == (405, "GET, HEAD")
 
 
-def test_what_the_browser_has_is_not_sent_again(tmp_path: Path) -> None:
+def test_a_cached_file_gets_304(tmp_path: Path) -> None:
     write_files(tmp_path, a__css="a { color: red }")
     browser = site(tmp_path).connect()
     first = browser.ask("/a.css")
@@ -73,19 +73,19 @@ def test_what_the_browser_has_is_not_sent_again(tmp_path: Path) -> None:
         ("lines=1-2", 200, b"abcdefghij", None),
     ],
 )
-def test_a_part_of_a_file(tmp_path: Path, asked: str, status: int, body: bytes, told: str | None) -> None:
+def test_range_requests(tmp_path: Path, asked: str, status: int, body: bytes, told: str | None) -> None:
     write_files(tmp_path, a__txt="abcdefghij")
     answer = site(tmp_path).ask("/a.txt", range=asked)
     assert (answer.status, answer.body, answer.headers.get("content-range")) == (status, body, told)
 
 
 @pytest.mark.parametrize("date", ["", "yesterday", "\xe9", "Sun, 99 Foo 1994 08:49:37 GMT"])
-def test_a_date_that_is_none_is_no_condition(tmp_path: Path, date: str) -> None:
+def test_an_invalid_date_is_ignored(tmp_path: Path, date: str) -> None:
     write_files(tmp_path, a__txt="a")
     assert site(tmp_path).ask("/a.txt", if_modified_since=date).body == b"a"
 
 
-def test_a_part_of_a_file_that_has_changed_is_not_mixed_with_the_old_one(tmp_path: Path) -> None:
+def test_if_range_prevents_mixing_two_versions(tmp_path: Path) -> None:
     write_files(tmp_path, a__txt="abcdefghij")
     browser = site(tmp_path).connect()
     tag = browser.ask("/a.txt").headers["etag"]
@@ -93,7 +93,7 @@ def test_a_part_of_a_file_that_has_changed_is_not_mixed_with_the_old_one(tmp_pat
     assert browser.ask("/a.txt", range="bytes=0-1", if_range='"other"').body == b"abcdefghij"
 
 
-def test_nothing_is_shown_that_lies_there_by_chance(tmp_path: Path) -> None:
+def test_hidden_and_private_files_are_not_served(tmp_path: Path) -> None:
     """Each of these is there, and is answered like what is not."""
     root, beside = tmp_path / "www", tmp_path / "beside"
     for folder in (root, beside, root / ".git", root / ".well-known", root / "sub"):
@@ -133,7 +133,7 @@ def test_nothing_is_shown_that_lies_there_by_chance(tmp_path: Path) -> None:
     assert browser.ask("/.well-known/security.txt").body == b"contact"
 
 
-def test_a_folder_is_listed_only_if_that_is_wished_and_names_stay_text(tmp_path: Path) -> None:
+def test_listings_are_optional_and_escape_names(tmp_path: Path) -> None:
     (tmp_path / "<img src=x onerror=alert(1)>").write_text("")
     answer = site(tmp_path).ask("/")
     assert (answer.status, answer.headers["cache-control"]) == (404, "no-store")  # there may be a file soon
@@ -153,7 +153,7 @@ def test_a_name_in_another_encoding_is_listed_and_found(tmp_path: Path) -> None:
     assert browser.ask("/caf%E8").status == 404
 
 
-def test_a_file_that_cannot_be_read_ends_its_connection_and_holds_nothing(
+def test_a_read_error_aborts_the_connection_and_frees_the_descriptor(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Broken(io.FileIO):
@@ -177,19 +177,19 @@ def test_a_file_that_cannot_be_read_ends_its_connection_and_holds_nothing(
     assert all(fresh.take() for _ in range(free)) and not fresh.take()
 
 
-def test_a_list_is_no_longer_than_fits_a_page(tmp_path: Path) -> None:
+def test_the_length_of_a_listing_is_limited(tmp_path: Path) -> None:
     for number in range(1005):
         (tmp_path / str(number)).touch()
     assert site(tmp_path, listing=True).ask("/").body.count(b"<li>") == 1000
 
 
-def test_an_application_of_one_page_answers_everything(tmp_path: Path) -> None:
+def test_the_fallback_file_serves_a_single_page_application(tmp_path: Path) -> None:
     write_files(tmp_path, index__html="app", real__txt="real")
     browser = site(tmp_path, fallback="index.html").connect()
     assert [browser.ask(path).body for path in ("/users/7", "/real.txt", "/.env")] == [b"app", b"real", b"app"]
 
 
-def test_a_client_that_does_not_read_gets_no_more_and_is_dropped_in_time(tmp_path: Path) -> None:
+def test_a_client_that_does_not_read_pauses_the_file_and_times_out(tmp_path: Path) -> None:
     (tmp_path / "big").write_bytes(bytes(1_000_000))
     website = site(tmp_path)
     browser = website.connect()

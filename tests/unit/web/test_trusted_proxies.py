@@ -74,29 +74,27 @@ def test_a_request_without_its_client_is_refused_and_others_are_not() -> None:
         ("/ws", {"Upgrade": "websocket"}, 400),
     ],
 )
-def test_a_proxy_may_see_whether_we_live_and_names_no_client_then(
-    path: str, headers: dict[str, str], status: int
-) -> None:
+def test_a_health_check_from_a_proxy_needs_no_client_address(path: str, headers: dict[str, str], status: int) -> None:
     page = {"path": "/app.json", "type": "json", "value": 1}
     line = Website(*PAGES, page, bench=Bench(proxies=TRUSTED, get_status=200)).connect()
     line.peerAddr = PROXY
     assert line.ask(path, **headers).status == status
 
 
-def test_nobody_else_is_believed() -> None:
+def test_headers_from_untrusted_peers_are_ignored() -> None:
     line = connect(peer=IPv4Address("TCP", "198.51.100.7", 50000))
     assert b"ws://example.com:8080/ws" in line.ask("/", Forwarded="for=203.0.113.1;proto=https;host=evil").body
     assert line.ask("/", Forwarded="nonsense").status == 200
 
 
-def test_by_the_proxy_protocol_all_requests_of_a_connection_are_its_client_s() -> None:
+def test_the_proxy_protocol_sets_the_client_for_all_requests() -> None:
     line = Website(*PAGES, bench=Bench(proxies={"addresses": ("unix",), "header": "proxy-protocol"})).connect()
     introduce(line, ForwardedClient(IPv4Address("TCP", "203.0.113.9", 1), encrypted=True))
     for _ in range(2):
         assert b"wss://example.com:8080/ws" in line.ask("/", Forwarded="for=6.6.6.6;proto=http;host=evil").body
 
 
-def test_a_websocket_takes_the_connection_for_its_client() -> None:
+def test_a_websocket_assigns_the_connection_to_its_client() -> None:
     line = connect(address_connections_max=1)
     bench = line._website.bench
     assert bench.connection_limit.enter(PROXY, proxy=True) is None

@@ -12,13 +12,13 @@ def opened(website: Website, path: str, *headers: str) -> tuple[Connection, int]
     return browser, int(browser.taken().split()[1])
 
 
-def test_any_path_below_its_own_belongs_to_it_and_no_other_is_left() -> None:
+def test_a_websocket_path_covers_its_subpaths_and_replaces_the_defaults() -> None:
     website = Website({"path": "/a/b", "type": "websocket"}, {"path": "/", "type": "json", "value": 1})
     statuses = {path: opened(website, path)[1] for path in ("/a/b", "/a/b/", "/a/b/c?d=e", "/a", "/ws", "/")}
     assert statuses == {"/a/b": 101, "/a/b/": 101, "/a/b/c?d=e": 101, "/a": 404, "/ws": 404, "/": 404}
 
 
-def test_each_path_has_its_own_terms() -> None:
+def test_each_path_has_its_own_settings() -> None:
     website = Website(
         {"path": "/public", "type": "websocket", "origins": ("*",), "limits": {"message_bytes_max": 600}},
         {"path": "/inner", "type": "websocket"},
@@ -36,7 +36,7 @@ def test_each_path_has_its_own_terms() -> None:
     assert public is not inner
 
 
-def test_a_handshake_that_comes_in_pieces_or_behind_a_page_is_one_too() -> None:
+def test_a_handshake_works_in_pieces_or_after_another_request() -> None:
     website = Website({"path": "/page", "type": "json", "value": 1})
     request = websocket_request("wamp.2.json", "/ws", "Cookie: a=b", "Cookie: c=d")
     browser = website.connect()
@@ -53,6 +53,6 @@ def test_a_handshake_that_comes_in_pieces_or_behind_a_page_is_one_too() -> None:
     assert len(website.bench.service.deadlines) == 1
 
 
-def test_a_browser_that_asks_for_no_websocket_is_told_what_is_there() -> None:
+def test_a_plain_request_to_a_websocket_path_gets_a_hint() -> None:
     answer = Website({"path": "/x", "type": "websocket"}).ask("/x")
     assert (answer.status, answer.headers["upgrade"]) == (426, "websocket")

@@ -1,6 +1,6 @@
-"""Authenticators and authorizers that come, go, hesitate and say anything, while nodes are suspended and die.
+"""Authenticators and authorizers join, leave, delay and answer at random, while nodes are suspended and die.
 
-Whatever becomes of them, each login ends, each message of a session is answered once, and nothing is left behind.
+Every login must end, every message must be answered once, and no state may remain.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ ERRORS: Final = ("wamp.error.unavailable", "com.example.no")
 
 
 class Asked:
-    """A session that answers for one of the two, when it likes."""
+    """An authenticator or authorizer session that answers at random times."""
 
     def __init__(self, node: Node, procedure: str, **options: Any) -> None:
         self.node: Final = node
@@ -49,7 +49,7 @@ class Asked:
 
 
 class Subscriber:
-    """A session of which an authorizer decides; its connection keeps a message that has to wait, and all behind it."""
+    """A session with an authorizer. Its connection queues a message that must wait, and all later ones."""
 
     def __init__(self, node: Node) -> None:
         self.node: Final = node
@@ -78,7 +78,7 @@ class Subscriber:
 
 
 class Scene:
-    """Some nodes, and who is there."""
+    """The nodes and their sessions."""
 
     def __init__(self, seed: int) -> None:
         self.chance = chance = random.Random(seed)

@@ -1,7 +1,7 @@
-"""The broker and dealer of a cluster against a naive model that knows everything at once.
+"""Compare a cluster's broker and dealer with a simple model that has global knowledge.
 
-Three nodes, a network that keeps order per pair and carries when the test says so, a log that each node applies at its
-own pace. The model is a list of who has subscribed to what since when.
+Three nodes apply the log at their own pace. The network keeps order per pair and delivers on demand. The model lists
+each subscription with its start time.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ ACTIONS = (
     "apply",
     "claim",
     "carry",
-    *["settle"] * 4,  # else few sequences get as far as an acknowledgement
+    *["settle"] * 4,  # otherwise few sequences reach an acknowledgement
     *["publish", "call"] * 2,
 )
 
 
 class Client:
-    """A session and what the model knows of it."""
+    """A session and its state in the model."""
 
     def __init__(self, world: World, node: str) -> None:
         self.world = world
@@ -201,7 +201,7 @@ class World:
         self.cluster.settle()
 
     def rest(self) -> None:
-        """Until nothing moves any more, not even with time."""
+        """Run until no message, proposal or timer is pending."""
         self.cluster.settle()
         for node in self.cluster.nodes.values():
             node.tick()  # a name whose owner has left meanwhile is asked for again

@@ -21,7 +21,7 @@ MODES = ("skip", "kill", "killnowait")
 
 
 class Caller:
-    """A session that calls, and what it may still hear of each call."""
+    """A calling session, and the replies that it still expects."""
 
     def __init__(self, node: Node, name: str) -> None:
         self.node = node
@@ -72,7 +72,7 @@ class Callee:
                 self.working.setdefault(message.request, message.payload)
             elif isinstance(message, Interrupt):
                 assert message.request <= max(self.working, default=0) or not self.working
-            elif isinstance(message, Error):  # its predecessor's registration still stood
+            elif isinstance(message, Error):  # the previous registration still existed
                 self.peer.register(self.procedure)
             else:
                 assert isinstance(message, Registered), message
@@ -159,7 +159,7 @@ class Fire:
             each.hear()
 
     def lose(self, who: Caller | Callee) -> None:
-        """A client is gone without a word."""
+        """Drop a client's connection without GOODBYE."""
         self.hear()
         who.peer.client_handler.lost()
         self.gone.append(who.peer)
@@ -167,7 +167,7 @@ class Fire:
         self.populate()
 
     def kill(self, name: str) -> None:
-        """A node dies with its clients; another one comes."""
+        """Kill a node with its clients, and add a new node."""
         dead = self.cluster.nodes.pop(name)
         for wire in [wire for wire in self.cluster.wires if name in wire]:
             del self.cluster.wires[wire]
@@ -179,13 +179,13 @@ class Fire:
         self.populate()
 
     def remove_node(self) -> None:
-        """What is on its way to the dead arrives nowhere."""
+        """Remove a node and drop the messages in flight to it."""
         nodes = self.cluster.nodes
         for wire in [wire for wire in self.cluster.wires if not nodes.keys() >= set(wire)]:
             del self.cluster.wires[wire]
 
     def rest(self) -> None:
-        """Everything is delivered and answered."""
+        """Run until all calls are delivered and answered."""
         for node in self.cluster.nodes.values():
             node.ledger.serve(True)
         self.remove_node()

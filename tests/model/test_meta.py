@@ -1,8 +1,8 @@
-"""The meta API against a naive model, over random histories of a cluster that shares one log.
+"""Compare the meta API with a simple model, over random histories of a cluster.
 
-Sessions join and leave, subscribe, register, are killed and deprived of what they have, and nodes die and come, while
-messages between nodes and entries of the log wait for as long as chance wants. At rest every node must give the
-model's answers; every event must have come once, in the same order, to watchers on different nodes.
+Sessions join, leave, subscribe, register, and are killed or revoked. Nodes die and join, and messages and log entries
+are delayed at random. Once the cluster is idle, every node must give the model's answers. Watchers on different nodes
+must have received every event once, in the same order.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ EVENTS: Final = (
     *(f"wamp.subscription.{name}" for name in ("on_create", "on_subscribe", "on_unsubscribe", "on_delete")),
     *(f"wamp.registration.{name}" for name in ("on_create", "on_register", "on_unregister", "on_delete")),
 )
-SAFE: Final = ("a", "b")  # nodes that never die; whoever watches lives there
+SAFE: Final = ("a", "b")  # nodes that never die; the watchers are on them
 PERMISSIONS: Final = (ALL, Permission("wamp.", "prefix", frozenset(ACTIONS)))
 
 
 class Player:
-    """One session of the history, and what the model knows of it."""
+    """A session and its state in the model."""
 
     def __init__(self, peer: Peer, node: str) -> None:
         self.peer: Final = peer
@@ -62,16 +62,16 @@ class Player:
 
 
 class History:
-    """A cluster, those who live in it, and what must have been told."""
+    """A cluster, its sessions, and the expected meta events."""
 
     def __init__(self, seed: int) -> None:
         self.chance: Final = random.Random(seed)
         self.cluster: Final = Cluster(*SAFE, "c", permissions=PERMISSIONS, attends=True)
         self.players: Final[list[Player]] = []
         self.named = 0
-        self.begun: Final[dict[str, Counter[Any]]] = defaultdict(Counter)  # event -> what it must tell, how often
+        self.begun: Final[dict[str, Counter[Any]]] = defaultdict(Counter)  # event -> expected arguments and their count
         self.ended: Final[dict[str, Counter[Any]]] = defaultdict(Counter)
-        self.lost: Final[Counter[Any]] = Counter()  # memberships that ended with their node, of which nobody tells
+        self.lost: Final[Counter[Any]] = Counter()  # memberships that ended with their node, which causes no event
         self.joined: Final[dict[int, None]] = {}
         self.left: Final[dict[int, None]] = {}
         self.watchers: Final = [self.watcher(name) for name in SAFE]
@@ -80,7 +80,7 @@ class History:
         self.rest()
 
     def watcher(self, node: str) -> Peer:
-        """Somebody who hears everything; its own coming is told, or not, as the first of several."""
+        """Return a session that subscribes to all meta events. It may or may not see its own join."""
         peer = self.cluster[node].join()
         self.topics: dict[int, str] = {}
         for topic in EVENTS:
@@ -93,7 +93,7 @@ class History:
     # ---- time
 
     def rest(self) -> None:
-        """Until nothing is left to be done."""
+        """Run until nothing is pending."""
         for _ in range(6):
             for node in self.cluster.nodes.values():
                 node.tick(0.05)
@@ -102,7 +102,7 @@ class History:
             player.read(self)
 
     def pass_some(self) -> None:
-        """Some nodes apply what the log has, some messages arrive."""
+        """Let some nodes apply the log, and deliver some messages."""
         for node in list(self.cluster.nodes.values()):
             if self.chance.random() < 0.5:
                 node.tick(0.03)
@@ -114,7 +114,7 @@ class History:
             if target in self.cluster.nodes and self.chance.random() < 0.5:
                 self.cluster.carry(source, target)
 
-    # ---- what happens
+    # ---- actions
 
     def join(self) -> None:
         node = self.chance.choice(list(self.cluster.nodes))
@@ -126,7 +126,7 @@ class History:
         return self.chance.choice(self.players) if self.players else None
 
     def over(self, player: Player) -> None:
-        """The session has ended."""
+        """Record that the session has ended."""
         player.read(self)
         self.players.remove(player)
         self.left[player.id] = None
@@ -172,14 +172,14 @@ class History:
             self.ended["on_unregister"][player.id, registration] += 1
 
     def kill(self) -> None:
-        """An administrator ends a session; everybody rests before and after."""
+        """Kill a session through the meta API. The cluster is idle before and after."""
         self.rest()
         if player := self.someone():
             assert self.ask("a", "wamp.session.kill", player.id).payload.args() == []
             self.over(player)
 
     def deprive(self) -> None:
-        """An administrator takes something from a session."""
+        """Revoke a subscription or registration through the meta API."""
         self.rest()
         player = self.someone()
         if player and player.subscriptions:
@@ -194,7 +194,7 @@ class History:
             self.ended["on_unregister"][player.id, registration] += 1
 
     def die(self) -> None:
-        """A node dies at rest, with all who live there."""
+        """Kill an idle node with all its sessions."""
         self.rest()
         mortal = [name for name in self.cluster.nodes if name not in SAFE]
         if not mortal:
@@ -212,7 +212,7 @@ class History:
         self.rest()
 
     def come(self) -> None:
-        """A node more."""
+        """Add a node."""
         self.rest()
         if len(self.cluster.nodes) < 4:
             self.named += 1
@@ -220,7 +220,7 @@ class History:
             self.rest()
 
     def step(self) -> None:
-        """Something happens."""
+        """Run one random action."""
         deeds = {
             self.join: 6,
             self.leave: 3,
@@ -238,10 +238,10 @@ class History:
         (deed,) = self.chance.choices(list(deeds), list(deeds.values()))
         deed()
 
-    # ---- what is told
+    # ---- events
 
     def ask(self, node: str, procedure: str, *args: Any) -> Result | Error:
-        """The answer of a node that is at rest."""
+        """Return the answer of an idle node."""
         peer = self.admin if node == "a" else self.watchers[1] if node == "b" else None
         guest = peer or self.cluster[node].join()
         guest.call(procedure, Payload.of(args))
@@ -271,7 +271,7 @@ class History:
         return value
 
     def told(self) -> list[list[tuple[str, list[Any]]]]:
-        """What each watcher heard: short topic and arguments."""
+        """Return each watcher's events as short topic and arguments."""
         return [
             [(self.topics[event.subscription][5:], event.payload.args()) for event in watcher.take()]
             for watcher in self.watchers
@@ -325,7 +325,7 @@ def check_members(history: History, node: str, kind: str, list_of: str, count_of
 
 
 def check_events(history: History) -> None:
-    """Each comes once, and in the same order on every node."""
+    """Check that each event came once, and in the same order on every node."""
     first, second = history.told()
     common = first[-len(second) :]  # the first one watched already when the second one came
     assert common == second
@@ -365,7 +365,7 @@ def check_turnover(history: History, by_topic: dict[str, list[list[Any]]]) -> No
 
 
 def check_lives(told: list[tuple[str, list[Any]]], kind: str, history: History) -> None:
-    """Each life is: created, members come and go, deleted."""
+    """Check the order of events: creation, then joining and leaving members, then deletion."""
     lives: dict[int, list[str]] = defaultdict(list)
     for topic, args in told:
         if topic.startswith(kind):

@@ -1,9 +1,8 @@
-"""The meta API answers as of now: whoever was told something before a CALL was sent is seen rightly by its answer.
+"""Meta API reads are linearizable: an answer reflects everything that was acknowledged before the CALL.
 
-Sessions come, go, subscribe and register at random nodes, while entries of the log and messages between nodes wait for
-as long as chance wants, and a node may die. A question put at any node, at any moment, must know what was answered to
-anybody before it: by WELCOME, SUBSCRIBED, UNSUBSCRIBED, REGISTERED, UNREGISTERED, or to GOODBYE. What happens while it
-waits may be in the answer or not.
+Sessions join, leave, subscribe and register on random nodes. Log entries and messages are delayed at random, and a node
+may die. An answer on any node must reflect each earlier WELCOME, SUBSCRIBED, UNSUBSCRIBED, REGISTERED, UNREGISTERED and
+GOODBYE. It may or may not reflect changes made during the call.
 """
 
 from __future__ import annotations
@@ -27,14 +26,14 @@ URIS: Final = [f"u.{number}" for number in range(12)]
 
 
 class Thing:
-    """A session, or what one has: there from one answer to the next."""
+    """A session, subscription or registration. It exists between two acknowledgements."""
 
     def __init__(self, kind: str, number: int, uri: str = "") -> None:
         self.kind: Final = kind
         self.id: Final = number
         self.uri: Final = uri
-        self.ending = False  # its end was asked for
-        self.gone = False  # and is known to who asked
+        self.ending = False  # its removal was requested
+        self.gone = False  # and was acknowledged
 
 
 class Player:
@@ -50,7 +49,7 @@ class Player:
 
 
 class Question:
-    """One meta call, and what its answer must have and must not have."""
+    """A meta call, with the items that its answer must and must not contain."""
 
     def __init__(self, asker: Peer, kind: str, there: list[Thing], gone: list[Thing]) -> None:
         self.kind: Final = kind
@@ -62,7 +61,7 @@ class Question:
 
 
 class History:
-    """A cluster, and those who live in it."""
+    """A cluster and its sessions."""
 
     def __init__(self, seed: int, names: tuple[str, ...] = NODES) -> None:
         self.chance: Final = random.Random(seed)
@@ -75,7 +74,7 @@ class History:
     # ---- time
 
     def pass_some(self) -> None:
-        """Some nodes apply some of the log, some messages arrive; what every node has applied is safe."""
+        """Let some nodes apply part of the log, deliver some messages, and advance `safe`."""
         nodes = self.cluster.nodes
         for node in list(nodes.values()):
             if self.chance.random() < 0.3:
@@ -103,7 +102,7 @@ class History:
             self.cluster.settle()
         self.read()
 
-    # ---- what clients hear
+    # ---- replies to clients
 
     def read(self) -> None:
         for player in self.players:
@@ -135,7 +134,7 @@ class History:
         self.judged[question.kind, True] += len(question.there)
         self.judged[question.kind, False] += len(gone)
 
-    # ---- what happens
+    # ---- actions
 
     def join(self) -> None:
         node = self.chance.choice(list(self.cluster.nodes))
@@ -177,7 +176,7 @@ class History:
                 player.removals[player.peer.unregister(thing.id)] = thing
 
     def ask(self) -> None:
-        """A question by somebody of whom no question tells: in a realm, everybody counts."""
+        """Make a meta call from a session that the answers do not count."""
         self.read()
         kind = self.chance.choice(("session", "subscription", "registration"))
         things = [thing for thing in self.things if thing.kind == kind]
@@ -203,7 +202,7 @@ def test_whoever_was_told_something_is_seen_rightly_at_once_on_every_node(seed: 
     history = History(seed)
     history.live(STEPS)
     history.rest()
-    while not all(history.judged.values()):  # chance has left out one kind of answer
+    while not all(history.judged.values()):  # the random run missed one kind of answer
         history.live(STEPS // 5)
         history.rest()
     assert not history.questions
@@ -229,7 +228,7 @@ def test_a_session_with_more_subscriptions_than_go_in_one_turn_is_gone_with_all_
 
 @pytest.mark.parametrize("seed", range(10))
 def test_a_node_that_dies_keeps_nobody_waiting(seed: int) -> None:
-    """Those who lived there are gone when that is decided; nothing is missing."""
+    """Its sessions are gone once its death is decided, and the answer is not partial."""
     history = History(seed)
     history.live(40)
     lost = [player for player in history.players if player.node == "c"]
@@ -250,7 +249,7 @@ def test_a_node_that_dies_keeps_nobody_waiting(seed: int) -> None:
 
 
 def older(node: Node) -> None:
-    """As of the first release: the node does not know the question."""
+    """Make the node act like the first release, which lacks the question."""
     del node.router.cluster_queries._kinds[StandsAt]
 
 

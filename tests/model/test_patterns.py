@@ -34,7 +34,7 @@ def rank(match: str, pattern: str) -> tuple[object, ...]:
 
 
 def covers(wide: tuple[str, str], narrow: tuple[str, str]) -> bool:
-    """Whether a pattern matches all that another one does, and more."""
+    """Return True if a pattern matches a strict superset of another's URIs."""
     (match, uri), (other_match, other) = wide, narrow
     if match == PREFIX:
         if other_match == PREFIX:

@@ -41,7 +41,7 @@ WIRE = Wire()
 
 
 def same(left: Any, right: Any) -> bool:
-    """Equal in value and in type: 1, 1.0 and True are three values."""
+    """Return True if value and type are equal: 1, 1.0 and True all differ."""
     if type(left) is not type(right):
         return False
     if isinstance(left, list):
@@ -72,7 +72,7 @@ def test_a_value_survives_a_call_there_and_back(first: Family, second: Family, a
     assert same(result[3], args)
 
 
-# ---- what only some of them can write
+# ---- values that only some families can encode
 
 SCALARS = st.none() | st.booleans() | st.floats() | st.binary(max_size=8)
 DATES = st.datetimes(timezones=st.just(datetime.UTC))
@@ -122,7 +122,7 @@ RICH = {
 
 
 def written(family: Family, message: list[Any]) -> bytes:
-    """As libraries write it; those for JSON write escapes."""
+    """Encode as client libraries do. JSON libraries write escapes."""
     return json.dumps(message).encode() if family is Family.JSON else bytes(CLIENTS[family].serialize(message))
 
 

@@ -1,7 +1,7 @@
-"""Static permissions against a naive model: every URI there is stands in a list, and nothing is clever.
+"""Compare static permissions with a simple model that enumerates all URIs of a small universe.
 
-The universe is small but not poor: it has a component that no permission names, one that goes on behind each that some
-name, and one component more than any pattern. So what holds for all its URIs holds for all URIs.
+The universe has a component that no permission names, one that extends each named component, and one more component
+than any pattern. So a result that holds for its URIs holds for all URIs.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ UNIVERSE: Final = (*_SHORT, *(f"{uri}.z" for uri in _SHORT if uri.count(".") == 
 
 
 class Pattern(NamedTuple):
-    """A match policy and what it is about."""
+    """A match policy and its URI."""
 
     match: str
     uri: str
@@ -62,21 +62,21 @@ class Stated(NamedTuple):
 
 
 class Model:
-    """What a role may do, by looking at everything."""
+    """Computes a role's rights by brute force."""
 
     def __init__(self, stated: list[Stated], universe: tuple[str, ...] = UNIVERSE) -> None:
-        """`universe`: URIs of which there is one for any two patterns that only one of them matches."""
+        """`universe` must contain, for any two different patterns, a URI that only one of them matches."""
         self.stated = {each.pattern: each for each in stated}  # the later statement of a pattern holds
         self.matched = {pattern: matched(pattern, universe) for pattern in self.stated}
 
     def deciding(self, uri: str) -> list[Stated]:
-        """The permissions that match, but for those that cover all that another one does, and more."""
+        """Return the matching permissions, except those that strictly cover another one."""
         of = self.matched
         matching = [pattern for pattern in self.stated if fits(*pattern, uri)]
         return [self.stated[each] for each in matching if not any(of[each] > of[other] for other in matching)]
 
     def may(self, action: str, uri: str) -> bool:
-        """Denied unless there are such permissions, and all of them allow it."""
+        """Return True if there are deciding permissions, and all of them allow the action."""
         deciding = self.deciding(uri)
         return bool(deciding) and all(action in each.allow for each in deciding)
 
@@ -96,6 +96,7 @@ def permissions(stated: list[Stated]) -> Permissions:
 
 
 def verdict(rules: Permissions, action: str, uri: str) -> Verdict | None:
+    """Return the verdict if the action is allowed: disclosure if all agree, and the lowest trust level."""
     try:
         return rules.require(action, uri)
     except NotAuthorized:

@@ -1,8 +1,7 @@
-"""Nobody ever hears what its role may not, by whatever way: live, retained, from the history, or after coming back.
+"""No session receives an event that its role forbids: live, retained, from the history, or after resuming.
 
-Two nodes, a network and a log that go on as chance wants, roles with permissions at random. Whatever a client is sent
-is held against a naive model of its role. That this does not hold because nothing arrives is checked too: who may hear
-everything has missed nothing.
+Two nodes run with a random network, log pace and permissions. Each received message is checked against a simple model
+of the role. To rule out an empty run, a role that allows everything must receive everything.
 """
 
 from __future__ import annotations
@@ -55,7 +54,7 @@ RULES: Final = ResumptionRules(grace_s=1000.0, buffer_bytes=10**6, sessions_max=
 
 
 class Client:
-    """A session of a role, and what the model says of the role."""
+    """A session and the model of its role."""
 
     def __init__(self, world: World, node: str, role: str) -> None:
         self.world = world
@@ -66,7 +65,7 @@ class Client:
         self.asked = 0  # request of the last question for history
 
     def read(self) -> None:
-        """Take what was sent, and hold it against the model."""
+        """Take the received messages and check them against the model."""
         for peer in (self.peer, self.attempt):
             for message in peer.take() if peer is not None else ():
                 self._take(peer, message)
@@ -97,7 +96,7 @@ class Client:
 
 
 class World:
-    """Two nodes, those who publish, and clients of each role."""
+    """Two nodes, the publishers, and clients of each role."""
 
     def __init__(self, seed: int) -> None:
         self.chance = random.Random(seed)
@@ -109,7 +108,7 @@ class World:
             histories=(HISTORY,),
             resumption=RULES,
         )
-        self.subscriptions: set[int] = set()  # every id that anybody was told
+        self.subscriptions: set[int] = set()  # every id that any client received
         self.heard = Counter[str]()
         self.publishers = [self.cluster[node].join() for node in NODES]
         self.witness = self._witness()
@@ -189,7 +188,7 @@ class World:
             client.attempt.client.sent = client.attempt.opening + client.attempt.client.sent
 
     def some(self) -> None:
-        """Part of what is under way arrives, and some time passes."""
+        """Deliver some messages and advance time."""
         for name in NODES:
             node = self.cluster[name]
             node.ledger.commit(self.chance.randint(0, len(node.ledger.queue)))

@@ -93,7 +93,7 @@ class World:
         self.wanted[key] = NOTHING
         self.rows.withdraw(key)
 
-    # ---- what the ledger makes of a proposal
+    # ---- outcomes of proposals
 
     def commit(self, _: int) -> None:
         self.ledger.commit(min(1, len(self.ledger.queue)))
@@ -140,7 +140,7 @@ class World:
         self.ledger.apply()
 
     def rest(self) -> None:
-        """No more faults: everything is decided, claimed and served."""
+        """Stop the faults, then decide and confirm everything."""
         self.ledger.is_serving = True
         self.step("other_node", 0)
         for _ in range(10):

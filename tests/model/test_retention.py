@@ -1,4 +1,4 @@
-"""Retained events under any interleaving of log and links: nobody misses one, nobody gets one twice (P3, P4)."""
+"""Subscribers get each retained event exactly once, under any interleaving of log and links (P3, P4)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ step = st.one_of(
 
 
 class World:
-    """Three nodes, one publisher on each, and subscribers that want what is retained."""
+    """Three nodes with one publisher each, and subscribers that ask for retained events."""
 
     def __init__(self) -> None:
         self.cluster = Cluster(*NAMES)
@@ -46,7 +46,7 @@ class World:
         self.subscribers.append((pattern, peer))
 
     def commit(self, name: str) -> None:
-        """Proposals enter the log; this node applies it."""
+        """Append this node's proposals to the log, and apply it here."""
         self.cluster[name].ledger.commit(min(1, len(self.cluster[name].ledger.queue)))
 
     def apply(self, name: str, count: int) -> None:
@@ -54,7 +54,7 @@ class World:
         ledger.apply(min(len(self.cluster.log.entries), ledger.applied + count))
 
     def claim(self, name: str) -> None:
-        """What every node has applied is safe, and this one hears of it (rule 20)."""
+        """Advance this node's `safe` to the index that all nodes have applied (rule 20)."""
         self.cluster[name].ledger.claim(min(node.ledger.applied for node in self.cluster.nodes.values()))
 
     def carry(self, source: str, target: str, count: int) -> None:

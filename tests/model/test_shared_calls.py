@@ -1,8 +1,8 @@
-"""Shared procedures under fire: 10,000 calls, all that can end one or send it elsewhere, and nodes that die.
+"""Run 10,000 calls of shared procedures while calls are ended or rerouted and nodes die.
 
-Each call carries a token that its callees give back, and each INVOCATION is counted: a call causes a second one only
-after its callee has said that it is unavailable, or was lost and had said that its work may be repeated (P6). No callee
-gets the calls of a caller in another order than that in which they were made (P3).
+Each call carries a token that its callees return, and each INVOCATION is counted. A call is invoked again only if its
+callee answered "unavailable", or was lost and had declared its work repeatable (P6). Each callee gets a caller's calls
+in their original order (P3).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ FEATURES = {role: (*names, "call_reroute", "registration_revocation") for role, 
 
 
 class Callee:
-    """A session that offers a shared procedure and works on calls, if it feels like it."""
+    """A session that registers a shared procedure and answers calls at random."""
 
     def __init__(self, node: Node, procedure: str, chance: random.Random, delivered: dict[str, list[Callee]]) -> None:
         self.node, self.procedure, self._delivered = node, procedure, delivered
@@ -159,7 +159,7 @@ class Fire:
             each.hear()
 
     def lose(self, who: Caller | Callee) -> None:
-        """A client is gone without a word."""
+        """Drop a client's connection without GOODBYE."""
         self.hear()
         if isinstance(who, Callee):
             who.lost = True
@@ -172,7 +172,7 @@ class Fire:
         self.populate()
 
     def kill(self, name: str) -> None:
-        """A node dies with its clients; another one comes."""
+        """Kill a node with its clients, and add a new node."""
         self.hear()
         dead = self.cluster.nodes.pop(name)
         for wire in [wire for wire in self.cluster.wires if name in wire]:
@@ -187,7 +187,7 @@ class Fire:
         self.populate()
 
     def suspend(self) -> None:
-        """A node does not serve for a while, or for so short a time that its ledger sees nothing."""
+        """Suspend a node for a while, or so briefly that its ledger does not notice."""
         if self.chance.random() < 0.3:
             self.node().ledger.serve(self.chance.random() < 0.7)
             return
@@ -202,16 +202,16 @@ class Fire:
             node.tick()
 
     def remove_node(self) -> None:
-        """What is on its way to the dead arrives nowhere."""
+        """Remove a node and drop the messages in flight to it."""
         nodes = self.cluster.nodes
         for wire in [wire for wire in self.cluster.wires if not nodes.keys() >= set(wire)]:
             del self.cluster.wires[wire]
 
     def rest(self) -> None:
-        """Everything is delivered and answered, however often it is sent elsewhere or brings another that waited."""
+        """Run until all calls are answered, including rerouted and queued ones."""
         for node in self.cluster.nodes.values():
             node.ledger.is_serving = True
-            node.tick()  # nobody is told
+            node.tick()  # without a notification
         self.remove_node()
         for _ in range(200):
             self.cluster.settle()

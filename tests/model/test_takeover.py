@@ -1,7 +1,7 @@
-"""A session that is lost and resumed at random nodes, over slow links and a slow log: nothing lost or disordered.
+"""A session disconnects and resumes on random nodes, with slow links and a slow log.
 
-What is handed to a connection counts as received, so what the client has at the end must be all that was published
-since SUBSCRIBED, in the order of each publisher; and every call ends once, with at most one INVOCATION.
+A message counts as received once a connection has it. The client must get every event since SUBSCRIBED, in each
+publisher's order. Every call must end once, with at most one INVOCATION.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class World:
         self.published[name] += 1
 
     def publish_own(self) -> None:
-        """By the session itself; every third event is kept by the cluster before anybody gets it."""
+        """Publish from the session itself. Every third event is stored before it is delivered."""
         if self.attached:
             self.session.publish("own", Payload.of([self.own]), retain=self.own % 3 == 0)
             self.own += 1
@@ -148,7 +148,7 @@ class World:
                 self.attempt = None
 
     def finish(self) -> None:
-        """Everything comes to rest, and the client is back."""
+        """Reconnect the client and run until nothing is pending."""
         for _ in range(5):
             run(self.cluster)
             self.receive()

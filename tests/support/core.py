@@ -1,4 +1,4 @@
-"""The pure core under test: routers on ledgers and networks that the test controls step by step."""
+"""Test doubles for routing: routers on ledgers and networks that a test advances step by step."""
 
 from __future__ import annotations
 
@@ -49,14 +49,15 @@ DEFAULT_CLIENT_ROLES = {
     "publisher": RolePublisherFeatures,
     "subscriber": RoleSubscriberFeatures,
 }
-# What peers announce unless a test says otherwise, and all that they could.
+# The features that peers announce by default, and all that they can announce.
 PASSTHRU = dict.fromkeys(DEFAULT_CLIENT_ROLES, ("payload_passthru_mode",))
 EVERYTHING = dict.fromkeys(
     DEFAULT_CLIENT_ROLES,
     ("payload_passthru_mode", "call_canceling", "progressive_call_results", "progressive_call_invocations"),
 )
 ALL = Permission(uri="", match="prefix", allow=frozenset(ACTIONS))
-MEANT = Permission(uri="wamp.", match="prefix", allow=frozenset(("call", "subscribe")))  # also to change something
+# explicit, so it also allows changing meta procedures
+MEANT = Permission(uri="wamp.", match="prefix", allow=frozenset(("call", "subscribe")))
 
 
 class RecordedAudit(list[tuple[str, dict[str, Any]]]):
@@ -112,7 +113,7 @@ class FakeClock:
         return Timer()
 
     def advance(self, seconds: float) -> None:
-        """Let time pass, each timer at its time."""
+        """Advance time, and run each timer at its due time."""
         end = self._now + seconds
         while due := [timer for timer in self._timers if timer[0] <= end]:
             timer = min(due, key=lambda each: each[:2])
@@ -122,7 +123,7 @@ class FakeClock:
         self._now = end
 
     def stand_still(self, seconds: float) -> None:
-        """Let time pass without this process; whatever is due runs when it wakes."""
+        """Simulate a pause of the process: advance time first, then run the due timers."""
         self._now += seconds
         self.advance(0)
 
@@ -144,8 +145,8 @@ class Log:
 class FakeLedger:
     """A ledger that decides when the test says so.
 
-    `hold`: proposals wait in `queue` for `commit()`. `claim_at_once`: whatever was applied is claimed (`safe`).
-    `attends`: reports of sessions get into the log; without it they are lost, and in nobody's way.
+    With `hold`, proposals wait in `queue` for `commit()`. With `claim_at_once`, `safe` follows `applied`. Session
+    reports are dropped unless `attends` is set.
     """
 
     def __init__(self, log: Log, owner: Owner, events: Any, counters: Counters, *, attends: bool = False) -> None:
@@ -190,13 +191,13 @@ class FakeLedger:
         self.apply()
 
     def forget(self, position: int = 0) -> tuple[Command, Callable[[Outcome], None]]:
-        """Take a proposal out of the queue; the test decides about its outcome and its command."""
+        """Remove a proposal from the queue and return it, so that the test can choose its outcome."""
         command, outcome = self.queue[position]
         del self.queue[position]
         return command, outcome
 
     def apply(self, up_to: int | None = None) -> None:
-        """Apply the log (up to an index), tell outcomes and changes."""
+        """Apply the log, optionally up to an index, and report outcomes and changes."""
         limit = len(self.log.entries) if up_to is None else up_to
         while self.applied < limit:
             self.applied += 1
@@ -209,7 +210,7 @@ class FakeLedger:
             self.events.applied(changes)
 
     def claim(self, index: int | None = None) -> None:
-        """Move `safe`."""
+        """Set `safe` and notify the router."""
         self._safe = self.applied if index is None else index
         self.events.safe_moved()
 
@@ -228,7 +229,7 @@ class FakeLedger:
 
 
 class AtOnce:
-    """Workers that work at once."""
+    """Workers that run the work synchronously."""
 
     def run(self, work: Callable[[], Any], done: Callable[[Any], None]) -> bool:
         done(work())
@@ -236,26 +237,26 @@ class AtOnce:
 
 
 class Trusting(ListenerAuth):
-    """Whoever has been let in anywhere is let in again."""
+    """Accepts every session that any listener has admitted before."""
 
     def standing(self, proved: Proved, realm: str, same: Same) -> bytes | None:
         return proved.standing
 
 
 def auth_for(role: str | None) -> ListenerAuth:
-    """How everybody is let in under a role, or nobody is."""
+    """Return login settings that admit all clients anonymously with `role`, or none if it is None."""
     return ListenerAuth({} if role is None else {"anonymous": Anonymous(role)})
 
 
 class SentBack(NamedTuple):
-    """The last that a recorder gets whose connection ends so that it comes back by itself."""
+    """Recorded as the last message when the router closes a connection so that the client reconnects."""
 
     sentence: str
     clean: bool
 
 
 class RecorderClient:
-    """A client that keeps what it is sent."""
+    """A client that records the messages sent to it."""
 
     def __init__(self) -> None:
         self.sent: list[Any] = []
@@ -265,8 +266,8 @@ class RecorderClient:
         self.shown: Any = None  # its certificate
         self.brought: Any = None  # its cookie
         self.kind = ("websocket", "json")
-        self.examined: list[Callable[[bool], None]] | None = None  # who waits for what an examination finds
-        self.left = False  # it has closed its connection, and the router was not told yet
+        self.examined: list[Callable[[bool], None]] | None = None  # pending probe callbacks, if a test collects them
+        self.left = False  # the client has closed, but the router was not notified yet
 
     def send_frames(self, frames: list[bytes]) -> None:
         raise AssertionError("a recorder gets messages, not frames")
@@ -319,14 +320,14 @@ class RecorderClient:
 
 
 class RecorderOutbox:
-    """Delivers to recorders; keeps what is for other nodes, or hands it to a network."""
+    """Delivers to recording clients. Records messages for other nodes, or passes them to `network`."""
 
     def __init__(self) -> None:
         self.forwarded: list[tuple[Owner, Any]] = []
         self.linked = True
         self.behind: dict[Owner, None] = {}
         self.reliefs: list[Any] = []
-        self.pauses = 0  # of who sent the message in hand
+        self.pauses = 0  # active `pause_source` calls
         self.network: Callable[[Owner, Any], bool] | None = None
 
     def deliver(self, receivers: Iterable[Any], event: Any) -> None:
@@ -438,7 +439,7 @@ class Peer:
         return self.call(procedure, Payload.of(args, kwargs) if args or kwargs else NOTHING)
 
     def client_leaves(self) -> None:
-        """The connection ends without a word."""
+        """Drop the connection without GOODBYE."""
         self.client_handler.lost()
 
     def goodbye(self) -> None:
@@ -463,7 +464,7 @@ class Peer:
 
 
 class Node:
-    """One router with a ledger of its own, or with a share in a log."""
+    """A router with its own log, or with one that it shares with other nodes."""
 
     def __init__(
         self,
@@ -488,16 +489,14 @@ class Node:
         clock: Any = None,
         outbox: Any = None,
     ) -> None:
-        """`attends`: see `FakeLedger`; `realms`: beside realm1 and realm2; a clock and an outbox of the test's."""
+        """See `FakeLedger` for `attends`. `realms` are added to realm1 and realm2."""
         self.counters = Counters()
         self.clock = clock or FakeClock()
         self.outbox = outbox or RecorderOutbox()
         self.limits = limits or Limits()
         self.audit = RecordedAudit()
         self.local_node = FakeLocalNode()
-        self.listener_auths: list[ListenerAuth] = [
-            Trusting({})
-        ]  # of its listeners, for sessions that come from other nodes
+        self.listener_auths: list[ListenerAuth] = [Trusting({})]  # for sessions that migrate here
         self.log = log or Log()
         self.owner = Owner(name, int.from_bytes(name.encode()[-7:]))
         self.ledger = FakeLedger(self.log, self.owner, None, self.counters, attends=attends)
@@ -535,7 +534,7 @@ class Node:
             agent="wampha-test",
         )
         self.ledger.events = self.router
-        if not attends:  # no timer for a report is set, and nobody waits for one
+        if not attends:  # disable session reports and the waits for them
             self.router._session_updates._reported_at = math.inf
             self.router._session_updates.after = lambda do, **_: do()  # type: ignore[method-assign]
         if up:
@@ -550,7 +549,7 @@ class Node:
         self.router.ticked()
 
     def run(self, seconds: float) -> None:
-        """Let time pass, with its ticks."""
+        """Advance time, with a tick every 50 ms."""
         for _ in range(round(seconds / 0.05)):
             self.tick()
 
@@ -571,17 +570,17 @@ class Cluster:
             self._connect(node)
 
     def add(self, name: str) -> Node:
-        """One more node, which is up at once."""
+        """Add a node, which is up at once."""
         node = self.nodes[name] = Node(name, log=self.log, **self._options)
         self._connect(node)
         return node
 
     def hold(self, name: str) -> None:
-        """This node stands still: nothing reaches it or leaves it, and it applies nothing."""
+        """Make `settle` skip all messages from and to this node."""
         self.held.add(name)
 
     def die(self, name: str) -> None:
-        """The node is gone, and the others are told so by the log."""
+        """Remove a node, and declare it dead in the log."""
         gone = self.nodes.pop(name)
         self.log.append(Down(gone.owner, 1))
         for pair in list(self.wires):
@@ -608,7 +607,7 @@ class Cluster:
         return forward
 
     def subscribed(self, node: str, topic: str, **options: Any) -> Peer:
-        """A new session at that node, subscribed to the topic."""
+        """Return a new session on the node that is subscribed to the topic."""
         peer = self[node].join()
         peer.subscribe(topic, **options)
         self.commit()
@@ -638,7 +637,7 @@ class Cluster:
         raise AssertionError("proposals without end")
 
     def carry(self, source: str, target: str, count: int | None = None) -> None:
-        """Deliver messages of one wire: all that are on it now, or so many."""
+        """Deliver the messages in flight from `source` to `target`: all, or the first `count`."""
         wire = self.wires.get((source, target), deque())
         for _ in range(len(wire) if count is None else count):
             sender, addressed, relayed = wire.popleft()
@@ -649,7 +648,7 @@ class Cluster:
                 node.router.relayed(sender, relayed)
 
     def hear(self, name: str) -> None:
-        """What this node has asked the others, and their answers; the log stands still."""
+        """Deliver this node's questions and their answers, without advancing the log."""
         for other in self.nodes.keys() - {name}:
             self.carry(name, other)
             self.carry(other, name)
@@ -681,7 +680,7 @@ def hello(
 
 
 def refusal(message: Any, code: int, request: int) -> str:
-    """The error of an ERROR that answers this request with a sentence."""
+    """Check that the message is an ERROR with a text for this request, and return its URI."""
     assert isinstance(message, Error)
     assert (message.request_type, message.request) == (code, request)
     assert message.payload.args()[0].endswith(".")

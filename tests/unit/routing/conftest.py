@@ -1,4 +1,4 @@
-"""One node alone, and three nodes, for most tests of this folder."""
+"""Fixtures for most tests in this directory: a standalone node and a cluster of three."""
 
 from __future__ import annotations
 

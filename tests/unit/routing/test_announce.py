@@ -1,4 +1,4 @@
-"""Events that the router itself publishes, under names that are its own."""
+"""Events that the router itself publishes under reserved URIs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is for a node that is behind is not done at all, until its sender hands it in again."""
+"""Backpressure: a message for a node with a full send queue has no effect until its sender retries it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SOMETHING = Payload.of([1, "two"])
 
 
 def joined(cluster: Cluster, node: str, do: Callable[[Peer], Any] = lambda peer: None) -> Peer:
-    """A client of that node that has subscribed or registered something."""
+    """Return a client of the node that has subscribed or registered."""
     peer = cluster[node].join(features=EVERYTHING)
     do(peer)
     cluster.commit()
@@ -25,13 +25,13 @@ def joined(cluster: Cluster, node: str, do: Callable[[Peer], Any] = lambda peer:
 
 
 def lag(node: Node, *names: str) -> None:
-    """From now on these are behind, as the node sees it, and no others."""
+    """Make the node see exactly these nodes as behind."""
     node.outbox.behind.clear()
     node.outbox.behind.update((owner, None) for owner in node.ledger.tables.up if owner.name in names)
 
 
 def refused(cluster: Cluster, peer: Peer, message: Any, by: str = "b") -> None:
-    """The message is handed in and nothing comes of it: nothing is sent, counted or remembered."""
+    """Submit the message, and check that nothing is sent, counted or stored."""
     node = cluster["a"]
     wires = {wire: len(messages) for wire, messages in cluster.wires.items()}
     counters, calls = node.counters.snapshot(), dict(peer.client_handler.session.calls)
@@ -106,7 +106,7 @@ def test_a_part_of_a_progressive_call_goes_where_the_first_one_went(cluster: Clu
 
 
 def called(cluster: Cluster, **options: Any) -> tuple[Peer, Peer, int]:
-    """A caller at b, a callee at a, and the INVOCATION that it works on."""
+    """Return a caller on b, a callee on a, and the callee's pending INVOCATION."""
     callee = joined(cluster, "a", lambda peer: peer.register("p"))
     caller = joined(cluster, "b")
     caller.call("p", **options)
@@ -152,7 +152,7 @@ def test_an_answer_to_a_caller_of_this_node_does_not_wait(cluster: Cluster) -> N
 
 
 def test_what_cannot_be_sent_to_the_callee_is_answered_though_the_node_is_behind(cluster: Cluster) -> None:
-    """No client waits for that, and it is small."""
+    """The answer is small, and there is no client to slow down."""
     caller, callee, invocation = called(cluster)
     lag(cluster["a"], "b")
     callee.client_handler.undelivered(Error(68, invocation, NO_OPTIONS, "wamp.error.payload_size_exceeded", NOTHING))

@@ -66,7 +66,7 @@ def test_an_event_is_forwarded_once_per_node_and_never_again(cluster: Cluster) -
 
 
 def test_what_a_dead_incarnation_sends_again_is_dropped(cluster: Cluster) -> None:
-    """Invariant 3: it stood still, was given up, and resumes its link before it hears of that."""
+    """Invariant 3: the node was paused, was declared dead, and resumes its link before it learns that."""
     subscriber, callee = cluster.subscribed("b", "t"), registered(cluster, "b", "p")
     ghost = cluster["a"].owner
     cluster["a"].join().publish("t", SOMETHING)
@@ -310,7 +310,7 @@ def test_a_call_that_ends_with_a_gap_is_taken_back_if_its_invocation_comes_behin
 
 
 def invoke(cluster: Cluster, peer: Peer, **changes: Any) -> Reply | None:
-    """Relay a call from a to b; what b answers at once."""
+    """Relay a call from a to b, and return b's immediate answer."""
     row = cluster["b"].ledger.tables.registration("realm1", "exact", "p")
     fields = {
         "call": 1,
@@ -392,7 +392,7 @@ def test_what_was_not_delivered_goes_to_the_new_owner(cluster: Cluster) -> None:
 
 
 def overtaken(cluster: Cluster, caller: Peer, old: Peer, meanwhile: int) -> Peer:
-    """A call to `old` is under way when another session takes the procedure; the caller calls it `meanwhile` times."""
+    """Let another session take the procedure while a call to `old` is in flight. Then call it `meanwhile` times."""
     caller.call("p", SOMETHING)
     old.client_handler.lost()
     new = cluster["c"].join()
@@ -647,12 +647,12 @@ def test_a_fenced_node_answers_nobody_and_its_calls_are_forgotten(cluster: Clust
     assert caller.take() == [], "its home ends the call when it knows"
 
 
-# ---- who comes back from a node that may be dead
+# ---- failover from a node that may be dead
 
 
 @pytest.fixture
 def returned(cluster: Cluster) -> Peer:
-    """Has offered `p` at node b, to which there is no link any more, and offers it again at node a."""
+    """Return a client that registered `p` on the now unreachable node b, and registers it again on node a."""
     registered(cluster, "b", "p")
     cluster["a"].local_node.unlinked.add("b")
     callee = cluster["a"].join()

@@ -1,4 +1,4 @@
-"""Questions to the other nodes: all answers, or an answer that says what it lacks, within a bounded time."""
+"""Queries to other nodes: each ends within a timeout, and its result names the nodes that did not answer."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Square(Question, frozen=True, tag="Square"):
 
 
 class Newer(Question, frozen=True, tag="Newer"):
-    """What only some releases know."""
+    """A question that only newer releases know."""
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def cluster_queries(cluster: Cluster, name: str = "a") -> ClusterQueries:
 
 
 def ask(cluster: Cluster, question: Question | None = None, **options: Any) -> list[QueryResult]:
-    """Ask through node `a`; what is told stands in the list as soon as it is."""
+    """Ask from node `a`. Return a list that receives the result."""
     told: list[QueryResult] = []
     cluster_queries(cluster).ask(question or Square(3), told.append, **options)
     return told

@@ -1,4 +1,4 @@
-"""Nodes tell each other which configuration they run, and see whether it is the same."""
+"""Nodes exchange configuration fingerprints and report differences."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ OTHER = {**FIRST, "realms": "x", SECRETS: "y"}
 
 
 class Nodes(Cluster):
-    """A cluster whose nodes note what they are told."""
+    """A cluster whose nodes record the reported differences."""
 
     def __init__(self, *names: str, **options: object) -> None:
         super().__init__(*names, **options)
@@ -33,7 +33,7 @@ class Nodes(Cluster):
         self[name].router.configuration_check.set_fingerprint(fingerprint, first or fingerprint)
 
     def pass_s(self, seconds: float) -> None:
-        """So much time goes by, in steps of a second."""
+        """Advance time in steps of one second."""
         for _ in range(round(seconds)):
             for node in self.nodes.values():
                 node.tick(1.0)
@@ -44,7 +44,7 @@ class Nodes(Cluster):
 
 
 def cluster(*fingerprints: Mapping[str, str]) -> Nodes:
-    """Nodes `a`, `b`, `c` with these."""
+    """Return nodes `a`, `b` and `c` with these fingerprints."""
     names = ("a", "b", "c")[: len(fingerprints)]
     made = Nodes(*names)
     for name, fingerprint in zip(names, fingerprints, strict=True):
@@ -131,7 +131,7 @@ def test_who_is_dead_differs_from_nobody_and_who_comes_is_asked() -> None:
 
 
 class OfTheFirstRelease(ConfigurationCheck):
-    """Knows one kind of fingerprint, and neither sends nor reads the field that came later."""
+    """A node of the first release: it knows only the legacy fingerprint."""
 
     def _ask(self, owner: Owner) -> None:
         question = ConfigurationOf(self._ledger.owner, self._own)
@@ -143,7 +143,7 @@ class OfTheFirstRelease(ConfigurationCheck):
 
 @pytest.mark.parametrize("asks", ["a", "b"])
 def test_the_same_file_is_the_same_to_a_node_of_the_first_release_and_another_is_not(asks: str) -> None:
-    """Whichever of the two asks, both know."""
+    """Both nodes learn the result, whichever one asks."""
     as_it_was = {part: f"then {digest}" for part, digest in FIRST.items()}
     nodes = Nodes("a", "b", "c")
     older, kinds = nodes["b"].router.configuration_check, nodes["b"].router.cluster_queries._kinds

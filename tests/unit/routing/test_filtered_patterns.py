@@ -1,4 +1,4 @@
-"""`pattern_subscriptions: filtered`: who may not subscribe to all that a pattern matches gets the rest."""
+"""`pattern_subscriptions: filtered`: a pattern's subscriber gets only the topics that its role allows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The router on the ledger of a node alone, which decides before `propose` returns."""
+"""The router on a standalone node's ledger, which decides before `propose` returns."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from wampha.state.machine import Machine
 
 
 class Unmoved(LedgerListener):
-    """A node that does nothing about what it hears."""
+    """A ledger listener that ignores all events."""
 
 
 class Alone:

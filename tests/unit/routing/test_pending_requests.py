@@ -1,4 +1,4 @@
-"""SUBSCRIBE, REGISTER and UNREGISTER that cannot be decided: one answer within the bound, and nothing stays behind."""
+"""SUBSCRIBE, REGISTER and UNREGISTER that the cluster cannot decide get one answer in time, and leave no state."""
 
 from __future__ import annotations
 
@@ -36,17 +36,17 @@ def no_leader(node: Node) -> None:
 
 
 def no_answer(_: Node) -> None:
-    """Proposals are under way for ever."""
+    """Proposals stay in flight forever."""
 
 
 def no_claim(node: Node) -> None:
-    """All is decided, but some node that may serve does not confirm it (rule 20)."""
+    """Proposals are decided, but a node that may be serving does not confirm them (rule 20)."""
     node.ledger.claim_at_once = False
     node.ledger.commit()
 
 
 def no_lease(node: Node) -> None:
-    """The node is suspended behind the request."""
+    """The node is suspended after the request."""
     if node.ledger.is_serving:
         node.ledger.serve(False)
     node.ledger.commit()

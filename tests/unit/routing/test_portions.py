@@ -1,4 +1,4 @@
-"""The end of much takes several turns, and what is promised holds in between."""
+"""Large cleanups take several event-loop iterations, and all guarantees hold in between."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_a_dead_incarnation_s_sessions_end_at_once_and_are_told_over_several_tur
         peer.take()
     node.router.fenced("it was declared dead")
     assert node.router.sessions() == 0
-    peers[-1].publish("topic", exclude_me=False)  # nobody is there any more, told or not
+    peers[-1].publish("topic", exclude_me=False)  # all sessions have ended, notified or not
     assert sum(peer.client.finished for peer in peers) == 500
     node.clock.advance(0)
     for peer in peers:

@@ -1,4 +1,4 @@
-"""Realms of a template: they come to be by who joins, are the same on all nodes, and go when they are empty."""
+"""Dynamic realms: a join creates one from a template, it is the same on all nodes, and it is dropped when empty."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def templated(node: Node, *templates: RealmTemplate) -> Node:
 
 
 def there(node: Node) -> set[str]:
-    """The realms for which the node has an object."""
+    """Return the names of the realms that are open on the node."""
     return set(node.router._realms) - {"realm1", "realm2"}
 
 
@@ -45,7 +45,7 @@ def refused(node: Node, realm: str, **options: Any) -> str:
 
 
 def too_many(node: Node, realm: str) -> bool:
-    """Whether a client is sent away without a word, since there may be room later."""
+    """Return True if a new client is disconnected without ABORT, so that it retries later."""
     return isinstance(node.join(realm=realm).opening[0], SentBack)
 
 
@@ -54,7 +54,7 @@ def pass_s(node: Node, seconds: float) -> None:
         node.tick(1.0)
 
 
-# ---- how they come to be
+# ---- creation
 
 
 def test_a_principal_that_is_at_home_in_one_is_sent_there() -> None:
@@ -211,7 +211,7 @@ def test_an_authenticator_in_a_realm_is_found_by_a_node_that_did_not_know_the_re
     assert told[1:] == [ProcedureResult(value="user")]
 
 
-# ---- how they go
+# ---- removal
 
 
 def test_an_empty_realm_is_forgotten_after_a_while_and_not_before() -> None:
@@ -282,7 +282,7 @@ def test_a_realm_in_which_the_router_waits_for_an_answer_stays() -> None:
 
 
 def test_a_realm_stays_until_its_routes_are_on_their_way_out() -> None:
-    """Else a new realm of the name would want a route, and what is left of the old one would take it away."""
+    """Otherwise the old realm's cleanup would remove a route that a new realm of the same name wants."""
     nodes = cluster()
     watcher, one = nodes["b"].join(realm="tenants.x"), nodes["a"].join(realm="tenants.x")
     for peer, topic in ((watcher, "wamp.subscription.on_unsubscribe"), (one, "com.x")):
@@ -300,7 +300,7 @@ def test_a_realm_stays_until_its_routes_are_on_their_way_out() -> None:
     assert nodes["b"].ledger.tables.route("tenants.x", "exact", "com.x") is None
 
 
-# ---- another configuration
+# ---- reconfiguration
 
 
 def test_without_its_template_a_realm_is_closed() -> None:

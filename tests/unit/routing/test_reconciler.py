@@ -166,7 +166,7 @@ def test_rule_33_a_tick_tries_a_bounded_number_of_rows(bench: Bench) -> None:
 
 
 def test_a_storm_of_wants_is_proposed_once_each_and_stands(bench: Bench) -> None:
-    # The ledger decides 500 in a tick and gives up what waits for 20 ticks: what is more than that would be given up.
+    # The ledger decides 500 proposals per tick and gives up after 20 ticks, so any more would time out.
     watchers = [Watcher() for _ in range(15_000)]
     for number, watcher in enumerate(watchers):
         watcher.waiting = True

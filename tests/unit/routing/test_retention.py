@@ -1,4 +1,4 @@
-"""Retained events (advanced profile, "Event Retention"): who gets which one, when, and what comes after it."""
+"""Retained events (advanced profile, "Event Retention"): their receivers, timing and order."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Place:
         self.cluster.settle()
 
     def subscriber(self, topic: str = TOPIC, **options: Any) -> Peer:
-        """With SUBSCRIBED and what came behind it in its inbox."""
+        """Return a new subscriber whose inbox has SUBSCRIBED and the following events."""
         peer = self.home.join()
         peer.subscribe(topic, **{"get_retained": True, **options})
         self.cluster.settle()
@@ -49,7 +49,7 @@ def place(request: pytest.FixtureRequest) -> Place:
 
 
 def events(peer: Peer) -> list[Any]:
-    """(payload, retained) of the events since the last look; SUBSCRIBED must be before them, or not there."""
+    """Return (payload, retained) for the new events, and check that any SUBSCRIBED came first."""
     messages = peer.take()
     if messages and isinstance(messages[0], Subscribed):
         del messages[0]
@@ -57,7 +57,7 @@ def events(peer: Peer) -> list[Any]:
     return [(message.payload.args()[0], message.details.get("retained", False)) for message in messages]
 
 
-# ---- who gets what
+# ---- receivers
 
 
 def test_a_new_subscriber_gets_the_last_retained_event_right_behind_subscribed(place: Place) -> None:
@@ -170,7 +170,7 @@ def test_a_role_that_may_not_subscribe_gets_nothing() -> None:
     assert refusal.error == "wamp.error.not_authorized"
 
 
-# ---- what survives
+# ---- durability
 
 
 def test_it_outlives_its_publisher_and_the_publisher_s_node(place: Place) -> None:
@@ -191,7 +191,7 @@ def test_a_node_that_comes_later_has_it_too(place: Place) -> None:
     assert events(place.subscriber()) == [(1, True)]
 
 
-# ---- neither twice nor never, and in order
+# ---- exactly once and in order
 
 
 def test_nobody_gets_an_event_that_is_not_kept_and_published_says_that_it_is() -> None:
@@ -215,7 +215,7 @@ def test_nobody_gets_an_event_that_is_not_kept_and_published_says_that_it_is() -
 def test_who_subscribes_while_it_is_on_its_way_gets_it_once(steps: int) -> None:
     place = Place("b")
     place.published(0)
-    place.subscriber()  # its route stands, so others are answered at once
+    place.subscriber()  # its route is confirmed, so others are answered at once
     a, b = place.cluster["a"], place.cluster["b"]
     late = b.join()
     place.publish(1)
@@ -355,7 +355,7 @@ def test_nothing_of_a_dead_incarnation_is_sent_and_the_next_one_begins_anew() ->
     assert not a.ledger.queue
 
 
-# ---- bounds
+# ---- limits
 
 
 def test_an_event_that_is_too_large_is_refused_and_the_former_one_stays(place: Place) -> None:

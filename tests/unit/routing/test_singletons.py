@@ -1,4 +1,4 @@
-"""Names that one node of the cluster has at a time, whatever happens to the nodes."""
+"""Cluster-wide names have one holder at a time, whatever happens to the nodes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from wampha.routing.singletons import REALM
 
 
 class Holder:
-    """Wants a name at a node, and notes what it is told."""
+    """A candidate for a name that records if it holds the name."""
 
     def __init__(self, node: Node, name: str = "it") -> None:
         self.node, self.name = node, name
@@ -36,7 +36,7 @@ def at_all(cluster: Cluster) -> dict[str, Holder]:
 
 
 def tick(cluster: Cluster, times: int = 3) -> None:
-    """Let every node that runs look after what it wants."""
+    """Run a tick on every running node."""
     for _ in range(times):
         for name, node in cluster.nodes.items():
             if name not in cluster.held:
@@ -138,7 +138,7 @@ def test_clients_neither_see_nor_take_it() -> None:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_never_two_have_it_whatever_happens(seed: int) -> None:
-    """Of those that live and may serve: who may not reaches nobody, which is why it may take itself for the holder."""
+    """A node without a lease may believe that it holds the name, but it reaches no client."""
     chance = random.Random(seed)
     cluster = Cluster("a", "b", "c")
     holders = at_all(cluster)

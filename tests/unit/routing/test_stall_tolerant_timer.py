@@ -1,4 +1,4 @@
-"""Waiting for somebody else: what counts of the time in which this process stood still."""
+"""A timeout that discounts pauses of this process."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_it_lasts_exactly_as_long_as_it_should(clock: FakeClock, seconds: float)
 
 @pytest.mark.parametrize("before_s", [0.0, 4.0, 9.9])
 def test_of_a_pause_of_this_process_it_counts_little(clock: FakeClock, before_s: float) -> None:
-    """And never so much that it is over before anything is read that came meanwhile."""
+    """The timer also never fires before the process has read the messages that arrived meanwhile."""
     over: list[str] = []
     StallTolerantTimer(clock, 10.0, over.append, "x")
     clock.advance(before_s)

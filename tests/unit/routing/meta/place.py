@@ -1,4 +1,4 @@
-"""Those whom the meta API is about, and one who asks and watches, at the same node or at two."""
+"""A test cluster for the meta API. The caller and the sessions that it inspects are on one node or on two."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NOWHERE: Final[Mapping[str, tuple[str, ...]]] = {}
 
 
 class Place:
-    """The asker lives at node `a`, the others at `home`; there is a third node, `c`."""
+    """The caller is on node `a`, and the other sessions are on `home`. A third node is called `c`."""
 
     def __init__(self, home: str, **options: Any) -> None:
         self.cluster: Final = Cluster("a", "b", "c", **{"permissions": MEANT, "attends": True, **options})
@@ -24,7 +24,7 @@ class Place:
         self.asker: Final = self.cluster["a"].join()
 
     def join(self, features: Mapping[str, tuple[str, ...]] = NOWHERE, node: str = "", **options: Any) -> Peer:
-        """Somebody at the other node, or at the one that is named."""
+        """Open a session on `home`, or on the named node."""
         return (self.cluster[node] if node else self.home).join(features=features, **options)
 
     def subscribed(self, peer: Peer, topic: str, **options: Any) -> int:
@@ -39,14 +39,14 @@ class Place:
         return int(peer.one().registration)
 
     def watch(self, *topics: str) -> Peer:
-        """Somebody at the asker's node who hears these events."""
+        """Open a session on the caller's node that subscribes to these events."""
         watcher = self.cluster["a"].join()
         for topic in topics:
             self.subscribed(watcher, topic)
         return watcher
 
     def rest(self) -> None:
-        """Until what sessions' homes report has been told everywhere."""
+        """Run until all nodes have applied the pending session reports."""
         for _ in range(4):
             for node in self.cluster.nodes.values():
                 node.tick()
@@ -61,7 +61,7 @@ class Place:
         return answer
 
     def result(self, procedure: str, *args: Any, **options: Any) -> Any:
-        """The only positional result."""
+        """Return the only positional result."""
         answer = self.ask(procedure, *args, **options)
         assert isinstance(answer, Result), answer
         assert answer.payload.kwargs() == {}
@@ -69,7 +69,7 @@ class Place:
         return value
 
     def refusal(self, procedure: str, *args: Any, **options: Any) -> str:
-        """The URI of the ERROR."""
+        """Return the URI of the ERROR."""
         answer = self.ask(procedure, *args, **options)
         assert isinstance(answer, Error), answer
         return answer.error
@@ -84,7 +84,7 @@ class Place:
 
 
 def heard(watcher: Peer) -> list[list[Any]]:
-    """The arguments of the events since the last call."""
+    """Return the arguments of the events received since the last call."""
     events = watcher.take()
     assert all(isinstance(event, Event) for event in events), events
     return [event.payload.args() for event in events]

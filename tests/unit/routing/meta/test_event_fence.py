@@ -1,4 +1,4 @@
-"""What a session has published comes before its testaments and its on_leave, though it takes another way."""
+"""A session's events arrive before its testaments and its on_leave, although they use a different link."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from wampha.state.commands import Down, Lead, Owner
 
 
 class Leaving:
-    """A session at `b` that has published and left; `a` has applied the report, and no message of `b` has come."""
+    """A session on `b` has published and left. Node `a` has applied the report, but received no message from `b`."""
 
     def __init__(self) -> None:
         self.place = Place("b")
@@ -72,12 +72,12 @@ def test_nobody_waits_for_long(leaving: Leaving) -> None:
 
 
 def test_all_that_a_node_has_reported_is_waited_for_once(leaving: Leaving) -> None:
-    """Or whoever cannot be reached for a minute would put off what all others do by hours."""
+    """Otherwise a node that is unreachable for a minute would delay all meta events by hours."""
     place = leaving.place
     others = [place.b.join() for _ in range(3)]
     for peer in others:
         peer.client_leaves()
-        for _ in range(2):  # what is stated while a report is under way is in the next one
+        for _ in range(2):  # changes made while a report is in flight go into the next one
             place.b.tick()
             place.cluster.commit()
     place.a.tick(1.1)

@@ -24,7 +24,7 @@ ALL = Permission("", "prefix", frozenset(ACTIONS))
 
 
 class Place:
-    """A publisher on node a, and somebody who asks on a or on b."""
+    """A publisher on node a, and a caller on a or b."""
 
     def __init__(self, asked_on: str, *rings: Ring, **options: Any) -> None:
         self.cluster = Cluster("a", "b", histories=rings or (LOG,), **options)
@@ -33,7 +33,7 @@ class Place:
         self.asker = self.home.join()
 
     def publish(self, *numbers: Any, topic: str = "com.log.auth", **options: Any) -> list[int]:
-        """The publication ids."""
+        """Publish the events and return their publication ids."""
         for number in numbers:
             self.cluster["a"].clock.epoch_ms += 1000
             self.publisher.publish(topic, Payload.of([number]), acknowledge=True, **options)
@@ -53,7 +53,7 @@ class Place:
         return answer
 
     def events(self, subscription: int, *args: Any, **kwargs: Any) -> list[Any]:
-        """What was published, by the answer."""
+        """Return the payloads in the history's answer."""
         answer = self.ask(subscription, *args, **kwargs)
         assert isinstance(answer, Result), answer.payload.args()
         return [event["args"][0] for event in answer.payload.args()]
@@ -68,7 +68,7 @@ def at(second: int) -> str:
     return f"2001-09-09T01:46:{40 + second:02}.000Z"
 
 
-# ---- what it tells
+# ---- contents
 
 
 def test_an_event_is_told_as_the_specification_has_it(place: Place) -> None:
@@ -221,7 +221,7 @@ def test_a_realm_may_answer_as_crossbar_does() -> None:
     assert event["time_ns"] == place.cluster["a"].clock.wall_ms() * 1_000_000
 
 
-# ---- who may have what
+# ---- permissions
 
 
 def test_lists_of_names_are_respected_and_what_was_for_certain_sessions_is_not_kept(place: Place) -> None:
@@ -257,7 +257,7 @@ def test_retained_events_and_history_go_together(place: Place) -> None:
     assert [message.payload.args() for message in peer.take()[1:]] == [[2]]
 
 
-# ---- bounds
+# ---- limits
 
 
 def test_a_history_is_bounded_in_events_and_the_oldest_go_first() -> None:
@@ -363,4 +363,4 @@ def test_of_a_long_history_no_more_is_judged_than_is_told(monkeypatch: pytest.Mo
     assert place.events(subscription, reverse=True, limit=5) == [99, 98, 97, 96, 95]
     assert len(judged) == 5
     assert place.events(subscription) == list(range(20))
-    assert len(judged) == 5 + 21  # one more tells that there are more
+    assert len(judged) == 5 + 21  # one extra event shows that there are more

@@ -184,7 +184,7 @@ def test_a_caller_that_left_is_sent_nothing(node: Node, kept: list[MetaCall]) ->
     assert node.counters["calls_ended"] == 1
 
 
-# ---- who may
+# ---- permissions
 
 
 def test_a_procedure_that_is_not_there_is_none(node: Node) -> None:

@@ -1,4 +1,4 @@
-"""`wampha.retained.*`: retained events can be listed and taken away."""
+"""`wampha.retained.*`: listing and clearing retained events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`wamp.session.*` on one node and across nodes, by the words of the advanced profile ("Session Meta API")."""
+"""`wamp.session.*` on one node and across nodes (advanced profile, "Session Meta API")."""
 
 from __future__ import annotations
 
@@ -76,14 +76,14 @@ def events(peer: Peer) -> list[list[Any]]:
 
 
 def goodbye(peer: Peer) -> Goodbye:
-    """The last thing that the client gets; then it is its turn to close."""
+    """Return the GOODBYE that the client received last. The client must then close the connection."""
     *_, last = peer.take()
     assert isinstance(last, Goodbye)
     assert not peer.client_handler.established
     return last
 
 
-# ---- who is there
+# ---- inspecting sessions
 
 
 def test_sessions_are_counted_and_listed_by_role(place: Place) -> None:
@@ -257,7 +257,7 @@ def test_wrong_arguments_are_refused(procedure: str, args: tuple[Any, ...], kwar
     assert place.result("count") == [2]
 
 
-# ---- who has to go
+# ---- killing sessions
 
 
 def test_a_killed_session_is_told_why_and_everybody_that_it_left(place: Place) -> None:
@@ -273,7 +273,7 @@ def test_a_killed_session_is_told_why_and_everybody_that_it_left(place: Place) -
 
 @pytest.mark.parametrize("procedure", ["kill", "kill_by_authid", "kill_by_authrole", "kill_all"])
 def test_reason_and_message_may_stand_behind_who_is_meant(procedure: str) -> None:
-    """So proxies of typed languages call, WampSharp's for one."""
+    """Proxies in typed languages, such as WampSharp's, call this way."""
     place = Place("b")
     peer = place.join()
     whom = {"kill": (peer.session,), "kill_by_authid": (peer.authid,), "kill_by_authrole": ("user",), "kill_all": ()}
@@ -341,7 +341,7 @@ def test_kill_all_spares_the_caller_and_other_realms_and_tells_nobody(place: Pla
 
 
 def test_a_killed_session_answers_nobody_and_gets_nothing_from_then_on(place: Place) -> None:
-    """Detached at once, cluster-wide: when the answer has come, no call and no event reaches it any more."""
+    """Once the kill is answered, no call or event reaches the session from any node."""
     peer = place.join()
     peer.register("p.a")
     peer.subscribe("t.a")
@@ -497,7 +497,7 @@ def test_the_death_of_a_node_is_on_leave_for_each_of_its_sessions_once() -> None
     place.cluster.log.append(Lead(2, "a"))
     place.cluster.log.append(Down(place.b.owner, 2))
     place.a.ledger.apply()
-    assert len(watcher.client.sent) == 200  # in one turn
+    assert len(watcher.client.sent) == 200  # in one event-loop iteration
     place.a.tick()
     assert [args[0] for args in events(watcher)] == gone
     assert place.a.clock.pending() == 0

@@ -1,4 +1,4 @@
-"""Testaments on one node and across nodes, by the words of the advanced profile ("Testament")."""
+"""Testaments on one node and across nodes (advanced profile, "Testament")."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def test_testaments_are_flushed_by_scope(place: Place) -> None:
 
 
 def test_options_and_scope_may_stand_behind_the_event() -> None:
-    """So proxies of typed languages call, WampSharp's for one."""
+    """Proxies in typed languages, such as WampSharp's, call this way."""
     place = Place("b")
     watcher, other, peer = place.watch("t.last"), place.watch("t.last"), place.join()
     place.result(ADD, "t.last", ["detached"], {}, None, "detached", by=peer)
@@ -280,7 +280,7 @@ def test_a_permission_discloses_the_publisher_of_testaments_too() -> None:
     ],
 )
 def test_testaments_are_bounded_in_bytes_and_count(limits: dict[str, int], sizes: tuple[int, ...]) -> None:
-    """`testaments_refused` counts; what stands already is published."""
+    """`testaments_refused` counts the refusals. Testaments accepted earlier are still published."""
     place = Place("b", limits=Limits(**limits))
     watcher = place.watch("t.a")
     peers = [place.join() for _ in sizes] if "realm" in str(limits) else [place.join()] * len(sizes)

@@ -18,7 +18,7 @@ from wampha.state.changes import (
     SessionIdTaken,
     SessionJoined,
     SessionLeft,
-    SessionsMet,
+    SessionsMatched,
     SubscriberChanged,
     TestamentsDue,
 )
@@ -133,7 +133,7 @@ class SessionRules:
             table.locks.remove_lost(revive.session)
             self._join(report, place, revive)
         matched = (revive.session,) if resumed else ()
-        self._apply_context.changes.append(SessionsMet(report.owner, report.number, place, matched))
+        self._apply_context.changes.append(SessionsMatched(report.owner, report.number, place, matched))
 
     def _end(self, report: Report, place: int, end: End) -> None:
         table, owner = self._session_table, report.owner
@@ -175,7 +175,9 @@ class SessionRules:
             changes.append(SessionLeft(row, table.remove(row).all(), killed=kill))
             table.kill(row.owner, row.id)
         lost = tuple(each for each in _matching_lost(kill, table) if each.id != kill.spared)
-        changes.append(SessionsMet(report.owner, report.number, place, tuple(row.id for row in matched), kill, lost))
+        changes.append(
+            SessionsMatched(report.owner, report.number, place, tuple(row.id for row in matched), kill, lost)
+        )
 
     def _modify(self, report: Report, place: int, modify: Modify) -> None:
         table = self._session_table
@@ -185,7 +187,7 @@ class SessionRules:
             more = {key: value for key, value in merged.items() if value is not None}
             table.add(msgspec.structs.replace(row, more=more))
         matched = () if row is None else (row.id,)
-        self._apply_context.changes.append(SessionsMet(report.owner, report.number, place, matched))
+        self._apply_context.changes.append(SessionsMatched(report.owner, report.number, place, matched))
 
     def _subscribing(self, report: Report, place: int, fact: Subscribing) -> None:
         """Report a subscriber change without storing it, because only the home node tracks its subscribers."""
@@ -205,17 +207,17 @@ def _matching(kill: Kill, table: SessionTable) -> list[SessionRow]:
     if kill.of == SESSION:
         row = table.get(kill.realm, kill.value) if isinstance(kill.value, int) else None
         return [] if row is None else [row]
-    return [row for row in table.within(kill.realm).values() if meets(kill, row)]
+    return [row for row in table.within(kill.realm).values() if kill_matches(kill, row)]
 
 
 def _matching_lost(kill: Kill, table: SessionTable) -> list[LostSession]:
     if kill.of == SESSION:
         lost = table.locks.lost(kill.realm, kill.value) if isinstance(kill.value, int) else None
         return [] if lost is None else [lost]
-    return [lost for lost in table.locks if lost.realm == kill.realm and meets(kill, lost)]
+    return [lost for lost in table.locks if lost.realm == kill.realm and kill_matches(kill, lost)]
 
 
-def meets(kill: Kill, row: SessionRow | LostSession) -> bool:
+def kill_matches(kill: Kill, row: SessionRow | LostSession) -> bool:
     """Return True if `kill` selects this session. The caller must check the realm and `kill.spared`."""
     of = _SELECTORS.get(kill.of)
     return of is not None and (kill.of == EVERYBODY or of(row) == kill.value)

@@ -113,7 +113,7 @@ class TestamentsDue(Change, frozen=True, gc=False):
     report: int  # the number of the home node's report
 
 
-class SessionsMet(Change, frozen=True, gc=False):
+class SessionsMatched(Change, frozen=True, gc=False):
     """The ids of the sessions that a `Kill`, `Modify` or `Revive` matched. `place` is its position in the report."""
 
     owner: Owner

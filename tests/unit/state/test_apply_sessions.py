@@ -8,7 +8,7 @@ import pytest
 
 from tests.unit.state.test_machine import A, B, Log, up
 from wampha.messages.payload import Payload
-from wampha.state.changes import NodeGone, NodeUp, SessionIdTaken, SessionJoined, SessionLeft, SessionsMet
+from wampha.state.changes import NodeGone, NodeUp, SessionIdTaken, SessionJoined, SessionLeft, SessionsMatched
 from wampha.state.changes import TestamentsDue as Due
 from wampha.state.commands import Down, Lead, Leave, Outcome, Owner, Report, decode, encode
 from wampha.state.machine import Machine
@@ -225,7 +225,7 @@ def test_kill_ends_the_matching_sessions_and_spares_the_caller(
     log.report(B, order)
     assert log.machine.take_changes() == [
         *(SessionLeft(members[session], (), 0, order) for session in met),
-        SessionsMet(B, 2, 0, met, order),
+        SessionsMatched(B, 2, 0, met, order),
     ]
     assert log.ids() == [session for session in (1, 2, 3) if session not in met]
 
@@ -249,10 +249,10 @@ def test_details_are_added_changed_and_removed(log: Reports) -> None:
     assert log.member(1).more == {"y": 3, "authid": "forged"}
     assert log.member(1).details()["authid"] == "id1"
     assert log.ids() == [1, 2]
-    assert [change for change in log.machine.take_changes() if isinstance(change, SessionsMet)] == [
-        SessionsMet(B, 1, 0, (1,)),
-        SessionsMet(A, 2, 0, (1,)),
-        SessionsMet(A, 2, 1, ()),
+    assert [change for change in log.machine.take_changes() if isinstance(change, SessionsMatched)] == [
+        SessionsMatched(B, 1, 0, (1,)),
+        SessionsMatched(A, 2, 0, (1,)),
+        SessionsMatched(A, 2, 1, ()),
     ]
 
 
@@ -377,13 +377,13 @@ def test_a_session_of_a_dead_node_is_revived_once_by_its_digest(log: Reports) ->
     log.machine.take_changes()
     for wrong in (revive(1, b"one"), revive(1, b"other", "realm2"), revive(2, b"other")):
         log.report(B, wrong)
-        assert log.machine.take_changes() == [SessionsMet(B, log.numbers[B], 0, ())]
+        assert log.machine.take_changes() == [SessionsMatched(B, log.numbers[B], 0, ())]
     log.report(B, revive(1, b"other"), revive(1, b"other"))
     joined, first, second = log.machine.take_changes()
     assert joined == SessionJoined(log.member(1))
     assert (first, second) == (
-        SessionsMet(B, log.numbers[B], 0, (1,)),
-        SessionsMet(B, log.numbers[B], 1, ()),
+        SessionsMatched(B, log.numbers[B], 0, (1,)),
+        SessionsMatched(B, log.numbers[B], 1, ()),
     )
     assert list(locks) == []
     assert dict(locks.active()) == {}

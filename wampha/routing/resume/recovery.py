@@ -31,7 +31,7 @@ from wampha.routing.sessions.client_features import ClientFeatures
 from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.sessions.session_registry import discarding, transport_of
 from wampha.routing.sessions.session_updates import SessionUpdates, Told
-from wampha.state.changes import SessionsMet
+from wampha.state.changes import SessionsMatched
 from wampha.state.commands import Owner
 from wampha.state.session_table import LostSession
 from wampha.state.session_updates import End, Revive
@@ -114,7 +114,7 @@ class Recoveries:
         grant, listener_auth = readmit(grant, realm.name, token, lost.evidence, connection.listener_auth)
         return grant, listener_auth, self._authentication.permissions(realm, lost.id, grant, connection.client)
 
-    def _kill(self, change: SessionsMet, told: Told) -> None:
+    def _kill(self, change: SessionsMatched, told: Told) -> None:
         """Remove the lost sessions that a Kill of this node matched, then report all sessions that it ended."""
         assert change.kill is not None, "only a Kill matches lost sessions"
         realm = self._realms.get(change.kill.realm)

@@ -19,8 +19,8 @@ from wampha.routing.sessions.ends import ID_TAKEN, Ending, How
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_updates import SessionUpdates
-from wampha.state.apply_sessions import meets
-from wampha.state.changes import SessionIdTaken, SessionJoined, SessionLeft, SessionsMet
+from wampha.state.apply_sessions import kill_matches
+from wampha.state.changes import SessionIdTaken, SessionJoined, SessionLeft, SessionsMatched
 from wampha.state.session_table import LOST_MAX, LostSession, SessionRow
 from wampha.state.session_updates import (
     DETACHED,
@@ -41,7 +41,7 @@ from wampha.state.session_updates import (
 KILLED_REASON: Final = "wamp.close.killed"
 # Of a session that somebody killed while this node took a snapshot in place of the log: the reason is not known.
 KILLED: Final = Ending(How.EXPELLED, KILLED_REASON)
-_OF_SESSIONS: Final = frozenset((SessionJoined, SessionLeft, SessionIdTaken, SessionsMet))  # these may end sessions
+_OF_SESSIONS: Final = frozenset((SessionJoined, SessionLeft, SessionIdTaken, SessionsMatched))  # these may end sessions
 DISCARDED: Final = Transport("discarded")  # marks a session that joins only to be removed; no event announces it
 
 
@@ -142,7 +142,7 @@ class SessionRegistry:
                 expelled[change.member.id] = KILLED if change.killed is None else _killed(change.killed)
             elif kind is SessionIdTaken and change.owner == owner:
                 expelled[change.session] = ID_TAKEN
-            elif kind is SessionsMet:
+            elif kind is SessionsMatched:
                 self.session_updates.met(change)
                 if change.kill is not None:
                     expelled.update(self._met_on_their_way(change.kill))
@@ -198,7 +198,7 @@ class SessionRegistry:
         return {
             member.id: _killed(kill)
             for member in members
-            if member.realm == kill.realm and member.id != kill.spared and meets(kill, member)
+            if member.realm == kill.realm and member.id != kill.spared and kill_matches(kill, member)
         }
 
 

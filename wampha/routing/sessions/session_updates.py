@@ -15,7 +15,7 @@ import msgspec
 from wampha.messages.relayed import SessionsReported
 from wampha.routing.log_writer import LogWriter
 from wampha.routing.ports import Ports
-from wampha.state.changes import SessionsMet
+from wampha.state.changes import SessionsMatched
 from wampha.state.commands import Command, Owner, Report
 from wampha.state.session_updates import AnyFact, Detach, End, Join, Kill, Modify, Revive
 
@@ -61,7 +61,7 @@ class SessionUpdates(LogWriter[_Entry]):
         self._reported_at = ports.clock.now() - INTERVAL_S
         self._withheld = False
         # Completes a Kill of this node that matched sessions of dead nodes (`resume/recovery.py`).
-        self.kill_lost: Callable[[SessionsMet, Told], None] = lambda change, told: told(change.sessions)
+        self.kill_lost: Callable[[SessionsMatched, Told], None] = lambda change, told: told(change.sessions)
 
     # ---- what is to be reported
 
@@ -117,7 +117,7 @@ class SessionUpdates(LogWriter[_Entry]):
 
     # ---- what the ledger tells
 
-    def met(self, change: SessionsMet) -> None:
+    def met(self, change: SessionsMatched) -> None:
         """A Kill or Modify has met these sessions; it may be one of this node's."""
         last = self._last
         if last is not None and (change.owner, change.report) == last[:2]:

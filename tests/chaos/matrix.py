@@ -180,7 +180,7 @@ ROWS: Final = (
         41,
         "CANCEL, INTERRUPT and progressive results between nodes that lose their link",
         (
-            "tests/model/test_calls.py::test_every_call_ends_once_and_nothing_is_left_of_any",
+            "tests/model/test_calls.py::test_every_call_ends_once_and_leaves_no_state",
             "tests/unit/routing/test_call_options.py"
             "::test_a_progressive_call_of_which_parts_were_lost_is_not_tried_elsewhere",
             "tests/unit/routing/test_call_options.py::test_the_callee_learns_that_the_caller_s_node_is_lost",

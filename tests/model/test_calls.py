@@ -217,7 +217,7 @@ class Fire:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_every_call_ends_once_and_nothing_is_left_of_any(seed: int) -> None:
+def test_every_call_ends_once_and_leaves_no_state(seed: int) -> None:
     fire = Fire(seed)
     fire.populate()
     fire.cluster.commit()

@@ -287,7 +287,7 @@ def play(seed: int) -> History:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_every_node_tells_the_same_once_and_gives_the_model_s_answers_at_rest(seed: int) -> None:
+def test_every_node_publishes_the_same_events_once_and_answers_like_the_model(seed: int) -> None:
     history = play(seed)
     check_events(history)
     for node in list(history.cluster.nodes):

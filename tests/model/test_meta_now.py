@@ -198,7 +198,7 @@ class History:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_whoever_was_told_something_is_seen_rightly_at_once_on_every_node(seed: int) -> None:
+def test_an_acknowledged_change_is_visible_at_once_on_every_node(seed: int) -> None:
     history = History(seed)
     history.live(STEPS)
     history.rest()
@@ -209,7 +209,7 @@ def test_whoever_was_told_something_is_seen_rightly_at_once_on_every_node(seed: 
     assert len(history.judged) == 6
 
 
-def test_a_session_with_more_subscriptions_than_go_in_one_turn_is_gone_with_all_of_them(
+def test_all_subscriptions_of_a_session_are_gone_even_if_removal_takes_several_iterations(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(subscriptions, "_DROPPED_MAX", 2)
@@ -227,7 +227,7 @@ def test_a_session_with_more_subscriptions_than_go_in_one_turn_is_gone_with_all_
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_node_that_dies_keeps_nobody_waiting(seed: int) -> None:
+def test_a_dying_node_blocks_no_reader(seed: int) -> None:
     """Its sessions are gone once its death is decided, and the answer is not partial."""
     history = History(seed)
     history.live(40)
@@ -267,7 +267,7 @@ def test_a_node_of_the_first_release_is_asked_once_and_the_answer_is_as_good_as_
     assert cluster["b"].counters["gathers_unanswerable"] == 1
 
 
-def test_many_calls_are_two_questions() -> None:
+def test_many_calls_need_only_two_rounds() -> None:
     cluster = Cluster("a", "b", attends=True)
     askers = [cluster["a"].join() for _ in range(50)]
     cluster.attend()
@@ -281,7 +281,7 @@ def test_many_calls_are_two_questions() -> None:
     assert cluster["a"].counters["gathers"] - before == 2
 
 
-def test_a_node_that_is_silent_is_waited_for_within_the_bound_and_named_by_errors() -> None:
+def test_an_unresponsive_node_times_out_and_is_named_in_errors() -> None:
     cluster = Cluster("a", "b", attends=True)
     asker, known = cluster["a"].join(), cluster["b"].join()
     cluster.attend()

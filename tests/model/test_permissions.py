@@ -142,7 +142,7 @@ A_GRANT_INSIDE_A_DENIAL: Final = [
 @example(NEITHER_COVERS)
 @example([Stated(Pattern(WILDCARD, "a.b"), frozenset()), Stated(Pattern(EXACT, "a.b"), ALL)])
 @given(roles)
-def test_what_a_role_may_do_with_a_uri_is_what_the_permissions_say_that_cover_least(stated: list[Stated]) -> None:
+def test_the_most_specific_permissions_decide_for_a_uri(stated: list[Stated]) -> None:
     model, rules = Model(stated), permissions(stated)
     named = {uri for each in stated for uri in sorted(MATCHED[each.pattern])[:10]}
     for uri, action in product(sorted(named.union(SOME)), ACTIONS):

@@ -209,7 +209,7 @@ class World:
         self.cluster.settle()
 
 
-def test_nobody_hears_what_its_role_may_not() -> None:
+def test_no_session_receives_an_event_that_its_role_forbids() -> None:
     heard = Counter[str]()
     for seed in SEEDS:
         world = World(seed)

@@ -74,7 +74,7 @@ class World:
 
 
 @given(st.lists(step, min_size=10, max_size=80))
-def test_every_subscriber_gets_what_is_retained_and_all_that_follows_once(steps: list[tuple[Any, ...]]) -> None:
+def test_every_subscriber_gets_the_retained_event_and_all_later_ones_once(steps: list[tuple[Any, ...]]) -> None:
     world = World()
     for name, *arguments in steps:
         getattr(world, name)(*arguments)

@@ -159,7 +159,7 @@ class World:
 
 
 @pytest.mark.parametrize("seed", range(80))
-def test_nothing_is_lost_twice_or_out_of_order_and_every_call_ends_once(seed: int) -> None:
+def test_no_event_is_lost_duplicated_or_reordered_and_every_call_ends_once(seed: int) -> None:
     world = World(seed)
     while world.moves < MOVES:
         world.step()

@@ -12,7 +12,7 @@ from wampha.messages.relayed import THE_ROUTER, Forward
 TOPIC = "wampha.link.on_gap"
 
 
-def test_subscribers_of_every_realm_of_this_node_hear_it() -> None:
+def test_local_subscribers_in_every_realm_get_the_event() -> None:
     node = Node()
     one, two = node.join(), node.join(realm="realm2")
     ids = [one.subscribed(TOPIC), two.subscribed(TOPIC)]
@@ -40,7 +40,7 @@ def test_patterns_match_it_and_show_the_topic() -> None:
     assert peer.one().details == {"topic": TOPIC}
 
 
-def test_it_stays_on_this_node_unless_it_is_for_everyone(cluster: Cluster) -> None:
+def test_the_event_stays_on_this_node_by_default(cluster: Cluster) -> None:
     here, there = cluster.subscribed("a", TOPIC), cluster.subscribed("b", TOPIC)
     cluster["a"].router.announce(TOPIC, [1])
     cluster.settle()
@@ -48,7 +48,7 @@ def test_it_stays_on_this_node_unless_it_is_for_everyone(cluster: Cluster) -> No
     assert there.take() == []
 
 
-def test_for_everyone_it_is_forwarded_once_to_each_node_with_subscribers(cluster: Cluster) -> None:
+def test_with_everywhere_the_event_is_forwarded_once_to_each_node_with_subscribers(cluster: Cluster) -> None:
     here, there = cluster.subscribed("a", TOPIC), cluster.subscribed("b", TOPIC)
     pattern = cluster.subscribed("b", "wampha.", match="prefix")
     cluster["a"].router.announce(TOPIC, [1], everywhere=True)
@@ -60,7 +60,7 @@ def test_for_everyone_it_is_forwarded_once_to_each_node_with_subscribers(cluster
     assert len(publications) == 1
 
 
-def test_it_asks_no_lease() -> None:
+def test_announcing_needs_no_lease() -> None:
     node = Node()
     peer = node.join()
     peer.subscribed(TOPIC)

@@ -64,7 +64,7 @@ def test_an_event_for_others_does_not_wait(cluster: Cluster) -> None:
     assert isinstance(there.one(), Event)
 
 
-def test_what_is_refused_anyhow_does_not_wait(cluster: Cluster) -> None:
+def test_an_invalid_message_is_refused_without_waiting(cluster: Cluster) -> None:
     lag(cluster["a"], "b")
     peer = joined(cluster, "a")
     peer.publish("not a uri\n", acknowledge=True)
@@ -131,7 +131,7 @@ def test_an_answer_for_a_node_that_is_behind(cluster: Cluster, kind: type) -> No
     assert type(end) is kind and end.payload == SOMETHING
 
 
-def test_a_result_on_the_way_for_a_node_that_is_behind(cluster: Cluster) -> None:
+def test_a_progressive_result_for_a_node_that_is_behind(cluster: Cluster) -> None:
     caller, callee, invocation = called(cluster, receive_progress=True)
     lag(cluster["a"], "b")
     refused(cluster, callee, Yield(invocation, {"progress": True}, SOMETHING))
@@ -151,7 +151,7 @@ def test_an_answer_to_a_caller_of_this_node_does_not_wait(cluster: Cluster) -> N
     assert isinstance(caller.one(), Result)
 
 
-def test_what_cannot_be_sent_to_the_callee_is_answered_though_the_node_is_behind(cluster: Cluster) -> None:
+def test_an_undeliverable_invocation_is_answered_although_the_node_is_behind(cluster: Cluster) -> None:
     """The answer is small, and there is no client to slow down."""
     caller, callee, invocation = called(cluster)
     lag(cluster["a"], "b")

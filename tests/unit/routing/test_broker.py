@@ -46,7 +46,7 @@ def test_the_publisher_is_left_out_unless_it_asks(node: Node) -> None:
 
 
 @pytest.mark.parametrize("kept", [False, True])
-def test_publishers_hear_of_a_publication_before_they_get_it(node: Node, kept: bool) -> None:
+def test_the_publisher_gets_published_before_its_own_event(node: Node, kept: bool) -> None:
     publisher = node.join()
     publisher.subscribed("com.topic")
     publisher.publish("com.topic", exclude_me=False, acknowledge=True, retain=kept)
@@ -66,7 +66,7 @@ def test_the_event_of_a_pattern_subscription_carries_the_topic(node: Node) -> No
     assert prefix.one().details == wildcard.one().details == {"topic": "com.app.topic"}
 
 
-def test_a_session_gets_one_event_per_matching_subscription_of_its(node: Node) -> None:
+def test_a_session_gets_one_event_per_matching_subscription(node: Node) -> None:
     subscriber, publisher = node.join(), node.join()
     ids = [
         subscriber.subscribed("com.app.topic"),
@@ -105,7 +105,7 @@ def test_an_acknowledged_publish_to_a_bad_topic_is_refused(node: Node, topic: st
 
 
 @pytest.mark.parametrize("topic", ["a" * 65, "a.b.c.d.e"])
-def test_the_bounds_of_uris_are_those_of_the_limits(topic: str) -> None:
+def test_uris_obey_the_configured_limits(topic: str) -> None:
     node = Node(limits=Limits(uri_bytes_max=64, uri_components_max=4))
     peer = node.join()
     for refused in (False, True):

@@ -65,7 +65,7 @@ def test_an_event_is_forwarded_once_per_node_and_never_again(cluster: Cluster) -
     assert not on_wire(cluster, "b", "c")
 
 
-def test_what_a_dead_incarnation_sends_again_is_dropped(cluster: Cluster) -> None:
+def test_messages_resent_by_a_dead_incarnation_are_dropped(cluster: Cluster) -> None:
     """Invariant 3: the node was paused, was declared dead, and resumes its link before it learns that."""
     subscriber, callee = cluster.subscribed("b", "t"), registered(cluster, "b", "p")
     ghost = cluster["a"].owner
@@ -124,7 +124,7 @@ def test_rule_22_after_subscribed_a_publish_on_any_node_reaches_the_subscriber(c
     assert len(subscriber.take()) == 1
 
 
-def test_a_forward_that_arrives_behind_unsubscribe_is_dropped(cluster: Cluster) -> None:
+def test_a_forward_that_arrives_after_unsubscribe_is_dropped(cluster: Cluster) -> None:
     subscriber = cluster.subscribed("b", "t")
     cluster["a"].join().publish("t")
     for subscription in list(cluster["b"].router._sessions[subscriber.session].subscriptions):
@@ -204,7 +204,7 @@ def test_rule_34_of_two_concurrent_registers_one_wins_and_all_nodes_call_it(clus
     assert len(winner.take()) == 3
 
 
-def test_a_register_behind_unregistered_wins_on_any_node(cluster: Cluster) -> None:
+def test_a_register_after_unregistered_wins_on_any_node(cluster: Cluster) -> None:
     first, second = registered(cluster, "a", "p"), cluster["b"].join()
     (registration,) = cluster["a"].router._sessions[first.session].registrations
     first.unregister(registration)
@@ -215,7 +215,7 @@ def test_a_register_behind_unregistered_wins_on_any_node(cluster: Cluster) -> No
     assert isinstance(second.one(), Registered)
 
 
-def test_callers_elsewhere_are_told_when_the_callee_leaves(cluster: Cluster) -> None:
+def test_remote_callers_get_an_error_when_the_callee_leaves(cluster: Cluster) -> None:
     callee, caller = registered(cluster, "b", "p"), cluster["a"].join()
     caller.call("p")
     cluster.settle()
@@ -228,7 +228,7 @@ def test_callers_elsewhere_are_told_when_the_callee_leaves(cluster: Cluster) -> 
 
 
 @pytest.mark.parametrize("canceled", [False, True])
-def test_a_caller_that_leaves_or_cancels_tells_the_callee_s_home(cluster: Cluster, canceled: bool) -> None:
+def test_a_caller_that_leaves_or_cancels_notifies_the_callee_node(cluster: Cluster, canceled: bool) -> None:
     callee, caller = registered(cluster, "b", "p"), cluster["a"].join()
     request = caller.call("p")
     cluster.settle()
@@ -294,7 +294,7 @@ def test_a_lost_link_leaves_no_call_behind_at_the_callee_s_home(cluster: Cluster
     assert cluster["b"].counters["late_yields"] == 1
 
 
-def test_a_call_that_ends_with_a_gap_is_taken_back_if_its_invocation_comes_behind(cluster: Cluster) -> None:
+def test_a_call_that_ends_with_a_gap_is_canceled_if_its_invocation_arrives_later(cluster: Cluster) -> None:
     callee, caller = registered(cluster, "b", "p"), cluster["a"].join()
     caller.call("p")
     cluster["b"].router.node_lost(cluster["a"].owner)
@@ -357,7 +357,7 @@ def test_rule_3_nothing_is_invoked_before_registered(cluster: Cluster) -> None:
     assert not_delivered(cluster, callee, invoke(cluster, callee))
 
 
-def test_rule_3_nothing_is_invoked_behind_unregister(cluster: Cluster) -> None:
+def test_rule_3_nothing_is_invoked_after_unregister(cluster: Cluster) -> None:
     callee = registered(cluster, "b", "p")
     (registration,) = cluster["b"].router._sessions[callee.session].registrations
     callee.unregister(registration)
@@ -375,7 +375,7 @@ def test_rule_3_nothing_is_invoked_if_the_table_shows_another_owner(cluster: Clu
     assert not_delivered(cluster, callee, invoke(cluster, callee, registration=registration))
 
 
-def test_what_was_not_delivered_goes_to_the_new_owner(cluster: Cluster) -> None:
+def test_an_undelivered_call_goes_to_the_new_owner(cluster: Cluster) -> None:
     old, new, caller = registered(cluster, "b", "p"), cluster["c"].join(), cluster["a"].join()
     request = caller.call("p", SOMETHING)
     old.client_handler.lost()
@@ -405,7 +405,7 @@ def overtaken(cluster: Cluster, caller: Peer, old: Peer, meanwhile: int) -> Peer
     return new
 
 
-def test_p3_what_was_not_delivered_never_comes_behind_a_later_call_of_its_caller(cluster: Cluster) -> None:
+def test_p3_an_undelivered_call_never_arrives_after_a_later_call_of_its_caller(cluster: Cluster) -> None:
     caller = cluster["a"].join()
     new = overtaken(cluster, caller, registered(cluster, "b", "p"), meanwhile=1)
     new.result(new.one().request)
@@ -416,7 +416,7 @@ def test_p3_what_was_not_delivered_never_comes_behind_a_later_call_of_its_caller
     assert ends["Error"].error == "wamp.error.unavailable"
 
 
-def test_p3_calls_that_were_not_delivered_go_on_in_their_order(cluster: Cluster) -> None:
+def test_p3_undelivered_calls_keep_their_order(cluster: Cluster) -> None:
     caller, other = cluster["a"].join(), cluster["a"].join()
     old = registered(cluster, "b", "p")
     other.call("p")
@@ -439,7 +439,7 @@ def test_p3_holds_when_the_later_call_goes_to_the_caller_s_own_node(cluster: Clu
     assert [type(end).__name__ for end in caller.take()] == ["Result", "Error"]
 
 
-def test_whom_a_caller_called_is_noted_only_while_a_call_of_it_is_at_another_node(cluster: Cluster) -> None:
+def test_callees_are_remembered_only_while_the_caller_has_a_remote_call(cluster: Cluster) -> None:
     caller, there, here = cluster["a"].join(), registered(cluster, "b", "p"), registered(cluster, "a", "q")
     session = caller.client_handler.session
     assert session is not None
@@ -473,7 +473,7 @@ def test_p3_is_kept_by_refusal_when_too_many_callees_would_have_to_be_remembered
     assert caller.one().error == "wamp.error.unavailable"
 
 
-def test_what_was_not_delivered_and_has_no_other_owner_has_no_procedure(cluster: Cluster) -> None:
+def test_an_undelivered_call_without_another_owner_gets_no_such_procedure(cluster: Cluster) -> None:
     registered(cluster, "b", "p").client_handler.lost()
     caller = cluster["a"].join()
     caller.call("p")
@@ -519,7 +519,7 @@ def test_a_progressive_call_does_not_wait_for_the_log(cluster: Cluster) -> None:
     assert caller.take() == []
 
 
-def test_a_call_that_nobody_takes_is_refused_after_so_many_attempts() -> None:
+def test_a_call_that_no_callee_takes_is_refused_after_the_last_attempt() -> None:
     """The procedure changes its owner whenever the call arrives."""
     cluster = Cluster("a", "b", "c", limits=Limits(call_attempts_max=3))
     a, owners, numbers = cluster["a"], [cluster["b"].owner, cluster["c"].owner], {}
@@ -664,7 +664,7 @@ def returned(cluster: Cluster) -> Peer:
     return callee
 
 
-def test_a_callee_of_a_dead_node_is_registered_again_as_soon_as_that_is_decided(
+def test_a_callee_of_a_dead_node_is_registered_again_once_the_death_is_decided(
     cluster: Cluster, returned: Peer
 ) -> None:
     kill(cluster, "b")
@@ -673,14 +673,14 @@ def test_a_callee_of_a_dead_node_is_registered_again_as_soon_as_that_is_decided(
     assert isinstance(returned.one(), Registered)
 
 
-def test_it_is_refused_if_the_node_lives(cluster: Cluster, returned: Peer) -> None:
+def test_the_new_registration_is_refused_if_the_old_node_lives(cluster: Cluster, returned: Peer) -> None:
     cluster["a"].local_node.unlinked.clear()
     cluster["a"].tick()
     cluster.settle()
     assert returned.one().error == "wamp.error.procedure_already_exists"
 
 
-def test_it_proposes_nothing_while_it_waits(cluster: Cluster, returned: Peer) -> None:
+def test_a_blocked_registration_proposes_nothing_while_it_waits(cluster: Cluster, returned: Peer) -> None:
     proposed = cluster["a"].counters["proposals"]
     for _ in range(100):
         cluster["a"].tick()
@@ -688,7 +688,7 @@ def test_it_proposes_nothing_while_it_waits(cluster: Cluster, returned: Peer) ->
     assert cluster["a"].counters["proposals"] == proposed
 
 
-def test_it_does_not_wait_for_ever(cluster: Cluster, returned: Peer) -> None:
+def test_a_blocked_registration_times_out(cluster: Cluster, returned: Peer) -> None:
     cluster["a"].tick(Limits().decide_timeout_s)
     assert returned.one().error == "wamp.error.unavailable"
     kill(cluster, "b")
@@ -698,7 +698,7 @@ def test_it_does_not_wait_for_ever(cluster: Cluster, returned: Peer) -> None:
     assert cluster["a"].ledger.tables.registration("realm1", "exact", "p") is None
 
 
-def test_it_may_go_meanwhile(cluster: Cluster, returned: Peer) -> None:
+def test_the_session_may_leave_while_its_registration_is_blocked(cluster: Cluster, returned: Peer) -> None:
     returned.client_handler.lost()
     kill(cluster, "b")
     cluster["a"].tick()

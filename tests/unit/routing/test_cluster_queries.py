@@ -66,7 +66,7 @@ def no_timer_is_left(cluster: Cluster) -> Iterator[None]:
         assert node.clock.pending() == 0
 
 
-def test_every_node_answers_once_in_the_order_in_which_they_came(cluster: Cluster) -> None:
+def test_every_node_answers_once_and_answers_are_in_join_order(cluster: Cluster) -> None:
     told = ask(cluster)
     assert told == []
     cluster.carry("a", "c")
@@ -81,20 +81,20 @@ def test_every_node_answers_once_in_the_order_in_which_they_came(cluster: Cluste
     assert cluster["a"].counters["gathers"] == 1
 
 
-def test_a_node_alone_answers_at_once() -> None:
+def test_a_standalone_node_answers_at_once() -> None:
     cluster = asking(Cluster("a"))
     (query_result,) = ask(cluster)
     assert list(query_result.answers.values()) == [("a", 9)]
     assert cluster["a"].clock.pending() == 0
 
 
-def test_some_may_be_asked(cluster: Cluster) -> None:
+def test_a_query_can_go_to_selected_nodes(cluster: Cluster) -> None:
     told = ask(cluster, nodes=[cluster["b"].owner])
     cluster.settle()
     assert list(told[0].answers.values()) == [("b", 9)]
 
 
-def test_who_is_not_heard_in_time_is_missing_and_comes_too_late(cluster: Cluster) -> None:
+def test_a_node_that_answers_late_is_missing_and_its_answer_is_ignored(cluster: Cluster) -> None:
     told = ask(cluster)
     cluster.carry("a", "b")
     cluster.carry("b", "a")
@@ -107,19 +107,19 @@ def test_who_is_not_heard_in_time_is_missing_and_comes_too_late(cluster: Cluster
     assert cluster["a"].counters["gathers_late"] == 1
 
 
-def test_who_answered_while_this_node_stood_still_is_not_missing(cluster: Cluster) -> None:
+def test_a_node_that_answered_while_this_node_was_paused_is_not_missing(cluster: Cluster) -> None:
     told = ask(cluster)
     cluster["a"].clock.stand_still(60.0)
     cluster.settle()
     assert (len(told[0].answers), told[0].missing) == (3, ())
 
 
-def test_who_cannot_be_reached_is_missing_at_once(cluster: Cluster) -> None:
+def test_an_unreachable_node_is_missing_at_once(cluster: Cluster) -> None:
     cluster["a"].outbox.network = lambda owner, relayed: False
     assert ask(cluster)[0].missing == ("b", "c")
 
 
-def test_who_is_cut_off_is_missing_and_who_dies_is_not(cluster: Cluster) -> None:
+def test_a_partitioned_node_is_missing_and_a_dead_one_is_not(cluster: Cluster) -> None:
     told = ask(cluster)
     cluster.carry("a", "b")
     cluster.carry("b", "a")
@@ -151,7 +151,7 @@ def test_a_question_that_a_node_does_not_know_leaves_it_out_and_harms_no_link(cl
 
 
 @pytest.mark.parametrize("answer", [b"", b"\xc1", b"\x05", b"\x92\x01\x01", b"\x91" * 2000])
-def test_nonsense_of_a_peer_is_no_answer(cluster: Cluster, answer: bytes) -> None:
+def test_a_malformed_answer_counts_as_missing(cluster: Cluster, answer: bytes) -> None:
     told = ask(cluster)
     number = cluster.wires["a", "b"][-1][2].number
     cluster["a"].router.relayed(cluster["b"].owner, QueryReply(number, answer))
@@ -162,12 +162,12 @@ def test_nonsense_of_a_peer_is_no_answer(cluster: Cluster, answer: bytes) -> Non
 @pytest.mark.parametrize(
     "question", [b"", b"\xc1", b"\x91\xa8_Unheard", b"\x91\xa6Square", b"\x91\xa6\xff\xfe\xa6are", b"\x91" * 2000]
 )
-def test_nonsense_of_an_asker_is_answered_by_none(cluster: Cluster, question: bytes) -> None:
+def test_a_malformed_question_gets_an_empty_reply(cluster: Cluster, question: bytes) -> None:
     cluster["b"].router.relayed(cluster["a"].owner, Query(1, question))
     assert cluster.wires["b", "a"].pop()[2] == QueryReply(1, None)
 
 
-def test_an_answer_beyond_the_bound_is_none() -> None:
+def test_an_oversized_answer_is_not_sent() -> None:
     cluster = Cluster("a", "b", limits=Limits(gather_answer_bytes_max=1024))
     for name, length in (("a", 5000), ("b", 1021)):
         cluster_queries(cluster, name).answer(Newer, lambda _, length=length: "x" * length, answers=str)
@@ -179,7 +179,7 @@ def test_an_answer_beyond_the_bound_is_none() -> None:
     assert cluster["a"].counters["gathers_unanswerable"] == 1
 
 
-def test_a_node_for_which_much_waits_gets_no_answer_on_top() -> None:
+def test_a_node_with_a_full_queue_gets_an_empty_reply() -> None:
     cluster = asking(Cluster("a", "b"))
     b = cluster["b"]
     b.outbox.behind[cluster["a"].owner] = None
@@ -189,7 +189,7 @@ def test_a_node_for_which_much_waits_gets_no_answer_on_top() -> None:
     assert b.counters["gathers_unanswerable"] == 1
 
 
-def test_open_questions_are_bounded() -> None:
+def test_open_questions_are_limited() -> None:
     cluster = asking(Cluster("a", "b", limits=Limits(gathers_max=2)))
     first, second = ask(cluster), ask(cluster)
     with pytest.raises(Unavailable):
@@ -203,7 +203,7 @@ def test_open_questions_are_bounded() -> None:
 
 
 @pytest.mark.parametrize("end", ["fenced", "close"])
-def test_nothing_is_told_behind_the_end_of_the_incarnation(cluster: Cluster, end: str) -> None:
+def test_no_result_is_delivered_after_the_incarnation_ends(cluster: Cluster, end: str) -> None:
     told = ask(cluster)
     router = cluster["a"].router
     router.fenced("dead") if end == "fenced" else router.close()
@@ -220,7 +220,7 @@ def test_a_node_that_has_stopped_awaits_no_answer(cluster: Cluster) -> None:
     assert told == []
 
 
-def test_an_answer_of_somebody_who_was_not_asked_is_ignored(cluster: Cluster) -> None:
+def test_an_answer_from_a_node_that_was_not_asked_is_ignored(cluster: Cluster) -> None:
     told = ask(cluster, nodes=[cluster["b"].owner])
     number = cluster.wires["a", "b"][-1][2].number
     for source in (cluster["c"].owner, Owner("b", 1)):

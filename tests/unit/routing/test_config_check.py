@@ -62,7 +62,7 @@ def test_nodes_with_the_same_configuration_agree_and_are_quiet() -> None:
     assert same["a"].counters["gathers"] == asked <= 2
 
 
-def test_one_that_differs_for_long_is_told_once_and_then_that_they_agree_again() -> None:
+def test_a_lasting_difference_is_reported_once_and_so_is_its_end() -> None:
     nodes = cluster(FIRST, OTHER, FIRST)
     assert nodes.differing("a") == {"b": ["realms", SECRETS]}
     assert nodes.differing("b") == {"a": ["realms", SECRETS], "c": ["realms", SECRETS]}
@@ -76,7 +76,7 @@ def test_one_that_differs_for_long_is_told_once_and_then_that_they_agree_again()
     assert nodes.told["a"] == [{"b": ["realms", SECRETS]}, {}]
 
 
-def test_a_change_on_one_after_the_other_is_no_news() -> None:
+def test_a_rolling_change_is_not_reported() -> None:
     nodes = cluster(FIRST, FIRST, FIRST)
     for name in "abc":
         nodes.set_fingerprint(name, OTHER)
@@ -95,7 +95,7 @@ def test_a_node_that_does_not_answer_is_asked_again_less_and_less_often() -> Non
     assert 10 < nodes["a"].counters["gathers"] - before < 20
 
 
-def test_nobody_is_asked_without_a_link_since_the_question_would_wait_and_count_as_lost() -> None:
+def test_a_node_without_a_link_is_not_asked() -> None:
     nodes = cluster(FIRST, FIRST)
     linked: set[str] = set()
     nodes["a"].local_node.is_linked = linked.__contains__  # type: ignore[method-assign]
@@ -108,7 +108,7 @@ def test_nobody_is_asked_without_a_link_since_the_question_would_wait_and_count_
     assert nodes.differing("b") == {"a": ["realms", SECRETS]}
 
 
-def test_a_question_that_was_lost_is_put_again() -> None:
+def test_a_lost_question_is_repeated() -> None:
     nodes = cluster(FIRST, FIRST)
     nodes.set_fingerprint("a", OTHER)
     nodes["a"].tick(1.0)
@@ -118,7 +118,7 @@ def test_a_question_that_was_lost_is_put_again() -> None:
     assert nodes.differing("b") == {"a": ["realms", SECRETS]}
 
 
-def test_who_is_dead_differs_from_nobody_and_who_comes_is_asked() -> None:
+def test_a_dead_node_is_forgotten_and_a_new_one_is_asked() -> None:
     nodes = cluster(FIRST, OTHER, FIRST)
     nodes.die("b")
     nodes.pass_s(1)
@@ -142,7 +142,7 @@ class OfTheFirstRelease(ConfigurationCheck):
 
 
 @pytest.mark.parametrize("asks", ["a", "b"])
-def test_the_same_file_is_the_same_to_a_node_of_the_first_release_and_another_is_not(asks: str) -> None:
+def test_comparison_works_with_a_node_of_the_first_release(asks: str) -> None:
     """Both nodes learn the result, whichever one asks."""
     as_it_was = {part: f"then {digest}" for part, digest in FIRST.items()}
     nodes = Nodes("a", "b", "c")
@@ -173,12 +173,12 @@ def test_later_releases_see_a_difference_that_the_first_cannot_express() -> None
     assert nodes.differing("b") == {"a": ["realms", SECRETS]}
 
 
-def test_the_digest_that_is_shown_tells_nothing_of_secrets() -> None:
+def test_the_public_digest_ignores_secrets() -> None:
     assert public_digest(FIRST) == public_digest({**FIRST, SECRETS: "another"}) != public_digest(OTHER)
     assert public_digest({}) is None
 
 
-def test_clients_may_ask_for_it() -> None:
+def test_clients_can_read_the_digest() -> None:
     nodes = cluster(FIRST, OTHER)
     client = nodes["a"].join()
     client.ask("wampha.cluster.nodes")

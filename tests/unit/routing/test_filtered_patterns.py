@@ -32,7 +32,7 @@ def topics(peer: Peer) -> list[str]:
 
 
 @pytest.mark.parametrize(("match", "pattern"), [("prefix", "com."), ("wildcard", "com.."), ("prefix", "co")])
-def test_events_that_the_role_may_not_have_are_kept_from_it_alone(match: str, pattern: str) -> None:
+def test_forbidden_events_are_withheld_only_from_that_role(match: str, pattern: str) -> None:
     node = made()
     one, other = node.join(), node.join(role="other")
     one.subscribed(pattern, match=match)
@@ -45,7 +45,7 @@ def test_events_that_the_role_may_not_have_are_kept_from_it_alone(match: str, pa
         assert topics(other) == ["com.secret.x", "com.secrets.y", "com.open.z"]
 
 
-def test_a_pattern_is_refused_of_which_only_a_part_is_granted() -> None:
+def test_a_partly_granted_pattern_is_refused() -> None:
     node = made(*ONLY)
     one = node.join()
     one.subscribe("com.", match="prefix")
@@ -53,7 +53,7 @@ def test_a_pattern_is_refused_of_which_only_a_part_is_granted() -> None:
     assert one.subscribed("com.open.x", match="prefix")
 
 
-def test_registrations_are_for_all_that_the_pattern_matches() -> None:
+def test_a_registration_needs_permission_for_the_whole_pattern() -> None:
     one = made().join()
     one.register("com.", match="prefix")
     assert one.one().error == "wamp.error.not_authorized"
@@ -72,7 +72,7 @@ def test_retained_events_and_history_are_filtered_as_well() -> None:
     assert [each["topic"] for each in one.one().payload.args()] == ["com.open.z"]
 
 
-def test_another_configuration_holds_at_once_for_subscriptions_that_are_there() -> None:
+def test_a_reload_applies_at_once_to_existing_subscriptions() -> None:
     node = made(ALL)
     one, other = node.join(), node.join(role="other")
     one.subscribed("com.", match="prefix")
@@ -93,7 +93,7 @@ def test_another_configuration_holds_at_once_for_subscriptions_that_are_there() 
     assert heard() == [], "it may not have the subscription any more"
 
 
-def test_a_session_that_goes_on_at_another_node_is_sent_no_more_there() -> None:
+def test_filtering_continues_after_a_session_migrates() -> None:
     cluster = Cluster("a", "b", attends=True)
     for node in cluster.nodes.values():
         node.router.reconfigure([realm(resumption=ResumptionRules(30.0, 100_000, 10))])
@@ -113,7 +113,7 @@ def test_a_session_that_goes_on_at_another_node_is_sent_no_more_there() -> None:
     assert topics(back) == ["com.open.x"]
 
 
-def test_the_configuration_says_which() -> None:
+def test_the_configuration_selects_the_mode() -> None:
     permissions = [{"uri": "*", "allow": {"subscribe": True}}, {"uri": "com.secret"}]
     stated = {"name": "r", "roles": [{"name": "user", "permissions": permissions}]}
     whole = RealmRules.of(Realm.model_validate(stated))

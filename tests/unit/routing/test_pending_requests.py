@@ -60,7 +60,7 @@ def pass_time(node: Node, seconds: float, trouble: Callable[[Node], None] = no_a
 
 @pytest.mark.parametrize("request_of", REQUESTS)
 @pytest.mark.parametrize("trouble", [no_leader, no_answer, no_claim, no_lease])
-def test_it_is_refused_once_within_the_bound(request_of: Request, trouble: Callable[[Node], None]) -> None:
+def test_the_request_is_refused_once_within_the_timeout(request_of: Request, trouble: Callable[[Node], None]) -> None:
     node = Node()
     peer = node.join()
     send = request_of(peer)
@@ -88,7 +88,7 @@ def test_it_is_refused_once_within_the_bound(request_of: Request, trouble: Calla
 
 
 @pytest.mark.parametrize("request_of", REQUESTS)
-def test_fenced_in_between_the_session_ends_and_gets_nothing_behind_that(request_of: Request) -> None:
+def test_fencing_ends_the_session_and_no_answer_follows(request_of: Request) -> None:
     node = Node()
     peer = node.join()
     send = request_of(peer)

@@ -14,7 +14,7 @@ def removed(node: Node) -> int:
     return sum(isinstance(command, RemoveRoute) for command in node.ledger.proposed)
 
 
-def test_the_routes_of_a_session_with_very_many_go_over_several_turns() -> None:
+def test_the_many_routes_of_a_session_are_removed_over_several_iterations() -> None:
     node = Node()
     peer = node.join()
     for number in range(MANY):
@@ -27,7 +27,7 @@ def test_the_routes_of_a_session_with_very_many_go_over_several_turns() -> None:
     assert node.clock.pending() == 0
 
 
-def test_whoever_subscribes_in_between_keeps_the_route_and_hears() -> None:
+def test_a_new_subscriber_in_between_keeps_the_route_and_gets_events() -> None:
     node = Node()
     peer, other, publisher = node.join(), node.join(), node.join()
     for number in range(MANY):
@@ -42,7 +42,7 @@ def test_whoever_subscribes_in_between_keeps_the_route_and_hears() -> None:
     assert [event.subscription for event in other.take()] == [subscription, subscription]
 
 
-def test_whoever_subscribes_and_leaves_in_between_is_the_one_that_removes_the_route() -> None:
+def test_a_session_that_subscribes_and_leaves_in_between_removes_the_route() -> None:
     node = Node()
     peer, other = node.join(), node.join()
     for number in range(MANY):
@@ -54,7 +54,7 @@ def test_whoever_subscribes_and_leaves_in_between_is_the_one_that_removes_the_ro
     assert removed(node) == MANY
 
 
-def test_a_dead_incarnation_s_sessions_end_at_once_and_are_told_over_several_turns() -> None:
+def test_sessions_of_a_dead_incarnation_end_at_once_and_are_notified_over_several_iterations() -> None:
     node = Node()
     peers = [node.join() for _ in range(1200)]
     for peer in peers:
@@ -92,7 +92,7 @@ def offered(node: Node) -> int:
     return sum(isinstance(command, RemoveRegistration) for command in node.ledger.proposed)
 
 
-def test_the_procedures_of_a_session_with_very_many_go_over_several_turns() -> None:
+def test_the_many_procedures_of_a_session_are_removed_over_several_iterations() -> None:
     node = Node()
     callee, caller = node.join(), node.join()
     for number in range(MANY):
@@ -107,7 +107,7 @@ def test_the_procedures_of_a_session_with_very_many_go_over_several_turns() -> N
     assert node.clock.pending() == 0
 
 
-def test_whoever_registers_one_of_them_in_between_gets_it() -> None:
+def test_another_session_can_register_one_of_them_in_between() -> None:
     node = Node()
     callee, other = node.join(), node.join()
     for number in range(MANY):
@@ -120,7 +120,7 @@ def test_whoever_registers_one_of_them_in_between_gets_it() -> None:
     assert len(list(node.ledger.tables.registrations_of(node.owner))) == 1
 
 
-def test_a_crowd_without_sessions_is_sent_away_over_several_turns() -> None:
+def test_many_clients_without_sessions_are_refused_over_several_iterations() -> None:
     node = Node()
     clients = [connect(node)[0] for _ in range(1200)]
     node.ledger.serve(False)

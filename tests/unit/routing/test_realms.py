@@ -57,7 +57,7 @@ def pass_s(node: Node, seconds: float) -> None:
 # ---- creation
 
 
-def test_a_principal_that_is_at_home_in_one_is_sent_there() -> None:
+def test_a_principal_is_assigned_to_its_dynamic_realm() -> None:
     node = templated(Node())
     principals = {"acme": {"ticket": "right", "role": "user", "realm": "tenants.acme"}}
     by = listener_auth(Auth.model_validate({"ticket": {"principals": principals}}), b"k" * 32)
@@ -67,7 +67,7 @@ def test_a_principal_that_is_at_home_in_one_is_sent_there() -> None:
         assert attempt(node, "right", "acme", realm=realm, by=by).details["realm"] == "tenants.acme"
 
 
-def test_a_realm_comes_to_be_when_somebody_joins_it_and_works_like_any_other() -> None:
+def test_a_join_creates_the_realm_and_it_works_like_any_other() -> None:
     node = templated(Node(attends=True))
     assert there(node) == set()
     one, two = node.join(realm="tenants.a"), node.join(realm="tenants.a")
@@ -95,26 +95,26 @@ def test_realms_of_one_template_do_not_see_each_other() -> None:
 @pytest.mark.parametrize(
     "name", ["tenants", "tenants.", "tenants..a", "tenants.a b", "other.a", "", "tenants." + "x" * 5000]
 )
-def test_names_that_do_not_match_or_are_none_are_no_realm(name: str) -> None:
+def test_unmatched_or_invalid_names_create_no_realm(name: str) -> None:
     node = templated(Node())
     assert refused(node, name) == "wamp.error.no_such_realm"
     assert there(node) == set()
 
 
-def test_names_of_the_router_are_no_realm_even_if_everything_is() -> None:
+def test_reserved_names_create_no_realm_even_with_a_catch_all_template() -> None:
     node = templated(Node(), template(""))
     assert refused(node, "wamp.x") == refused(node, "wampha.x") == "wamp.error.no_such_realm"
     assert isinstance(node.join(realm="anything").opening[0], Welcome)
 
 
-def test_who_is_not_let_in_makes_no_realm() -> None:
+def test_a_refused_client_creates_no_realm() -> None:
     node = templated(Node())
     assert refused(node, "tenants.a", role=None) == "wamp.error.no_matching_auth_method"
     assert refused(node, "tenants.a", role="guest") == "wamp.error.no_such_role"
     assert there(node) == set()
 
 
-def test_the_configuration_goes_before_templates_and_the_more_specific_before_others() -> None:
+def test_static_realms_take_precedence_and_then_the_most_specific_template() -> None:
     only = {"only": Permissions((ALL,))}
     node = Node()
     node.router.reconfigure(
@@ -127,7 +127,7 @@ def test_the_configuration_goes_before_templates_and_the_more_specific_before_ot
     assert isinstance(node.join(realm="tenants.b.x", role="only").opening[0], Welcome)
 
 
-def test_their_number_is_bounded_and_who_comes_too_late_comes_again() -> None:
+def test_the_number_of_realms_is_limited_and_refused_clients_can_retry() -> None:
     node = templated(Node(limits=Limits(dynamic_realms_max=2)))
     peers = [node.join(realm=f"tenants.{name}") for name in "ab"]
     assert too_many(node, "tenants.c")
@@ -167,7 +167,7 @@ def test_it_is_the_same_realm_on_all_nodes() -> None:
     assert there(nodes["c"]) == set(), "who needs none has none"
 
 
-def test_the_bound_counts_those_of_all_nodes() -> None:
+def test_the_limit_counts_the_realms_of_all_nodes() -> None:
     nodes = cluster(limits=Limits(dynamic_realms_max=1))
     nodes["a"].join(realm="tenants.x")
     nodes.attend()
@@ -175,7 +175,7 @@ def test_the_bound_counts_those_of_all_nodes() -> None:
     assert isinstance(nodes["b"].join(realm="tenants.x").opening[0], Welcome)
 
 
-def test_a_session_comes_back_at_a_node_that_did_not_know_its_realm() -> None:
+def test_a_session_resumes_on_a_node_that_did_not_know_its_realm() -> None:
     nodes = cluster()
     one = nodes["a"].join(realm="tenants.x", resumable=True)
     nodes.attend()
@@ -245,7 +245,7 @@ def test_messages_of_a_realm_that_is_gone_stay_counted() -> None:
     assert node.router.message_counts()["received"]["PUBLISH"] == before == 1
 
 
-def test_what_is_kept_in_a_realm_keeps_it() -> None:
+def test_stored_events_keep_a_realm_open() -> None:
     node = templated(Node(limits=Limits(dynamic_realms_max=1)))
     one = node.join(realm="tenants.a")
     one.publish("com.x", Payload.of(["kept"]), retain=True)
@@ -281,7 +281,7 @@ def test_a_realm_in_which_the_router_waits_for_an_answer_stays() -> None:
     assert there(nodes["b"]) == set()
 
 
-def test_a_realm_stays_until_its_routes_are_on_their_way_out() -> None:
+def test_a_realm_stays_until_its_routes_are_withdrawn() -> None:
     """Otherwise the old realm's cleanup would remove a route that a new realm of the same name wants."""
     nodes = cluster()
     watcher, one = nodes["b"].join(realm="tenants.x"), nodes["a"].join(realm="tenants.x")
@@ -328,7 +328,7 @@ def test_a_changed_template_changes_its_realms_and_a_realm_of_the_configuration_
     assert there(node) == {"tenants.a"}
 
 
-def test_of_many_realms_none_is_looked_at_again_when_another_one_opens(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_opening_a_realm_does_not_recheck_the_existing_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     nodes = cluster(limits=Limits(dynamic_realms_max=250))
     for number in range(200):
         nodes["a"].join(realm=f"tenants.{number}")

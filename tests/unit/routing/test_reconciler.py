@@ -84,7 +84,7 @@ def test_rule_31_one_proposal_per_key_is_in_flight(bench: Bench) -> None:
     assert bench.watcher.told == []
 
 
-def test_rule_31_what_is_wanted_at_the_end_is_what_is_proposed(bench: Bench) -> None:
+def test_rule_31_the_last_wanted_value_is_proposed(bench: Bench) -> None:
     bench.want()
     bench.rows.withdraw(KEY)
     bench.want()
@@ -118,7 +118,7 @@ def test_rule_32_an_outcome_that_is_not_known_makes_the_row_dirty(bench: Bench, 
     assert bench.rows.standing(KEY) == 2
 
 
-def test_rule_32_a_stale_removal_that_surfaces_late_has_lost_its_force(bench: Bench) -> None:
+def test_rule_32_a_stale_removal_that_is_applied_late_has_no_effect(bench: Bench) -> None:
     bench.want()
     bench.ledger.commit()
     bench.rows.withdraw(KEY)
@@ -145,7 +145,7 @@ def test_rule_32_a_dirty_row_that_nobody_wants_is_removed_even_if_it_is_not_ther
     assert not bench.owned()
 
 
-def test_rule_33_what_is_in_doubt_is_tried_again_with_each_tick(bench: Bench) -> None:
+def test_rule_33_a_row_in_doubt_is_retried_with_each_tick(bench: Bench) -> None:
     bench.want()
     for _ in range(3):
         bench.ledger.forget()[1](Outcome.UNKNOWN)
@@ -155,7 +155,7 @@ def test_rule_33_what_is_in_doubt_is_tried_again_with_each_tick(bench: Bench) ->
     assert bench.watcher.told == [2]
 
 
-def test_rule_33_a_tick_tries_a_bounded_number_of_rows(bench: Bench) -> None:
+def test_rule_33_a_tick_tries_a_limited_number_of_rows(bench: Bench) -> None:
     for number in range(1200):
         bench.want(RowKey(ROUTES, "r", "exact", f"t{number}"))
     while bench.ledger.queue:
@@ -165,7 +165,7 @@ def test_rule_33_a_tick_tries_a_bounded_number_of_rows(bench: Bench) -> None:
         assert len(bench.ledger.queue) == expected
 
 
-def test_a_storm_of_wants_is_proposed_once_each_and_stands(bench: Bench) -> None:
+def test_a_burst_of_rows_is_proposed_once_each_and_confirmed(bench: Bench) -> None:
     # The ledger decides 500 proposals per tick and gives up after 20 ticks, so any more would time out.
     watchers = [Watcher() for _ in range(15_000)]
     for number, watcher in enumerate(watchers):
@@ -179,7 +179,7 @@ def test_a_storm_of_wants_is_proposed_once_each_and_stands(bench: Bench) -> None
     assert len(bench.ledger.proposed) == 15_000
 
 
-def test_who_gives_a_row_back_and_wants_it_anew_before_anything_was_proposed_hears_both(bench: Bench) -> None:
+def test_withdrawing_and_wanting_a_row_again_before_any_proposal_notifies_both(bench: Bench) -> None:
     told = bench.watcher.told
     bench.want(OFFER, RegistrationTerms())
     bench.ledger.commit()
@@ -221,7 +221,7 @@ def test_rule_32_after_a_snapshot_every_row_is_proposed_again(bench: Bench) -> N
     assert bench.rows.standing(KEY) == 2, "under the same id"
 
 
-def test_rule_32_after_a_snapshot_all_rows_are_in_doubt_at_once_and_looked_at_a_bounded_number_at_a_time(
+def test_rule_32_a_snapshot_puts_all_rows_in_doubt_and_they_are_checked_in_portions(
     bench: Bench,
 ) -> None:
     keys = [RowKey(ROUTES, "r", "exact", f"t{number}") for number in range(700)]
@@ -259,7 +259,7 @@ def test_rule_32_a_snapshot_may_bring_a_row_that_nobody_wants_any_more(bench: Be
     assert not bench.owned()
 
 
-def test_rule_22_a_row_stands_when_its_index_is_claimed(bench: Bench) -> None:
+def test_rule_22_a_row_is_confirmed_when_its_index_is_safe(bench: Bench) -> None:
     bench.ledger.claim_at_once = False
     bench.want()
     bench.ledger.commit()
@@ -272,7 +272,7 @@ def test_rule_22_a_row_stands_when_its_index_is_claimed(bench: Bench) -> None:
     assert bench.rows.standing(KEY) == 2
 
 
-def test_rule_22_nothing_stands_while_the_node_does_not_serve(bench: Bench) -> None:
+def test_rule_22_no_row_is_confirmed_while_the_node_does_not_serve(bench: Bench) -> None:
     bench.ledger.is_serving = False
     bench.want()
     bench.ledger.commit()
@@ -283,7 +283,7 @@ def test_rule_22_nothing_stands_while_the_node_does_not_serve(bench: Bench) -> N
     assert bench.watcher.told == [2]
 
 
-def test_rule_22_a_row_that_is_doubted_while_it_waits_for_the_claim_does_not_stand(bench: Bench) -> None:
+def test_rule_22_a_row_in_doubt_is_not_confirmed_when_its_index_becomes_safe(bench: Bench) -> None:
     bench.ledger.claim_at_once = False
     bench.want()
     bench.ledger.commit()
@@ -295,7 +295,7 @@ def test_rule_22_a_row_that_is_doubted_while_it_waits_for_the_claim_does_not_sta
     assert bench.watcher.told == [2]
 
 
-def test_rule_34_a_taken_procedure_is_told_and_wanted_no_longer(bench: Bench) -> None:
+def test_rule_34_a_taken_procedure_is_refused_and_withdrawn(bench: Bench) -> None:
     other = Owner("b", 2)
     bench.log.append(Up(other, (), "", ""))
     bench.log.append(AddRegistration(other, 1, "r", "exact", "p", "single", 5))
@@ -318,7 +318,7 @@ def test_rule_34_another_session_of_this_node_waits_for_the_removal(bench: Bench
     assert bench.watcher.told == [2, 4]
 
 
-def test_rule_34_a_session_that_is_on_its_way_out_is_in_nobody_s_way(bench: Bench) -> None:
+def test_rule_34_a_leaving_session_blocks_no_other_session(bench: Bench) -> None:
     bench.want(OFFER, RegistrationTerms())
     bench.ledger.commit()
     bench.rows.withdraw(OFFER)
@@ -354,7 +354,7 @@ def test_rule_28_the_death_of_the_incarnation_revokes_nothing(bench: Bench) -> N
     assert bench.watcher.told == [2]
 
 
-def test_numbers_begin_anew_with_a_new_incarnation_and_old_outcomes_are_ignored(bench: Bench) -> None:
+def test_a_new_incarnation_restarts_the_numbers_and_ignores_old_outcomes(bench: Bench) -> None:
     bench.want()
     _, outcome = bench.ledger.forget()
     bench.rows.reset()
@@ -379,7 +379,7 @@ def test_a_stopped_node_proposes_nothing(bench: Bench) -> None:
     assert len(bench.ledger.proposed) == 1
 
 
-def test_what_is_settled_and_unwanted_takes_no_memory(bench: Bench) -> None:
+def test_a_removed_row_takes_no_memory(bench: Bench) -> None:
     bench.want()
     bench.ledger.commit()
     bench.rows.withdraw(KEY)

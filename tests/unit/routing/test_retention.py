@@ -60,7 +60,7 @@ def events(peer: Peer) -> list[Any]:
 # ---- receivers
 
 
-def test_a_new_subscriber_gets_the_last_retained_event_right_behind_subscribed(place: Place) -> None:
+def test_a_new_subscriber_gets_the_last_retained_event_right_after_subscribed(place: Place) -> None:
     place.published(1)
     place.published(2)
     place.published(3, retain=False)
@@ -75,14 +75,14 @@ def test_a_new_subscriber_gets_the_last_retained_event_right_behind_subscribed(p
     )
 
 
-def test_who_does_not_ask_gets_nothing_retained(place: Place) -> None:
+def test_retained_events_are_sent_only_on_request(place: Place) -> None:
     place.published(1)
     assert events(place.subscriber(get_retained=False)) == []
     assert events(place.subscriber()) == [(1, True)]
     assert events(place.subscriber("com.other")) == []
 
 
-def test_a_later_subscriber_of_a_standing_route_is_told_at_once(place: Place) -> None:
+def test_a_later_subscriber_of_a_confirmed_route_is_answered_at_once(place: Place) -> None:
     place.published(1)
     place.subscriber()
     peer = place.home.join()
@@ -133,7 +133,7 @@ def test_the_publisher_itself_gets_it_only_if_it_wants_its_own_events(place: Pla
     assert events(place.publisher) == [(2, True)]
 
 
-def test_lists_are_respected_and_who_is_left_out_gets_the_last_that_was_for_all(place: Place) -> None:
+def test_an_excluded_subscriber_gets_the_last_event_that_was_for_all(place: Place) -> None:
     place.published(1)
     place.published(2, eligible_authrole=["admin"])
     assert events(place.subscriber()) == [(1, True)]
@@ -173,7 +173,7 @@ def test_a_role_that_may_not_subscribe_gets_nothing() -> None:
 # ---- durability
 
 
-def test_it_outlives_its_publisher_and_the_publisher_s_node(place: Place) -> None:
+def test_a_retained_event_outlives_its_publisher_and_its_node(place: Place) -> None:
     place = Place("b")
     place.published(1)
     cluster = place.cluster
@@ -194,7 +194,7 @@ def test_a_node_that_comes_later_has_it_too(place: Place) -> None:
 # ---- exactly once and in order
 
 
-def test_nobody_gets_an_event_that_is_not_kept_and_published_says_that_it_is() -> None:
+def test_delivery_and_published_wait_until_the_event_is_stored() -> None:
     place = Place("b")
     peer, near = place.subscriber(), place.cluster["a"].join()
     near.subscribe(TOPIC)
@@ -212,7 +212,7 @@ def test_nobody_gets_an_event_that_is_not_kept_and_published_says_that_it_is() -
 
 
 @pytest.mark.parametrize("steps", range(5))
-def test_who_subscribes_while_it_is_on_its_way_gets_it_once(steps: int) -> None:
+def test_a_session_that_subscribes_during_storage_gets_the_event_once(steps: int) -> None:
     place = Place("b")
     place.published(0)
     place.subscriber()  # its route is confirmed, so others are answered at once
@@ -266,7 +266,7 @@ def test_later_publications_of_the_same_session_wait_for_their_turn_and_others_d
     assert not broker.holds_up(sessions[place.publisher.session])
 
 
-def test_what_was_published_before_the_end_of_the_session_is_still_sent(place: Place) -> None:
+def test_events_published_before_the_session_ends_are_still_sent(place: Place) -> None:
     peer = place.subscriber()
     place.publish(1, acknowledge=True)
     place.publish(2, retain=False)
@@ -276,7 +276,7 @@ def test_what_was_published_before_the_end_of_the_session_is_still_sent(place: P
     assert events(place.subscriber()) == [(1, True)]
 
 
-def test_a_session_is_not_sent_away_before_its_publications_are_out(place: Place) -> None:
+def test_a_session_is_not_drained_before_its_publications_are_sent(place: Place) -> None:
     client_handler = place.publisher.client_handler
     assert client_handler.settled()
     place.publish(1)
@@ -302,7 +302,7 @@ def test_a_suspended_node_sends_nothing_until_it_serves_again() -> None:
 # ---- outcomes that are not known
 
 
-def test_a_statement_that_was_lost_is_made_again_and_one_that_was_not_has_no_effect_twice() -> None:
+def test_a_lost_batch_is_repeated_and_a_repeated_one_takes_effect_once() -> None:
     for lost in (True, False):
         place = Place("b", histories=[Ring("exact", TOPIC, 10, 10**6)])
         peer, a = place.subscriber(), place.cluster["a"]
@@ -329,7 +329,7 @@ def test_a_statement_that_was_lost_is_made_again_and_one_that_was_not_has_no_eff
         assert [kept.event.data for kept in history] == [Payload.of([number]).data for number in (1, 2)]
 
 
-def test_a_statement_that_takes_effect_late_is_not_made_again() -> None:
+def test_a_batch_that_takes_effect_late_is_not_repeated() -> None:
     place = Place("a")
     peer, a = place.subscriber(), place.cluster["a"]
     peer.take()
@@ -343,7 +343,7 @@ def test_a_statement_that_takes_effect_late_is_not_made_again() -> None:
     assert a.counters["keeps_repeated"] == 0
 
 
-def test_nothing_of_a_dead_incarnation_is_sent_and_the_next_one_begins_anew() -> None:
+def test_a_new_incarnation_starts_fresh_and_sends_nothing_of_the_dead_one() -> None:
     place = Place("a")
     a = place.cluster["a"]
     place.publish(1)
@@ -375,7 +375,7 @@ def test_an_event_that_is_too_large_is_refused_and_the_former_one_stays(place: P
     place.published("x" * 1024, retain=False)
 
 
-def test_a_realm_s_retained_topics_are_bounded_and_an_event_without_room_reaches_nobody() -> None:
+def test_a_realm_s_retained_topics_are_limited_and_an_event_without_room_reaches_nobody() -> None:
     place = Place("b", limits=Limits(retained_topics_max=2))
     peer = place.subscriber("com.", match="prefix")
     peer.take()
@@ -393,7 +393,7 @@ def test_a_realm_s_retained_topics_are_bounded_and_an_event_without_room_reaches
     assert events(peer) == [(5, False)]
 
 
-def test_a_realm_s_retained_bytes_are_bounded() -> None:
+def test_a_realm_s_retained_bytes_are_limited() -> None:
     place = Place("b", limits=Limits(retained_bytes_max=128 * 1024))
     for topic in ("com.a", "com.b", "com.c", "com.a"):
         place.published("x" * 50_000, topic, acknowledge=True)
@@ -404,7 +404,7 @@ def test_a_realm_s_retained_bytes_are_bounded() -> None:
     assert place.cluster["a"].counters["events_not_kept"] == 1
 
 
-def test_a_pattern_gets_so_many_retained_events_and_no_more() -> None:
+def test_retained_events_sent_for_a_pattern_are_limited() -> None:
     place = Place("b", limits=Limits(retained_events_sent_max=2))
     for number in range(4):
         place.published(number, f"com.t{number}")
@@ -412,7 +412,7 @@ def test_a_pattern_gets_so_many_retained_events_and_no_more() -> None:
     assert place.cluster["b"].counters["retained_events_omitted"] == 2
 
 
-def test_of_very_many_retained_events_few_are_looked_at(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_few_of_very_many_retained_events_are_examined(monkeypatch: pytest.MonkeyPatch) -> None:
     place = Place("a", limits=Limits(retained_events_sent_max=3))
     for number in range(100):
         place.published(number, f"com.site{number % 10}.t{number}")
@@ -438,7 +438,7 @@ def test_an_event_for_others_does_not_make_a_topic_s_older_one_the_newest() -> N
     assert events(place.subscriber("com.", match="prefix")) == [(2, True)]
 
 
-def test_who_wants_much_to_be_kept_waits_until_there_is_room() -> None:
+def test_a_publisher_waits_while_the_write_queue_is_full() -> None:
     place = Place("b")
     a, other = place.cluster["a"], place.cluster["a"].join()
     publishers = [place.cluster["a"].join() for _ in range(30)]
@@ -457,7 +457,7 @@ def test_who_wants_much_to_be_kept_waits_until_there_is_room() -> None:
     publishers[accepted].publish("com.t", retain=True)
 
 
-def test_who_has_much_waiting_behind_an_event_that_is_being_kept_waits_until_it_is_sent() -> None:
+def test_a_publisher_waits_while_its_own_queue_is_full() -> None:
     place = Place("b")
     a = place.cluster["a"]
     place.publish(0)
@@ -473,7 +473,7 @@ def test_who_has_much_waiting_behind_an_event_that_is_being_kept_waits_until_it_
     assert events(place.subscriber()) == [(1, True)]
 
 
-def test_events_of_one_statement_are_bounded_in_bytes() -> None:
+def test_a_batch_is_limited_in_bytes() -> None:
     place = Place("b")
     for publisher in [place.cluster["a"].join() for _ in range(10)]:
         publisher.publish(TOPIC, Payload.of(["x" * 60_000]), retain=True)
@@ -482,7 +482,7 @@ def test_events_of_one_statement_are_bounded_in_bytes() -> None:
     assert [len(each.wishes) for each in statements] == [1, 2, 2, 2, 2, 1]
 
 
-def test_many_kept_events_go_out_over_several_turns_and_in_order() -> None:
+def test_many_stored_events_are_sent_in_order_over_several_iterations() -> None:
     place = Place("a")
     peer = place.subscriber()
     peer.take()
@@ -498,7 +498,7 @@ def test_many_kept_events_go_out_over_several_turns_and_in_order() -> None:
     assert [number for number, _ in events(peer)] == list(range(20, 50))
 
 
-def test_the_largest_statement_fits_into_the_log() -> None:
+def test_the_largest_batch_fits_into_the_log() -> None:
     topic = "com." + "x" * 1000
     rings = [Ring("prefix", topic[: 1000 - number], 1, 10**6) for number in range(32)]
     place = Place("b", histories=rings, limits=Limits(kept_event_bytes_max=128 * 1024))
@@ -512,7 +512,7 @@ def test_the_largest_statement_fits_into_the_log() -> None:
     assert all(isinstance(publisher.one(), Published) for publisher in publishers)
 
 
-def test_a_node_alone_keeps_within_the_publish() -> None:
+def test_a_standalone_node_stores_the_event_during_the_publish() -> None:
     node = Node()
     publisher, subscriber = node.join(), node.join()
     publisher.publish(TOPIC, Payload.of([1]), retain=True, acknowledge=True)

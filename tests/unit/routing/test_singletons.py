@@ -48,7 +48,7 @@ def having(holders: dict[str, Holder]) -> list[str]:
     return [name for name, holder in holders.items() if holder.has]
 
 
-def test_a_node_alone_has_it_at_once() -> None:
+def test_a_standalone_node_gets_the_name_at_once() -> None:
     node = Node()
     holder = Holder(node)
     node.tick()
@@ -56,7 +56,7 @@ def test_a_node_alone_has_it_at_once() -> None:
     assert node.router.singletons.home("it") == "node1"
 
 
-def test_one_of_several_has_it_and_all_know_which() -> None:
+def test_one_node_holds_the_name_and_all_know_which() -> None:
     cluster = Cluster("a", "b", "c")
     holders = at_all(cluster)
     tick(cluster)
@@ -64,7 +64,7 @@ def test_one_of_several_has_it_and_all_know_which() -> None:
     assert {node.router.singletons.home("it") for node in cluster.nodes.values()} == {home}
 
 
-def test_another_has_it_when_the_node_is_dead() -> None:
+def test_another_node_gets_the_name_when_the_holder_dies() -> None:
     cluster = Cluster("a", "b", "c")
     holders = at_all(cluster)
     for _ in range(2):
@@ -76,7 +76,7 @@ def test_another_has_it_when_the_node_is_dead() -> None:
     assert len(having(holders)) == 1
 
 
-def test_given_up_it_is_another_one_s_at_once_and_may_come_back() -> None:
+def test_a_released_name_goes_to_another_node_and_can_be_won_again() -> None:
     cluster = Cluster("a", "b")
     holders = at_all(cluster)
     tick(cluster)
@@ -93,7 +93,7 @@ def test_given_up_it_is_another_one_s_at_once_and_may_come_back() -> None:
     assert having(holders) == [home]
 
 
-def test_who_may_not_serve_asks_for_nothing() -> None:
+def test_a_node_without_a_lease_proposes_nothing() -> None:
     cluster = Cluster("a", "b")
     cluster["a"].ledger.serve(False)
     holder = Holder(cluster["a"])
@@ -104,7 +104,7 @@ def test_who_may_not_serve_asks_for_nothing() -> None:
     assert holder.has
 
 
-def test_it_is_not_won_before_every_node_that_may_serve_knows_it() -> None:
+def test_the_name_is_won_only_after_all_serving_nodes_know_it() -> None:
     cluster = Cluster("a", "b")
     holder = Holder(cluster["a"])
     node = cluster["a"]
@@ -116,7 +116,7 @@ def test_it_is_not_won_before_every_node_that_may_serve_knows_it() -> None:
     assert holder.has
 
 
-def test_who_is_fenced_has_it_no_longer_and_wants_it_again() -> None:
+def test_a_fenced_node_loses_the_name_and_competes_again() -> None:
     node = Node()
     holder = Holder(node)
     node.tick()
@@ -126,7 +126,7 @@ def test_who_is_fenced_has_it_no_longer_and_wants_it_again() -> None:
     assert not holder.has
 
 
-def test_clients_neither_see_nor_take_it() -> None:
+def test_clients_can_neither_see_nor_take_the_name() -> None:
     node = Node()
     Holder(node)
     node.tick()
@@ -137,7 +137,7 @@ def test_clients_neither_see_nor_take_it() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_never_two_have_it_whatever_happens(seed: int) -> None:
+def test_two_serving_nodes_never_hold_the_same_name(seed: int) -> None:
     """A node without a lease may believe that it holds the name, but it reaches no client."""
     chance = random.Random(seed)
     cluster = Cluster("a", "b", "c")

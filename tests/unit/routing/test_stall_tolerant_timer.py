@@ -16,7 +16,7 @@ def clock() -> FakeClock:
 
 
 @pytest.mark.parametrize("seconds", [0.1, 2.75, 10.0, 3600.0])
-def test_it_lasts_exactly_as_long_as_it_should(clock: FakeClock, seconds: float) -> None:
+def test_the_timer_fires_after_exactly_its_duration(clock: FakeClock, seconds: float) -> None:
     over: list[str] = []
     StallTolerantTimer(clock, seconds, over.append, "x")
     clock.advance(seconds - MOMENT_S)
@@ -26,7 +26,7 @@ def test_it_lasts_exactly_as_long_as_it_should(clock: FakeClock, seconds: float)
 
 
 @pytest.mark.parametrize("before_s", [0.0, 4.0, 9.9])
-def test_of_a_pause_of_this_process_it_counts_little(clock: FakeClock, before_s: float) -> None:
+def test_a_pause_of_this_process_counts_little(clock: FakeClock, before_s: float) -> None:
     """The timer also never fires before the process has read the messages that arrived meanwhile."""
     over: list[str] = []
     StallTolerantTimer(clock, 10.0, over.append, "x")
@@ -39,7 +39,7 @@ def test_of_a_pause_of_this_process_it_counts_little(clock: FakeClock, before_s:
     assert (over, clock.pending()) == (["x"], 0)
 
 
-def test_a_process_that_always_is_late_comes_to_an_end(clock: FakeClock) -> None:
+def test_the_timer_fires_even_if_every_step_is_late(clock: FakeClock) -> None:
     over: list[str] = []
     StallTolerantTimer(clock, 2.0, over.append, "x")
     for _ in range(8):
@@ -47,7 +47,7 @@ def test_a_process_that_always_is_late_comes_to_an_end(clock: FakeClock) -> None
     assert over == ["x"]
 
 
-def test_it_can_be_cancelled_at_any_time(clock: FakeClock) -> None:
+def test_the_timer_can_be_cancelled_at_any_time(clock: FakeClock) -> None:
     over: list[str] = []
     for passed_s in (0.0, 5.0, 10.0):
         stall_tolerant_timer = StallTolerantTimer(clock, 9.0, over.append, "x")

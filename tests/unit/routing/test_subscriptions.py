@@ -125,7 +125,7 @@ def test_a_pattern_needs_permission_for_all_it_matches() -> None:
         assert refusal(peer.one(), 32, request) == "wamp.error.not_authorized"
 
 
-def test_a_session_s_subscriptions_are_bounded() -> None:
+def test_a_session_s_subscriptions_are_limited() -> None:
     node = Node(limits=Limits(session_subscriptions_max=2))
     node.ledger.hold = True
     peer, other = node.join(), node.join()
@@ -141,7 +141,7 @@ def test_a_session_s_subscriptions_are_bounded() -> None:
     assert isinstance(other.one(), Subscribed)
 
 
-def test_who_has_as_many_as_it_may_is_told_the_id_of_what_it_has() -> None:
+def test_a_session_at_its_limit_can_repeat_a_subscribe() -> None:
     peer = Node(limits=Limits(session_subscriptions_max=1)).join()
     subscription = peer.subscribed("t1")
     assert peer.subscribed("t1") == subscription
@@ -149,7 +149,7 @@ def test_who_has_as_many_as_it_may_is_told_the_id_of_what_it_has() -> None:
     assert refusal(peer.one(), 32, request) == "wamp.error.unavailable"
 
 
-def test_what_the_cluster_does_not_decide_in_time_is_refused_and_withdrawn(node: Node) -> None:
+def test_an_undecided_subscribe_is_refused_and_withdrawn_after_the_timeout(node: Node) -> None:
     node.ledger.hold = True
     peer = node.join()
     request = peer.subscribe("com.topic")
@@ -167,7 +167,7 @@ def test_what_the_cluster_does_not_decide_in_time_is_refused_and_withdrawn(node:
 # ---- UNSUBSCRIBE and the end of a session
 
 
-def test_unsubscribed_comes_at_once_and_nothing_behind_it(node: Node) -> None:
+def test_unsubscribed_comes_at_once_and_no_event_follows(node: Node) -> None:
     subscriber, publisher = node.join(), node.join()
     subscription = subscriber.subscribed("com.topic")
     node.ledger.hold = True
@@ -177,7 +177,7 @@ def test_unsubscribed_comes_at_once_and_nothing_behind_it(node: Node) -> None:
     assert subscriber.take() == []
 
 
-def test_each_event_goes_to_those_who_are_subscribed_at_that_moment(node: Node) -> None:
+def test_each_event_goes_to_the_current_subscribers(node: Node) -> None:
     publisher, *subscribers = (node.join() for _ in range(4))
     for subscriber in subscribers:
         subscription = subscriber.subscribed("com.topic")
@@ -200,7 +200,7 @@ def test_others_keep_their_subscription_when_one_leaves(node: Node) -> None:
 
 
 @pytest.mark.parametrize("subscription", [1, 2**53])
-def test_unsubscribing_what_one_does_not_have_is_refused(node: Node, subscription: int) -> None:
+def test_unsubscribing_an_unknown_subscription_is_refused(node: Node, subscription: int) -> None:
     node.join().subscribed("com.topic")
     peer = node.join()
     request = peer.unsubscribe(subscription)
@@ -252,7 +252,7 @@ def test_subscribing_again_while_the_removal_is_in_flight_waits_for_a_new_route(
     assert subscriber.one().subscription == new
 
 
-def test_a_route_whose_outcome_is_unknown_is_proposed_again_before_anything_is_said(node: Node) -> None:
+def test_a_route_with_an_unknown_outcome_is_proposed_again_before_the_answer(node: Node) -> None:
     node.ledger.hold = True
     subscriber = node.join()
     subscriber.subscribe("com.topic")

@@ -33,7 +33,7 @@ def test_every_node_gives_the_same_list_of_nodes(cluster: Cluster) -> None:
     }
 
 
-def test_workers_are_their_node_which_has_the_address_of_the_first() -> None:
+def test_workers_appear_as_one_node_with_the_address_of_the_first() -> None:
     cluster = Cluster("a", "worker-2.b")
     cluster.log.append(Up(Owner("b", 6), (), "127.0.0.1:6", "0"))
     cluster.log.append(Up(Owner("worker-2.c", 7), (), socket_address(2), "0"))
@@ -46,7 +46,7 @@ def test_workers_are_their_node_which_has_the_address_of_the_first() -> None:
     ]
 
 
-def test_the_status_of_every_node_is_there_by_its_name(cluster: Cluster) -> None:
+def test_the_status_lists_every_node_by_name(cluster: Cluster) -> None:
     for name in "bc":
         cluster[name].join()
     status = answer(cluster, "a", "wampha.cluster.status")
@@ -54,7 +54,7 @@ def test_the_status_of_every_node_is_there_by_its_name(cluster: Cluster) -> None
     assert status.kwargs() == {}
 
 
-def test_a_status_says_whom_it_lacks(cluster: Cluster) -> None:
+def test_the_status_names_missing_nodes(cluster: Cluster) -> None:
     caller = cluster["a"].join()
     caller.call("wampha.cluster.status")
     cluster.carry("a", "b")
@@ -65,7 +65,7 @@ def test_a_status_says_whom_it_lacks(cluster: Cluster) -> None:
     assert status.kwargs() == {"partial": True, "missing": ["c"]}
 
 
-def test_nodes_that_come_and_go_are_told_once_on_every_node(cluster: Cluster) -> None:
+def test_node_up_and_down_events_are_published_once_on_every_node(cluster: Cluster) -> None:
     watchers = []
     for name in "ab":
         for topic in (UP, DOWN):
@@ -90,7 +90,7 @@ def test_nodes_that_come_and_go_are_told_once_on_every_node(cluster: Cluster) ->
         assert told == [(["c"], "down"), (["d"], "left")]
 
 
-def test_workers_come_and_go_as_one_node_and_a_new_life_is_told_as_an_end_and_a_beginning() -> None:
+def test_workers_join_and_leave_as_one_node_and_a_restart_publishes_down_and_up() -> None:
     cluster = Cluster("a", "b", "worker-2.b", "c")
     watcher = cluster["a"].join()
     for topic in (UP, DOWN):
@@ -108,7 +108,7 @@ def test_workers_come_and_go_as_one_node_and_a_new_life_is_told_as_an_end_and_a_
     assert told == [(["b"], "down"), (["c"], "succeeded"), (["c"], None)]
 
 
-def test_a_node_that_is_gone_in_the_same_batch_did_not_come_for_anybody() -> None:
+def test_a_node_that_leaves_in_the_same_batch_causes_no_up_event() -> None:
     node = Node()
     watcher = node.join()
     watcher.subscribed(UP)

@@ -19,12 +19,12 @@ def test_an_instant_is_shown_in_utc() -> None:
     assert iso(1_795_662_900_123) == "2026-11-26T03:15:00.123Z"
 
 
-def test_every_day_of_four_centuries_is_the_one_of_the_calendar() -> None:
+def test_every_day_of_four_centuries_matches_the_calendar() -> None:
     for days in range(365 * 400 + 100):
         assert iso(days * 86_400_000 - 1) == expected(days * 86_400_000 - 1)
 
 
-def test_any_instant_is_the_one_of_the_calendar() -> None:
+def test_any_instant_matches_the_calendar() -> None:
     chance = random.Random(1)
     for _ in range(1000):
         instant = chance.randrange(-(10**13), 10**14)

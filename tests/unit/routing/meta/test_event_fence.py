@@ -51,7 +51,7 @@ def test_the_end_of_a_session_waits_for_its_events(leaving: Leaving) -> None:
     assert leaving.place.a.counters["marks_missed"] == 0
 
 
-def test_its_neighbours_at_home_do_not_wait() -> None:
+def test_subscribers_on_the_home_node_do_not_wait() -> None:
     place = Place("b")
     neighbour = place.watch(ON_LEAVE, place.b)
     peer = place.join()
@@ -61,7 +61,7 @@ def test_its_neighbours_at_home_do_not_wait() -> None:
     assert [message.payload.args()[0] for message in neighbour.take()] == [peer.session]
 
 
-def test_nobody_waits_for_long(leaving: Leaving) -> None:
+def test_the_wait_for_a_mark_times_out(leaving: Leaving) -> None:
     leaving.place.a.tick(0.9)
     assert leaving.told() == []
     leaving.place.a.tick(0.2)
@@ -71,7 +71,7 @@ def test_nobody_waits_for_long(leaving: Leaving) -> None:
     assert leaving.told() == ["own"]
 
 
-def test_all_that_a_node_has_reported_is_waited_for_once(leaving: Leaving) -> None:
+def test_one_timeout_covers_all_reports_of_a_node(leaving: Leaving) -> None:
     """Otherwise a node that is unreachable for a minute would delay all meta events by hours."""
     place = leaving.place
     others = [place.b.join() for _ in range(3)]
@@ -85,7 +85,7 @@ def test_all_that_a_node_has_reported_is_waited_for_once(leaving: Leaving) -> No
     assert place.a.counters["marks_missed"] == 1
 
 
-def test_marks_of_other_nodes_do_not_make_it_longer(leaving: Leaving) -> None:
+def test_marks_of_other_nodes_do_not_extend_the_wait(leaving: Leaving) -> None:
     place = leaving.place
     for number in range(1, 5):
         place.a.tick(0.3)
@@ -93,14 +93,14 @@ def test_marks_of_other_nodes_do_not_make_it_longer(leaving: Leaving) -> None:
     assert leaving.told() == ["last", leaving.session]
 
 
-def test_time_in_which_this_node_stood_still_is_not_waited(leaving: Leaving) -> None:
+def test_a_pause_of_this_node_does_not_count_as_waiting(leaving: Leaving) -> None:
     leaving.place.a.clock.stand_still(60.0)
     assert leaving.told() == []
     leaving.place.cluster.settle()
     assert leaving.told() == ["own", "last", leaving.session]
 
 
-def test_what_follows_in_the_log_waits_too_and_keeps_its_order(leaving: Leaving) -> None:
+def test_later_log_entries_wait_too_and_keep_their_order(leaving: Leaving) -> None:
     later: Peer = leaving.place.a.join()
     leaving.place.cluster.commit()
     later.client_leaves()
@@ -111,7 +111,7 @@ def test_what_follows_in_the_log_waits_too_and_keeps_its_order(leaving: Leaving)
     assert leaving.told() == ["own", "last", leaving.session, later.session]
 
 
-def test_nobody_waits_for_a_dead_node(leaving: Leaving) -> None:
+def test_the_mark_of_a_dead_node_is_not_awaited(leaving: Leaving) -> None:
     leaving.place.cluster.log.append(Lead(2, "a"))
     leaving.place.cluster.log.append(Down(leaving.place.b.owner, 2))
     leaving.place.a.ledger.apply()

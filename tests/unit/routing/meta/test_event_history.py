@@ -71,7 +71,7 @@ def at(second: int) -> str:
 # ---- contents
 
 
-def test_an_event_is_told_as_the_specification_has_it(place: Place) -> None:
+def test_an_event_has_the_format_of_the_specification(place: Place) -> None:
     (publication,) = place.publish("hello", disclose_me=True)
     subscription = place.subscribed()
     answer = place.ask(subscription)
@@ -116,7 +116,7 @@ def test_events_of_several_histories_come_once_and_in_order() -> None:
     assert place.events(place.subscribed("com.log.auth")) == [0, 2, 4]
 
 
-def test_a_payload_of_any_family_and_an_empty_one_are_told(place: Place) -> None:
+def test_payloads_of_every_family_and_empty_ones_are_returned(place: Place) -> None:
     place.publisher.publish("com.log.auth", Payload(Family.JSON, 2, b'["\\u0000AAE="],{"k":[1.5,null]}'))
     place.publisher.publish("com.log.auth", Payload(Family.CBOR, 1, b"\x81\x01"))
     place.publisher.publish("com.log.auth")
@@ -132,7 +132,7 @@ def test_a_payload_of_any_family_and_an_empty_one_are_told(place: Place) -> None
     assert "4300 digits" in fifth["details"]["unreadable"]
 
 
-def test_the_order_is_that_of_the_log_whatever_the_clocks_of_nodes_say() -> None:
+def test_events_are_in_log_order_regardless_of_node_clocks() -> None:
     place = Place("b")
     other = place.cluster["b"].join()
     place.cluster["b"].clock.epoch_ms -= 3_600_000
@@ -224,7 +224,7 @@ def test_a_realm_may_answer_as_crossbar_does() -> None:
 # ---- permissions
 
 
-def test_lists_of_names_are_respected_and_what_was_for_certain_sessions_is_not_kept(place: Place) -> None:
+def test_name_lists_are_respected_and_events_for_specific_sessions_are_not_stored(place: Place) -> None:
     authid = place.asker.client_handler.session.authid  # type: ignore[union-attr]
     place.publish(1, eligible_authrole=["admin"])
     place.publish(2, eligible_authid=[authid])
@@ -238,7 +238,7 @@ def test_lists_of_names_are_respected_and_what_was_for_certain_sessions_is_not_k
     assert place.events(subscription, asker=other) == [3, 6]
 
 
-def test_who_may_not_subscribe_may_not_ask() -> None:
+def test_reading_a_history_needs_the_subscribe_permission() -> None:
     secret = Permission("com.log.auth", "exact", frozenset(ACTIONS) - {"subscribe"})
     place = Place("a", permissions=[ALL])
     subscription = place.subscribed()
@@ -260,7 +260,7 @@ def test_retained_events_and_history_go_together(place: Place) -> None:
 # ---- limits
 
 
-def test_a_history_is_bounded_in_events_and_the_oldest_go_first() -> None:
+def test_a_history_is_limited_in_events_and_the_oldest_go_first() -> None:
     place = Place("b", Ring("prefix", "com.log", 3, 10**6))
     ids = place.publish(*range(5))
     subscription = place.subscribed()
@@ -269,7 +269,7 @@ def test_a_history_is_bounded_in_events_and_the_oldest_go_first() -> None:
     assert refusal.error == "wamp.error.invalid_argument"
 
 
-def test_a_history_is_bounded_in_bytes() -> None:
+def test_a_history_is_limited_in_bytes() -> None:
     place = Place("b", Ring("prefix", "com.log", 100, 150_000))
     place.publish(*("x" * 60_000 for _ in range(5)))
     assert len(place.events(place.subscribed())) == 2
@@ -280,7 +280,7 @@ def test_an_event_that_is_too_large_for_a_history_is_refused(place: Place) -> No
     assert place.publisher.one().error == "wamp.error.payload_size_exceeded"
 
 
-def test_an_answer_is_bounded_and_says_so() -> None:
+def test_a_truncated_answer_says_that_there_are_more_events() -> None:
     limits = Limits(history_events_answered_max=3, history_bytes_answered_max=1024)
     place = Place("b", limits=limits)
     place.publish(*range(5))
@@ -320,7 +320,7 @@ def test_an_answer_is_bounded_and_says_so() -> None:
         ),
     ],
 )
-def test_wrong_arguments_are_refused_with_a_sentence(place: Place, args: list[Any], kwargs: dict[str, Any]) -> None:
+def test_wrong_arguments_are_refused_with_a_message(place: Place, args: list[Any], kwargs: dict[str, Any]) -> None:
     place.publish(1)
     subscription = place.subscribed()
     args = [subscription if each == 0 and position == 0 else each for position, each in enumerate(args)]
@@ -332,7 +332,7 @@ def test_wrong_arguments_are_refused_with_a_sentence(place: Place, args: list[An
     assert sentence.startswith(GET_EVENTS) and sentence.endswith(".")
 
 
-def test_a_subscription_that_is_none_and_one_without_history_have_errors_of_their_own(place: Place) -> None:
+def test_unknown_subscription_and_missing_history_have_their_own_errors(place: Place) -> None:
     subscription = place.subscribed("com.other")
     assert place.ask(subscription + 1000).error == "wamp.error.no_such_subscription"
     assert place.ask(subscription).error == "wamp.error.history_unavailable"
@@ -348,7 +348,7 @@ def test_a_realm_without_history_keeps_nothing() -> None:
     assert cluster["a"].ledger.tables.kept.of("realm1") is None
 
 
-def test_of_a_long_history_no_more_is_judged_than_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_history_is_checked_only_as_far_as_it_is_returned(monkeypatch: pytest.MonkeyPatch) -> None:
     place = Place("a", Ring("prefix", "com.log", 1000, 10**6), limits=Limits(history_events_answered_max=20))
     place.publish(*range(100))
     subscription = place.subscribed("com.log", match="prefix")

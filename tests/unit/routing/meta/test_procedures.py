@@ -82,7 +82,7 @@ def test_an_error_of_the_handler_is_the_error_of_the_call(node: Node) -> None:
         ((7, "x", "y"), "depth must be an integer"),
     ],
 )
-def test_wrong_arguments_are_refused_with_a_sentence(node: Node, args: tuple[object, ...], words: str) -> None:
+def test_wrong_arguments_are_refused_with_a_message(node: Node, args: tuple[object, ...], words: str) -> None:
     def handler(call: MetaCall) -> None:
         call.answer(call.id(0, "session"), call.text(1, "reason"), call.optional(2, "depth", int, "an integer"))
 
@@ -92,14 +92,14 @@ def test_wrong_arguments_are_refused_with_a_sentence(node: Node, args: tuple[obj
     assert words in sentence(answer)
 
 
-def test_an_optional_argument_has_a_place_and_a_name(node: Node) -> None:
+def test_an_optional_argument_works_by_position_and_by_name(node: Node) -> None:
     procedure = offer(node, lambda call: call.answer(call.optional(0, "depth", int, "an integer")))
     caller = node.join()
     assert [asked(caller, procedure, *args).payload.args() for args in ((), (None,), (3,))] == [[None], [None], [3]]
     assert asked(caller, procedure, depth=4).payload.args() == [4]
 
 
-def test_a_required_argument_has_a_name_too_and_ids_also_that_of_crossbar(node: Node) -> None:
+def test_a_required_argument_works_by_name_and_by_its_crossbar_name(node: Node) -> None:
     procedure = offer(node, lambda call: call.answer(call.id(0, "session"), call.text(1, "reason")))
     caller = node.join()
     assert asked(caller, procedure, session=4, reason="x").payload.args() == [4, "x"]
@@ -108,7 +108,7 @@ def test_a_required_argument_has_a_name_too_and_ids_also_that_of_crossbar(node: 
     assert sentence(asked(caller, procedure, session=None, reason="x")).endswith("session must be an id.")
 
 
-def test_what_only_its_receiver_can_read_is_refused(node: Node) -> None:
+def test_passthru_and_encrypted_payloads_are_refused(node: Node) -> None:
     procedure, caller = offer(node, lambda call: call.answer()), node.join(features=PASSTHRU)
     for options in ({"ppt_scheme": "x_mine"}, {"enc_algo": "cryptobox"}):
         caller.call(procedure, Payload(Family.MSGPACK, 1, b"\xc4\x01\x00"), **options)
@@ -165,7 +165,7 @@ def test_a_canceled_call_ends_once(node: Node, kept: list[MetaCall], mode: str) 
     assert caller.take() == []
 
 
-def test_a_call_that_had_its_time_ends_once(node: Node, kept: list[MetaCall]) -> None:
+def test_a_call_that_times_out_ends_once(node: Node, kept: list[MetaCall]) -> None:
     caller = node.join()
     caller.call("wamp.test.later", timeout=500)
     node.clock.advance(0.5)
@@ -187,7 +187,7 @@ def test_a_caller_that_left_is_sent_nothing(node: Node, kept: list[MetaCall]) ->
 # ---- permissions
 
 
-def test_a_procedure_that_is_not_there_is_none(node: Node) -> None:
+def test_an_unknown_procedure_is_refused(node: Node) -> None:
     answer = asked(node.join(), "wamp.session.nothing")
     assert isinstance(answer, Error)
     assert answer.error == "wamp.error.no_such_procedure"
@@ -213,9 +213,7 @@ def test_a_role_needs_the_permission_to_call() -> None:
         ((Permission("wamp.", "prefix", CALL), Permission("wamp.test.try", "exact", frozenset())), False),
     ],
 )
-def test_what_changes_something_needs_a_permission_that_was_meant_for_it(
-    permissions: tuple[Permission, ...], allowed: bool
-) -> None:
+def test_a_changing_procedure_needs_an_explicit_permission(permissions: tuple[Permission, ...], allowed: bool) -> None:
     node = Node(permissions=permissions)
     done: list[MetaCall] = []
 

@@ -37,7 +37,7 @@ def test_list_has_the_ids_by_match_policy(place: Place) -> None:
     }
 
 
-def test_a_list_is_bounded() -> None:
+def test_a_list_is_limited() -> None:
     place = Place("a", limits=Limits(meta_list_max=1))
     callee = place.join()
     place.registered(callee, "p")
@@ -69,7 +69,7 @@ def test_match_finds_the_registration_that_a_call_would_go_to(place: Place) -> N
     assert place.refusal("wamp.registration.match", 7) == "wamp.error.invalid_argument"
 
 
-def test_get_tells_all_about_a_registration(place: Place) -> None:
+def test_get_returns_the_details_of_a_registration(place: Place) -> None:
     registration = place.registered(place.join(), "p.", match="prefix")
     assert place.result("wamp.registration.get", registration) == {
         "id": registration,
@@ -123,7 +123,7 @@ def test_another_realm_s_registrations_are_unknown(place: Place) -> None:
 # ---- remove_callee, registration_revocation
 
 
-def test_a_callee_can_be_removed_and_is_told_if_it_understands_that(place: Place) -> None:
+def test_a_removed_callee_is_notified_if_it_supports_revocation(place: Place) -> None:
     told, untold = place.join({"callee": ("registration_revocation",)}), place.join()
     for callee, procedure in ((told, "p"), (untold, "q")):
         registration = place.registered(callee, procedure)
@@ -140,7 +140,7 @@ def test_a_callee_can_be_removed_and_is_told_if_it_understands_that(place: Place
 
 
 @pytest.mark.parametrize("reason", [(), ("",), ("moving elsewhere",), ("#moving",), ("com..moving",)])
-def test_a_reason_may_be_left_out_and_one_that_is_no_uri_is(place: Place, reason: tuple[str, ...]) -> None:
+def test_the_reason_is_optional_and_omitted_unless_it_is_a_uri(place: Place, reason: tuple[str, ...]) -> None:
     callee = place.join({"callee": ("registration_revocation",)})
     registration = place.registered(callee, "p")
     place.ask("wamp.registration.remove_callee", registration, callee.session, *reason)
@@ -160,7 +160,7 @@ def test_only_a_callee_can_be_removed(place: Place) -> None:
     assert place.result("wamp.registration.count_callees", registration) == 1
 
 
-def test_who_may_call_everything_may_not_remove(place: Place) -> None:
+def test_removing_a_callee_needs_an_explicit_permission(place: Place) -> None:
     place = Place("b", permissions=[ALL])
     callee = place.join()
     registration = place.registered(callee, "p")
@@ -168,7 +168,7 @@ def test_who_may_call_everything_may_not_remove(place: Place) -> None:
     assert refusal == "wamp.error.not_authorized"
 
 
-def test_a_node_that_does_not_answer_leaves_the_caller_knowing_it() -> None:
+def test_the_caller_gets_an_error_if_a_node_does_not_answer() -> None:
     place = Place("b")
     callee = place.join()
     registration = place.registered(callee, "p")
@@ -179,7 +179,7 @@ def test_a_node_that_does_not_answer_leaves_the_caller_knowing_it() -> None:
 # ---- events
 
 
-def test_the_life_of_a_registration_is_told_once_on_every_node_in_order(place: Place) -> None:
+def test_registration_events_are_published_once_and_in_order_on_every_node(place: Place) -> None:
     watchers = [every_event(place), place.join(node="c")]
     for name in LIFE:
         place.subscribed(watchers[1], f"wamp.registration.{name}")
@@ -201,7 +201,7 @@ def test_the_life_of_a_registration_is_told_once_on_every_node_in_order(place: P
     assert len({event.publication for event in events[0]}) == 4
 
 
-def test_callees_that_share_a_procedure_come_and_go_within_its_life(place: Place) -> None:
+def test_callees_of_a_shared_procedure_cause_events_between_create_and_delete(place: Place) -> None:
     watcher = every_event(place)
     first, second, third = place.join(), place.join(node="c"), place.join()
     registration, *_ = [place.registered(each, "p", invoke="roundrobin") for each in (first, second, third)]
@@ -223,7 +223,7 @@ def test_callees_that_share_a_procedure_come_and_go_within_its_life(place: Place
     assert others == [[each.session, registration] for each in order]
 
 
-def test_who_registers_by_force_takes_it_from_all_others(place: Place) -> None:
+def test_a_forced_registration_removes_all_other_callees(place: Place) -> None:
     former, latter = place.join(), place.join(node="c")
     registration = place.registered(former, "p", invoke="roundrobin")
     watcher = every_event(place)
@@ -235,7 +235,7 @@ def test_who_registers_by_force_takes_it_from_all_others(place: Place) -> None:
     assert place.refusal("wamp.registration.get", registration) == "wamp.error.no_such_registration"
 
 
-def test_an_end_of_any_kind_is_told(place: Place) -> None:
+def test_every_kind_of_removal_is_published(place: Place) -> None:
     for end in ("lost", "removed"):
         callee = place.join()
         registration = place.registered(callee, "p")
@@ -248,7 +248,7 @@ def test_an_end_of_any_kind_is_told(place: Place) -> None:
         assert heard(watcher) == [[callee.session, registration]] * 2
 
 
-def test_the_death_of_a_node_is_told_for_each_of_its_callees() -> None:
+def test_the_death_of_a_node_publishes_an_event_for_each_of_its_callees() -> None:
     place = Place("b")
     callee = place.join()
     registrations = [place.registered(callee, uri) for uri in "pq"]
@@ -257,7 +257,7 @@ def test_the_death_of_a_node_is_told_for_each_of_its_callees() -> None:
     assert heard(watcher) == [[callee.session, each] for each in registrations for _ in range(2)]
 
 
-def test_a_refused_register_is_told_nobody(place: Place) -> None:
+def test_a_refused_register_publishes_no_event(place: Place) -> None:
     place.registered(place.join(), "p")
     watcher = every_event(place)
     for node in "abc":
@@ -274,7 +274,7 @@ def test_events_stay_in_their_realm(place: Place) -> None:
     assert heard(watcher) == []
 
 
-def test_nothing_is_made_for_nobody(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_event_is_built_without_a_subscriber(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     def made(*_: Any) -> None:
         raise AssertionError("an event that nobody hears")
 
@@ -284,7 +284,7 @@ def test_nothing_is_made_for_nobody(place: Place, monkeypatch: pytest.MonkeyPatc
     place.cluster.settle()
 
 
-def test_a_node_that_was_given_the_tables_says_that_something_was_missed() -> None:
+def test_a_node_that_installs_a_snapshot_publishes_on_gap() -> None:
     place = Place("b")
     watcher, deaf = every_event(place), place.cluster["a"].join()
     for peer in (watcher, deaf):

@@ -59,13 +59,13 @@ def test_topics_are_listed_by_pattern(place: Place) -> None:
     assert place.topics("com", "exact") == []
 
 
-def test_a_list_is_bounded() -> None:
+def test_a_list_is_limited() -> None:
     place = Place("a", limits=Limits(meta_list_max=2))
     assert place.topics("com.") == ["com.a", "com.b"]
     assert place.ask("list", "", {"match": "prefix"}).error == "wamp.error.payload_size_exceeded"
 
 
-def test_what_is_cleared_is_gone_on_every_node_and_may_come_again(place: Place) -> None:
+def test_cleared_events_are_gone_on_every_node_and_can_be_retained_again(place: Place) -> None:
     assert isinstance(place.ask("clear", "com.a"), Result)
     assert place.retained("") == ["com.b", "org.c"]
     assert isinstance(place.ask("clear", "com.", {"match": "prefix"}), Result)
@@ -79,7 +79,7 @@ def test_what_is_cleared_is_gone_on_every_node_and_may_come_again(place: Place) 
         assert archive.retained_bytes == sum(weight(each.event) for each in kept)
 
 
-def test_nobody_is_answered_before_it_is_so_on_every_node() -> None:
+def test_clear_is_answered_only_after_every_node_applied_it() -> None:
     place = Place("a")
     place.operator.call("wampha.retained.clear", Payload.of(["com.a"]))
     place.home.ledger.commit()
@@ -88,7 +88,7 @@ def test_nobody_is_answered_before_it_is_so_on_every_node() -> None:
     assert isinstance(place.operator.one(), Result)
 
 
-def test_it_needs_a_permission_that_was_meant_for_it() -> None:
+def test_clear_needs_an_explicit_permission() -> None:
     place = Place("a", ALL)
     assert place.ask("clear", "com.a").error == "wamp.error.not_authorized"
     assert place.topics("com.a", "exact") == ["com.a"]

@@ -100,7 +100,7 @@ def test_sessions_are_counted_and_listed_by_role(place: Place) -> None:
     assert place.result("count", filter_authroles=["guest"]) == [0]
 
 
-def test_a_session_is_told_of_with_the_details_of_the_specification(place: Place) -> None:
+def test_session_details_follow_the_specification(place: Place) -> None:
     peer = place.join(role="admin")
     welcome = peer.opening[0].details
     assert place.result("get", peer.session) == [
@@ -118,7 +118,7 @@ def test_a_session_is_told_of_with_the_details_of_the_specification(place: Place
 
 @pytest.mark.parametrize("home", ["a", "b"])
 @pytest.mark.parametrize("extra", [{"authid": "exporter/1"}, None, {"large": "x" * 5000}])
-def test_a_realm_may_tell_of_sessions_as_crossbar_does(home: str, extra: dict[str, Any] | None) -> None:
+def test_a_realm_can_show_sessions_in_crossbar_format(home: str, extra: dict[str, Any] | None) -> None:
     rules = RealmRules("like", {"user": Permissions((ALL, MEANT))}, sessions_like_crossbar=True)
     place = Place(home, realms=[rules])
     watcher = place.a.join(realm="like")
@@ -140,7 +140,7 @@ def test_a_realm_may_tell_of_sessions_as_crossbar_does(home: str, extra: dict[st
     assert len(killed) == 1
 
 
-def test_a_client_is_told_who_has_answered_where_crossbar_tells_it() -> None:
+def test_crossbar_format_names_the_answering_node_to_the_client() -> None:
     place = Place("b", realms=[RealmRules("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True)])
     owner = place.b.ledger.owner
     for extra in (None, {"authid": "exporter/1", "x_cb_node": "forged"}):
@@ -156,7 +156,7 @@ def test_a_client_is_told_who_has_answered_where_crossbar_tells_it() -> None:
 
 
 @pytest.mark.parametrize("home", ["a", "b"])
-def test_what_crossbar_tells_comes_with_each_of_many_who_join_at_once(home: str) -> None:
+def test_crossbar_details_are_complete_when_many_sessions_join_at_once(home: str) -> None:
     rules = RealmRules("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True)
     place = Place(home, realms=[rules])
     watcher = place.a.join(realm="like")
@@ -170,7 +170,7 @@ def test_what_crossbar_tells_comes_with_each_of_many_who_join_at_once(home: str)
     assert [joined["authextra"] for (joined,) in events(watcher)] == extras
 
 
-def test_what_a_client_said_by_http_is_told_where_crossbar_tells_it_but_no_secret(
+def test_crossbar_format_shows_http_details_without_secrets(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     headers = {"host": "h", "hostname": "pi-4", "cookie": "c", "authorization": "a", "sec-websocket-key": "k"}
@@ -197,7 +197,7 @@ def test_an_unknown_session_and_one_of_another_realm_are_no_such_session(place: 
     assert not other.take()
 
 
-def test_sessions_are_told_of_that_no_node_has_reported_yet(place: Place) -> None:
+def test_sessions_are_visible_before_their_node_has_reported_them(place: Place) -> None:
     peer = place.home.join()
     assert place.result("list") == [[place.caller.session, peer.session]]
     other = place.home.join()
@@ -208,7 +208,7 @@ def test_sessions_are_told_of_that_no_node_has_reported_yet(place: Place) -> Non
     assert place.error("get", other.session) == "wamp.error.no_such_session"
 
 
-def test_while_the_cluster_decides_nothing_the_answer_is_late_and_that_of_the_log() -> None:
+def test_without_decisions_the_answer_is_late_and_reflects_the_log() -> None:
     place = Place("a")
     gone = place.join(place.a)
     place.a.ledger.hold = True
@@ -260,7 +260,7 @@ def test_wrong_arguments_are_refused(procedure: str, args: tuple[Any, ...], kwar
 # ---- killing sessions
 
 
-def test_a_killed_session_is_told_why_and_everybody_that_it_left(place: Place) -> None:
+def test_a_killed_session_gets_the_reason_and_on_leave_is_published(place: Place) -> None:
     peer, watcher = place.join(), place.watch(ON_LEAVE)
     assert place.result("kill", peer.session, reason="a.b.reason", message="Go.") == []
     assert goodbye(peer) == Goodbye({"message": "Go."}, "a.b.reason")
@@ -272,7 +272,7 @@ def test_a_killed_session_is_told_why_and_everybody_that_it_left(place: Place) -
 
 
 @pytest.mark.parametrize("procedure", ["kill", "kill_by_authid", "kill_by_authrole", "kill_all"])
-def test_reason_and_message_may_stand_behind_who_is_meant(procedure: str) -> None:
+def test_reason_and_message_can_be_positional(procedure: str) -> None:
     """Proxies in typed languages, such as WampSharp's, call this way."""
     place = Place("b")
     peer = place.join()
@@ -297,7 +297,7 @@ def test_a_reason_that_is_no_uri_is_refused(procedure: str, reason: Any) -> None
     assert not other.take()
 
 
-def test_nobody_kills_himself(place: Place) -> None:
+def test_a_session_cannot_kill_itself(place: Place) -> None:
     assert place.error("kill", place.caller.session) == "wamp.error.no_such_session"
     authid = place.caller.opening[0].details["authid"]
     assert place.result("kill_by_authid", authid) == [[]]
@@ -324,7 +324,7 @@ def test_sessions_are_killed_by_role_on_every_node(place: Place) -> None:
     assert not other.take()
 
 
-def test_kill_all_spares_the_caller_and_other_realms_and_tells_nobody(place: Place) -> None:
+def test_kill_all_spares_the_caller_and_other_realms_and_publishes_no_events(place: Place) -> None:
     place.caller.subscribe(ON_LEAVE)
     place.cluster.attend()
     others, realm2 = [place.join(), place.join(place.b), place.join(role="admin")], place.join(realm="realm2")
@@ -340,7 +340,7 @@ def test_kill_all_spares_the_caller_and_other_realms_and_tells_nobody(place: Pla
     assert not realm2.take()
 
 
-def test_a_killed_session_answers_nobody_and_gets_nothing_from_then_on(place: Place) -> None:
+def test_a_killed_session_sends_and_receives_nothing_more(place: Place) -> None:
     """Once the kill is answered, no call or event reaches the session from any node."""
     peer = place.join()
     peer.register("p.a")
@@ -381,7 +381,7 @@ def test_the_answer_waits_until_the_home_node_has_ended_the_session() -> None:
     assert isinstance(place.caller.one(), Result)
 
 
-def test_a_session_that_its_node_has_not_reported_yet_is_killed_too_and_told_of(place: Place) -> None:
+def test_an_unreported_session_is_killed_too_and_causes_events(place: Place) -> None:
     peer = place.home.join()
     assert place.result("kill_by_authid", peer.authid) == [[peer.session]]
     assert goodbye(peer).reason == "wamp.close.killed"
@@ -389,7 +389,7 @@ def test_a_session_that_its_node_has_not_reported_yet_is_killed_too_and_told_of(
     assert place.result("kill", peer.session) == []
 
 
-def test_one_that_joins_while_the_others_are_killed_ends_with_them() -> None:
+def test_a_session_that_joins_during_a_kill_is_killed_too() -> None:
     place = Place("b")
     place.join()
     place.caller.ask("wamp.session.kill_by_authrole", "user")
@@ -402,7 +402,7 @@ def test_one_that_joins_while_the_others_are_killed_ends_with_them() -> None:
     assert list(place.a.ledger.tables.session_table.within("realm1")) == [place.caller.session]
 
 
-def test_killing_needs_a_permission_that_was_meant_for_it() -> None:
+def test_killing_needs_an_explicit_permission() -> None:
     place = Place("b")
     for node in place.cluster.nodes.values():
         node.router._realms["realm1"].rules.roles["guest"] = Permissions((ALL,))  # type: ignore[index]
@@ -433,14 +433,14 @@ def test_details_are_modified_on_every_node(place: Place) -> None:
 
 
 @pytest.mark.parametrize("name", ["session", "authid", "authrole", "authmethod", "authprovider", "transport"])
-def test_what_the_router_says_of_a_session_is_not_modified(name: str) -> None:
+def test_built_in_details_cannot_be_modified(name: str) -> None:
     place = Place("b")
     peer = place.join()
     for value in ("forged", None):
         assert place.error("modify_details", peer.session, {name: value}) == "wamp.error.invalid_argument"
 
 
-def test_the_details_of_a_session_are_bounded() -> None:
+def test_the_details_of_a_session_are_limited() -> None:
     place = Place("b", limits=Limits(session_details_bytes_max=100))
     peer = place.join()
     assert place.result("modify_details", peer.session, {"x": "x" * 60}) == []
@@ -453,7 +453,7 @@ def test_the_details_of_a_session_are_bounded() -> None:
 # ---- events
 
 
-def test_on_join_and_on_leave_are_told_once_on_every_node_with_equal_publication_ids(place: Place) -> None:
+def test_on_join_and_on_leave_are_published_once_on_every_node_with_equal_ids(place: Place) -> None:
     watchers = [[place.watch(topic, node) for node in (place.a, place.b)] for topic in (ON_JOIN, ON_LEAVE)]
     for each in watchers[0]:
         each.take()
@@ -473,7 +473,7 @@ def test_on_join_and_on_leave_are_told_once_on_every_node_with_equal_publication
     assert [each.take() for both in watchers for each in both] == [[]] * 4
 
 
-def test_a_session_hears_of_others_and_not_of_itself(place: Place) -> None:
+def test_a_session_gets_on_join_for_others_but_not_for_itself(place: Place) -> None:
     newcomer = place.home.join()
     newcomer.subscribe(ON_JOIN)
     place.cluster.commit()
@@ -503,7 +503,7 @@ def test_the_death_of_a_node_is_on_leave_for_each_of_its_sessions_once() -> None
     assert place.a.clock.pending() == 0
 
 
-def test_nothing_is_made_if_nobody_subscribes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_event_is_built_without_a_subscriber(monkeypatch: pytest.MonkeyPatch) -> None:
     place = Place("a")
 
     def never(*_: object) -> None:
@@ -514,7 +514,7 @@ def test_nothing_is_made_if_nobody_subscribes(monkeypatch: pytest.MonkeyPatch) -
     place.cluster.attend()
 
 
-def test_thousands_are_killed_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_thousands_are_killed_over_several_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kill, "_EXPELLED_MAX", 2)
     place = Place("b")
     killed = [place.join(role="guest") for _ in range(5)]

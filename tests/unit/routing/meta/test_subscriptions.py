@@ -33,7 +33,7 @@ def test_list_has_the_ids_by_match_policy(place: Place) -> None:
 
 
 @pytest.mark.parametrize("like_crossbar", [False, True])
-def test_the_list_may_leave_out_what_no_event_tells_of(like_crossbar: bool) -> None:
+def test_the_list_can_omit_subscriptions_without_meta_events(like_crossbar: bool) -> None:
     rules = RealmRules("r", {"user": Permissions(MEANT)}, sessions_like_crossbar=like_crossbar)
     place = Place("a", realms=[rules])
     watcher = place.join(realm="r")
@@ -42,7 +42,7 @@ def test_the_list_may_leave_out_what_no_event_tells_of(like_crossbar: bool) -> N
     assert exact == ([subscription] if like_crossbar else [own, subscription])
 
 
-def test_a_list_is_bounded() -> None:
+def test_a_list_is_limited() -> None:
     place = Place("a", limits=Limits(meta_list_max=1))
     peer = place.join()
     place.subscribed(peer, "t")
@@ -74,7 +74,7 @@ def test_match_finds_every_subscription_that_an_event_would_go_to(place: Place) 
     assert place.refusal("wamp.subscription.match", None) == "wamp.error.invalid_argument"
 
 
-def test_get_tells_all_about_a_subscription(place: Place) -> None:
+def test_get_returns_the_details_of_a_subscription(place: Place) -> None:
     subscription = place.subscribed(place.join(), "t.", match="prefix")
     expected = {"id": subscription, "created": CREATED, "uri": "t.", "match": "prefix"}
     assert place.result("wamp.subscription.get", subscription) == expected
@@ -137,7 +137,7 @@ def test_another_realm_s_subscriptions_are_unknown(place: Place) -> None:
 # ---- remove_subscriber, subscription_revocation
 
 
-def test_a_subscriber_can_be_removed_and_is_told_if_it_understands_that(place: Place) -> None:
+def test_a_removed_subscriber_is_notified_if_it_supports_revocation(place: Place) -> None:
     told, untold = place.join({"subscriber": ("subscription_revocation",)}), place.join()
     publisher = place.cluster["c"].join()
     for peer in (told, untold):
@@ -175,7 +175,7 @@ def test_only_a_subscriber_can_be_removed(place: Place) -> None:
     assert place.result("wamp.subscription.count_subscribers", subscription) == 1
 
 
-def test_who_may_call_everything_may_not_remove() -> None:
+def test_removing_a_subscriber_needs_an_explicit_permission() -> None:
     place = Place("b", permissions=[ALL])
     peer = place.join()
     subscription = place.subscribed(peer, "t")
@@ -183,7 +183,7 @@ def test_who_may_call_everything_may_not_remove() -> None:
     assert refusal == "wamp.error.not_authorized"
 
 
-def test_a_node_that_does_not_answer_leaves_the_caller_knowing_it() -> None:
+def test_the_caller_gets_an_error_if_a_node_does_not_answer() -> None:
     place = Place("b")
     peer = place.join()
     subscription = place.subscribed(peer, "t")
@@ -206,7 +206,7 @@ def beginning_and_end(place: Place) -> Peer:
     return place.watch("wamp.subscription.on_create", "wamp.subscription.on_delete")
 
 
-def test_the_beginning_and_the_end_of_a_subscription_are_told_once_on_every_node(place: Place) -> None:
+def test_on_create_and_on_delete_are_published_once_on_every_node(place: Place) -> None:
     watchers = [beginning_and_end(place), place.join(node="c")]
     for name in ("on_create", "on_delete"):
         place.subscribed(watchers[1], f"wamp.subscription.{name}")
@@ -224,7 +224,7 @@ def test_the_beginning_and_the_end_of_a_subscription_are_told_once_on_every_node
     assert [event.publication for event in events[0]] == [event.publication for event in events[1]]
 
 
-def test_a_subscription_that_ends_with_its_session_is_told(place: Place) -> None:
+def test_a_subscription_that_ends_with_its_session_causes_events(place: Place) -> None:
     peer = place.join()
     subscription = place.subscribed(peer, "t")
     watcher = beginning_and_end(place)
@@ -233,7 +233,7 @@ def test_a_subscription_that_ends_with_its_session_is_told(place: Place) -> None
     assert heard(watcher) == [[peer.session, subscription]]
 
 
-def test_subscriptions_to_the_router_s_own_topics_are_told_nobody(place: Place) -> None:
+def test_subscriptions_to_router_topics_cause_no_events(place: Place) -> None:
     watcher = beginning_and_end(place)
     for topic, match in (("wamp.session.on_join", "exact"), ("wamp.", "prefix"), ("wampha..x", "wildcard")):
         peer = place.join()
@@ -248,7 +248,7 @@ def test_events_stay_in_their_realm(place: Place) -> None:
     assert heard(watcher) == []
 
 
-def test_what_was_refused_in_time_is_told_like_any_other_that_ends() -> None:
+def test_a_subscription_that_times_out_causes_the_usual_events() -> None:
     place = Place("b")
     watcher = beginning_and_end(place)
     peer = place.join()
@@ -264,7 +264,7 @@ def test_what_was_refused_in_time_is_told_like_any_other_that_ends() -> None:
 # ---- on_subscribe and on_unsubscribe
 
 
-def test_the_life_of_a_subscription_is_told_once_on_every_node_in_order(place: Place) -> None:
+def test_subscription_events_are_published_once_and_in_order_on_every_node(place: Place) -> None:
     watchers = [every_event(place), place.join(node="c")]
     for name in LIFE:
         place.subscribed(watchers[1], f"wamp.subscription.{name}")
@@ -293,7 +293,7 @@ def test_the_life_of_a_subscription_is_told_once_on_every_node_in_order(place: P
     assert len({event.publication for event in events[0]}) == 6
 
 
-def test_the_end_of_a_session_or_of_its_subscription_by_force_is_told(place: Place) -> None:
+def test_a_kill_or_revocation_publishes_on_unsubscribe(place: Place) -> None:
     for end in ("lost", "removed", "killed"):
         peer = place.join()
         place.rest()
@@ -310,7 +310,7 @@ def test_the_end_of_a_session_or_of_its_subscription_by_force_is_told(place: Pla
         assert heard(watcher) == [[peer.session, subscription]] * 2, end
 
 
-def test_the_death_of_a_node_is_told_without_names() -> None:
+def test_the_death_of_a_node_publishes_events_without_session_ids() -> None:
     place = Place("b")
     both, one = place.join(), place.join(node="c")
     shared, lonely = place.subscribed(both, "t"), place.subscribed(both, "u")
@@ -321,7 +321,7 @@ def test_the_death_of_a_node_is_told_without_names() -> None:
     assert place.result("wamp.subscription.list_subscribers", shared) == [one.session]
 
 
-def test_a_route_that_is_wanted_again_before_its_end_was_told_stays(place: Place) -> None:
+def test_a_route_stays_if_it_is_wanted_again_before_its_removal(place: Place) -> None:
     watcher = every_event(place)
     peer = place.join()
     subscription = place.subscribed(peer, "t")
@@ -336,7 +336,7 @@ def test_a_route_that_is_wanted_again_before_its_end_was_told_stays(place: Place
     assert isinstance(peer.one(), Event)
 
 
-def test_nothing_is_told_behind_the_end_of_a_route_that_was_wanted_again_for_a_moment(place: Place) -> None:
+def test_no_event_follows_the_removal_of_a_briefly_reused_route(place: Place) -> None:
     watcher, peer = place.join(node="a"), place.join()
     topics = {place.subscribed(watcher, f"wamp.subscription.{name}"): name for name in LIFE}
     subscription = place.subscribed(peer, "t")
@@ -359,7 +359,7 @@ def test_without_a_listener_the_log_does_not_grow_with_sessions(place: Place) ->
     assert len(place.cluster.log.entries) == grown
 
 
-def test_a_storm_is_told_in_full_reports_without_a_pause(place: Place) -> None:
+def test_a_burst_is_sent_in_full_reports_without_a_pause(place: Place) -> None:
     watcher = every_event(place)
     peer = place.join()
     place.rest()
@@ -377,7 +377,7 @@ def test_a_storm_is_told_in_full_reports_without_a_pause(place: Place) -> None:
     assert set(told.values()) == {2}, "created and subscribed"
 
 
-def test_nothing_of_a_dead_incarnation_is_told_by_its_successor() -> None:
+def test_a_new_incarnation_reports_nothing_of_the_dead_one() -> None:
     place = Place("b")
     watcher = every_event(place)
     peer = place.join()
@@ -390,7 +390,7 @@ def test_nothing_of_a_dead_incarnation_is_told_by_its_successor() -> None:
     assert not [command for command in place.home.ledger.queue if isinstance(command[0], Report)]
 
 
-def test_the_death_of_a_node_with_many_topics_takes_no_turns_if_nobody_listens_and_several_if_somebody_does() -> None:
+def test_the_death_of_a_node_with_many_topics_takes_several_iterations_only_with_a_listener() -> None:
     for listens in (False, True):
         place = Place("b")
         watcher = every_event(place) if listens else place.asker

@@ -36,7 +36,7 @@ def texts(peer: Peer) -> list[Any]:
     return [event.payload.args()[0] for event in got(peer)]
 
 
-def test_a_testament_is_published_when_the_session_is_gone_however_it_went(place: Place) -> None:
+def test_a_testament_is_published_however_the_session_ends(place: Place) -> None:
     watcher = place.watch("t.last")
     lost, polite, rude, killed = (place.join() for _ in range(4))
     for peer in (lost, polite, rude, killed):
@@ -65,7 +65,7 @@ def test_the_event_is_the_same_on_every_node_and_comes_once(place: Place) -> Non
     assert [each.take() for each in watchers] == [[], [], []]
 
 
-def test_they_come_by_scope_and_in_order_before_on_leave(place: Place) -> None:
+def test_testaments_come_by_scope_and_in_order_before_on_leave(place: Place) -> None:
     watcher = place.watch("t.", place.a)
     watcher.subscribe("t.", match="prefix")
     watcher.subscribe(ON_LEAVE)
@@ -103,7 +103,7 @@ def test_testaments_are_flushed_by_scope(place: Place) -> None:
     assert texts(watcher) == []
 
 
-def test_options_and_scope_may_stand_behind_the_event() -> None:
+def test_options_and_scope_can_be_positional() -> None:
     """Proxies in typed languages, such as WampSharp's, call this way."""
     place = Place("b")
     watcher, other, peer = place.watch("t.last"), place.watch("t.last"), place.join()
@@ -114,7 +114,7 @@ def test_options_and_scope_may_stand_behind_the_event() -> None:
     assert (texts(watcher), texts(other)) == (["destroyed"], [])
 
 
-def test_it_survives_the_death_of_its_home_node() -> None:
+def test_a_testament_survives_the_death_of_its_home_node() -> None:
     place = Place("b")
     watcher, peer, third = place.watch("t.last"), place.join(), place.cluster.add("c")
     place.cluster.settle()
@@ -129,7 +129,7 @@ def test_it_survives_the_death_of_its_home_node() -> None:
     assert one.payload.args() == ["last"]
 
 
-def test_it_is_acknowledged_only_when_every_node_that_may_serve_knows_it() -> None:
+def test_a_testament_is_acknowledged_only_after_all_serving_nodes_applied_it() -> None:
     place = Place("b")
     peer = place.join(place.a)
     peer.ask("wamp.session.add_testament", "t.last", [], {})
@@ -140,7 +140,7 @@ def test_it_is_acknowledged_only_when_every_node_that_may_serve_knows_it() -> No
     assert isinstance(peer.one(), Result)
 
 
-def test_the_detachment_of_a_session_that_stays_is_an_event_of_its_own(place: Place) -> None:
+def test_detaching_a_resumable_session_publishes_its_detached_testaments(place: Place) -> None:
     watcher, peer = place.watch("t.last"), place.join()
     for scope in ("detached", "destroyed"):
         place.result(ADD, "t.last", [scope], {}, scope=scope, by=peer)
@@ -171,7 +171,7 @@ def test_the_detachment_of_a_session_that_stays_is_an_event_of_its_own(place: Pl
         ({"acknowledge": True, "exclude_me": True}, "abc"),
     ],
 )
-def test_publish_options_say_who_gets_it(place: Place, options: dict[str, Any], gets: str) -> None:
+def test_publish_options_select_the_receivers(place: Place, options: dict[str, Any], gets: str) -> None:
     watchers = {"a": place.join(place.a), "b": place.join(place.b, role="admin"), "c": place.join(place.b)}
     for watcher in watchers.values():
         watcher.subscribe("t.last")
@@ -249,7 +249,7 @@ def test_args_and_kwargs_may_be_left_out(place: Place) -> None:
     assert (event.payload.args(), event.payload.kwargs()) == ([], {})
 
 
-def test_who_may_not_publish_leaves_no_testament_either() -> None:
+def test_a_testament_needs_the_publish_permission() -> None:
     place = Place("b")
     listens = Permission("", "prefix", frozenset(("call", "subscribe")))
     for node in place.cluster.nodes.values():
@@ -279,7 +279,7 @@ def test_a_permission_discloses_the_publisher_of_testaments_too() -> None:
         ({"realm_testaments_bytes_max": 300}, (150, 150)),
     ],
 )
-def test_testaments_are_bounded_in_bytes_and_count(limits: dict[str, int], sizes: tuple[int, ...]) -> None:
+def test_testaments_are_limited_in_bytes_and_count(limits: dict[str, int], sizes: tuple[int, ...]) -> None:
     """`testaments_refused` counts the refusals. Testaments accepted earlier are still published."""
     place = Place("b", limits=Limits(**limits))
     watcher = place.watch("t.a")

@@ -11,7 +11,7 @@ from wampha.clock import PostponedTimer, ReactorClock
 from wampha.twisted_internals import boottime, use_boottime
 
 
-def test_timers_do_not_run_by_the_wall_clock() -> None:
+def test_timers_do_not_use_the_wall_clock() -> None:
     reactor = EPollReactor()
     use_boottime(reactor)
     before = boottime()

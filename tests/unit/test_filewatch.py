@@ -1,4 +1,4 @@
-"""Files are looked at now and then, and a change is told once, when it is complete."""
+"""Files are polled, and each change is reported once, when it is complete."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ A, B = Path("a"), Path("b")
 
 
 class Time:
-    """`routing.ports.Clock` on a clock of the test."""
+    """`routing.ports.Clock` on Twisted's fake clock."""
 
     def __init__(self) -> None:
         self.clock = Clock()
@@ -29,7 +29,7 @@ class Time:
 
 
 class Threads:
-    """Works at once, unless it is busy or hangs."""
+    """A pool that runs work at once, unless it is set to be busy or to hang."""
 
     def __init__(self) -> None:
         self.busy = self.hangs = False
@@ -71,18 +71,18 @@ class Bench:
         return {file: (self.there[file], 0, 0) if file in self.there else None for file in files}
 
     def after(self, seconds: float) -> int:
-        """How many changes were told by then."""
+        """Advance the clock, and return the number of reported changes."""
         self.time.clock.advance(seconds)
         return self.changes
 
 
-def test_what_stays_is_no_change() -> None:
+def test_an_unchanged_file_is_not_reported() -> None:
     bench = Bench(A, B)
     assert [bench.after(EVERY_S) for _ in range(5)] == [0] * 5
     assert bench.looks == 6
 
 
-def test_a_change_is_told_once_when_it_has_settled() -> None:
+def test_a_change_is_reported_once_when_it_has_settled() -> None:
     bench = Bench(A, B)
     bench.there[B] = 1
     assert bench.after(EVERY_S) == 0
@@ -99,7 +99,7 @@ def test_a_file_that_is_being_written_is_not_read() -> None:
     assert bench.after(SETTLE_S) == 1
 
 
-def test_a_change_that_could_not_be_read_is_told_again() -> None:
+def test_a_change_that_could_not_be_read_is_reported_again() -> None:
     bench = Bench(A, B)
     bench.there[B] = 1
     assert bench.after(EVERY_S) == 0
@@ -110,7 +110,7 @@ def test_a_change_that_could_not_be_read_is_told_again() -> None:
     assert bench.after(2 * EVERY_S) == 2
 
 
-def test_what_comes_back_as_it_was_is_no_change() -> None:
+def test_a_reverted_change_is_not_reported() -> None:
     bench = Bench(A)
     del bench.there[A]
     assert bench.after(EVERY_S) == 0
@@ -118,7 +118,7 @@ def test_what_comes_back_as_it_was_is_no_change() -> None:
     assert bench.after(SETTLE_S) == bench.after(EVERY_S) == 0
 
 
-def test_a_file_that_goes_and_comes_is_a_change_each_time() -> None:
+def test_removing_and_restoring_a_file_are_two_changes() -> None:
     bench = Bench(A)
     del bench.there[A]
     bench.after(EVERY_S)
@@ -128,7 +128,7 @@ def test_a_file_that_goes_and_comes_is_a_change_each_time() -> None:
     assert bench.after(SETTLE_S) == 2
 
 
-def test_a_file_that_is_named_newly_is_watched_from_then_on() -> None:
+def test_a_newly_listed_file_is_watched_from_then_on() -> None:
     bench = Bench(A)
     bench.files.append(B)
     bench.there[B] = 0
@@ -138,20 +138,20 @@ def test_a_file_that_is_named_newly_is_watched_from_then_on() -> None:
     assert bench.after(SETTLE_S) == 1
 
 
-def test_a_file_that_is_not_named_any_more_is_forgotten() -> None:
+def test_a_file_that_is_no_longer_listed_is_forgotten() -> None:
     bench = Bench(A, B)
     bench.files.remove(B)
     bench.there[B] = 1
     assert bench.after(EVERY_S) == bench.after(SETTLE_S) == 0
 
 
-def test_a_change_between_the_first_reading_and_the_first_look_is_seen() -> None:
+def test_a_change_between_the_first_read_and_the_first_poll_is_reported() -> None:
     bench = Bench(A, B, known={A: (-1, 0, 0)})
     assert bench.after(SETTLE_S) == 1
     assert bench.after(EVERY_S) == 1
 
 
-def test_threads_that_are_busy_are_asked_again() -> None:
+def test_polling_retries_when_the_threads_are_busy() -> None:
     bench = Bench(A)
     bench.threads.busy = True
     bench.there[A] = 1
@@ -161,14 +161,14 @@ def test_threads_that_are_busy_are_asked_again() -> None:
     assert bench.after(SETTLE_S) == 1
 
 
-def test_who_has_stopped_looks_no_more() -> None:
+def test_stop_ends_polling() -> None:
     bench = Bench(A)
     bench.watch.stop()
     bench.watch.stop()
     assert bench.time.clock.getDelayedCalls() == []
 
 
-def test_a_look_that_hangs_is_the_only_one_and_does_not_outlive_a_stop() -> None:
+def test_a_hanging_poll_blocks_further_polls_and_is_ignored_after_stop() -> None:
     bench = Bench(A)
     bench.threads.hangs = True
     bench.there[A] = 1
@@ -181,7 +181,7 @@ def test_a_look_that_hangs_is_the_only_one_and_does_not_outlive_a_stop() -> None
 
 
 def test_another_file_behind_the_same_link_is_a_change(tmp_path: Path) -> None:
-    """As Kubernetes brings a new ConfigMap: the times of both may be equal."""
+    """Kubernetes updates a ConfigMap this way. Both files may have the same time."""
     for name in ("first", "second"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "config.yaml").write_text("same length")
@@ -196,8 +196,8 @@ def test_another_file_behind_the_same_link_is_a_change(tmp_path: Path) -> None:
     assert stat_fingerprints([tmp_path / "missing"]) == {tmp_path / "missing": None}
 
 
-def test_who_may_read_a_file_is_a_change_too(tmp_path: Path) -> None:
-    """One that could not be read needs no other content to be read at last."""
+def test_a_permission_change_is_a_change(tmp_path: Path) -> None:
+    """An unreadable file can become readable without new content."""
     file = tmp_path / "config.yaml"
     file.touch(0o600)
     before = stat_fingerprints([file])

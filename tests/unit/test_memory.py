@@ -1,4 +1,4 @@
-"""Freed memory is kept for the next large message, and no more of it than that."""
+"""A limited amount of freed memory is kept for the next large message."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import sys
 from wampha.memory import uncollected
 
 MIB = 1024 * 1024
-# Frees six pieces again and again; says whether this was set, how many pages the system gave, and what is still held.
+# Allocates and frees six blocks repeatedly. Prints if the tuning applied, the page faults, and the memory still held.
 SCRIPT = """
 import resource, sys
 from pathlib import Path
@@ -39,17 +39,17 @@ def test_messages_of_a_megabyte_use_the_same_memory_again() -> None:
     assert is_set and pages < 5000 and kept < 12 * MIB
 
 
-def test_that_of_larger_ones_is_given_back() -> None:
+def test_the_memory_of_larger_messages_is_released() -> None:
     is_set, pages, kept = held(8 * MIB)
     assert is_set and pages > 50_000 and kept < 12 * MIB
 
 
-def test_who_has_said_how_to_do_it_is_obeyed() -> None:
+def test_malloc_settings_in_the_environment_take_precedence() -> None:
     is_set, pages, _ = held(MIB, MALLOC_TRIM_THRESHOLD_="100000")
     assert not is_set and pages > 50_000
 
 
-def test_nothing_is_collected_for_a_while_and_then_as_before() -> None:
+def test_uncollected_pauses_and_restores_the_collector() -> None:
     with uncollected():
         assert not gc.isenabled()
         with uncollected():

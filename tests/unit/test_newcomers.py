@@ -1,4 +1,4 @@
-"""NewConnections are read beside the others, a few in each turn, in their order."""
+"""New connections are read in order, a few per iteration, alongside established ones."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from twisted.internet.protocol import Factory
 
 from wampha.twisted_internals import NewConnections
 
-TURN: Final = 8  # sockets that are asked for,
-SHARE: Final = 32  # and newcomers that come beside them, or are accepted
+TURN: Final = 8  # established sockets per poll
+SHARE: Final = 32  # new connections read or accepted per iteration
 
 
 class Reader:
-    """One end of a connection whose other end has written more than is ever read."""
+    """A socket that always has unread data."""
 
     def __init__(self) -> None:
         self.ours, self.theirs = socket.socketpair()
@@ -33,7 +33,7 @@ class Reader:
 
 
 class Scene:
-    """A reactor of which newcomers and others want something; nothing is read, so all of them go on to."""
+    """A reactor with new and established connections that stay readable."""
 
     def __init__(self) -> None:
         self.reactor: Any = EPollReactor()
@@ -42,7 +42,7 @@ class Scene:
         self.readers: list[Reader] = []
 
     def others(self, count: int) -> list[int]:
-        """So many that have been there."""
+        """Add established connections."""
         fresh = [Reader() for _ in range(count)]
         self.readers += fresh
         for reader in fresh:
@@ -50,7 +50,7 @@ class Scene:
         return [reader.fileno() for reader in fresh]
 
     def accept(self, count: int) -> list[int]:
-        """So many that a port accepts."""
+        """Add connections as if a port had accepted them."""
         found: list[int] = []
         port = SimpleNamespace(doRead=lambda: found.extend(self.others(count)), numberAccepts=100)
         self.newcomers.watch_port(port)
@@ -59,7 +59,7 @@ class Scene:
         return found
 
     def turn(self) -> list[int]:
-        """Who is read in one turn."""
+        """Run one iteration, and return the connections that were read."""
         known = {reader.fileno() for reader in self.readers}
         return [descriptor for descriptor, _ in self.reactor._poller.poll(0, TURN) if descriptor in known]
 
@@ -75,7 +75,7 @@ def scene() -> Iterator[Scene]:
         each.connectionLost(None)
 
 
-def test_who_was_there_has_a_place_in_every_turn_whatever_crowd_comes(scene: Scene) -> None:
+def test_established_connections_are_read_in_every_iteration(scene: Scene) -> None:
     crowd = scene.accept(200)
     (there,) = scene.others(1)
     for _ in range(10):
@@ -84,7 +84,7 @@ def test_who_was_there_has_a_place_in_every_turn_whatever_crowd_comes(scene: Sce
         assert len(set(turn) & set(crowd)) == SHARE
 
 
-def test_newcomers_have_their_share_and_their_order_however_busy_the_others_are(scene: Scene) -> None:
+def test_new_connections_keep_their_share_and_order_under_load(scene: Scene) -> None:
     scene.others(100)
     crowd = scene.accept(80)
     read: list[int] = []
@@ -93,7 +93,7 @@ def test_newcomers_have_their_share_and_their_order_however_busy_the_others_are(
     assert read[: len(crowd)] == crowd
 
 
-def test_who_has_said_hello_and_subscribed_is_one_of_the_others(scene: Scene) -> None:
+def test_a_connection_is_established_after_three_reads(scene: Scene) -> None:
     (first,) = scene.accept(1)
     for _ in range(3):
         assert scene.turn() == [first]
@@ -101,7 +101,7 @@ def test_who_has_said_hello_and_subscribed_is_one_of_the_others(scene: Scene) ->
     assert all(first in scene.turn() for _ in range(10))
 
 
-def test_a_newcomer_can_be_written_to_and_left_alone_for_a_while(scene: Scene) -> None:
+def test_a_new_connection_can_be_written_to_and_paused(scene: Scene) -> None:
     (descriptor,) = scene.accept(1)
     (reader,) = scene.readers
     scene.reactor.addWriter(reader)
@@ -114,7 +114,7 @@ def test_a_newcomer_can_be_written_to_and_left_alone_for_a_while(scene: Scene) -
 
 
 class Refusing(Factory):
-    """Counts who is accepted, and closes their connections."""
+    """A factory that counts and closes accepted connections."""
 
     noisy = False
     accepted = 0

@@ -1,4 +1,4 @@
-"""Shorter turns of the reactor: all that matters is as Twisted does it."""
+"""The patched reactor behaves like Twisted's own."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from wampha.twisted_internals import skip_cancelled_timers, use_fast_polling
 
 
 class Reader:
-    """One end of a connection whose other end has written."""
+    """A socket whose peer has written data."""
 
     def __init__(self, reactor: EPollReactor, do: Callable[[], Any] = lambda: None) -> None:
         self.ours, self.theirs = socket.socketpair()
@@ -76,7 +76,7 @@ def turn(reactor: EPollReactor) -> None:
     reactor.doIteration(0)
 
 
-def test_what_came_is_read_and_an_end_is_told(reactor: EPollReactor, connect: Open) -> None:
+def test_data_is_read_and_a_close_is_reported(reactor: EPollReactor, connect: Open) -> None:
     reader = connect()
     turn(reactor)
     assert reader.read == [b"hello"]
@@ -102,7 +102,7 @@ def test_an_error_ends_one_connection_and_is_logged(reactor: EPollReactor, conne
     assert other.read == [b"hello"]
 
 
-def test_one_that_another_has_closed_in_the_same_turn_is_not_read(reactor: EPollReactor, connect: Open) -> None:
+def test_a_socket_closed_by_an_earlier_handler_is_not_read(reactor: EPollReactor, connect: Open) -> None:
     readers = [connect(), connect()]
     readers[0].do, readers[1].do = readers[1].close, readers[0].close
     turn(reactor)
@@ -110,10 +110,8 @@ def test_one_that_another_has_closed_in_the_same_turn_is_not_read(reactor: EPoll
 
 
 @pytest.mark.parametrize("other", ["callLater", "callFromThread", "stop"])
-def test_what_a_message_causes_is_done_before_anything_is_waited_for(
-    reactor: EPollReactor, connect: Open, other: str
-) -> None:
-    """And a turn of Twisted's own, which does it, is not needed for each message."""
+def test_scheduled_work_runs_before_the_next_poll(reactor: EPollReactor, connect: Open, other: str) -> None:
+    """Other messages need no iteration of Twisted's main loop."""
     done: list[str] = []
     turns: list[float] = []
     timeout = reactor.timeout

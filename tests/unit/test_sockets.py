@@ -1,4 +1,4 @@
-"""What is known of the sockets below Twisted's transports."""
+"""Helpers for the sockets below Twisted's transports."""
 
 from __future__ import annotations
 
@@ -51,20 +51,20 @@ def test_twisted_keeps_unsent_bytes_where_the_direct_write_looks_for_them() -> N
         ("unix:/run/a/b", errno.EACCES, "Permission denied; give the node's user write access to its directory"),
     ],
 )
-def test_what_to_do_depends_on_why_nobody_can_listen(endpoint: str, number: int, said: str) -> None:
+def test_the_advice_depends_on_why_listening_failed(endpoint: str, number: int, said: str) -> None:
     problem = OSError(number, "")
     for each in (problem, CannotListenError("", 80, problem)):
         assert cannot_listen(endpoint, each).startswith(f"cannot listen on `{endpoint}`: ")
         assert said in cannot_listen(endpoint, each)
 
 
-def test_a_path_that_is_too_long_for_a_socket_is_told() -> None:
+def test_a_socket_path_that_is_too_long_is_reported() -> None:
     with socket.socket(socket.AF_UNIX) as probe, pytest.raises(OSError, match="too long") as failed:
         probe.bind("long" * 40)
     assert "path too long; choose another address" in cannot_listen("unix:long", failed.value)
 
 
-def test_an_end_is_seen_behind_what_was_not_read_yet() -> None:
+def test_a_close_is_detected_behind_unread_data() -> None:
     class Transport:
         def __init__(self, connection: socket.socket) -> None:
             self.getHandle = lambda: connection
@@ -77,13 +77,13 @@ def test_an_end_is_seen_behind_what_was_not_read_yet() -> None:
             client.close()
             eventually(lambda: has_been_closed(Transport(server)), 5, "the end has come")
             assert server.recv(9) == b"HELLO"
-    assert not has_been_closed(object())  # of which nothing is known
+    assert not has_been_closed(object())  # a transport without a socket
 
 
 @pytest.mark.parametrize("removed", [(), ("s",), ("s", "s.lock"), ("s.lock",)])
 def test_a_port_is_closed_though_its_path_was_removed(tmp_path: Path, removed: Sequence[str]) -> None:
     reactor: Any = EPollReactor()
-    for _ in range(2):  # and may be had again
+    for _ in range(2):  # the address is free again
         port = reactor.listenUNIX(str(tmp_path / "s"), Factory(), wantPID=True)
         for name in removed:
             (tmp_path / name).unlink()
@@ -104,7 +104,7 @@ class FakeReactor:
 
 
 class Full(FileDescriptor):
-    """A transport whose socket takes a tenth of what it is offered, and keeps it."""
+    """A transport whose socket accepts and records a tenth of each write."""
 
     def __init__(self) -> None:
         super().__init__(reactor=cast(Any, Reactor()))
@@ -122,13 +122,13 @@ class Full(FileDescriptor):
 
 class Reactor:
     def addWriter(self, _: object) -> None:  # noqa: N802 - Twisted's name
-        """It is asked to go on."""
+        """Accept the transport's request to continue writing."""
 
     removeWriter = addWriter  # noqa: N815 - likewise
 
 
 @pytest.mark.parametrize("size", [100, 2**20])
-def test_what_a_socket_does_not_take_at_once_follows_and_a_large_event_is_not_copied_for_each(size: int) -> None:
+def test_a_partial_write_is_completed_without_copying_a_large_event(size: int) -> None:
     data = bytes(range(256)) * (size // 256) + b"end"
     full = [Full() for _ in range(3)]
     for transport in full:

@@ -1,4 +1,4 @@
-"""Threads: bounded, and silent after the stop."""
+"""The thread pool has a limited queue, and calls no callback after it stops."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from wampha.threads import END_S, THREADS_MAX, WAITING_MAX, Threads, stop_all
 
 
 class Reactor:
-    """Keeps what threads hand over until the test takes it."""
+    """A reactor that queues calls from threads until the test runs them."""
 
     def __init__(self) -> None:
         self.calls: list[Callable[[], Any]] = []
@@ -31,7 +31,7 @@ class Reactor:
         self.calls.pop(0)()
 
 
-def test_the_result_comes_in_the_reactor() -> None:
+def test_the_result_is_delivered_in_the_reactor() -> None:
     reactor, results = Reactor(), list[Any]()
     threads = Threads(reactor=reactor, counters=Counters())
     assert threads.run(threading.get_ident, results.append)
@@ -40,7 +40,7 @@ def test_the_result_comes_in_the_reactor() -> None:
     threads.stop()
 
 
-def test_more_than_may_wait_are_refused_and_counted() -> None:
+def test_tasks_above_the_queue_limit_are_refused_and_counted() -> None:
     reactor, counters, gate = Reactor(), Counters(), threading.Event()
     threads = Threads(reactor=reactor, counters=counters)
     workers = set[int]()
@@ -52,7 +52,7 @@ def test_more_than_may_wait_are_refused_and_counted() -> None:
     try:
         taken = [threads.run(work, lambda result: None) for _ in range(WAITING_MAX + 1)]
     finally:
-        gate.set()  # else the threads of a test that fails keep the process from ending
+        gate.set()  # otherwise a failing test's threads keep the process alive
     assert taken == [True] * WAITING_MAX + [False]
     assert counters["work_refused"] == 1
     reactor.take()
@@ -61,7 +61,7 @@ def test_more_than_may_wait_are_refused_and_counted() -> None:
     assert 1 <= len(workers) <= THREADS_MAX
 
 
-def test_after_the_stop_nobody_is_told_and_nothing_runs() -> None:
+def test_no_task_or_callback_runs_after_stop() -> None:
     reactor, results = Reactor(), list[Any]()
     threads = Threads(reactor=reactor, counters=Counters())
     began = threading.Event()
@@ -73,7 +73,7 @@ def test_after_the_stop_nobody_is_told_and_nothing_runs() -> None:
     assert results == []
 
 
-def test_several_stop_in_the_time_of_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_several_pools_stop_in_parallel(monkeypatch: pytest.MonkeyPatch) -> None:
     gate, waited = threading.Event(), [0.0]
 
     def join(thread: threading.Thread, timeout: float) -> None:
@@ -91,7 +91,7 @@ def test_several_stop_in_the_time_of_one(monkeypatch: pytest.MonkeyPatch) -> Non
     assert waited[0] == END_S
 
 
-def test_what_never_returns_holds_up_neither_the_stop_nor_the_end_of_the_process() -> None:
+def test_a_hanging_task_blocks_neither_stop_nor_exit() -> None:
     program = """
 import threading
 from wampha.metrics import Counters
@@ -136,7 +136,7 @@ threads.stop()
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, b"", b"")
 
 
-def test_where_no_thread_can_be_made_work_is_refused_and_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_work_is_refused_if_no_thread_can_be_started(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(thread: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")
 
@@ -153,7 +153,7 @@ def test_where_no_thread_can_be_made_work_is_refused_and_not_forgotten(monkeypat
     threads.stop()
 
 
-def test_that_the_system_has_no_thread_is_told_once_until_there_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failure_to_start_a_thread_is_logged_once_until_one_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     def start(_: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")
 

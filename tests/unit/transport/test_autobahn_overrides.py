@@ -1,4 +1,4 @@
-"""What we replace of Autobahn's WebSocket protocol is there, and all that we replace is looked for at the start."""
+"""Autobahn has every method that we override, and the startup check covers them all."""
 
 from __future__ import annotations
 
@@ -34,22 +34,22 @@ REPLACED = sorted(
 )
 
 
-def test_the_version_that_is_known_is_installed() -> None:
+def test_the_pinned_version_is_installed() -> None:
     assert importlib.metadata.version("autobahn") == LIBRARY_VERSION
 
 
-def test_a_method_that_autobahn_lacks_is_named_before_the_first_client_comes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_autobahn_method_is_reported_at_startup(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(inspect.getmodule(WampWebSocketServerProtocol.processData).WebSocketProtocol, "processData")
     with pytest.raises(StartError, match=rf"autobahn {LIBRARY_VERSION} is installed.*\(missing: processData\)"):
         Bench()
 
 
-def test_everything_that_is_replaced_is_looked_for() -> None:
+def test_the_startup_check_covers_every_overridden_method() -> None:
     assert {name for name in REPLACED if not hasattr(Protocol, name)} <= set(METHODS)
 
 
 @pytest.mark.parametrize("name", [name for name in REPLACED if name not in OPTIONS])
-def test_what_is_replaced_is_called_with_the_same_arguments(name: str) -> None:
+def test_overrides_have_the_same_signatures(name: str) -> None:
     theirs, ours = (inspect.signature(each) for each in (getattr(WampWebSocketServerProtocol, name), _OURS[name]))
     assert list(ours.parameters) == list(theirs.parameters)
 
@@ -60,7 +60,7 @@ def test_no_option_of_autobahn_is_copied_into_each_connection() -> None:
     assert set(OPTIONS) <= known, "Autobahn has these no longer"
 
 
-def test_an_option_of_a_later_autobahn_is_left_to_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unknown_option_of_a_newer_autobahn_is_still_copied(monkeypatch: pytest.MonkeyPatch) -> None:
     class Later(WebSocketConnection):
         CONFIG_ATTRS = (*WampWebSocketServerProtocol.CONFIG_ATTRS, "ofTomorrow")
 
@@ -71,7 +71,7 @@ def test_an_option_of_a_later_autobahn_is_left_to_it(monkeypatch: pytest.MonkeyP
     assert protocol.ofTomorrow == 7
 
 
-def test_what_all_connections_share_of_autobahn_s_beginning_cannot_be_changed_by_one() -> None:
+def test_shared_class_attributes_are_immutable() -> None:
     shared = initial_attributes(WebSocketConnection)
     assert {"state", "data", "closedByMe", "remoteCloseCode"} <= set(shared)
     assert {type(value) for value in shared.values()} <= {NoneType, bool, int, bytes, tuple, NullDeferred}
@@ -79,7 +79,7 @@ def test_what_all_connections_share_of_autobahn_s_beginning_cannot_be_changed_by
     assert "closedByMe" not in vars(protocol)
 
 
-def test_clients_are_understood_where_websockets_has_no_binary_wheel() -> None:
+def test_unmasking_works_without_the_websockets_extension_module() -> None:
     script = """
 import sys
 sys.modules["websockets.speedups"] = None  # as if it were not there: the import fails
@@ -94,7 +94,7 @@ assert bench.router.conversations[0].received == [[text] for text in texts]
     subprocess.run([sys.executable, "-c", script], check=True)
 
 
-def test_nothing_is_formatted_for_a_log_that_nobody_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_autobahn_formats_no_values_for_its_log(monkeypatch: pytest.MonkeyPatch) -> None:
     """Autobahn colours the names of its methods by `click.style`, eight times per connection."""
     styled: list[str] = []
     monkeypatch.setattr("autobahn.util.hl", lambda text, **_: styled.append(str(text)) or "")

@@ -1,4 +1,4 @@
-"""A port holds a storm of connections until they are accepted."""
+"""A port's listen backlog is large enough for a burst of connections."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from wampha.transport.listener import BACKLOG, with_backlog
 @pytest.mark.parametrize(
     "endpoint", ["tcp:8080", r"tcp6:8080:interface=\:\:1", "tcp:8080:127.0.0.1", "unix:/run/wampha.sock"]
 )
-def test_an_endpoint_has_room_for_a_storm(endpoint: str) -> None:
+def test_an_endpoint_gets_a_large_backlog(endpoint: str) -> None:
     reactor = MemoryReactor()
     server: Any = serverFromString(reactor, with_backlog(endpoint))  # type: ignore[no-untyped-call]  # of Twisted
     server.listen(object())
@@ -22,5 +22,5 @@ def test_an_endpoint_has_room_for_a_storm(endpoint: str) -> None:
 
 
 @pytest.mark.parametrize("endpoint", ["tcp:8080:backlog=5", "tcp:8080:127.0.0.1:5", "systemd:domain=INET:index=0"])
-def test_one_that_says_how_many_or_takes_no_number_stays_as_it_is(endpoint: str) -> None:
+def test_an_endpoint_with_its_own_backlog_or_without_support_is_unchanged(endpoint: str) -> None:
     assert with_backlog(endpoint) == endpoint

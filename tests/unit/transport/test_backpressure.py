@@ -1,4 +1,4 @@
-"""A client that feeds a node which is behind waits; nobody else does."""
+"""Backpressure pauses only the clients that send to a slow node."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ B, C = Owner("b", 2), Owner("c", 3)
 
 
 class Crowded(Bench):
-    """Each message is for the nodes that are named in it; of these, the core takes none for one that is `behind`."""
+    """A router whose messages name their target nodes. It accepts none for a node in `behind`."""
 
     def __init__(self) -> None:
         super().__init__()
         self.behind = {"b": B, "c": C}
-        self.descriptors = 1000  # messages for others that are taken before all are behind again
+        self.descriptors = 1000  # messages accepted before all nodes are slow again
         self.taken: list[int] = []
         self.router.on_message = self._on_message
 
@@ -37,7 +37,7 @@ class Crowded(Bench):
         if not self.descriptors:
             self.behind = {"b": B, "c": C}
 
-    def relieve(self, owner: Owner) -> None:
+    def unblock(self, owner: Owner) -> None:
         self.behind.pop(owner.name, None)
         self.delivery.unblock(owner)
 
@@ -56,7 +56,7 @@ def send(transport: RecordingTransport, *texts: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["rawsocket", "websocket", "fragments", "batches"])
-def test_a_message_for_a_node_that_is_behind_waits_and_what_stands_behind_it(bench: Crowded, kind: str) -> None:
+def test_a_message_for_a_slow_node_waits_with_all_that_follow_it(bench: Crowded, kind: str) -> None:
     texts = [b"[1]", b'[2, "b"]', b"[3]", b"[4]"]
     if kind == "rawsocket":
         transport, data = bench.open_rawsocket(), b"".join(map(raw_frame, texts))
@@ -75,7 +75,7 @@ def test_a_message_for_a_node_that_is_behind_waits_and_what_stands_behind_it(ben
     assert bench.counters["clients_paused"] == 1
     bench.turn(), bench.turn()
     assert bench.taken == [1]
-    bench.relieve(B)
+    bench.unblock(B)
     assert bench.taken == [1]  # in a later turn
     bench.turn(), bench.turn()
     assert bench.taken == [1, 2, 3, 4]
@@ -83,7 +83,7 @@ def test_a_message_for_a_node_that_is_behind_waits_and_what_stands_behind_it(ben
     assert bench.counters["clients_paused"] == 1
 
 
-def test_others_go_on(bench: Crowded) -> None:
+def test_other_clients_continue(bench: Crowded) -> None:
     feeder, other = bench.open_rawsocket(), bench.open_rawsocket()
     send(feeder, '[1, "b"]')
     send(other, "[2]", '[3, "d"]')
@@ -91,47 +91,47 @@ def test_others_go_on(bench: Crowded) -> None:
     assert bench.taken == [2, 3]
 
 
-def test_who_feeds_two_waits_for_both(bench: Crowded) -> None:
+def test_a_message_for_two_slow_nodes_waits_for_both(bench: Crowded) -> None:
     transport = bench.open_rawsocket()
     send(transport, '[1, "b", "c"]', "[2]")
-    bench.relieve(B)
+    bench.unblock(B)
     bench.turn()
     assert bench.taken == []
-    bench.relieve(C)
+    bench.unblock(C)
     bench.turn()
     assert bench.taken == [1, 2]
     assert bench.counters["clients_paused"] == 1
 
 
-def test_who_waits_longest_comes_first_and_nobody_twice_before_the_others(bench: Crowded) -> None:
+def test_clients_resume_oldest_first_and_in_rotation(bench: Crowded) -> None:
     feeders = [bench.open_rawsocket() for _ in range(3)]
     for number, feeder in enumerate(feeders):
         send(feeder, f'[{number}, "b"]', f'[{10 + number}, "b"]')
     for _ in range(6):
         bench.descriptors = 1
-        bench.relieve(B)
+        bench.unblock(B)
         bench.turn(), bench.turn()
     assert bench.taken == [0, 1, 2, 10, 11, 12]
     assert bench.counters["clients_paused"] == 6
 
 
-def test_a_gate_that_opens_does_not_let_him_go(bench: Crowded) -> None:
+def test_an_opening_lease_gate_does_not_end_backpressure(bench: Crowded) -> None:
     transport = bench.open_rawsocket()
     send(transport, '[1, "b"]')
     send(transport, "[2]")  # TLS may have read it before
     bench.lease_gate.poll()
     bench.turn()
     assert bench.taken == []
-    bench.relieve(B)
+    bench.unblock(B)
     bench.turn()
     assert bench.taken == [1, 2]
 
 
-def test_what_waited_is_not_routed_while_this_node_may_not_serve(bench: Crowded) -> None:
+def test_a_pending_message_is_not_routed_without_a_lease(bench: Crowded) -> None:
     transport = bench.open_rawsocket()
     send(transport, '[1, "b"]', "[2]")
     bench.serving = False
-    bench.relieve(B)
+    bench.unblock(B)
     bench.turn()
     assert bench.taken == []  # rule 1
     bench.serving = True
@@ -139,20 +139,20 @@ def test_what_waited_is_not_routed_while_this_node_may_not_serve(bench: Crowded)
     assert bench.taken == [1, 2]
 
 
-def test_his_silence_is_not_held_against_him(bench: Crowded) -> None:
+def test_a_paused_client_does_not_time_out(bench: Crowded) -> None:
     transport = bench.open_rawsocket()
     transport.system = System()
     transport.system.answers = False
     send(transport, '[1, "b"]')
     bench.clock.pump([0.1] * 600)
     assert not transport.aborted
-    bench.relieve(B)
+    bench.unblock(B)
     bench.clock.pump([0.1] * 600)
     assert transport.disconnecting
     assert bench.counters["clients_cut_silent"] == 1
 
 
-def test_who_is_sent_away_can_still_close_and_what_waited_is_not_routed(bench: Crowded) -> None:
+def test_a_paused_client_can_close_and_its_pending_message_is_dropped(bench: Crowded) -> None:
     transport = bench.open_rawsocket()
     send(transport, '[1, "b"]')
     bench.router.conversations[0].client.finish()
@@ -162,12 +162,12 @@ def test_who_is_sent_away_can_still_close_and_what_waited_is_not_routed(bench: C
     assert bench.taken == []
 
 
-def test_who_is_gone_is_forgotten(bench: Crowded) -> None:
+def test_a_closed_connection_is_forgotten(bench: Crowded) -> None:
     transport = bench.open_rawsocket()
     send(transport, '[1, "b"]')
     transport.lose()
     assert not bench.delivery.backpressure._waiting
     assert not bench.delivery.backpressure._awaited
-    bench.relieve(B)
+    bench.unblock(B)
     bench.turn()
     assert bench.taken == []

@@ -1,4 +1,4 @@
-"""Cookies of WebSocket requests: which are taken for what they are, and what browsers are given."""
+"""Cookies in WebSocket handshakes: which are accepted, and which are issued."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ def test_a_cookie_that_is_known_is_kept(header: str) -> None:
     assert (cookie.value, cookie.lifetime_s, given) == (KNOWN, 86400.0, {})
 
 
-def test_programs_may_send_the_header_back_by_which_they_were_given_it() -> None:
-    """So does Crossbar.io's example for Autobahn|Python."""
+def test_a_cookie_is_also_accepted_in_a_set_cookie_header() -> None:
+    """Crossbar's example for Autobahn|Python sends it that way."""
     jar = cookies()
     assert jar.of({"set-cookie": f"cbtid={KNOWN}"})[0].value == KNOWN
     assert jar.of({"set-cookie": f"cbtid={KNOWN}; Path=/; HttpOnly", "cookie": "theme=dark"})[1] == {}
@@ -41,13 +41,13 @@ def test_programs_may_send_the_header_back_by_which_they_were_given_it() -> None
         *(f"cbtid={KNOWN}\x00", "cbtid=" + "x" * 5000, f"CBTID={KNOWN}", f"cbtid=x; cbtid={KNOWN}"),
     ],
 )
-def test_any_other_one_is_replaced_so_that_nobody_can_plant_his_own(header: str | None) -> None:
+def test_an_unknown_cookie_is_replaced_to_prevent_session_fixation(header: str | None) -> None:
     cookie, given = cookies().of({} if header is None else {"cookie": header})
     assert cookie.value == "_" * 24
     assert given == {"Set-Cookie": f"cbtid={cookie.value}; Path=/; Max-Age=86400; HttpOnly; SameSite=Strict"}
 
 
-def test_one_that_lets_nobody_in_is_kept_whoever_has_drawn_it() -> None:
+def test_an_unknown_cookie_is_kept_if_cookies_allow_no_login() -> None:
     planted = "u" * 24
     cookie, given = cookies(login=False).of({"cookie": f"cbtid={planted}"})
     assert (cookie.value, given) == (planted, {})
@@ -62,18 +62,18 @@ def test_one_that_lets_nobody_in_is_kept_whoever_has_drawn_it() -> None:
         (False, {"same_site": "lax", "max_age": 7}, "Max-Age=7; HttpOnly; SameSite=Lax"),
     ],
 )
-def test_browsers_are_told_where_to_send_it(encrypted: bool, settings: dict[str, Any], end: str) -> None:
+def test_the_cookie_has_the_configured_attributes(encrypted: bool, settings: dict[str, Any], end: str) -> None:
     _, given = cookies(encrypted, **settings).of({})
     assert given["Set-Cookie"].endswith(end)
 
 
-def test_it_has_the_name_and_the_length_that_were_asked_for() -> None:
+def test_the_cookie_has_the_configured_name_and_length() -> None:
     cookie, given = cookies(True, name="__Host-id", length=64).of({})
     assert len(cookie.value) == 64
     assert given["Set-Cookie"].startswith(f"__Host-id={cookie.value}; ")
 
 
-def test_the_handshake_gives_a_cookie_and_takes_one() -> None:
+def test_the_handshake_issues_and_accepts_a_cookie() -> None:
     bench = Bench(cookies=cookies())
     fresh = bench.connect(bench.websocket)
     fresh.protocol.dataReceived(websocket_request())
@@ -85,7 +85,7 @@ def test_the_handshake_gives_a_cookie_and_takes_one() -> None:
     assert [cookie.value for cookie in shown if cookie] == ["_" * 24, KNOWN]
 
 
-def test_without_it_nobody_is_given_one_and_rawsocket_never_is() -> None:
+def test_no_cookie_is_issued_without_the_setting_or_over_rawsocket() -> None:
     plain = Bench()
     transport = plain.connect(plain.websocket)
     transport.protocol.dataReceived(websocket_request())

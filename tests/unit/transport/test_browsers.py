@@ -1,4 +1,4 @@
-"""Which web pages may connect, and how the headers may look that say where a page is from."""
+"""Origin checks: which web pages may connect, and which header formats are accepted."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ HOST = "router.example.org:8080"
     [
         ("", HOST, True),  # no browser
         ("http://router.example.org", HOST, True),
-        ("https://router.example.org", HOST, True),  # TLS may end before us
+        ("https://router.example.org", HOST, True),  # a proxy may terminate TLS
         ("http://router.example.org:3000", HOST, True),
         ("HTTP://Router.Example.ORG", HOST, True),
         ("http://router.example.org", "ROUTER.example.org", True),
         ("http://[2001:db8::1]:80", "[2001:db8::1]:8080", True),
         ("http://localhost", "localhost:8080", True),
-        ("http://localhost:4200", "127.0.0.1:8080", True),  # what development servers say, and what programs do
+        ("http://localhost:4200", "127.0.0.1:8080", True),  # a development server's origin, and a script's address
         ("http://127.0.0.1:3000", "localhost:8080", True),
         ("http://localhost", "[::1]:8080", True),
         ("http://localhost", HOST, False),
@@ -83,7 +83,7 @@ def test_pages_of_the_same_host_and_clients_that_are_no_browsers_may_connect(
         ("http://[2001:db8::*]", ["http://[2001:db8::1]"], ["http://[2001:db9::1]"]),
     ],
 )
-def test_listed_origins_may_connect_and_stars_stand_for_anything(
+def test_listed_origins_may_connect_and_stars_are_wildcards(
     pattern: str, allowed: list[str], refused: list[str]
 ) -> None:
     assert check_pattern(pattern) == pattern
@@ -92,7 +92,7 @@ def test_listed_origins_may_connect_and_stars_stand_for_anything(
     assert [each for each in refused if origins.allow(each, HOST)] == []
 
 
-def test_what_is_listed_replaces_the_same_host_unless_that_is_listed_too() -> None:
+def test_a_list_replaces_same_host_unless_it_includes_it() -> None:
     page = "http://router.example.org"
     assert not Origins(["https://a.example"]).allow(page, HOST)
     assert Origins(["https://a.example", "same-host"]).allow(page, HOST)
@@ -102,20 +102,20 @@ def test_what_is_listed_replaces_the_same_host_unless_that_is_listed_too() -> No
 @pytest.mark.parametrize(
     "text", ["example.com", "https://", "https://a.example/path", "http://a b", "*.example.com", ""]
 )
-def test_what_is_no_origin_cannot_be_listed(text: str) -> None:
+def test_an_invalid_origin_pattern_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="should be same-host, null"):
         check_pattern(text)
 
 
 def asked(bench: Bench, *headers: str) -> bytes:
-    """The answer to an opening request with these headers."""
+    """Return the response to a handshake with these headers."""
     transport = bench.connect(bench.websocket)
     transport.protocol.dataReceived(websocket_request("wamp.2.json", "/ws", *headers))
     bench.clock.advance(0)
     return transport.taken()
 
 
-def test_a_foreign_page_is_refused_with_a_sentence_counted_and_told_to_the_audit_log() -> None:
+def test_a_foreign_origin_is_refused_counted_and_audited() -> None:
     bench = Bench()
     assert asked(bench, "Origin: http://localhost").startswith(b"HTTP/1.1 101 ")
     answer = asked(bench, "Origin: http://evil.example")
@@ -134,7 +134,7 @@ def test_a_foreign_page_is_refused_with_a_sentence_counted_and_told_to_the_audit
     assert str(fields["peer"]).startswith("tcp4:192.168.1.1:")
 
 
-def test_other_origins_hold_at_once() -> None:
+def test_changed_origins_apply_at_once() -> None:
     bench = Bench()
     bench.service.origins.replace(["https://*.example.com"])
     assert asked(bench, "Origin: https://app.example.com").startswith(b"HTTP/1.1 101 ")
@@ -142,14 +142,14 @@ def test_other_origins_hold_at_once() -> None:
 
 
 @pytest.mark.parametrize("origin", ["localhost:8080", "pc17", "[::1]:8080", "*", "", "null.example"])
-def test_what_no_browser_writes_as_origin_names_no_page(origin: str) -> None:
+def test_an_origin_that_no_browser_sends_is_ignored(origin: str) -> None:
     assert asked(Bench(), f"Origin: {origin}").startswith(b"HTTP/1.1 101 ")
     assert asked(Bench(), f"Origin: {origin}", "Origin: http://evil.example").startswith(b"HTTP/1.1 403 ")
     assert asked(Bench(), f"Origin: {origin}", "origin:null").startswith(b"HTTP/1.1 403 ")
 
 
 @pytest.mark.parametrize("headers", [("Origin: http://localhost", "Origin: http://evil.example"), ("Origin: http://",)])
-def test_an_origin_that_cannot_be_read_is_no_origin_of_ours(headers: tuple[str, ...]) -> None:
+def test_a_malformed_origin_is_refused(headers: tuple[str, ...]) -> None:
     assert asked(Bench(), *headers).startswith(b"HTTP/1.1 400 ")
 
 
@@ -161,7 +161,7 @@ def test_an_origin_that_cannot_be_read_is_no_origin_of_ours(headers: tuple[str, 
         ("Sec-WebSocket-Origin: pc17", b"101"),
     ],
 )
-def test_an_old_handshake_cannot_hide_where_its_page_is_from(header: str, status: bytes) -> None:
+def test_an_old_protocol_version_cannot_hide_the_origin(header: str, status: bytes) -> None:
     bench = Bench()
     transport = bench.connect(bench.websocket)
     transport.protocol.dataReceived(

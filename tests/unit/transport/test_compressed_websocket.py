@@ -1,4 +1,4 @@
-"""Compressed WebSocket connections: the handshake, messages in all kinds of pieces, bombs and damage, and events."""
+"""Compressed WebSocket connections: negotiation, fragments, compression bombs, corrupt data and events."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def received(bench: Bench) -> list[Any]:
 
 
 def close_frame(transport: RecordingTransport) -> tuple[int, str]:
-    """Code and reason of the close frame, which must be the last thing written."""
+    """Return the code and reason of the close frame, which must be the last frame written."""
     data = transport.taken()
     at = data.rindex(b"\x88")
     assert len(data) == at + 2 + data[at + 1]
@@ -41,7 +41,7 @@ def close_frame(transport: RecordingTransport) -> tuple[int, str]:
 
 
 def message(size: int) -> tuple[Any, bytes]:
-    """A message of about this size, and as JSON."""
+    """Return a message of about this size, and its JSON form."""
     text = table(max(0, size - 4)).decode()
     return [text], json.dumps([text]).encode()
 
@@ -49,7 +49,7 @@ def message(size: int) -> tuple[Any, bytes]:
 # ---- opening handshake
 
 
-def test_what_is_agreed_is_said_and_who_offers_nothing_is_an_ordinary_client() -> None:
+def test_compression_is_negotiated_only_if_offered() -> None:
     bench = compressing()
     answers, connections = [], []
     for offers in ([OFFER], [SMALL_WINDOW], [], ["Sec-WebSocket-Extensions: x-other"], ["X: 1", OFFER.lower()]):
@@ -65,14 +65,14 @@ def test_what_is_agreed_is_said_and_who_offers_nothing_is_an_ordinary_client() -
     assert connections[2:4] == [WebSocketConnection] * 2
 
 
-def test_an_offer_in_what_follows_the_request_is_none() -> None:
+def test_an_offer_after_the_request_head_is_ignored() -> None:
     bench = compressing()
     transport = bench.connect(bench.websocket)
     transport.protocol.dataReceived(websocket_request() + ws_frame(b'["\r\n' + OFFER.encode() + b'"]', mask=bytes(4)))
     assert b"xtensions" not in transport.taken()
 
 
-# ---- messages in all kinds of pieces
+# ---- fragments and partial frames
 
 
 @pytest.mark.parametrize("size", [16, 64, 256, KIB, 4 * KIB, 16 * KIB, 64 * KIB, 128 * KIB])
@@ -100,7 +100,7 @@ def test_messages_of_all_sizes_whole_and_in_fragments(size: int, fragment: int |
 
 
 @pytest.mark.parametrize("step", [1, 3, 11, 1000])
-def test_both_kinds_in_turn_with_control_frames_in_between(step: int) -> None:
+def test_compressed_and_plain_messages_may_alternate_with_control_frames(step: int) -> None:
     bench = compressing()
     transport = bench.open_websocket("wamp.2.json", OFFER)
     data = packed(b'["compressed"]')
@@ -124,7 +124,7 @@ def test_both_kinds_in_turn_with_control_frames_in_between(step: int) -> None:
     assert transport.taken() == bytes((0x80 | PONG, 0)) * 2
 
 
-def test_batches_are_unpacked_first_and_leave_compressed() -> None:
+def test_batches_are_inflated_before_splitting_and_sent_compressed() -> None:
     bench = compressing()
     transport = bench.open_websocket("wamp.2.json.batched", OFFER)
     transport.protocol.dataReceived(ws_frame(packed(b"[1]\x1e[2]\x1e"), TEXT | COMPRESSED) + ws_frame(b"[3]\x1e"))
@@ -139,7 +139,7 @@ def test_batches_are_unpacked_first_and_leave_compressed() -> None:
     assert inflate(long[header_length(long) :], 2000) == json.dumps([table(1000).decode()]).encode() + b"\x1e"
 
 
-def test_others_have_a_turn_behind_many_octets_however_small_they_came() -> None:
+def test_other_clients_are_served_after_many_inflated_bytes() -> None:
     bench = compressing()
     transport = bench.open_websocket("wamp.2.json", OFFER)
     value = "a" * 60 * KIB
@@ -164,11 +164,11 @@ def test_compressed_binary_messages_may_come_in_fragments_and_beside_plain_ones(
     assert received(bench) == [[1]] * 6
 
 
-# ---- what is refused
+# ---- invalid input
 
 
 @pytest.mark.parametrize("fragments", [False, True])
-def test_a_bomb_ends_its_connection_alone_and_is_counted(fragments: bool) -> None:
+def test_a_bomb_closes_only_its_connection_and_is_counted(fragments: bool) -> None:
     bench = compressing(message_bytes_max=MIB)
     transport, other = bench.open_websocket("wamp.2.json", OFFER), bench.open_websocket("wamp.2.json", OFFER)
     bomb = packed(b"[" + b" " * 20 * MIB + b"]", level=1)
@@ -185,7 +185,7 @@ def test_a_bomb_ends_its_connection_alone_and_is_counted(fragments: bool) -> Non
 
 
 @pytest.mark.parametrize("fragments", [False, True])
-def test_damaged_data_ends_its_connection_with_a_sentence(fragments: bool) -> None:
+def test_corrupt_data_closes_the_connection_with_a_reason(fragments: bool) -> None:
     bench = compressing()
     transport = bench.open_websocket("wamp.2.json", OFFER)
     data = packed(table(1000))[:-20]
@@ -220,7 +220,7 @@ def test_reserved_bits_elsewhere_are_violations(frames: bytes) -> None:
     assert received(bench) == []
 
 
-def test_compressed_messages_without_an_agreement_are_violations() -> None:
+def test_compressed_messages_without_negotiation_are_violations() -> None:
     for bench in (Bench(), compressing()):
         transport = bench.open_websocket("wamp.2.json", *([] if bench.compression else [OFFER]))
         transport.protocol.dataReceived(ws_frame(packed(b"[1]"), TEXT | COMPRESSED))

@@ -1,4 +1,4 @@
-"""What authenticators are told of a connection: all that Crossbar.io tells them, by new names and old."""
+"""Authenticators get all of Crossbar's connection details, under their current and former names."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from wampha.transport.connection_details import connection_details
 FORMER = {"type", "protocol", "peer", "http_headers_received", "http_headers_sent", "cbtid", "client_cert"}
 
 
-def test_every_name_is_there_that_crossbar_has_or_had() -> None:
+def test_the_details_have_all_current_and_former_crossbar_fields() -> None:
     details = connection_details(
         StringTransport(peerAddress=IPv4Address("TCP", "192.0.2.1", 50000)),
         framing="websocket",

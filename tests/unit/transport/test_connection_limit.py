@@ -1,4 +1,4 @@
-"""How many clients a node may have, in total and from one address, and what those hear who are too many."""
+"""Connection limits per node and per address, and the responses to rejected clients."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
-from twisted.logger import capturedLogs
+from twisted.logger import capturedLogs, formatEvent
 
 from tests.support.core import RecordedAudit
 from tests.support.transports import Bench, websocket_request
@@ -30,24 +30,25 @@ def connection_limit(counters: Counters | None = None, **limits: Any) -> Connect
     return ConnectionLimit(limits=Limits(**limits), counters=counters or Counters())
 
 
-def test_a_full_node_refuses_counts_and_says_it_once_until_there_is_room_again() -> None:
+def test_a_full_node_rejects_counts_and_warns_once_until_there_is_room() -> None:
     counters = Counters()
     clients = connection_limit(counters, connections_max=20)
-    with capturedLogs() as said:
+    with capturedLogs() as logged:
         for number in range(20):
             assert clients.enter(v4(f"192.0.2.{number}")) is None
         for _ in range(5):
             assert clients.enter(v4("192.0.2.99")) == FULL
             clients.leave(v4("192.0.2.99"), refused=True)
-        assert len(said) == 1 and len(clients) == 20
+        assert len(logged) == 1 and len(clients) == 20
         for number in range(3):
             clients.leave(v4(f"192.0.2.{number}"), refused=False)
         assert clients.enter(v4("192.0.2.99")) is None
-        assert len(said) == 2
+        assert len(logged) == 2
+    assert formatEvent(logged[0]).startswith("rejecting new clients: 20 are connected")
     assert counters["connections_refused_max"] == 5
 
 
-def test_one_address_has_no_more_than_its_share_and_others_are_let_in() -> None:
+def test_the_limit_per_address_does_not_affect_other_addresses() -> None:
     counters, audit = Counters(), RecordedAudit()
     clients = ConnectionLimit(
         limits=Limits(address_connections_max=2),
@@ -64,7 +65,7 @@ def test_one_address_has_no_more_than_its_share_and_others_are_let_in() -> None:
     assert audit[0] == ("connection_refused", {"address": "192.0.2.1", "limit": "address_connections_max"})
 
 
-def test_addresses_are_those_of_households_and_a_unix_socket_has_none() -> None:
+def test_addresses_are_grouped_by_rate_limit_key_and_unix_sockets_are_exempt() -> None:
     clients = connection_limit(address_connections_max=1)
     assert clients.enter(v6("2001:db8:1:2::1")) is None
     assert clients.enter(v6("2001:db8:1:2::2")) == CROWDED
@@ -77,7 +78,7 @@ def test_addresses_are_those_of_households_and_a_unix_socket_has_none() -> None:
     assert [clients.enter(UNIX) for _ in range(3)] == [None] * 3
 
 
-def test_no_address_is_limited_unless_asked_and_nothing_is_remembered_of_who_is_gone() -> None:
+def test_addresses_are_unlimited_by_default_and_forgotten_after_closing() -> None:
     clients = connection_limit()
     for _ in range(2000):
         assert clients.enter(v4("192.0.2.1")) is None
@@ -86,7 +87,7 @@ def test_no_address_is_limited_unless_asked_and_nothing_is_remembered_of_who_is_
     assert len(clients) == 0 and not clients._by_address
 
 
-def test_other_limits_hold_at_once() -> None:
+def test_changed_limits_apply_at_once() -> None:
     limits = PresentLimits.of(Limits())
     clients = ConnectionLimit(limits=limits, counters=Counters())
     for _ in range(3):
@@ -97,7 +98,7 @@ def test_other_limits_hold_at_once() -> None:
     assert clients.enter(v4("192.0.2.2")) == FULL
 
 
-def test_few_wait_to_hear_that_they_are_too_many(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_limited_number_of_rejected_clients_get_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "_TURNED_AWAY_MAX", 2)
     clients = connection_limit(connections_max=1)
     assert [clients.enter(UNIX) for _ in range(5)] == [None, FULL, FULL, "", ""]
@@ -106,7 +107,7 @@ def test_few_wait_to_hear_that_they_are_too_many(monkeypatch: pytest.MonkeyPatch
     assert clients.enter(UNIX) == FULL
 
 
-def test_a_websocket_client_that_is_too_many_gets_503_and_a_sentence() -> None:
+def test_a_rejected_websocket_client_gets_503_with_a_message() -> None:
     bench = Bench()
     transport = bench.connect(bench.websocket)
     transport.protocol.refusal = FULL
@@ -117,7 +118,7 @@ def test_a_websocket_client_that_is_too_many_gets_503_and_a_sentence() -> None:
     assert transport.half_closed and not bench.router.conversations
 
 
-def test_a_rawsocket_client_that_is_too_many_gets_error_4() -> None:
+def test_a_rejected_rawsocket_client_gets_error_4() -> None:
     bench = Bench()
     transport = bench.connect(bench.rawsocket)
     transport.protocol.refusal = CROWDED

@@ -1,4 +1,4 @@
-"""permessage-deflate: which offers are accepted, what is compressed and how often, and what cannot be unpacked."""
+"""permessage-deflate: negotiation, compression and inflation."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def body_of(frame: bytes) -> bytes:
     return frame[header_length(frame) :]
 
 
-# ---- what is agreed
+# ---- negotiation
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def body_of(frame: bytes) -> bytes:
         (["x-other; a=1", "permessage-deflate; server_max_window_bits=9"], 9),
         (["permessage-deflate; server_max_window_bits=8, permessage-deflate; server_max_window_bits=12"], 12),
         (["permessage-deflate; of_tomorrow, permessage-deflate"], 15),
-        # Netty, and so autobahn-java, which would refuse our answer; then one that was told to offer what it says.
+        # Netty (used by autobahn-java) would reject our response, unless it is configured to offer both parameters.
         (["permessage-deflate;client_max_window_bits,deflate-frame,x-webkit-deflate-frame"], None),
         (["permessage-deflate;server_no_context_takeover;client_no_context_takeover,deflate-frame"], 15),
         (["permessage-deflate; server_max_window_bits=8"], None),  # zlib has no such window
@@ -67,12 +67,12 @@ def body_of(frame: bytes) -> bytes:
         ([], None),
     ],
 )
-def test_the_first_offer_that_can_be_accepted_is(offers: list[str], window_bits: int | None) -> None:
+def test_the_first_supported_offer_is_accepted(offers: list[str], window_bits: int | None) -> None:
     found = negotiate(offers)
     assert (found and found.window_bits) == window_bits
 
 
-def test_the_answer_names_the_window_if_the_client_has() -> None:
+def test_the_response_names_the_window_size_if_the_offer_does() -> None:
     expected = "permessage-deflate; server_no_context_takeover; client_no_context_takeover"
     assert negotiate(["permessage-deflate; client_max_window_bits=9"]) == (15, expected)
     for bits in (9, 15):
@@ -80,22 +80,22 @@ def test_the_answer_names_the_window_if_the_client_has() -> None:
         assert negotiate([offer]) == (bits, f"{expected}; server_max_window_bits={bits}")
 
 
-def test_few_windows_are_enough_for_all() -> None:
+def test_few_window_sizes_cover_all_offers() -> None:
     used = [negotiate([f"permessage-deflate; server_max_window_bits={bits}"]) for bits in range(9, 16)]
     assert [each and each.window_bits for each in used] == [9, 9, 9, 12, 12, 12, 15]
 
 
 @given(st.text('permessage-deflate;=, "\\_windowbits0189\t', max_size=80))
-def test_whatever_is_offered_there_is_an_answer(offer: str) -> None:
+def test_negotiation_never_raises(offer: str) -> None:
     found = negotiate([offer])
     assert found is None or found.window_bits in range(9, 16)
 
 
-# ---- what is compressed
+# ---- compression
 
 
 @pytest.mark.parametrize("window_bits", [9, 12, 15])
-def test_whoever_keeps_its_window_and_who_does_not_read_the_same(window_bits: int) -> None:
+def test_clients_with_and_without_context_takeover_read_the_same_data(window_bits: int) -> None:
     compressor, keeping = compressor_for(window_bits), zlib.decompressobj(-window_bits)
     for size in (300, 1000, 20_000, 300, 128 * KIB):
         message = table(size, seed=size)
@@ -107,7 +107,7 @@ def test_whoever_keeps_its_window_and_who_does_not_read_the_same(window_bits: in
 
 
 @given(st.lists(st.binary(max_size=40).map(lambda piece: piece * 30), max_size=5))
-def test_each_message_is_compressed_by_itself(messages: list[bytes]) -> None:
+def test_each_message_is_compressed_independently(messages: list[bytes]) -> None:
     compressor = compressor_for(12)
     for message in messages:
         frame = compressor.compressed(websocket_binary(message))
@@ -115,7 +115,7 @@ def test_each_message_is_compressed_by_itself(messages: list[bytes]) -> None:
         assert (inflate(body, len(message)) if frame[0] & COMPRESSED else body) == message
 
 
-def test_what_is_short_or_does_not_shrink_or_takes_long_is_sent_as_it_is() -> None:
+def test_short_incompressible_and_very_long_messages_are_sent_uncompressed() -> None:
     compressor, draw = compressor_for(15), random.Random(1)
     for frame in (
         websocket_text(b"a" * 250),
@@ -127,7 +127,7 @@ def test_what_is_short_or_does_not_shrink_or_takes_long_is_sent_as_it_is() -> No
     assert compressor.compressed(websocket_text(b"a" * 254))[0] == 0x81 | COMPRESSED
 
 
-def test_of_a_long_message_that_does_not_shrink_only_a_piece_is_tried(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_sample_of_a_long_incompressible_message_is_compressed(monkeypatch: pytest.MonkeyPatch) -> None:
     tried: list[int] = []
     pack = Compressor._deflate
     monkeypatch.setattr(Compressor, "_deflate", lambda self, data: tried.append(len(data)) or pack(self, data))
@@ -135,7 +135,7 @@ def test_of_a_long_message_that_does_not_shrink_only_a_piece_is_tried(monkeypatc
     assert tried == [2048]
 
 
-def test_a_message_that_could_not_be_compressed_leaves_nothing_to_the_next(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_compression_does_not_affect_the_next_message(monkeypatch: pytest.MonkeyPatch) -> None:
     class Failing:
         def compress(self, _: object) -> bytes:
             raise MemoryError
@@ -147,18 +147,18 @@ def test_a_message_that_could_not_be_compressed_leaves_nothing_to_the_next(monke
     assert inflate(body_of(compressor.compressed(websocket_text(table(500)))), 500) == table(500)
 
 
-def test_framings_are_the_same_for_who_agreed_on_the_same() -> None:
+def test_equal_agreements_share_one_framing_function() -> None:
     compression = Compression(object, Clock())
     assert compression.framing(websocket_text, 15) is compression.framing(websocket_text, 15)
     assert compression.framing(websocket_text, 15) is not compression.framing(websocket_text, 10)
     assert compression.framing(websocket_binary, 15)(table(1000))[0] == WEBSOCKET_BINARY | COMPRESSED
 
 
-# ---- what arrives
+# ---- inflation
 
 
 @pytest.mark.parametrize("size", [0, 1, 16, 125, 126, 1000, 64 * KIB, 128 * KIB])
-def test_messages_of_all_sizes_and_makers_are_unpacked(size: int) -> None:
+def test_messages_of_any_size_and_compressor_are_inflated(size: int) -> None:
     message = table(size)
     for window_bits in (9, 12, 15):
         for level in (0, 1, 9):
@@ -172,13 +172,13 @@ def test_the_examples_of_the_specification() -> None:
         assert inflate(bytes.fromhex(example), 5) == b"Hello"  # section 7.2.3
 
 
-def test_a_message_that_would_be_too_long_is_given_up_at_the_limit() -> None:
+def test_inflation_stops_at_the_size_limit() -> None:
     bomb = packed(bytes(16 * MIB), level=1)
     tracemalloc.start()
     try:
         with pytest.raises(InflatedTooLarge, match="more than 1048576 bytes"):
             inflate(bomb, MIB)
-        assert tracemalloc.get_traced_memory()[1] < 3 * MIB  # zlib's module joins what it has made
+        assert tracemalloc.get_traced_memory()[1] < 3 * MIB  # the zlib module copies its output once
     finally:
         tracemalloc.stop()
     with pytest.raises(InflatedTooLarge):
@@ -186,7 +186,7 @@ def test_a_message_that_would_be_too_long_is_given_up_at_the_limit() -> None:
 
 
 @pytest.mark.parametrize("level", [0, 1, 6])
-def test_a_message_that_is_cut_off_anywhere_is_refused(level: int) -> None:
+def test_a_truncated_message_is_refused(level: int) -> None:
     for message in (b"Hello", table(300), table(3000)):
         data = packed(message, level=level)
         for part in {data[:length] for length in range(len(data))} - {b"\0"}:  # that would be an empty message
@@ -195,7 +195,7 @@ def test_a_message_that_is_cut_off_anywhere_is_refused(level: int) -> None:
 
 
 @given(st.binary(max_size=60), st.integers(0, 500), st.binary(min_size=1, max_size=3))
-def test_whatever_arrives_is_a_message_or_refused(noise: bytes, at: int, damage: bytes) -> None:
+def test_any_input_is_inflated_or_refused(noise: bytes, at: int, damage: bytes) -> None:
     data = packed(table(1000))
     for tried in (noise, data[:at] + damage + data[at + len(damage) :]):
         try:

@@ -1,4 +1,4 @@
-"""Events to many: encoded once per kind of connection, and left out for who cannot be sent them."""
+"""Events are encoded once per format, and skipped for clients that cannot receive them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_an_event_is_encoded_once_for_all_receivers_of_a_kind() -> None:
     assert len({transport.taken() for transport in web}) == 1
 
 
-def test_an_event_that_a_client_does_not_accept_is_left_out_for_it_alone_and_counted() -> None:
+def test_an_event_too_large_for_one_client_is_skipped_for_it_and_counted() -> None:
     bench = Bench()
     small, large = bench.open_rawsocket(0x11), bench.open_rawsocket(0xF1)
     bench.delivery.deliver(subscribers(bench), event(b"[" + b" " * 2000 + b"]"))
@@ -55,7 +55,7 @@ def test_a_payload_that_one_serializer_cannot_write_reaches_the_others() -> None
 
 @pytest.fixture
 def lines() -> Iterator[list[str]]:
-    """What is logged meanwhile."""
+    """Collect the log lines of a test."""
     told: list[str] = []
     observer = lambda logged: told.append(formatEvent(logged))  # noqa: E731
     globalLogPublisher.addObserver(observer)
@@ -63,7 +63,7 @@ def lines() -> Iterator[list[str]]:
     globalLogPublisher.removeObserver(observer)
 
 
-def test_the_log_names_topic_and_session_of_an_event_that_was_left_out(lines: list[str]) -> None:
+def test_the_log_names_topic_and_session_of_a_skipped_event(lines: list[str]) -> None:
     bench = Bench()
     for _ in range(3):
         bench.open_rawsocket(0x11)
@@ -75,7 +75,7 @@ def test_the_log_names_topic_and_session_of_an_event_that_was_left_out(lines: li
     assert bench.counted["events_undeliverable"] == 3
 
 
-def test_so_it_does_of_an_event_for_one_client(lines: list[str]) -> None:
+def test_a_skipped_event_for_a_single_client_is_logged_too(lines: list[str]) -> None:
     bench = Bench()
     bench.open_rawsocket(0x11)
     [client_handler] = bench.router.conversations

@@ -1,4 +1,4 @@
-"""Whose request it is by the headers of HTTP proxies."""
+"""Finding a request's client in the headers of HTTP proxies."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ def by_forwarded(value: str) -> ForwardedClient:
     ("value", "client"),
     [
         ("203.0.113.9", "203.0.113.9"),
-        ("6.6.6.6, 203.0.113.9", "203.0.113.9"),  # what the client has written itself stands to the left
+        ("6.6.6.6, 203.0.113.9", "203.0.113.9"),  # forged entries are on the left
         ("6.6.6.6,203.0.113.9, 10.0.0.2 ,10.0.0.3", "203.0.113.9"),
-        ("10.0.0.4, 10.0.0.3", "10.0.0.4"),  # nobody but proxies: the first, as nginx and Envoy have it
+        ("10.0.0.4, 10.0.0.3", "10.0.0.4"),  # only proxies: take the leftmost, as nginx and Envoy do
         ("<script>, 203.0.113.9", "203.0.113.9"),
         (" , 203.0.113.9, ,", "203.0.113.9"),
     ],
 )
-def test_the_client_is_the_first_from_the_right_that_is_no_trusted_proxy(value: str, client: str) -> None:
+def test_the_client_is_the_rightmost_untrusted_address(value: str, client: str) -> None:
     assert by_x_forwarded(value).peer == IPv4Address("TCP", client, 0)
     elements = [f"for={each.strip()}" if each.strip() else "" for each in value.split(",") if "<" not in each]
     assert by_forwarded(",".join(elements)).peer == IPv4Address("TCP", client, 0)
@@ -72,14 +72,14 @@ def test_an_address_may_have_a_port_a_zone_and_any_letter_case(text: str, host: 
         "1" * 5000,
     ],
 )
-def test_what_is_no_address_is_refused_by_a_short_sentence(text: str) -> None:
+def test_an_invalid_address_is_refused_with_a_short_message(text: str) -> None:
     with pytest.raises(ForwardingError) as refused:
         parse_peer(text)
     assert str(refused.value).endswith(" is not a valid address")
     assert len(str(refused.value)) < 100 and "\n" not in str(refused.value)
 
 
-def test_scheme_and_host_are_those_that_the_client_s_own_proxy_has_seen() -> None:
+def test_scheme_and_host_come_from_the_proxy_nearest_to_the_client() -> None:
     inner = "203.0.113.9, 10.0.0.2"
     assert by_x_forwarded(inner, proto="https", host="example.com")[1:3] == (True, "example.com")
     assert by_x_forwarded(inner, proto="http, https, http", host="evil, example.com:8443, in")[1:3] == (
@@ -92,7 +92,7 @@ def test_scheme_and_host_are_those_that_the_client_s_own_proxy_has_seen() -> Non
     assert told[1:3] == (True, "example.com:8443")
 
 
-def test_forwarded_is_read_as_its_rfc_has_it_and_as_proxies_write_it() -> None:
+def test_forwarded_is_parsed_as_specified_and_as_real_proxies_write_it() -> None:
     peer = IPv6Address("TCP", "2001:db8:cafe::17", 4711)
     assert by_forwarded('For="[2001:db8:cafe::17]:4711"').peer == peer
     assert by_forwarded(r'for="\[2001:db8:cafe::17]:4711" ; By=203.0.113.43;').peer == peer
@@ -120,13 +120,13 @@ def test_forwarded_is_read_as_its_rfc_has_it_and_as_proxies_write_it() -> None:
         (X_FORWARDED_FOR, {X_FORWARDED_FOR: "10.0.0.1," * 5000}, "proxies in a row"),
     ],
 )
-def test_a_proxy_that_does_not_tell_is_refused_with_the_reason(header: str, headers: dict[str, str], why: str) -> None:
+def test_a_missing_or_invalid_header_is_refused_with_a_reason(header: str, headers: dict[str, str], why: str) -> None:
     with pytest.raises(ForwardingError) as refused:
         client_in(header, headers, is_ours)
     assert why in str(refused.value)
 
 
-def test_proxies_in_a_row_are_bounded() -> None:
+def test_the_number_of_proxy_hops_is_limited() -> None:
     assert by_x_forwarded("203.0.113.9" + ", 10.0.0.1" * (_HOPS_MAX - 1)).peer.host == "203.0.113.9"  # type: ignore[union-attr]
     with pytest.raises(ForwardingError):
         by_x_forwarded("203.0.113.9" + ", 10.0.0.1" * _HOPS_MAX)
@@ -136,7 +136,7 @@ _WRITTEN = st.text("0123456789abcdef.:,;=\"\\ []%_forwadedphst<>'", max_size=60)
 
 
 @given(written=_WRITTEN, hops=st.integers(0, 3))
-def test_nothing_that_a_client_writes_makes_it_somebody_else(written: str, hops: int) -> None:
+def test_a_client_cannot_forge_its_address(written: str, hops: int) -> None:
     seen = "".join([", 203.0.113.9", *(f", 10.0.0.{hop + 1}" for hop in range(hops))])
     assert by_x_forwarded(written + seen).peer == IPv4Address("TCP", "203.0.113.9", 0)
     try:

@@ -1,4 +1,4 @@
-"""Frames have the headers that the specifications prescribe, and groups make them once."""
+"""Frames have the specified headers, and clients of one format share a group."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_websocket_lengths_use_the_shortest_form(length: int, header: str) -> No
     assert websocket_text(body) == bytes.fromhex(header) + body
 
 
-def test_a_long_message_is_in_frames_of_a_mebibyte_since_some_clients_take_no_longer_ones() -> None:
+def test_a_long_message_is_split_into_fragments_of_one_mebibyte() -> None:
     body = bytes(range(256)) * 4096 * 2 + b"end"
     sent = websocket_binary(body)
     mebibyte = bytes.fromhex("7f0000000000100000")

@@ -1,4 +1,4 @@
-"""An answer in plain HTTP is one that a stranger's client understands, whatever stands in it."""
+"""Plain HTTP responses are valid for any text."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def read(octets: bytes) -> tuple[HTTPResponse, str]:
 
 
 @pytest.mark.parametrize("sentence", ["No.", "Nichts für \u20ac ist hier.", "\ud800"])
-def test_an_answer_says_how_long_it_is_and_that_nothing_follows(sentence: str) -> None:
+def test_a_response_has_a_content_length_and_closes_the_connection(sentence: str) -> None:
     response, text = read(answer(404, sentence))
     assert response.status == 404
     assert text.encode() == (sentence + "\n").encode("utf-8", "replace")
@@ -41,12 +41,12 @@ def test_headers_of_autobahn_are_passed_on() -> None:
     assert response.getheader("Upgrade") is None
 
 
-def test_who_uses_another_method_is_told_which_there_is() -> None:
+def test_a_405_response_lists_the_allowed_methods() -> None:
     assert read(answer(405, "No."))[0].getheader("Allow") == "GET, HEAD"
     assert read(answer(404, "No."))[0].getheader("Allow") is None
 
 
-def test_who_asks_for_no_websocket_is_told_what_is_here() -> None:
+def test_a_plain_http_request_gets_a_greeting_or_404() -> None:
     status, sentence = greeting(True, ["wamp.2.json", "wamp.2.cbor"])
     assert "subprotocols wamp.2.json, wamp.2.cbor" in sentence
     response, _ = read(answer(status, sentence))

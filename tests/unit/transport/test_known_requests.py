@@ -1,4 +1,4 @@
-"""Opening requests that are like earlier ones: the same answer without a second look, and the same refusals."""
+"""A cached handshake request gets the same response as a parsed one."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ OTHER_KEY = b"x3JJHMbDL1EzLkh9GBhXDw=="
 
 @pytest.fixture
 def read(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
-    """The requests that Autobahn reads from now on."""
+    """Record the requests that Autobahn parses from now on."""
     requests: list[bytes] = []
     reading = WampWebSocketServerProtocol.processHandshake
 
@@ -31,7 +31,7 @@ def read(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
 
 def ask(bench: Bench, request: bytes) -> bytes:
-    """The answer to a new client."""
+    """Return the response to a new client's request."""
     transport = bench.connect(bench.websocket)
     transport.protocol.dataReceived(request)
     return transport.taken()
@@ -58,14 +58,16 @@ def test_a_second_client_gets_the_answer_to_its_own_key(read: list[bytes]) -> No
         (b"Upgrade: websocket", b"Upgrade: webs0cket"),
     ],
 )
-def test_what_autobahn_refuses_it_refuses_behind_its_like(read: list[bytes], accepted: bytes, refused: bytes) -> None:
+def test_an_invalid_request_is_refused_after_a_similar_valid_one(
+    read: list[bytes], accepted: bytes, refused: bytes
+) -> None:
     bench = Bench()
     assert ask(bench, websocket_request()).startswith(b"HTTP/1.1 101 ")
     assert ask(bench, websocket_request().replace(accepted, refused)).startswith(b"HTTP/1.1 400 ")
     assert len(read) == 2
 
 
-def test_who_may_connect_is_asked_for_each_client(read: list[bytes]) -> None:
+def test_admission_is_checked_for_each_client(read: list[bytes]) -> None:
     bench = Bench()
     request = websocket_request("wamp.2.json", "/ws", "Origin: http://localhost:8080")
     assert ask(bench, request).startswith(b"HTTP/1.1 101 ")
@@ -79,7 +81,7 @@ def test_who_may_connect_is_asked_for_each_client(read: list[bytes]) -> None:
     assert len(read) == 1
 
 
-def test_few_requests_are_remembered_and_none_that_is_personal(read: list[bytes]) -> None:
+def test_the_cache_is_limited_and_holds_no_credentials(read: list[bytes]) -> None:
     bench = Bench()
     known = bench.websocket.known_requests._requests
     for number in range(100):

@@ -1,4 +1,4 @@
-"""The gate: input waits while the node does not serve, and goes on in order (protocol rules 1 and 2)."""
+"""Input waits while the node does not serve, and resumes in order (protocol rules 1 and 2)."""
 
 from __future__ import annotations
 
@@ -28,20 +28,20 @@ class Scene:
             self.lease_gate.hold(connection)
 
 
-def test_connections_go_on_in_the_order_in_which_they_came() -> None:
+def test_connections_resume_in_their_order_of_arrival() -> None:
     scene = Scene(3)
     scene.serving = True
     scene.lease_gate.changed(True)
     assert scene.log == [0, 1, 2]
 
 
-def test_nothing_goes_on_before_the_node_serves_whatever_is_announced() -> None:
+def test_nothing_resumes_without_a_lease_even_after_a_notification() -> None:
     scene = Scene(3)
     scene.lease_gate.changed(True)
     assert scene.log == []
 
 
-def test_many_connections_go_on_over_several_turns() -> None:
+def test_many_connections_resume_over_several_iterations() -> None:
     scene = Scene(500)
     scene.serving = True
     scene.lease_gate.changed(True)
@@ -75,7 +75,7 @@ def test_a_lease_that_returns_unannounced_is_noticed_by_polling() -> None:
     assert scene.log == [0]
 
 
-def test_a_connection_that_is_gone_is_not_woken() -> None:
+def test_a_closed_connection_is_not_resumed() -> None:
     scene = Scene(2)
     scene.lease_gate.forget(scene.waiting[0])
     scene.serving = True
@@ -83,7 +83,7 @@ def test_a_connection_that_is_gone_is_not_woken() -> None:
     assert scene.log == [1]
 
 
-def test_much_that_was_held_is_handled_over_several_turns_however_few_hold_it() -> None:
+def test_large_held_input_is_handled_over_several_iterations() -> None:
     scene = Scene(10)
     for connection in scene.waiting:
         connection.bytes = 65536

@@ -1,4 +1,4 @@
-"""The doors of a node: when clients are let in, when nobody listens, and that no timer outlives them."""
+"""A node's client ports: when they open and close, and that closing cancels all timers."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from wampha.transport.listeners import LINKS_POLL_S, LINKS_POLLS, LISTEN_RETRY_S
 class FakePort:
     def __init__(self) -> None:
         self.bound = False
-        self.taken = False  # by somebody else
+        self.taken = False  # by another process
         self.pending: defer.Deferred[None] | None = None  # set by a test: the next `listen` waits for it
         self.did: list[str] = []
 
@@ -65,7 +65,7 @@ def bench() -> Bench:
     return Bench()
 
 
-def test_they_open_at_once_when_every_member_is_linked(bench: Bench) -> None:
+def test_ports_open_at_once_when_every_member_is_linked(bench: Bench) -> None:
     bench.listeners.open()
     assert bench.bound == [True, True] and bench.opened == 1 and bench.listeners.open_to_clients
     bench.listeners.open()
@@ -73,13 +73,13 @@ def test_they_open_at_once_when_every_member_is_linked(bench: Bench) -> None:
     assert not bench.clock.getDelayedCalls()
 
 
-def test_a_node_without_ports_is_as_open_as_it_will_be(bench: Bench) -> None:
+def test_a_node_without_ports_counts_as_open(bench: Bench) -> None:
     listeners = Listeners(listeners=(), owner=bench, reactor=bench.clock)
     listeners.open()
     assert listeners.open_to_clients and bench.opened == 1
 
 
-def test_they_wait_for_links_but_not_for_ever(bench: Bench) -> None:
+def test_ports_wait_for_links_only_for_a_limited_time(bench: Bench) -> None:
     bench.has_links = False
     bench.listeners.open()
     for _ in range(LINKS_POLLS - 1):
@@ -89,7 +89,7 @@ def test_they_wait_for_links_but_not_for_ever(bench: Bench) -> None:
     assert bench.bound == [True, True] and bench.opened == 1
 
 
-def test_they_open_as_soon_as_the_last_link_is_there(bench: Bench) -> None:
+def test_ports_open_as_soon_as_the_last_link_is_up(bench: Bench) -> None:
     bench.has_links = False
     bench.listeners.open()
     bench.clock.advance(LINKS_POLL_S)
@@ -107,7 +107,7 @@ def test_rule_4_they_close_and_open_again(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("waits", [True, False], ids=["for links", "for an address"])
-def test_closed_while_they_wait_they_stay_closed(bench: Bench, waits: bool) -> None:
+def test_ports_that_are_closed_while_waiting_stay_closed(bench: Bench, waits: bool) -> None:
     bench.has_links = not waits
     bench.two[1].taken = not waits
     with capturedLogs():
@@ -119,7 +119,7 @@ def test_closed_while_they_wait_they_stay_closed(bench: Bench, waits: bool) -> N
     assert not bench.clock.getDelayedCalls()
 
 
-def test_a_port_that_is_bound_only_after_they_were_closed_is_let_go(bench: Bench) -> None:
+def test_a_port_that_is_bound_after_the_close_is_released(bench: Bench) -> None:
     pending = bench.two[0].pending = defer.Deferred()
     bench.listeners.open()
     bench.listeners.close()
@@ -127,7 +127,7 @@ def test_a_port_that_is_bound_only_after_they_were_closed_is_let_go(bench: Bench
     assert bench.bound == [False, False] and not bench.opened
 
 
-def test_a_taken_address_is_tried_again_and_said_once(bench: Bench) -> None:
+def test_an_address_in_use_is_retried_and_logged_once(bench: Bench) -> None:
     bench.two[1].taken = True
     with capturedLogs() as said:
         bench.listeners.open()
@@ -140,7 +140,7 @@ def test_a_taken_address_is_tried_again_and_said_once(bench: Bench) -> None:
     assert bench.bound == [True, True] and bench.opened == 1
 
 
-def test_shut_they_never_open_again(bench: Bench) -> None:
+def test_ports_never_reopen_after_shut(bench: Bench) -> None:
     bench.listeners.open()
     bench.listeners.shut()
     bench.listeners.close()
@@ -149,20 +149,20 @@ def test_shut_they_never_open_again(bench: Bench) -> None:
     assert bench.bound == [False, False] and bench.opened == 1
 
 
-def test_an_address_that_is_taken_at_the_start_is_an_error(bench: Bench) -> None:
+def test_an_address_in_use_at_startup_is_an_error(bench: Bench) -> None:
     bench.two[1].taken = True
     with pytest.raises(StartError, match="cannot listen"):
         bench.listeners.bind_now(keep=True)
 
 
-def test_addresses_are_kept_by_a_node_alone_and_let_go_by_a_member(bench: Bench) -> None:
+def test_bind_now_keeps_the_ports_only_if_asked_to(bench: Bench) -> None:
     bench.listeners.bind_now(keep=False)
     assert bench.bound == [False, False] and not bench.opened
     bench.listeners.bind_now(keep=True)
     assert bench.bound == [True, True] and bench.opened == 1
 
 
-def test_what_concerns_connections_reaches_every_door(bench: Bench) -> None:
+def test_operations_on_connections_reach_every_port(bench: Bench) -> None:
     bench.listeners.refuse_opening()
     bench.listeners.drain()
     bench.listeners.cut()

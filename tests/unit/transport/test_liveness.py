@@ -1,4 +1,4 @@
-"""Clients that are busy, and clients that are lost: only the latter's systems fall silent."""
+"""Busy clients are told from lost ones by the responses of their TCP stack."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from wampha.transport.liveness import enable_keepalive, tcp_status
 
 
 def browser(bench: Bench, *headers: str) -> RecordingTransport:
-    """An open WebSocket connection whose system answers."""
+    """Open a WebSocket connection whose TCP peer responds."""
     transport = bench.connect(bench.websocket)
     transport.protocol.dataReceived(websocket_request("wamp.2.json", "/ws", *headers))
     transport.taken()
@@ -25,10 +25,10 @@ def browser(bench: Bench, *headers: str) -> RecordingTransport:
     return transport
 
 
-def test_who_is_too_busy_to_answer_a_ping_is_kept_for_as_long_as_busy_timeout_s_says() -> None:
+def test_a_busy_client_that_misses_a_ping_is_kept_for_busy_timeout_s() -> None:
     bench = Bench(busy_timeout_s=100.0)
     transport = browser(bench)
-    bench.pass_time(125.0)  # 10 s until it is asked, and 20 s for an answer
+    bench.pass_time(125.0)  # 10 s until the ping, and 20 s for the pong
     assert not transport.disconnecting
     assert transport.taken() == b"\x89\x00"
     bench.pass_time(10.0)
@@ -36,7 +36,7 @@ def test_who_is_too_busy_to_answer_a_ping_is_kept_for_as_long_as_busy_timeout_s_
     assert bench.counted == {"clients_cut_silent": 1}
 
 
-def test_who_answers_after_all_was_never_silent() -> None:
+def test_a_late_pong_ends_the_silence() -> None:
     bench = Bench(busy_timeout_s=100.0)
     transport = browser(bench)
     for _ in range(4):
@@ -45,7 +45,7 @@ def test_who_answers_after_all_was_never_silent() -> None:
     assert not transport.disconnecting
 
 
-def test_a_busy_client_is_cut_when_its_system_falls_silent() -> None:
+def test_a_busy_client_is_disconnected_when_its_tcp_stack_stops_responding() -> None:
     bench = Bench()
     transport = browser(bench)
     bench.pass_time(100.0)
@@ -60,14 +60,14 @@ def test_a_busy_client_is_cut_when_its_system_falls_silent() -> None:
 @pytest.mark.parametrize(
     "header", ["X-Forwarded-For: 192.0.2.1", "Via: 1.1 proxy", "Forwarded: for=192.0.2.1", "X-Real-IP: 192.0.2.1"]
 )
-def test_behind_a_proxy_the_answers_of_its_system_do_not_count(header: str) -> None:
+def test_tcp_responses_do_not_count_behind_a_proxy(header: str) -> None:
     bench = Bench()
     transport = browser(bench, header)
     bench.pass_time(32.0)
     assert transport.disconnecting
 
 
-def test_nginx_is_known_by_how_it_passes_websocket_on() -> None:
+def test_nginx_is_recognized_by_its_connection_header() -> None:
     bench = Bench()
     transport = bench.connect(bench.websocket)
     transport.protocol.dataReceived(websocket_request().replace(b"Connection: Upgrade", b"Connection: upgrade"))
@@ -76,7 +76,7 @@ def test_nginx_is_known_by_how_it_passes_websocket_on() -> None:
     assert transport.disconnecting
 
 
-def test_who_does_not_know_pings_but_reads_nothing_of_what_waits_is_busy_for_so_long_at_most() -> None:
+def test_a_client_without_pings_that_does_not_read_is_kept_only_for_the_busy_timeout() -> None:
     bench = Bench(busy_timeout_s=100.0)
     transport = bench.open_rawsocket()
     transport.system = System()
@@ -87,11 +87,11 @@ def test_who_does_not_know_pings_but_reads_nothing_of_what_waits_is_busy_for_so_
     assert transport.aborted
 
 
-# ---- examined at once, since somebody wants what it has
+# ---- immediate probes
 
 
 @pytest.mark.parametrize("kind", ["websocket", "rawsocket"])
-def test_a_system_that_answers_is_found_at_once(kind: str) -> None:
+def test_a_probe_succeeds_quickly_if_the_peer_responds(kind: str) -> None:
     bench = Bench()
     transport = bench.open_websocket() if kind == "websocket" else bench.open_rawsocket()
     transport.system = System()
@@ -104,11 +104,11 @@ def test_a_system_that_answers_is_found_at_once(kind: str) -> None:
     transport.protocol.outbox.probe(told.append)
     bench.pass_time(0.5)
     assert told == [True, True]
-    assert transport.writes == []  # nor more than one a second, whoever asks
-    assert transport.system.options[socket.TCP_KEEPIDLE] == 10  # it is asked as rarely as before
+    assert transport.writes == []  # at most one ping per second, however many probes
+    assert transport.system.options[socket.TCP_KEEPIDLE] == 10  # the keep-alive interval is restored
 
 
-def test_who_does_not_answer_for_a_second_has_lost_his_session_by_the_time_it_is_told() -> None:
+def test_a_failed_probe_ends_the_session_before_it_reports() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     transport.system = System()
@@ -120,19 +120,19 @@ def test_who_does_not_answer_for_a_second_has_lost_his_session_by_the_time_it_is
     assert told == [] and not transport.disconnecting
     bench.pass_time(0.4)
     assert told == [(False, 1)] * 3 and transport.disconnecting
-    assert transport.system.asked <= 8  # by one examination
+    assert transport.system.asked <= 8  # both share one probe
     outbox.probe(lambda there: told.append((there, 0)))
     assert told[-1] == (False, 0)
 
 
-def test_where_the_system_tells_nothing_nobody_is_given_up() -> None:
+def test_a_probe_succeeds_if_tcp_status_is_unavailable() -> None:
     bench = Bench()
     told: list[bool] = []
     bench.open_rawsocket().protocol.outbox.probe(told.append)
     assert told == [True]
 
 
-def test_who_is_far_away_is_not_given_up_within_his_round_trip() -> None:
+def test_a_probe_does_not_fail_within_the_round_trip_time() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     transport.system = System()
@@ -143,7 +143,7 @@ def test_who_is_far_away_is_not_given_up_within_his_round_trip() -> None:
     assert told == [True]
 
 
-def test_while_this_process_stood_still_nobody_could_answer() -> None:
+def test_time_in_which_the_process_was_paused_does_not_count_for_a_probe() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     transport.system = System()
@@ -159,7 +159,7 @@ def test_while_this_process_stood_still_nobody_could_answer() -> None:
     assert told == [True]
 
 
-def test_of_many_lost_ones_some_are_cut_per_turn() -> None:
+def test_lost_clients_are_disconnected_over_several_iterations() -> None:
     bench = Bench()
     transports = [bench.open_rawsocket() for _ in range(1000)]
     told: list[bool] = []
@@ -177,7 +177,7 @@ def test_of_many_lost_ones_some_are_cut_per_turn() -> None:
     assert most <= 200
 
 
-# ---- the system's own words
+# ---- real sockets
 
 
 class Transport:
@@ -199,13 +199,13 @@ def pair() -> Iterator[tuple[socket.socket, socket.socket]]:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems do not tell")
-def test_a_system_answers_for_a_program_that_reads_nothing(pair: tuple[socket.socket, socket.socket]) -> None:
+def test_the_kernel_responds_for_a_program_that_does_not_read(pair: tuple[socket.socket, socket.socket]) -> None:
     near, far = pair
     far.sendall(b"hello")
     transport = Transport(near)
     before = tcp_status(transport)
     assert before is not None and not before.awaited
-    time.sleep(1.1)  # the shortest silence that TCP asks about
+    time.sleep(1.1)  # the shortest keep-alive interval
     enable_keepalive(transport, interval_s=0.2, timeout_s=1.0)
     deadline = time.monotonic() + 5.0
     while (after := tcp_status(transport)) == before and time.monotonic() < deadline:
@@ -214,8 +214,8 @@ def test_a_system_answers_for_a_program_that_reads_nothing(pair: tuple[socket.so
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems do not tell")
-def test_what_was_sent_and_not_acknowledged_is_awaited(pair: tuple[socket.socket, socket.socket]) -> None:
-    """Of a connection that is being made, since loopback loses nothing: its SYN waits for a full queue."""
+def test_unacknowledged_data_is_reported_as_awaited(pair: tuple[socket.socket, socket.socket]) -> None:
+    """Loopback loses nothing, so this uses a SYN that waits for a full accept queue."""
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=0))
         clients = [stack.enter_context(socket.socket()) for _ in range(4)]
@@ -223,10 +223,10 @@ def test_what_was_sent_and_not_acknowledged_is_awaited(pair: tuple[socket.socket
             client.setblocking(False)
             client.connect_ex(server.getsockname())
         options = [client.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 144) for client in clients]
-    assert any(each[24] for each in options)  # where `awaited` looks
+    assert any(each[24] for each in options)  # the field behind `awaited`
 
 
-def test_where_nothing_is_told_nothing_is_claimed() -> None:
+def test_tcp_status_is_none_if_unavailable_and_constant_for_unix_sockets() -> None:
     near, far = socket.socketpair()
     with near, far:
         heard = tcp_status(Transport(near))
@@ -239,7 +239,7 @@ def test_where_nothing_is_told_nothing_is_claimed() -> None:
         enable_keepalive(transport, interval_s=1.0, timeout_s=1.0)
 
 
-def test_a_system_that_tells_nothing_gives_up_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_tcp_info_the_kernel_gives_up_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "platform", "darwin")
     system = System()
     enable_keepalive(Transport(system), interval_s=10.0, timeout_s=20.0)

@@ -1,4 +1,4 @@
-"""A long message takes several turns, and what its client sent behind it waits."""
+"""A long message takes several event-loop iterations, and its client's later messages wait."""
 
 from __future__ import annotations
 
@@ -16,14 +16,16 @@ LONG = ["x" * LONG_MESSAGE]
 
 
 def fragmented(body: bytes) -> bytes:
-    """A message that does not take the short way."""
+    """Frame a message so that it misses the fast path."""
     return ws_frame(body[:100], TEXT, fin=False) + ws_frame(body[100:], CONTINUATION)
 
 
 @pytest.mark.parametrize(
     ("transport", "frame"), [("rawsocket", raw_frame), ("websocket", ws_frame), ("websocket", fragmented)]
 )
-def test_others_have_a_turn_before_a_long_message_is_routed(transport: str, frame: Callable[[bytes], bytes]) -> None:
+def test_other_clients_are_served_before_a_long_message_is_routed(
+    transport: str, frame: Callable[[bytes], bytes]
+) -> None:
     bench = Bench()
     sender, other = (getattr(bench, f"open_{transport}")() for _ in range(2))
     messages: list[Any] = [["before"], LONG, ["behind"], LONG, ["last"]]

@@ -1,4 +1,4 @@
-"""Batches: what is one, in what order its messages are handled, how much of it in a turn, and what leaves as one."""
+"""Batches: their format, their order, the limit per iteration, and how outgoing messages are merged."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def frames_in(data: bytes) -> list[tuple[int, bytes]]:
     return frames
 
 
-# ---- what arrives
+# ---- input
 
 
 @forms
@@ -100,7 +100,7 @@ def test_a_batch_may_come_in_fragments_and_pieces(subprotocol: str, opcode: int,
         (JSON, TEXT, b"\x1e", []),
         (JSON, TEXT, b"[1]\x1e[2]", [[1]]),
         (JSON, TEXT, b"[1]\x1e\x1e[2]\x1e", [[1]]),
-        (JSON, TEXT, b"[1]\x1e[2]\x18", []),  # the other form's end
+        (JSON, TEXT, b"[1]\x1e[2]\x18", []),  # the other format's separator
         (PREFIXED, BINARY, b"", []),
         (PREFIXED, BINARY, b"\0\0\0", []),
         (PREFIXED, BINARY, b"\0\0\0\0", []),
@@ -124,7 +124,7 @@ def test_a_malformed_batch_ends_in_abort_and_then_the_close(
 
 
 @forms
-def test_a_wrong_message_ends_the_batch(subprotocol: str, opcode: int, batch: Batch) -> None:
+def test_an_invalid_message_ends_the_batch(subprotocol: str, opcode: int, batch: Batch) -> None:
     bench = Bench()
     transport = bench.open_websocket(subprotocol)
     body = batch([[1]]) + batch([["wrong"]]).replace(b"]", b"}") + batch([[3]])
@@ -145,7 +145,7 @@ def test_text_in_the_place_of_binary_is_a_violation(subprotocol: str, opcode: in
 
 
 @forms
-def test_a_batch_as_a_whole_is_bounded_like_a_message(subprotocol: str, opcode: int, batch: Batch) -> None:
+def test_the_message_size_limit_applies_to_the_whole_batch(subprotocol: str, opcode: int, batch: Batch) -> None:
     bench = Bench(message_bytes_max=512)
     transport = bench.open_websocket(subprotocol)
     transport.protocol.dataReceived(ws_frame(batch([[number] for number in range(500)]), opcode))
@@ -155,9 +155,7 @@ def test_a_batch_as_a_whole_is_bounded_like_a_message(subprotocol: str, opcode: 
 
 @pytest.mark.slow
 @forms
-def test_a_large_batch_is_handled_in_portions_before_what_comes_behind_it(
-    subprotocol: str, opcode: int, batch: Batch
-) -> None:
+def test_a_large_batch_is_handled_in_portions_before_later_input(subprotocol: str, opcode: int, batch: Batch) -> None:
     bench = Bench()
     transport = bench.open_websocket(subprotocol)
     count = 50_000
@@ -192,9 +190,7 @@ def test_the_rest_of_a_batch_waits_while_the_node_does_not_serve(subprotocol: st
 
 
 @forms
-def test_nothing_of_a_batch_is_handled_behind_the_end_of_the_session(
-    subprotocol: str, opcode: int, batch: Batch
-) -> None:
+def test_the_rest_of_a_batch_is_dropped_after_the_session_ends(subprotocol: str, opcode: int, batch: Batch) -> None:
     bench = Bench()
     transport = bench.open_websocket(subprotocol)
     transport.protocol.dataReceived(ws_frame(batch([number] for number in range(20_000)), opcode))
@@ -226,7 +222,7 @@ bodies = st.lists(
 
 
 @given(bodies, st.sampled_from([message_batching.TEXT, message_batching.AUTOBAHN_TEXT, message_batching.BINARY]))
-def test_any_bytes_are_messages_or_a_violation(body: bytes, batching: message_batching.Batching) -> None:
+def test_any_input_is_split_into_messages_or_is_a_violation(body: bytes, batching: message_batching.Batching) -> None:
     taken = []
     try:
         for message in batching.split(body):
@@ -240,7 +236,7 @@ def test_any_bytes_are_messages_or_a_violation(body: bytes, batching: message_ba
     assert taken or not whole
 
 
-# ---- what leaves
+# ---- output
 
 
 @forms
@@ -253,7 +249,7 @@ def test_a_single_message_is_a_batch_of_one(subprotocol: str, opcode: int, batch
 
 
 @forms
-def test_what_leaves_in_a_turn_is_one_websocket_message(subprotocol: str, opcode: int, batch: Batch) -> None:
+def test_the_output_of_one_iteration_is_one_websocket_message(subprotocol: str, opcode: int, batch: Batch) -> None:
     bench = Bench()
     transport = bench.open_websocket(subprotocol)
     client = bench.router.conversations[0].client
@@ -312,10 +308,10 @@ def test_joined_frames_carry_the_same_octets_in_order(items: list[tuple[bool, in
     assert joined == flat
 
 
-# ---- clients that separate by another octet
+# ---- Autobahn's separator
 
 
-def test_a_client_that_ends_its_messages_as_autobahn_does_is_answered_likewise() -> None:
+def test_a_client_that_uses_autobahns_separator_gets_it_in_responses() -> None:
     bench = Bench()
     transport = bench.open_websocket(JSON)
     other = bench.open_websocket(JSON)
@@ -342,7 +338,7 @@ def test_the_client_s_order_of_subprotocols_decides() -> None:
         assert b"\r\nSec-WebSocket-Protocol: %s\r\n" % chosen.encode() in transport.taken()
 
 
-def test_the_first_octets_of_the_forms() -> None:
+def test_each_batch_format_uses_its_frame_type() -> None:
     assert message_batching.TEXT.framing(b"[1]") == bytes((WEBSOCKET_TEXT, 4)) + b"[1]\x1e"
     assert message_batching.AUTOBAHN_TEXT.framing(b"[1]") == bytes((WEBSOCKET_TEXT, 4)) + b"[1]\x18"
     assert message_batching.BINARY.framing(b"\x81\x01") == bytes((WEBSOCKET_BINARY, 6)) + b"\0\0\0\2\x81\x01"

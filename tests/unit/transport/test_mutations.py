@@ -1,4 +1,4 @@
-"""Whatever arrives: no error of ours, nothing kept without bound, and other clients notice nothing."""
+"""Random input causes no internal error and no unlimited buffering, and does not affect other clients."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ GOOD_RAWSOCKET = [raw_frame(b"[1]"), raw_frame(b"x", 1), raw_frame(b"x", 2), raw
 
 
 def mutated(chance: random.Random, frames: list[bytes]) -> bytes:
-    """Some good frames in a row, with a few octets changed, cut out or put in, mostly in headers."""
+    """Return valid frames with a few bytes changed, removed or inserted, mostly in headers."""
     stream = bytearray(b"".join(chance.choices(frames, k=chance.randint(1, 6))))
     for _ in range(chance.randint(0, 3)):
         at = chance.randrange(min(len(stream), 40)) if stream else 0

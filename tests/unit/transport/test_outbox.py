@@ -1,4 +1,4 @@
-"""What leaves: in order, written once per turn, shared between receivers, bounded."""
+"""Output is ordered, written once per iteration, shared between receivers, and limited."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ KIB = 1024
 
 @dataclass
 class Subscriber:
-    """As much of a session as delivery looks at."""
+    """The part of a session that delivery uses."""
 
     client: Any
     id = 4711
@@ -47,10 +47,10 @@ def messages(transport: RecordingTransport) -> list[Any]:
     return found
 
 
-# ---- one write per client and turn
+# ---- one write per client and iteration
 
 
-def test_all_that_is_sent_in_a_turn_leaves_in_one_write_and_in_order() -> None:
+def test_the_output_of_one_iteration_is_written_once_and_in_order() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     client = bench.router.conversations[0].client
@@ -62,7 +62,7 @@ def test_all_that_is_sent_in_a_turn_leaves_in_one_write_and_in_order() -> None:
     assert messages(transport) == [[0], [1], [2]]
 
 
-def test_answers_to_a_chunk_leave_behind_it_and_need_no_timer() -> None:
+def test_replies_are_written_after_their_chunk_without_a_timer() -> None:
     bench = Bench()
     bench.router.on_message = lambda client_handler, message: client_handler.client.send(message)
     transport = bench.open_rawsocket()
@@ -71,7 +71,7 @@ def test_answers_to_a_chunk_leave_behind_it_and_need_no_timer() -> None:
     assert messages(transport) == [[1], [2]]
 
 
-def test_a_link_that_flushes_behind_its_chunk_leaves_nothing_to_the_timer() -> None:
+def test_a_flush_after_a_links_chunk_leaves_nothing_for_the_timer() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     bench.delivery.deliver(subscribers(bench), event())
@@ -120,7 +120,7 @@ def test_a_result_too_large_for_the_caller_becomes_an_error(small: tuple[Bench, 
     assert bench.counted["messages_unsendable"] == 1
 
 
-def test_of_a_progressive_result_too_large_for_the_caller_the_core_is_told_at_once(
+def test_an_oversized_progressive_result_is_reported_to_the_router_at_once(
     small: tuple[Bench, RecordingTransport, Any],
 ) -> None:
     bench, transport, client_handler = small
@@ -153,7 +153,7 @@ def test_an_error_too_large_is_sent_without_its_payload(small: tuple[Bench, Reco
 
 
 @pytest.mark.parametrize("message", [Welcome(7, {"authid": "x" * 2000}), Challenge("ticket", {"a": "x" * 2000})])
-def test_a_client_too_small_for_a_session_is_told_so(
+def test_a_client_whose_limit_is_too_small_for_welcome_gets_abort(
     message: Any, small: tuple[Bench, RecordingTransport, Any]
 ) -> None:
     bench, transport, client_handler = small
@@ -165,7 +165,7 @@ def test_a_client_too_small_for_a_session_is_told_so(
     assert transport.half_closed
 
 
-def test_a_client_that_cannot_be_sent_what_it_is_owed_is_closed(small: tuple[Bench, RecordingTransport, Any]) -> None:
+def test_an_unsendable_required_message_closes_the_connection(small: tuple[Bench, RecordingTransport, Any]) -> None:
     bench, transport, client_handler = small
     client_handler.client.send(Error(48, 5, {"why": "x" * 2000}, "com.example.failed"))
     bench.clock.advance(0)
@@ -173,7 +173,7 @@ def test_a_client_that_cannot_be_sent_what_it_is_owed_is_closed(small: tuple[Ben
 
 
 @pytest.mark.logs_errors
-def test_sending_never_raises_and_an_unwritable_message_of_ours_cuts_the_client() -> None:
+def test_send_never_raises_and_an_encoding_bug_drops_the_connection() -> None:
     class Broken(JsonStandIn):
         def encode(self, message: Any) -> bytes:
             raise KeyError("ours")
@@ -185,7 +185,7 @@ def test_sending_never_raises_and_an_unwritable_message_of_ours_cuts_the_client(
 
 
 @pytest.mark.logs_errors
-def test_a_client_whose_bytes_cannot_be_written_does_not_keep_the_others_from_theirs() -> None:
+def test_a_write_error_for_one_client_does_not_affect_the_others() -> None:
     bench = Bench()
     broken, other = bench.open_rawsocket(), bench.open_rawsocket()
     broken.write = None  # type: ignore[method-assign,assignment]
@@ -198,7 +198,7 @@ def test_a_client_whose_bytes_cannot_be_written_does_not_keep_the_others_from_th
 # ---- slow clients
 
 
-def test_a_client_that_does_not_read_is_cut_when_its_queue_is_full_and_others_are_not() -> None:
+def test_only_the_slow_client_is_disconnected_when_its_queue_overflows() -> None:
     bench = Bench(client_queue_bytes_max=64 * KIB)
     slow, quick = bench.open_rawsocket(), bench.open_rawsocket()
     slow.full()
@@ -236,7 +236,7 @@ def test_a_slow_client_gets_everything_in_order_once_it_reads_again() -> None:
     assert client.waiting() == 0
 
 
-def test_what_was_held_is_given_out_only_until_the_transport_is_full_again() -> None:
+def test_the_backlog_is_written_only_until_the_transport_is_full_again() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     client = bench.router.conversations[0].client
@@ -251,10 +251,10 @@ def test_what_was_held_is_given_out_only_until_the_transport_is_full_again() -> 
     assert client.waiting() == 2 * 7
 
 
-# ---- the end
+# ---- closing
 
 
-def test_finish_waits_for_what_is_queued_and_for_what_is_held() -> None:
+def test_finish_waits_for_the_queue_and_the_backlog() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     client = bench.router.conversations[0].client
@@ -269,7 +269,7 @@ def test_finish_waits_for_what_is_queued_and_for_what_is_held() -> None:
     assert transport.half_closed and not transport.aborted
 
 
-def test_who_shall_come_back_over_rawsocket_gets_all_and_then_the_end() -> None:
+def test_a_clean_close_for_reconnect_sends_all_data_and_ends_the_stream() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     client = bench.router.conversations[0].client
@@ -279,7 +279,7 @@ def test_who_shall_come_back_over_rawsocket_gets_all_and_then_the_end() -> None:
     assert transport.half_closed and not transport.aborted
 
 
-def test_who_takes_a_clean_end_amiss_gets_all_and_then_a_reset() -> None:
+def test_an_unclean_close_for_reconnect_sends_all_data_and_a_reset() -> None:
     bench = Bench()
     transport, busy = bench.open_rawsocket(), bench.open_rawsocket()
     busy.full()
@@ -297,7 +297,7 @@ def test_who_takes_a_clean_end_amiss_gets_all_and_then_a_reset() -> None:
     assert bench.counted == {}
 
 
-def test_a_finished_client_that_does_not_go_is_dropped_in_time() -> None:
+def test_a_client_that_does_not_close_is_dropped_after_the_timeout() -> None:
     bench = Bench(goodbye_timeout_s=2.0)
     transport = bench.open_rawsocket()
     bench.router.conversations[0].client.finish()
@@ -319,3 +319,18 @@ def test_nothing_is_written_after_the_connection_is_gone() -> None:
     bench.clock.advance(0)
     assert transport.writes == []
     assert bench.router.conversations[0].losses == 1
+
+
+def test_repr_shows_the_state_of_a_connection_and_its_outbox() -> None:
+    bench = Bench()
+    transport = bench.open_rawsocket()
+    connection = transport.protocol
+    peer = connection.describe()
+    assert repr(connection) == f"<RawSocketConnection {peer} OPEN>"
+    connection.outbox.write(b"frame")
+    assert repr(connection.outbox) == f"<ClientOutbox {peer} frames=1 backlog_bytes=0>"
+    connection.stop_flow()
+    assert repr(connection) == f"<RawSocketConnection {peer} OPEN paused>"
+    transport.lose()
+    assert repr(connection) == f"<RawSocketConnection {peer} GONE>"
+    assert repr(bench.websocket.protocol()) == "<WebSocketConnection websocket OPENING>"

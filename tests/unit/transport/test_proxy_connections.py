@@ -1,4 +1,4 @@
-"""Connections of proxies that speak the PROXY protocol, until their header has come."""
+"""Connections that use the PROXY protocol, up to the end of their header."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Port:
 
 
 @pytest.mark.parametrize("header", [LINE, binary(), binary(parts=tls(1))])
-def test_behind_the_header_the_client_speaks_for_itself(header: bytes) -> None:
+def test_after_the_header_the_connection_belongs_to_the_client(header: bytes) -> None:
     port = Port()
     whole = port.say(header + RAWSOCKET)
     assert whole.taken()[:1] == b"\x7f"
@@ -72,11 +72,11 @@ def test_behind_the_header_the_client_speaks_for_itself(header: bytes) -> None:
     assert len(port.bench.connection_limit) == 0 and not port.bench.connection_limit._by_address
 
 
-def test_a_proxy_that_speaks_for_itself_keeps_its_address() -> None:
+def test_a_proxys_own_connection_keeps_its_address() -> None:
     assert Port().say(binary(command=0x20) + RAWSOCKET).protocol.describe() == "tcp4:10.0.0.1:50000 rawsocket json"
 
 
-def test_who_is_no_proxy_comes_without_a_header_and_is_refused_with_one() -> None:
+def test_an_untrusted_peer_connects_without_a_header_and_is_refused_with_one() -> None:
     port, stranger = Port(), IPv4Address("TCP", "198.51.100.7", 1)
     assert port.say(RAWSOCKET, stranger).taken()[:1] == b"\x7f"
     with capturedLogs() as said:
@@ -88,7 +88,7 @@ def test_who_is_no_proxy_comes_without_a_header_and_is_refused_with_one() -> Non
 @pytest.mark.parametrize(
     "data", [RAWSOCKET, b"GET /ws HTTP/1.1\r\n", b"PROXY TCP4 joe eva 1 2\r\n", b"PROXY" + b" " * 200]
 )
-def test_a_proxy_without_a_header_that_reads_is_cut_at_once_and_nobody_else(data: bytes) -> None:
+def test_an_invalid_header_drops_only_that_connection(data: bytes) -> None:
     port = Port()
     other = port.say(LINE + RAWSOCKET)
     with capturedLogs() as said:
@@ -100,7 +100,7 @@ def test_a_proxy_without_a_header_that_reads_is_cut_at_once_and_nobody_else(data
     assert port.bench.counted["proxy_headers_refused"] == 1
 
 
-def test_a_header_that_never_ends_is_waited_for_as_long_as_any_handshake() -> None:
+def test_an_incomplete_header_times_out_like_any_handshake() -> None:
     port = Port(opening_timeout_s=2.0)
     line = port.say(LINE[:20])
     port.bench.pass_time(1.9)
@@ -111,7 +111,7 @@ def test_a_header_that_never_ends_is_waited_for_as_long_as_any_handshake() -> No
 
 
 @pytest.mark.parametrize("peer", [PROXY, IPv4Address("TCP", "198.51.100.7", 1)])
-def test_who_has_spoken_and_waits_to_be_read_is_not_cut_for_silence(peer: IPv4Address) -> None:
+def test_a_connection_with_unread_data_does_not_time_out(peer: IPv4Address) -> None:
     port = Port(opening_timeout_s=2.0)
     line = port.connect(peer)
     ours, theirs = socket.socketpair()
@@ -126,10 +126,10 @@ def test_who_has_spoken_and_waits_to_be_read_is_not_cut_for_silence(peer: IPv4Ad
         assert line.aborted
 
 
-def test_they_count_from_the_first_moment_and_end_with_the_listener() -> None:
+def test_proxy_connections_count_at_once_and_close_with_the_listener() -> None:
     port = Port(descriptors=4, descriptors_reserved=16)
     lines = [port.connect() for _ in range(3)]
-    assert lines[2] is None  # half of the files are for others
+    assert lines[2] is None  # half of the descriptors are reserved
     port.listener.refuse_opening()
     assert all(line and line.aborted for line in lines[:2])
     for line in lines[:2]:
@@ -139,7 +139,7 @@ def test_they_count_from_the_first_moment_and_end_with_the_listener() -> None:
     assert drained.called
 
 
-def test_a_crowd_that_has_only_begun_to_connect_is_sent_away_over_several_turns() -> None:
+def test_many_opening_connections_are_dropped_over_several_iterations() -> None:
     port = Port(descriptors=10_000)
     lines = [port.connect() for _ in range(700)]
     port.listener.refuse_opening()

@@ -1,4 +1,4 @@
-"""PROXY headers, whole, cut and wrong."""
+"""Complete, partial and invalid PROXY headers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from wampha.transport.proxy_protocol import _HEADER_MAX, _LINE_MAX, _SIGNATURE, 
 def binary(
     source: str = "203.0.113.9", port: int = 4711, *, command: int = 0x21, kind: int | None = None, parts: bytes = b""
 ) -> bytes:
-    """A header of version 2, as a balancer at 10.0.0.1 would send it."""
+    """Build a version 2 header as a load balancer at 10.0.0.1 would send it."""
     address = ip_address(source)
     here = ip_address("10.0.0.1" if address.version == 4 else "fd00::1")
     told = address.packed + here.packed + struct.pack(">HH", port, 443) + parts
@@ -42,7 +42,7 @@ HEADERS = [
     (binary(parts=tls(1)), JOE._replace(encrypted=True)),
     (binary(parts=tls(0)), JOE._replace(encrypted=False)),
     (binary(parts=b"\x04\x0f\x00" + bytes(0xF00)), JOE),
-    (binary(command=0x20), None),  # a look whether we are well
+    (binary(command=0x20), None),  # a health check
     (_SIGNATURE + b"\x20\0\0\0", None),
     (_SIGNATURE + b"\x21\0\0\x02??", None),
     (_SIGNATURE + b"\x21\x31\0\xd8" + bytes(216), ForwardedClient(UNIXAddress(None))),
@@ -50,7 +50,7 @@ HEADERS = [
 
 
 @pytest.mark.parametrize(("header", "client"), HEADERS)
-def test_a_header_names_the_client_however_it_is_cut_and_ends_where_the_client_begins(
+def test_a_header_yields_its_client_and_length_however_it_is_split(
     header: bytes, client: ForwardedClient | None
 ) -> None:
     assert read_header(header) == read_header(header + b"\x7f\xf1\0\0") == (client, len(header))
@@ -91,14 +91,14 @@ def test_a_header_names_the_client_however_it_is_cut_and_ends_where_the_client_b
         _SIGNATURE + b"\x21\x11" + struct.pack(">H", _HEADER_MAX - 15),
     ],
 )
-def test_a_header_that_is_none_is_refused_at_once_by_a_short_sentence(data: bytes) -> None:
+def test_an_invalid_header_is_refused_at_once_with_a_short_message(data: bytes) -> None:
     with pytest.raises(ForwardingError) as refused:
         read_header(data)
     assert 10 < len(str(refused.value)) < 130 and str(refused.value).isprintable()
 
 
 @given(st.one_of(st.binary(max_size=80), st.builds(lambda rest: _SIGNATURE + rest, st.binary(max_size=80))))
-def test_any_bytes_are_a_header_or_refused_or_too_few(data: bytes) -> None:
+def test_any_input_is_a_header_or_invalid_or_incomplete(data: bytes) -> None:
     try:
         header = read_header(data)
     except ForwardingError:

@@ -1,4 +1,4 @@
-"""RawSocket: handshake and its errors, framing, PING and PONG, bounds in both directions."""
+"""RawSocket: the handshake and its errors, framing, PING and PONG, and size limits in both directions."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def received(bench: Bench) -> list[Any]:
     ("message_bytes_max", "announced", "largest"),
     [(16 * MIB - 1, 0xF, 16 * MIB), (512, 0x0, 512), (1023, 0x1, 1024), (10 * MIB, 0xE, 8 * MIB)],
 )
-def test_the_answer_announces_what_is_accepted(message_bytes_max: int, announced: int, largest: int) -> None:
+def test_the_handshake_response_announces_the_size_limit(message_bytes_max: int, announced: int, largest: int) -> None:
     bench = Bench(message_bytes_max=message_bytes_max)
     transport = bench.connect(bench.rawsocket)
     transport.protocol.dataReceived(b"\x7f\xf2\x00\x00")
@@ -42,7 +42,7 @@ def test_the_answer_announces_what_is_accepted(message_bytes_max: int, announced
         (b"\x7f\xf1\x00\x80", 3),
     ],
 )
-def test_a_refused_handshake_is_answered_by_its_error_and_the_end(request_bytes: bytes, error: int) -> None:
+def test_a_refused_handshake_gets_its_error_code_and_is_closed(request_bytes: bytes, error: int) -> None:
     bench = Bench()
     transport = bench.connect(bench.rawsocket)
     transport.protocol.dataReceived(request_bytes + raw_frame(b"[1]"))
@@ -91,7 +91,7 @@ def test_a_large_message_is_collected_without_copying_what_has_arrived() -> None
     assert len(received(bench)[0][0]) == len(message) - 4
 
 
-def test_a_message_above_the_bound_is_refused_by_its_prefix_alone() -> None:
+def test_an_oversized_message_is_refused_by_its_prefix_alone() -> None:
     bench = Bench(message_bytes_max=MIB)
     transport = bench.open_rawsocket()
     transport.protocol.dataReceived(raw_frame(b"[0]") + (MIB + 1).to_bytes(4, "big"))
@@ -118,7 +118,7 @@ def test_reserved_kinds_and_bits_are_a_violation(first: int) -> None:
     assert transport.half_closed
 
 
-def test_nothing_is_routed_behind_a_violation() -> None:
+def test_nothing_is_routed_after_a_violation() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     transport.protocol.dataReceived(raw_frame(b"[") + raw_frame(b"[1]"))
@@ -161,7 +161,7 @@ def test_a_silent_client_that_knows_pings_is_pinged_and_cut_when_it_does_not_ans
     assert bench.counted == {"clients_cut_silent": 1}
 
 
-def test_a_silent_client_that_may_not_know_pings_is_sent_nothing_and_stays_while_its_system_answers() -> None:
+def test_a_silent_client_without_ping_support_stays_while_its_tcp_stack_responds() -> None:
     bench = Bench(busy_timeout_s=2.0)
     idle, lost = bench.open_rawsocket(), bench.open_rawsocket()
     idle.system, lost.system = System(), System()
@@ -196,7 +196,7 @@ def test_the_25th_bit_of_another_length_or_beyond_the_limit_is_a_violation(prefi
     assert len(bench.router.conversations[0].violations) == 1
 
 
-# ---- suspended, and the end
+# ---- suspension and closing
 
 
 def test_input_is_held_while_the_node_does_not_serve() -> None:
@@ -210,7 +210,7 @@ def test_input_is_held_while_the_node_does_not_serve() -> None:
     assert received(bench) == [[1]] and transport.reading
 
 
-def test_a_lost_connection_that_was_held_is_not_woken() -> None:
+def test_a_held_connection_that_closed_is_not_resumed() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     bench.serving = False
@@ -222,7 +222,7 @@ def test_a_lost_connection_that_was_held_is_not_woken() -> None:
     assert bench.router.conversations[0].losses == 1
 
 
-def test_the_last_words_are_not_lost_behind_unread_input() -> None:
+def test_final_messages_are_not_lost_because_of_unread_input() -> None:
     bench = Bench()
     transport = bench.open_rawsocket()
     transport.protocol.dataReceived(raw_frame(b"["))

@@ -1,4 +1,4 @@
-"""Messages of one client that come by several connections at once."""
+"""Reordering the messages that one client sends over concurrent connections."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PART = '[48,1,{"progress": true}'  # of a progressive call
 
 
 class Order:
-    """Remembers what was handed on."""
+    """A receiver that records what `SendOrder` delivers."""
 
     def __init__(self, *messages: str) -> None:
         self.clock = Clock()
@@ -44,11 +44,11 @@ class Order:
         (["[1,", "[1,"], ["[1,", "[1,"]),  # another one, behind the router's GOODBYE
     ],
 )
-def test_requests_are_handled_by_their_numbers(came: list[str], handled: list[str]) -> None:
+def test_requests_are_handled_in_the_order_of_their_ids(came: list[str], handled: list[str]) -> None:
     assert Order(*came).seen == handled
 
 
-def test_who_leaves_numbers_out_waits_once_for_each_gap() -> None:
+def test_each_gap_in_the_ids_delays_once() -> None:
     order = Order("[16,2,", "[16,3,", "[16,5,")
     order.clock.advance(WAIT_S - 0.1)
     assert order.seen == []
@@ -62,7 +62,7 @@ def test_who_leaves_numbers_out_waits_once_for_each_gap() -> None:
     assert order.clock.getDelayedCalls() == []
 
 
-def test_a_cancel_without_its_call_holds_nothing_up() -> None:
+def test_a_cancel_without_its_call_blocks_nothing() -> None:
     order = Order("[49,1,", "[16,2,")
     order.clock.advance(WAIT_S)
     assert order.seen == ["[49,1,", "[16,2,"]
@@ -75,7 +75,7 @@ def test_a_message_that_a_browser_has_repeated_is_handled_once() -> None:
     order.add("[1,", "[16,1,{},a")  # of another session
     assert order.seen[-1] == "[16,1,{},a"
     order.add(*(f"[16,{number}," for number in range(2, 200)), "[16,2,")
-    assert order.seen[-1] == "[16,2,"  # what has been forgotten is bounded
+    assert order.seen[-1] == "[16,2,"  # only the latest messages are remembered
 
 
 def test_goodbye_comes_last() -> None:
@@ -86,6 +86,6 @@ def test_goodbye_comes_last() -> None:
     assert order.seen == ["[16,1,", "[16,2,", "[6,{}"]
 
 
-def test_the_wait_for_a_number_is_bounded_in_what_is_ahead_of_it() -> None:
+def test_an_id_far_ahead_does_not_wait() -> None:
     order = Order("[16,101,", "[16,102,")
     assert order.seen == ["[16,102,", "[16,101,"]

@@ -1,4 +1,4 @@
-"""Clients that do not read: what each policy does, the bound of all together, and who is told."""
+"""Slow clients: the policies, the node's total limit, and the reports."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def open_bench(policy: SlowPolicy, **limits: Any) -> Bench:
 
 
 def publish(bench: Bench, *publications: int, bytes_each: int = KIB) -> None:
-    """Events to all clients that are there, in one turn each."""
+    """Publish events to all connected clients, one per iteration."""
     for publication in publications:
         bench.delivery.deliver(subscribers(bench), event(b" " * bytes_each, publication))
         bench.delivery.flush()
 
 
 def heard(transport: RecordingTransport) -> list[Any]:
-    """Publications of events, and replies as they are."""
+    """Return the publication ids of the received events, and other messages unchanged."""
     return [message[2] if message[0] == 36 else message for message in messages(transport)]
 
 
@@ -62,7 +62,7 @@ def test_a_client_that_does_not_read_loses_events_and_stays(policy: SlowPolicy) 
 
 
 @pytest.mark.parametrize("policy", DROPPING)
-def test_nothing_but_events_is_dropped(policy: SlowPolicy) -> None:
+def test_only_events_are_dropped(policy: SlowPolicy) -> None:
     bench = open_bench(policy, client_queue_bytes_max=64 * KIB)
     transport = bench.open_rawsocket()
     client = bench.router.conversations[0].client
@@ -78,7 +78,7 @@ def test_nothing_but_events_is_dropped(policy: SlowPolicy) -> None:
 
 
 @pytest.mark.parametrize("policy", [*DROPPING, SlowPolicy.DISCONNECT])
-def test_a_client_that_is_owed_more_than_the_bound_is_cut_whatever_the_policy(policy: SlowPolicy) -> None:
+def test_too_many_required_messages_disconnect_under_every_policy(policy: SlowPolicy) -> None:
     bench = open_bench(policy, client_queue_bytes_max=64 * KIB)
     transport = bench.open_rawsocket()
     client = bench.router.conversations[0].client
@@ -107,7 +107,7 @@ def test_a_reply_keeps_its_place_among_the_events_of_its_turn(policy: SlowPolicy
 
 @pytest.mark.parametrize("policy", [*DROPPING, SlowPolicy.DISCONNECT])
 def test_events_of_a_session_that_can_be_resumed_count_as_well(policy: SlowPolicy) -> None:
-    """They are handed on by `SessionOutbox`, and not by `Delivery`."""
+    """These events come from `SessionOutbox`, not from `Delivery`."""
     bench = open_bench(policy, client_queue_bytes_max=64 * KIB)
     transport = bench.open_rawsocket()
     client = bench.router.conversations[0].client
@@ -136,7 +136,7 @@ def test_what_was_queued_when_the_transport_became_full_is_not_dropped() -> None
 
 
 @pytest.mark.parametrize("policy", DROPPING)
-def test_an_event_costs_a_client_over_its_bound_a_few_calls_and_no_write(policy: SlowPolicy) -> None:
+def test_dropping_an_event_costs_few_calls_and_no_write(policy: SlowPolicy) -> None:
     bench = open_bench(policy, client_queue_bytes_max=64 * KIB)
     bench.open_rawsocket()
     publish(bench, *range(100))
@@ -161,7 +161,7 @@ def test_an_event_costs_a_client_over_its_bound_a_few_calls_and_no_write(policy:
     assert not any(transport.writes for transport in slow)
 
 
-def test_a_full_client_that_is_sent_a_smaller_event_still_gets_it_where_it_belongs() -> None:
+def test_a_smaller_event_that_still_fits_is_queued_in_order() -> None:
     bench = open_bench(SlowPolicy.DROP_NEWEST, client_queue_bytes_max=64 * KIB)
     transport = bench.open_rawsocket()
     transport.full()
@@ -172,7 +172,7 @@ def test_a_full_client_that_is_sent_a_smaller_event_still_gets_it_where_it_belon
     assert heard(transport) == [1, 3]
 
 
-def test_one_event_may_pass_the_bound_where_all_is_owed_and_none_comes_behind_it() -> None:
+def test_without_dropping_only_one_event_may_exceed_the_limit() -> None:
     bench = open_bench(SlowPolicy.DISCONNECT, client_queue_bytes_max=64 * KIB)
     transports = crowd(bench, 2)
     publish(bench, 1, bytes_each=80 * KIB)
@@ -185,7 +185,7 @@ def test_one_event_may_pass_the_bound_where_all_is_owed_and_none_comes_behind_it
     assert heard(transports[0]) == [2]
 
 
-def test_many_that_pass_their_bound_at_once_end_over_several_turns_and_hold_nothing_meanwhile() -> None:
+def test_many_overflowing_clients_are_freed_at_once_and_closed_over_several_iterations() -> None:
     bench = open_bench(SlowPolicy.DISCONNECT, client_queue_bytes_max=64 * KIB)
     transports = crowd(bench, 250)
     publish(bench, 1, 2, bytes_each=80 * KIB)
@@ -198,7 +198,7 @@ def test_many_that_pass_their_bound_at_once_end_over_several_turns_and_hold_noth
     assert all(later - earlier <= 100 for earlier, later in pairwise(ended))
 
 
-# ---- the bound of all
+# ---- the node's limit
 
 
 def crowd(bench: Bench, count: int) -> list[RecordingTransport]:
@@ -208,7 +208,7 @@ def crowd(bench: Bench, count: int) -> list[RecordingTransport]:
     return transports
 
 
-def test_when_too_much_waits_for_all_those_with_most_are_cut() -> None:
+def test_above_the_node_limit_the_largest_backlogs_are_disconnected() -> None:
     bench = Bench(clients_queue_bytes_max=MIB)
     little, *_ = crowd(bench, 21)
     for publication in range(60):
@@ -227,7 +227,7 @@ def test_when_too_much_waits_for_all_those_with_most_are_cut() -> None:
 
 
 @pytest.mark.parametrize("policy", DROPPING)
-def test_when_too_much_waits_for_all_those_with_most_lose_events_if_that_is_the_policy(policy: SlowPolicy) -> None:
+def test_above_the_node_limit_the_largest_backlogs_drop_events_if_allowed(policy: SlowPolicy) -> None:
     names = {SlowPolicy.DROP_NEWEST: "events_dropped_newest", SlowPolicy.DROP_OLDEST: "events_dropped_oldest"}
     bench = open_bench(policy, clients_queue_bytes_max=MIB)
     transports = crowd(bench, 20)
@@ -245,7 +245,7 @@ def test_when_too_much_waits_for_all_those_with_most_lose_events_if_that_is_the_
     assert bench.slow.total_bytes == 0
 
 
-def test_many_that_are_cut_at_once_end_over_several_turns() -> None:
+def test_many_disconnects_are_spread_over_several_iterations() -> None:
     bench = Bench(clients_queue_bytes_max=MIB)
     transports = crowd(bench, 1000)
     publish(bench, 1, 2, 3, bytes_each=600)
@@ -257,7 +257,7 @@ def test_many_that_are_cut_at_once_end_over_several_turns() -> None:
     assert all(later - earlier <= 100 for earlier, later in pairwise(ended))
 
 
-def test_one_line_in_ten_seconds_tells_that_too_much_waits() -> None:
+def test_the_node_limit_is_logged_once_in_ten_seconds() -> None:
     bench = open_bench(SlowPolicy.DROP_OLDEST, clients_queue_bytes_max=MIB)
     lines: list[Any] = []
     observer = lambda logged: lines.append(logged) if logged["log_level"] is LogLevel.warn else None  # noqa: E731
@@ -275,10 +275,10 @@ def test_one_line_in_ten_seconds_tells_that_too_much_waits() -> None:
     )
 
 
-# ---- who is told
+# ---- reports
 
 
-def test_dropped_events_are_told_once_a_second_with_their_number() -> None:
+def test_dropped_events_are_reported_once_a_second_with_their_count() -> None:
     bench = open_bench(SlowPolicy.DROP_OLDEST, client_queue_bytes_max=64 * KIB)
     bench.open_rawsocket().full()
     client_handler = bench.router.conversations[0]
@@ -293,7 +293,7 @@ def test_dropped_events_are_told_once_a_second_with_their_number() -> None:
     assert client_handler.told == [(ON_EVENTS_DROPPED, {"count": dropped}), (ON_EVENTS_DROPPED, {"count": 20})]
 
 
-def test_what_a_client_loses_before_and_after_it_has_caught_up_is_told_at_once() -> None:
+def test_drops_before_and_after_catching_up_share_one_report() -> None:
     bench = open_bench(SlowPolicy.DROP_NEWEST, client_queue_bytes_max=64 * KIB)
     transport = bench.open_rawsocket()
     for _ in range(2):
@@ -305,7 +305,7 @@ def test_what_a_client_loses_before_and_after_it_has_caught_up_is_told_at_once()
     assert bench.router.conversations[0].told == [(ON_EVENTS_DROPPED, {"count": dropped})]
 
 
-def test_a_client_that_is_cut_is_told_with_the_bound_that_it_reached() -> None:
+def test_a_slow_disconnect_is_reported_with_its_limit() -> None:
     bench = open_bench(SlowPolicy.DISCONNECT, client_queue_bytes_max=64 * KIB)
     bench.open_rawsocket().full()
     publish(bench, *range(100))
@@ -316,7 +316,7 @@ def test_a_client_that_is_cut_is_told_with_the_bound_that_it_reached() -> None:
     assert 64 * KIB < what["waiting"] < 66 * KIB
 
 
-def test_the_losses_of_many_are_announced_over_several_turns() -> None:
+def test_many_drop_reports_are_spread_over_several_iterations() -> None:
     bench = open_bench(SlowPolicy.DROP_OLDEST, client_queue_bytes_max=64 * KIB)
     crowd(bench, 25)
     publish(bench, 1, 2, 3, bytes_each=40 * KIB)
@@ -328,11 +328,11 @@ def test_the_losses_of_many_are_announced_over_several_turns() -> None:
     assert told == [10, 20, 25]
 
 
-# ---- what the transport has counts, too
+# ---- the transport's buffer
 
 
 @pytest.mark.parametrize("policy", DROPPING)
-def test_room_that_a_transport_has_given_back_is_used_before_an_event_is_lost(policy: SlowPolicy) -> None:
+def test_freed_transport_space_is_used_before_dropping_an_event(policy: SlowPolicy) -> None:
     ours, theirs = socket.socketpair()
     with ours, theirs:
         bench = open_bench(policy, client_queue_bytes_max=MIB)
@@ -354,11 +354,11 @@ def test_room_that_a_transport_has_given_back_is_used_before_an_event_is_lost(po
         assert bench.slow.total_bytes == 0
 
 
-# ---- whether a slow client reads on
+# ---- progress of a slow client
 
 
 class SocketTransport(unix.Server):
-    """As much of a socket's transport as an outbox looks at."""
+    """The part of a socket transport that an outbox uses."""
 
     def __init__(self, connection: socket.socket) -> None:
         self.socket = connection
@@ -370,7 +370,7 @@ class SocketTransport(unix.Server):
         pass
 
 
-def test_a_slow_client_moves_when_its_system_takes_bytes_and_only_then() -> None:
+def test_a_slow_client_makes_progress_only_when_bytes_are_acknowledged() -> None:
     ours, theirs = socket.socketpair()
     with ours, theirs:
         ours.setblocking(False)

@@ -1,4 +1,4 @@
-"""Deadlines of many connections: each is kept, and no turn has all the work."""
+"""Timeouts of many connections are kept, and spread over event-loop iterations."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_pings_to_many_are_spread() -> None:
     assert most <= 300
 
 
-def test_other_times_hold_at_once_and_cut_nobody_early() -> None:
+def test_changed_timeouts_apply_at_once_and_never_fire_early() -> None:
     bench = Bench(ping_interval_s=10.0, ping_timeout_s=20.0)
     client = bench.open_websocket()
     client.system = System()

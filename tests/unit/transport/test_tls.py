@@ -1,4 +1,4 @@
-"""Files of a TLS listener that cannot be used, and failed handshakes that must not flood the log."""
+"""A listener's TLS files, their expiry, and the logging of failed handshakes."""
 
 from __future__ import annotations
 
@@ -53,13 +53,13 @@ def tls(folder: Path, **files: str) -> Tls:
         ({"client_ca": "text"}, "client_ca", "text holds no certificate"),
     ],
 )
-def test_a_file_that_cannot_be_used_says_why(folder: Path, files: dict[str, str], key: str, words: str) -> None:
+def test_an_unusable_file_is_reported_with_a_reason(folder: Path, files: dict[str, str], key: str, words: str) -> None:
     with pytest.raises(CertificateError, match=words) as caught:
         Certificates(tls(folder, **files))
     assert caught.value.key == key
 
 
-def test_the_first_end_of_a_chain_is_known_and_changes_with_the_file(folder: Path) -> None:
+def test_the_earliest_expiry_of_a_chain_follows_the_file(folder: Path) -> None:
     authority = Authority.load(folder)
     key, long = authority.sign("a", [], 300)
     (folder / "a.key").unlink()
@@ -77,8 +77,8 @@ def test_the_first_end_of_a_chain_is_known_and_changes_with_the_file(folder: Pat
     )
 
 
-def test_a_chain_may_stand_in_files_of_its_own(folder: Path) -> None:
-    """As many authorities deliver it: clients are shown the certificate and all that signed it."""
+def test_a_chain_may_be_in_separate_files(folder: Path) -> None:
+    """Many CAs deliver separate files. Clients must get the whole chain."""
     root, middle = Authority.new(1, "root"), Authority.new(2, "middle")
     write(folder, "root", root.key, root.certificate)
     write(folder, "middle", middle.key, middle.certificate)
@@ -96,7 +96,7 @@ def test_a_chain_may_stand_in_files_of_its_own(folder: Path) -> None:
 
 
 def shown_chain(server: SSL.Context) -> list[crypto.X509]:
-    """What a client is shown, by a handshake in memory."""
+    """Return the chain that a client receives in an in-memory handshake."""
     ends = SSL.Connection(server, None), SSL.Connection(SSL.Context(SSL.TLS_CLIENT_METHOD), None)
     ends[0].set_accept_state()
     ends[1].set_connect_state()
@@ -109,8 +109,8 @@ def shown_chain(server: SSL.Context) -> list[crypto.X509]:
     return ends[1].get_peer_cert_chain() or []
 
 
-def test_who_a_certificate_is_for_is_read_by_what_pyopenssl_wants_to_keep(folder: Path) -> None:
-    """Here a warning that something is deprecated is an error."""
+def test_the_common_name_is_read_without_deprecated_pyopenssl_calls(folder: Path) -> None:
+    """Deprecation warnings are errors in this test."""
     shown = crypto.load_certificate(crypto.FILETYPE_PEM, (folder / "a.pem").read_bytes())
     assert common_name(shown) == "a"
     key = ec.generate_private_key(ec.SECP256R1())
@@ -118,7 +118,7 @@ def test_who_a_certificate_is_for_is_read_by_what_pyopenssl_wants_to_keep(folder
     assert common_name(crypto.X509.from_cryptography(nobody.sign(key, hashes.SHA256()))) == ""
 
 
-def test_a_reload_that_fails_keeps_what_there_was(folder: Path) -> None:
+def test_a_failed_reload_keeps_the_old_certificates(folder: Path) -> None:
     certificates = Certificates(tls(folder))
     before = certificates.serverConnectionForTLS(None).get_context()
     (folder / "a.key").write_text("gone")
@@ -127,7 +127,7 @@ def test_a_reload_that_fails_keeps_what_there_was(folder: Path) -> None:
     assert certificates.serverConnectionForTLS(None).get_context() is before
 
 
-def test_failed_handshakes_are_counted_and_said_once_in_a_while() -> None:
+def test_failed_handshakes_are_counted_and_logged_with_a_rate_limit() -> None:
     counters, clock, lines = Counters(), Clock(), list[LogEvent]()
     handshakes = FailedHandshakes(counters=counters, clock=ReactorClock(clock))
     globalLogPublisher.addObserver(lines.append)
@@ -150,7 +150,7 @@ def test_failed_handshakes_are_counted_and_said_once_in_a_while() -> None:
     assert counters["tls_handshakes_failed"] == 7
 
 
-def test_a_new_certificate_is_late_two_weeks_before_the_end_or_when_a_tenth_of_the_time_is_left(folder: Path) -> None:
+def test_renewal_is_overdue_at_two_weeks_or_a_tenth_of_the_validity(folder: Path) -> None:
     day = 86400.0
     for days, late_days in ((300, 14.0), (10, 1.0)):
         authority = Authority.new(days)
@@ -160,7 +160,7 @@ def test_a_new_certificate_is_late_two_weeks_before_the_end_or_when_a_tenth_of_t
         assert found.expires_at - found.overdue_at == pytest.approx(late_days * day, abs=1000)
 
 
-def test_links_end_with_the_last_authority_that_nodes_believe(folder: Path) -> None:
+def test_links_expire_with_the_last_trusted_ca(folder: Path) -> None:
     short, long = Authority.new(2), Authority.new(3)
     (folder / "both.pem").write_bytes(
         b"".join(each.certificate.public_bytes(serialization.Encoding.PEM) for each in (short, long))

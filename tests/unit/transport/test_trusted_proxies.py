@@ -1,4 +1,4 @@
-"""WebSocket clients behind a proxy that is trusted, and those who only say that they are one."""
+"""WebSocket clients behind a trusted proxy, and clients that pretend to be one."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TOLD = ("X-Forwarded-For: 203.0.113.9", "X-Forwarded-Proto: https", "X-Forwarded
 
 
 def connect(bench: Bench, peer: Any, *headers: str) -> tuple[RecordingTransport, bytes]:
-    """A request of this peer, counted as by a listener, and its answer."""
+    """Send a request from this peer, counted as a listener would, and return its transport and response."""
     transport = RecordingTransport()
     transport.peerAddr = peer
     assert bench.proxies
@@ -34,7 +34,7 @@ def connect(bench: Bench, peer: Any, *headers: str) -> tuple[RecordingTransport,
     return transport, transport.taken()
 
 
-def test_the_client_of_a_trusted_proxy_is_itself_for_all_that_ask() -> None:
+def test_the_client_behind_a_trusted_proxy_gets_its_own_address_everywhere() -> None:
     cookies = BrowserCookies(CookieAuth(), encrypted=False, knows=lambda _: False, draw=bytes)
     bench = Bench(proxies=BY_X_FORWARDED, cookies=cookies)
     bench.router.needs_connection_details = True
@@ -51,7 +51,7 @@ def test_the_client_of_a_trusted_proxy_is_itself_for_all_that_ask() -> None:
     assert connection.proxied
 
 
-def test_nobody_else_is_believed() -> None:
+def test_headers_from_untrusted_peers_are_ignored() -> None:
     bench = Bench(proxies=BY_X_FORWARDED)
     bench.router.needs_connection_details = True
     line, answer = connect(bench, STRANGER, *TOLD)
@@ -71,7 +71,7 @@ def test_nobody_else_is_believed() -> None:
         (("X-Forwarded-For: joe",), b"'joe' is not a valid address"),
     ],
 )
-def test_a_trusted_proxy_has_to_tell_by_its_own_header(headers: tuple[str, ...], why: bytes) -> None:
+def test_a_trusted_proxy_must_send_the_configured_header(headers: tuple[str, ...], why: bytes) -> None:
     bench = Bench(proxies=BY_X_FORWARDED)
     with capturedLogs() as said:
         for _ in range(3):
@@ -86,7 +86,7 @@ def test_a_trusted_proxy_has_to_tell_by_its_own_header(headers: tuple[str, ...],
 
 @pytest.mark.parametrize("end", ["\x85", "\x0b", "\x0c", "\x1c", "\n", "\r"])
 def test_a_client_cannot_hide_a_header_in_another_one(end: str) -> None:
-    """Proxies pass on octets that are the end of a line to Python's `splitlines`, and to no proxy."""
+    """Proxies pass on bytes that only Python's `splitlines` takes for line ends."""
     bench = Bench(proxies=BY_X_FORWARDED)
     line, answer = connect(bench, PROXY, *TOLD, f"X-Other: a{end}X-Forwarded-For: 6.6.6.6")
     if answer.startswith(b"HTTP/1.1 101 "):
@@ -107,7 +107,7 @@ def test_limits_per_address_count_the_clients_and_not_their_proxy() -> None:
     assert len(bench.connection_limit) == 0 and not bench.connection_limit._by_address
 
 
-def test_who_is_trusted_is_told_by_network_and_may_change() -> None:
+def test_trust_is_decided_by_network_and_can_be_reloaded() -> None:
     bench = Bench(proxies={"addresses": ("10.1.0.0/16", "fd00::/8"), "header": "forwarded"})
     proxies = bench.proxies
     assert proxies

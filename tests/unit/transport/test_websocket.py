@@ -1,4 +1,4 @@
-"""WebSocket: what clients may send in what pieces, what is refused and how, and how connections end."""
+"""WebSocket: handshakes, partial frames, violations and closing."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def received(bench: Bench) -> list[Any]:
 
 
 def close_code(transport: RecordingTransport) -> int:
-    """The code of the close frame, which must be the last thing written."""
+    """Return the code of the close frame, which must be the last frame written."""
     data = transport.taken()
     at = data.rindex(b"\x88")
     assert len(data) == at + 2 + data[at + 1]
@@ -32,7 +32,7 @@ def close_code(transport: RecordingTransport) -> int:
 
 
 @pytest.mark.parametrize("path", ["/ws", "/ws/", "/"])
-def test_both_paths_and_a_slash_behind_open_a_session_for_the_first_subprotocol_that_is_known(path: str) -> None:
+def test_both_default_paths_accept_the_first_supported_subprotocol(path: str) -> None:
     bench = Bench()
     transport = bench.connect(bench.websocket)
     transport.protocol.dataReceived(websocket_request("wamp.2.flatbuffers, wamp.2.msgpack, wamp.2.json", path))
@@ -76,9 +76,7 @@ def test_messages_right_behind_the_handshake_are_routed() -> None:
         (b"GET / HTTP/1.1\r\n" + b"X-Long: " + b"x" * 9000, 431, "longer than 8192"),
     ],
 )
-def test_what_is_no_handshake_for_us_gets_a_sentence_and_an_end(
-    request_bytes: bytes, status: int, sentence: str
-) -> None:
+def test_an_invalid_handshake_gets_a_message_and_is_closed(request_bytes: bytes, status: int, sentence: str) -> None:
     bench = Bench()
     transport = bench.connect(bench.websocket)
     transport.protocol.dataReceived(request_bytes)
@@ -101,9 +99,7 @@ def test_what_is_no_handshake_for_us_gets_a_sentence_and_an_end(
         ("wamp.2.json", "/socket", "Nothing is at this path; connect to /ws."),
     ],
 )
-def test_the_log_says_why_a_client_cannot_connect_since_its_library_does_not(
-    subprotocols: str | None, path: str, cause: str
-) -> None:
+def test_the_log_says_why_a_handshake_was_refused(subprotocols: str | None, path: str, cause: str) -> None:
     bench = Bench()
     bench.connect(bench.websocket).protocol.dataReceived(websocket_request(subprotocols, path))
     [(kind, fields)] = bench.audit
@@ -118,7 +114,7 @@ def test_the_log_says_why_a_client_cannot_connect_since_its_library_does_not(
         (b"HTTP/1.1", b"HTTP/1.0", "needs `proxy_http_version 1.1;`."),
     ],
 )
-def test_the_log_says_what_a_proxy_has_made_of_a_handshake(whole: bytes, forwarded: bytes, cause: str) -> None:
+def test_the_log_reports_a_handshake_that_a_proxy_has_broken(whole: bytes, forwarded: bytes, cause: str) -> None:
     bench, request = Bench(), websocket_request()
     assert whole in request
     bench.connect(bench.websocket).protocol.dataReceived(request.replace(whole, forwarded))
@@ -126,9 +122,9 @@ def test_the_log_says_what_a_proxy_has_made_of_a_handshake(whole: bytes, forward
     assert (kind, fields["path"]) == ("handshake_refused", "/ws") and fields["cause"].endswith(cause)
 
 
-def test_who_names_no_subprotocol_speaks_that_of_the_listener() -> None:
+def test_a_client_without_a_subprotocol_gets_the_listeners_default() -> None:
     bench = Bench(unnamed_subprotocol="wamp.2.msgpack")
-    for _ in range(2):  # the second request is known
+    for _ in range(2):  # the second request is cached
         transport = bench.connect(bench.websocket)
         transport.protocol.dataReceived(websocket_request(None))
         answer = transport.taken()
@@ -143,7 +139,7 @@ def test_who_names_no_subprotocol_speaks_that_of_the_listener() -> None:
 @pytest.mark.parametrize("method", [b"GET", b"HEAD"])
 @pytest.mark.parametrize(("status", "refused"), [(426, {"handshakes_refused": 1}), (200, {})])
 @pytest.mark.parametrize("target", [b"/ws?a=b", b"http://a/ws"])
-def test_health_checks_get_the_status_that_they_want(
+def test_health_checks_get_the_configured_status(
     method: bytes, status: int, refused: dict[str, int], target: bytes
 ) -> None:
     bench = Bench(get_status=status)
@@ -160,7 +156,7 @@ def test_health_checks_get_the_status_that_they_want(
 
 
 @pytest.mark.parametrize("request_line", [b"OPTIONS /ws HTTP/1.0", b"GET /ws HTTP/1.0", b"OPTIONS /ws HTTP/1.1"])
-def test_haproxy_finds_a_node_well_by_its_own_way_to_ask(request_line: bytes) -> None:
+def test_haproxys_health_check_succeeds(request_line: bytes) -> None:
     def answered(status: int, headers: bytes = b"") -> bytes:
         bench = Bench(get_status=status)
         transport = bench.connect(bench.websocket)
@@ -191,7 +187,7 @@ def test_an_opening_handshake_that_is_never_completed_ends() -> None:
     assert bench.counted == {"opening_timeouts": 1}
 
 
-def test_compression_is_not_agreed() -> None:
+def test_compression_is_not_negotiated_by_default() -> None:
     bench = Bench()
     transport = bench.connect(bench.websocket)
     transport.protocol.dataReceived(
@@ -217,7 +213,7 @@ def test_extensions_are_declined_however_they_are_offered(offers: tuple[str, ...
     assert received(bench) == [[1]]
 
 
-# ---- messages in all kinds of pieces
+# ---- fragments and partial frames
 
 
 def test_many_frames_in_one_chunk() -> None:
@@ -305,7 +301,7 @@ def test_a_violation_of_websocket_ends_with_its_code_and_the_session_is_over(fra
     assert bench.router.conversations[0].losses == 1
 
 
-def test_a_message_above_the_bound_is_refused_by_its_header_alone_and_counted() -> None:
+def test_an_oversized_message_is_refused_by_its_header_alone_and_counted() -> None:
     bench = Bench(message_bytes_max=MIB)
     transport = bench.open_websocket()
     transport.protocol.dataReceived(b"\x81\xff" + struct.pack(">Q", MIB + 1) + b"mask" + b"x" * 100)
@@ -316,7 +312,7 @@ def test_a_message_above_the_bound_is_refused_by_its_header_alone_and_counted() 
     assert len(transport.protocol.data) < 100 and transport.protocol._partial is None
 
 
-def test_fragments_that_grow_above_the_bound_are_refused() -> None:
+def test_fragments_that_exceed_the_size_limit_are_refused() -> None:
     bench = Bench(message_bytes_max=MIB)
     transport = bench.open_websocket()
     transport.protocol.dataReceived(ws_frame(b"x" * (MIB // 2 + 1), fin=False))
@@ -366,7 +362,7 @@ def test_text_that_is_not_utf8_is_a_violation_in_one_piece_or_in_fragments() -> 
 
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("stream", [ws_frame(b"[1]"), ws_frame(b"[1", fin=False) + ws_frame(b"]", CONTINUATION)])
-def test_a_fault_of_ours_while_routing_cuts_the_client_and_nothing_else(stream: bytes) -> None:
+def test_an_internal_error_while_routing_drops_only_that_client(stream: bytes) -> None:
     def fail(client_handler: Any, message: Any) -> None:
         raise RuntimeError("ours")
 
@@ -379,7 +375,7 @@ def test_a_fault_of_ours_while_routing_cuts_the_client_and_nothing_else(stream: 
 
 
 @pytest.mark.logs_errors
-def test_a_fault_of_ours_behind_the_handshake_is_not_lost_in_a_deferred() -> None:
+def test_an_internal_error_after_the_handshake_is_not_lost_in_a_deferred() -> None:
     def fail(client_handler: Any, message: Any) -> None:
         raise RuntimeError("ours")
 
@@ -389,13 +385,13 @@ def test_a_fault_of_ours_behind_the_handshake_is_not_lost_in_a_deferred() -> Non
     assert transport.aborted
 
 
-# ---- the end
+# ---- closing
 
 
 @pytest.mark.parametrize(
     ("frame", "how"), [(struct.pack(">H", 1000) + b"enough", "with code 1000: enough"), (b"", "without a code")]
 )
-def test_a_close_of_the_client_is_answered_and_the_core_learns_of_it_at_once(frame: bytes, how: str) -> None:
+def test_a_clients_close_is_answered_and_reported_to_the_router_at_once(frame: bytes, how: str) -> None:
     bench = Bench()
     transport = bench.open_websocket()
     transport.protocol.dataReceived(ws_frame(frame, CLOSE))
@@ -412,7 +408,7 @@ def test_clients_of_netty_get_a_long_message_in_one_frame(subprotocol: str, firs
     """autobahn-java reads each frame as a message."""
     bench = Bench()
     offer = "sec-websocket-extensions: permessage-deflate;client_max_window_bits,deflate-frame,x-webkit-deflate-frame"
-    for _ in range(2):  # the second request is known
+    for _ in range(2):  # the second request is cached
         transport = bench.connect(bench.websocket)
         transport.protocol.dataReceived(websocket_request(subprotocol, "/ws", offer))
         transport.taken()
@@ -423,7 +419,7 @@ def test_clients_of_netty_get_a_long_message_in_one_frame(subprotocol: str, firs
         assert len(sent) == 10 + int.from_bytes(sent[2:10], "big") > 3 * MIB
 
 
-def test_who_shall_come_back_gets_all_and_then_a_close_that_says_so() -> None:
+def test_a_clean_close_for_reconnect_sends_all_data_and_code_1012() -> None:
     bench = Bench()
     transport = bench.open_websocket()
     client = bench.router.conversations[0].client
@@ -439,7 +435,7 @@ def test_who_shall_come_back_gets_all_and_then_a_close_that_says_so() -> None:
     assert transport.half_closed and not transport.aborted
 
 
-def test_who_shall_come_back_and_has_no_session_gets_no_close_frame() -> None:
+def test_an_unclean_close_for_reconnect_sends_no_close_frame() -> None:
     bench = Bench()
     transport = bench.open_websocket()
     bench.router.conversations[0].client.close_for_reconnect("Not yet.", clean=False)
@@ -463,7 +459,7 @@ def test_finish_closes_with_1000_and_ends_the_stream_when_the_client_agrees() ->
 
 
 @pytest.mark.parametrize("answer", [b"", ws_frame(b"[1]"), b"\x81\xff"])
-def test_a_client_that_does_not_agree_to_the_close_is_dropped_in_time(answer: bytes) -> None:
+def test_a_client_that_ignores_the_close_is_dropped_after_the_timeout(answer: bytes) -> None:
     bench = Bench(goodbye_timeout_s=2.0)
     transport = bench.open_websocket()
     bench.router.conversations[0].client.finish()
@@ -476,7 +472,7 @@ def test_a_client_that_does_not_agree_to_the_close_is_dropped_in_time(answer: by
     assert bench.counted == {"close_timeouts": 1}
 
 
-def test_a_connection_that_is_lost_ends_the_conversation_once() -> None:
+def test_a_lost_connection_is_reported_to_the_router_once() -> None:
     bench = Bench()
     transport = bench.open_websocket()
     transport.lose(orderly=False)
@@ -500,7 +496,7 @@ def test_a_silent_client_is_pinged_and_cut_when_it_does_not_answer() -> None:
 
 
 @pytest.mark.parametrize("life", [ws_frame(b"", PONG), ws_frame(b"[1]"), b"\x81"])
-def test_any_traffic_counts_as_life(life: bytes) -> None:
+def test_any_traffic_counts_as_a_sign_of_life(life: bytes) -> None:
     bench = Bench(ping_interval_s=2.0, ping_timeout_s=2.0)
     transport = bench.open_websocket()
     for _ in range(10):
@@ -532,7 +528,7 @@ def test_input_is_held_while_the_node_does_not_serve_and_handled_in_order_after(
     assert received(bench) == [[1], [2], [3]] and transport.reading
 
 
-def test_the_gate_is_asked_for_every_chunk_and_not_once_per_turn() -> None:
+def test_the_lease_gate_is_checked_for_every_chunk() -> None:
     bench = Bench()
 
     def stop_serving(client_handler: Any, message: Any) -> None:
@@ -545,7 +541,7 @@ def test_the_gate_is_asked_for_every_chunk_and_not_once_per_turn() -> None:
     assert received(bench) == [[1], [2]]
 
 
-def test_deadlines_stand_still_while_nothing_is_read() -> None:
+def test_timeouts_pause_while_nothing_is_read() -> None:
     bench = Bench(ping_interval_s=1.0, ping_timeout_s=1.0, opening_timeout_s=1.0)
     opened, opening = bench.open_websocket(), bench.connect(bench.websocket)
     bench.serving = False

@@ -1,4 +1,4 @@
-"""Much that is to be written takes many turns: nothing is reordered, and nobody else waits for it."""
+"""Large output takes several iterations, keeps its order, and does not delay other clients."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PORTION = 2000
 
 
 def crowded(count: int = CROWD) -> tuple[Bench, list[RecordingTransport], list[Any]]:
-    """Clients, as transports and as subscribers."""
+    """Connect many clients, and return their transports and subscribers."""
     bench = Bench()
     transports = [bench.open_rawsocket() for _ in range(count)]
     bench.turn()
@@ -55,7 +55,7 @@ def test_large_events_are_written_to_few_clients_per_turn() -> None:
     assert [len(transport.writes) for transport in transports] == [1] * len(transports)
 
 
-def test_others_are_served_while_large_events_are_written_and_who_leaves_has_all() -> None:
+def test_others_are_served_during_large_writes_and_a_closing_client_gets_everything() -> None:
     bench, transports, receivers = crowded(100)
     bench.delivery.deliver(receivers[1:], event(b"[%s]" % (b"1" * 4 * 2**20)))
     bench.delivery.flush()
@@ -69,7 +69,7 @@ def test_others_are_served_while_large_events_are_written_and_who_leaves_has_all
     assert written(transports) < 50
 
 
-def test_many_chunks_of_one_turn_share_its_portion() -> None:
+def test_the_chunks_of_one_iteration_share_its_write_limit() -> None:
     bench, transports, receivers = crowded()
     for number in range(5):
         bench.delivery.write_batcher.begin()
@@ -81,7 +81,7 @@ def test_many_chunks_of_one_turn_share_its_portion() -> None:
     assert written(transports) == CROWD
 
 
-def test_a_later_event_and_a_reply_do_not_overtake_what_is_left_of_an_earlier_fan_out() -> None:
+def test_later_messages_do_not_overtake_a_postponed_fan_out() -> None:
     bench, transports, receivers = crowded()
     last = transports[-1]
     bench.delivery.deliver(receivers, event(publication=1))
@@ -120,7 +120,7 @@ def test_a_client_that_ends_meanwhile_gets_nothing_more() -> None:
     assert transports[-1].half_closed
 
 
-# ---- who publishes to many waits until that is written
+# ---- a publisher with a large fan-out is paused until it is written
 
 
 class Link:
@@ -193,7 +193,7 @@ def test_a_chunk_full_of_large_fan_outs_is_handled_over_several_turns_and_in_ord
     bench, publisher, transports = publishing(kind)
     handled = bench.router.conversations[0].received
     publisher.protocol.dataReceived(b"".join(frames(kind, range(10))))
-    assert len(handled) == 2  # the second one passed the bound
+    assert len(handled) == 2  # the second one exceeded the limit
     assert not publisher.reading
     publisher.protocol.dataReceived(b"".join(frames(kind, range(10, 12))))  # was on its way already
     transports[0].protocol.dataReceived(raw_frame(b"[99]"))
@@ -214,7 +214,7 @@ def test_a_chunk_full_of_large_fan_outs_is_handled_over_several_turns_and_in_ord
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["rawsocket", "websocket"])
-def test_a_publisher_that_is_closed_meanwhile_reads_on_and_is_not_handled(kind: str) -> None:
+def test_a_paused_publisher_that_is_closed_is_read_but_not_routed(kind: str) -> None:
     bench, publisher, _ = publishing(kind)
     publisher.protocol.dataReceived(b"".join(frames(kind, range(10))))
     bench.router.conversations[0].client.finish()
@@ -224,7 +224,7 @@ def test_a_publisher_that_is_closed_meanwhile_reads_on_and_is_not_handled(kind: 
     assert len(bench.router.conversations[0].received) == 2
 
 
-def test_a_publisher_that_goes_meanwhile_is_forgotten() -> None:
+def test_a_paused_publisher_that_disconnects_is_forgotten() -> None:
     bench, publisher, transports = publishing("rawsocket")
     publisher.protocol.dataReceived(b"".join(frames("rawsocket", range(10))))
     publisher.lose()
@@ -234,7 +234,7 @@ def test_a_publisher_that_goes_meanwhile_is_forgotten() -> None:
     assert len(bench.router.conversations[0].received) == 2
 
 
-def test_what_was_put_off_asks_the_gate_again() -> None:
+def test_resumed_input_checks_the_lease_gate_again() -> None:
     bench, publisher, _ = publishing("rawsocket")
     publisher.protocol.dataReceived(b"".join(frames("rawsocket", range(10))))
     bench.serving = False
@@ -249,7 +249,7 @@ def test_what_was_put_off_asks_the_gate_again() -> None:
     assert handled == [[number] for number in range(10)]
 
 
-def test_silence_does_not_count_while_input_is_put_off() -> None:
+def test_silence_does_not_count_while_input_is_paused() -> None:
     publisher = publishing("rawsocket")[1]
     connection = publisher.protocol
     connection.dataReceived(b"".join(frames("rawsocket", range(10))))
@@ -271,17 +271,17 @@ class Source:
         self.flows = True
 
 
-def test_a_source_that_is_paused_goes_on_when_it_is_let_go_and_not_before() -> None:
+def test_a_paused_source_resumes_only_when_released() -> None:
     bench, source = Bench(), Source()
     batcher = bench.delivery.write_batcher
     batcher.begin(source)
-    let_go = bench.delivery.pause_source()
-    bench.delivery.pause_source()()  # there is no other message of it to be stopped
+    resume = bench.delivery.pause_source()
+    bench.delivery.pause_source()()  # it is already paused
     bench.delivery.flush()
     for _ in range(3):
         bench.turn()
     assert not source.flows
-    let_go()
+    resume()
     assert not source.flows, "within the turn of another"
     bench.turn()
     assert source.flows

@@ -22,7 +22,7 @@ from twisted.logger import InvalidLogLevelError
 from wampha.errors import StartError
 from wampha.logger import Logger
 from wampha.metrics import Counters
-from wampha.observe.http import HttpRequest, Routes, Server, Tell, json, text
+from wampha.observe.http import HttpRequest, Respond, Routes, Server, json, text
 from wampha.sockets import cannot_listen
 from wampha.twisted_internals import stop_listening
 
@@ -149,15 +149,15 @@ class Admin:
 
     # ---- what it does
 
-    def _on_drain(self, _: HttpRequest, tell: Tell) -> None:
+    def _on_drain(self, _: HttpRequest, tell: Respond) -> None:
         self._log.info("told to drain")
         tell(text("This node sends its clients away and stops.", _ACCEPTED))
         self._reactor.callLater(0, self._drain)
 
-    def _on_reload(self, _: HttpRequest, tell: Tell) -> None:
+    def _on_reload(self, _: HttpRequest, tell: Respond) -> None:
         self._reload().addCallback(lambda what: tell(json(what, 200 if what["done"] else _CONFLICT)))
 
-    def _on_log_level(self, asked: HttpRequest, tell: Tell) -> None:
+    def _on_log_level(self, asked: HttpRequest, tell: Respond) -> None:
         level = asked.query.get("level", "")
         try:
             self._level.set(level)

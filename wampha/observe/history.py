@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from wampha.names.workers import node_of
-from wampha.observe.http import HttpRequest, Routes, Tell
+from wampha.observe.http import HttpRequest, Respond, Routes
 from wampha.observe.shared_answers import SharedAnswers
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Clock
@@ -85,7 +85,7 @@ class History:
         )
         self.start()
 
-    def _tell(self, _: HttpRequest, tell: Tell) -> None:
+    def _tell(self, _: HttpRequest, tell: Respond) -> None:
         self._shared_answers.ask("/history", self._ask, tell)
 
     def _ask(self, told: Callable[[dict[str, Any]], None]) -> None:

@@ -59,8 +59,8 @@ class HttpResponse(NamedTuple):
     headers: Mapping[str, str] = _NO_HEADERS
 
 
-Tell = Callable[[HttpResponse], None]
-Handler = Callable[[HttpRequest, Tell], None]
+Respond = Callable[[HttpResponse], None]
+Handler = Callable[[HttpRequest, Respond], None]
 Routes = Mapping[str, Mapping[str, Handler]]  # path -> method -> handler
 _TREATED_AS_GET: Final = ("HEAD", "OPTIONS")  # HAProxy's health checks use OPTIONS by default
 # Probes and Prometheus may use any host name. These responses contain no client data.

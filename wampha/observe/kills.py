@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from wampha.logger import Logger
-from wampha.observe.http import HttpRequest, HttpResponse, Routes, Tell, text
+from wampha.observe.http import HttpRequest, HttpResponse, Respond, Routes, text
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.sessions.session_registry import KILLED_REASON
 from wampha.routing.sessions.session_updates import SessionUpdates
@@ -31,7 +31,7 @@ class Kills:
         """What can be asked."""
         return {"/kill": {"POST": self._kill}}
 
-    def _kill(self, asked: HttpRequest, tell: Tell) -> None:
+    def _kill(self, asked: HttpRequest, tell: Respond) -> None:
         given = asked.query.get("session", "")
         if not _ID.fullmatch(given):
             tell(text("session should be the number of a session.", _BAD_REQUEST))

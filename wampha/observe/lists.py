@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 from wampha.names.workers import has_workers
 from wampha.observe import session_list, topic_list
-from wampha.observe.http import Handler, HttpRequest, Routes, Tell, text
+from wampha.observe.http import Handler, HttpRequest, Respond, Routes, text
 from wampha.observe.searches import ROWS_MAX, Searches, Wanted
 from wampha.observe.shared_answers import SharedAnswers
 from wampha.routing.cluster_queries import ClusterQueries
@@ -70,7 +70,7 @@ class Lists:
     def _handler(self, path: str) -> Handler:
         ask, sorts = self._kinds[path]
 
-        def answer(asked: HttpRequest, tell: Tell) -> None:
+        def answer(asked: HttpRequest, tell: Respond) -> None:
             try:
                 wanted = _wanted(asked.query, sorts)
             except ValueError as error:

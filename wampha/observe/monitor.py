@@ -25,7 +25,7 @@ from wampha.errors import StartError
 from wampha.metrics import Counters, Distribution
 from wampha.observe.cluster_status import ClusterStatus
 from wampha.observe.history import History
-from wampha.observe.http import Handler, HttpRequest, HttpResponse, Routes, Server, Tell, json, text
+from wampha.observe.http import Handler, HttpRequest, HttpResponse, Respond, Routes, Server, json, text
 from wampha.observe.kills import Kills
 from wampha.observe.lists import Lists
 from wampha.observe.prometheus import Exposition, Reading, SessionCounts
@@ -120,7 +120,7 @@ def routes() -> Routes:
 def _file(path: Path) -> Handler:
     reply = HttpResponse(path.read_bytes(), _KINDS[path.suffix], headers={"Cache-Control": "no-cache"})
 
-    def answer(_: HttpRequest, tell: Tell) -> None:
+    def answer(_: HttpRequest, tell: Respond) -> None:
         tell(reply)
 
     return answer
@@ -199,7 +199,7 @@ class Monitor:
         self._kill: Final = Kills(
             ledger=ledger, session_updates=router.session_manager.session_registry.session_updates, clock=clock
         )
-        self._scrapes: list[tuple[str, Tell]] = []  # who waits for the metrics: what each accepts, and whom to tell
+        self._scrapes: list[tuple[str, Respond]] = []  # who waits for the metrics: what each accepts, and whom to tell
         self._read_at = -math.inf  # when they were read last
         self._server: Server | None = None
         self._port: Any = None
@@ -277,7 +277,7 @@ class Monitor:
         port, self._port = self._port, None
         return stop_listening(port) if port else defer.succeed(None)
 
-    def _metrics(self, asked: HttpRequest, tell: Tell) -> None:
+    def _metrics(self, asked: HttpRequest, tell: Respond) -> None:
         """Tell them as they are now, or in a moment: one reading is for all who have asked until then."""
         self._scrapes.append((asked.accept, tell))
         if len(self._scrapes) == 1:
@@ -303,14 +303,14 @@ class Monitor:
             cpu_s=time.process_time(),
         )
 
-    def _expose(self, scrapes: list[tuple[str, Tell]], reading: Reading) -> None:
+    def _expose(self, scrapes: list[tuple[str, Respond]], reading: Reading) -> None:
         self._clock.call_later(0, _encode, Exposition(reading), scrapes)  # a turn of its own
 
-    def _tell_status(self, asked: HttpRequest, tell: Tell) -> None:
+    def _tell_status(self, asked: HttpRequest, tell: Respond) -> None:
         self._cluster_status.ask(lambda found: tell(json({**found, "undecided": undecided(found)})))
 
 
-def _encode(exposition: Exposition, scrapes: list[tuple[str, Tell]]) -> None:
+def _encode(exposition: Exposition, scrapes: list[tuple[str, Respond]]) -> None:
     written: dict[str, HttpResponse] = {}  # by what is accepted
     for accept, tell in scrapes:
         if accept not in written:
@@ -319,7 +319,7 @@ def _encode(exposition: Exposition, scrapes: list[tuple[str, Tell]]) -> None:
 
 
 def _health(look: Callable[[], list[Check]]) -> Handler:
-    def answer(asked: HttpRequest, tell: Tell) -> None:
+    def answer(asked: HttpRequest, tell: Respond) -> None:
         found = look()
         status = 200 if all(check.ok for check in found) else _NOT_NOW
         if "verbose" in asked.query:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from wampha.errors import Unavailable
-from wampha.observe.http import HttpResponse, Tell, json, text
+from wampha.observe.http import HttpResponse, Respond, json, text
 from wampha.routing.ports import Cancellable, Clock
 
 _ANSWERS_MAX: Final = 8  # different ones that are being made at once
@@ -18,7 +18,7 @@ _UNAVAILABLE: Final = 503
 
 
 class _Asked(NamedTuple):
-    tells: list[Tell]
+    tells: list[Respond]
     timer: Cancellable
 
 
@@ -30,7 +30,7 @@ class SharedAnswers:
         self._asked: Final[dict[Hashable, _Asked]] = {}  # that are being made
         self._made: Final[dict[Hashable, tuple[float, HttpResponse]]] = {}  # the last ones, oldest first, and when
 
-    def ask(self, key: Hashable, make: Callable[[Callable[[dict[str, Any]], None]], None], tell: Tell) -> None:
+    def ask(self, key: Hashable, make: Callable[[Callable[[dict[str, Any]], None]], None], tell: Respond) -> None:
         """Tell the answer for this key as JSON; `make` gets whom to tell it, and may raise Unavailable."""
         made_at, made = self._made.get(key, (0.0, None))
         if made is not None and self._clock.now() - made_at < _FRESH_S:

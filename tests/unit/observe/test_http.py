@@ -15,8 +15,8 @@ from wampha.observe.http import (
     IDLE_S,
     HttpRequest,
     HttpResponse,
+    Respond,
     Server,
-    Tell,
     json,
     text,
 )
@@ -42,7 +42,7 @@ class Served:
     def __init__(self, hosts: tuple[str, ...] = ("*",)) -> None:
         self.clock = Clock()
         self.counters = Counters()
-        self.later: list[Tell] = []
+        self.later: list[Respond] = []
         self.asked: list[HttpRequest] = []
         self.server = Server(
             {
@@ -58,11 +58,11 @@ class Served:
             hosts,
         )
 
-    def _hello(self, asked: HttpRequest, tell: Tell) -> None:
+    def _hello(self, asked: HttpRequest, tell: Respond) -> None:
         self.asked.append(asked)
         tell(text("hello"))
 
-    def _fail(self, asked: HttpRequest, tell: Tell) -> None:
+    def _fail(self, asked: HttpRequest, tell: Respond) -> None:
         raise ValueError("a mistake of ours")
 
     def connect(self) -> Transport:

@@ -122,7 +122,7 @@ def _called_without_a_lease(original: Any, self: Callees, source: Any, invoke: A
 
 @_wrapped("3-session", Callees, "invoke")
 def _whoever_offers_it_is_called(original: Any, self: Callees, source: Any, invoke: Any) -> None:
-    offers = [offer for key, offer in self._standing.items() if key[0] == invoke.registration]
+    offers = [offer for key, offer in self._active.items() if key[0] == invoke.registration]
     offer = offers[0] if offers else None
     original(self, source, msgspec.structs.replace(invoke, callee=offer.session.id) if offer else invoke)
 
@@ -130,7 +130,7 @@ def _whoever_offers_it_is_called(original: Any, self: Callees, source: Any, invo
 @_wrapped("3-registered", Callees, "__init__")
 def _called_before_registered(original: Any, self: Callees, ports: Any, *, offers: Offers, **kwargs: Any) -> None:
     original(self, ports, offers=offers, **kwargs)
-    self._standing = _Offered(offers)
+    self._active = _Offered(offers)
 
 
 class _Offered:

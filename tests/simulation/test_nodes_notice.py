@@ -22,7 +22,7 @@ from wampha.routing.meta.sessions import SessionApi
 from wampha.routing.pubsub.subscriptions import Subscriptions
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.invocations import Callees
-from wampha.routing.sessions.session import Served
+from wampha.routing.sessions.session import IncomingCall
 from wampha.state.apply_registrations import RegistrationRules
 from wampha.state.apply_routes import RouteRules
 from wampha.state.apply_sessions import SessionRules
@@ -46,10 +46,10 @@ def delivers_calls_by_the_caller_s_table(patch: Patch) -> None:
     """Rule 3: a callee that is leaving may still be called."""
 
     def invoke(self: Callees, source: Any, invoke: Any) -> None:
-        for offer in list(self._standing.values()):
+        for offer in list(self._active.values()):
             if offer.key.uri == invoke.procedure:
-                served = Served(source, invoke.call)
-                self._calls.serve(served)
+                served = IncomingCall(source, invoke.call)
+                self._calls.add_incoming(served)
                 self.send(offer, served, invoke.details, invoke.payload)
 
     patch.setattr(Callees, "invoke", invoke)

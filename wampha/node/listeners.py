@@ -191,7 +191,7 @@ class ClientListeners:
         if auth.cookie is None:
             return None
         encrypted = listener.tls is not None or listener.endpoint.startswith("ssl:")
-        knows = self._router.session_manager.recognises
+        knows = self._router.session_manager.knows_cookie
         return BrowserCookies(auth.cookie, encrypted=encrypted, knows=knows, draw=self._draw)
 
     def _web(self, listener: ListenerSettings, own: Service, services: Mapping[str | None, Service]) -> WebServer:

@@ -72,7 +72,7 @@ def test_who_was_let_in_once_is_known_again_on_every_node() -> None:
     for name in "ab":
         browser = Browser(cluster[name])
         assert (browser.method, browser.last.details["authid"]) == ("cookie", "joe")
-        assert cluster[name].router.session_manager.recognises(FIRST.value)
+        assert cluster[name].router.session_manager.knows_cookie(FIRST.value)
     assert isinstance(Browser(cluster["b"], SECOND).last, Abort)
     assert isinstance(Browser(cluster["b"], None).last, Abort)
     assert cluster["a"].counters["cookies_remembered"] == 1
@@ -127,7 +127,7 @@ def test_the_same_name_at_another_authenticator_is_another_user() -> None:
     approve_everybody(node)
     customer = Browser(node, authid="joe", by=path("customers"))
     assert Browser(node, authid="joe", by=path("staff")).method == "ticket"
-    assert isinstance(customer.last, Goodbye) and not node.router.session_manager.recognises(FIRST.value)
+    assert isinstance(customer.last, Goodbye) and not node.router.session_manager.knows_cookie(FIRST.value)
 
 
 @pytest.mark.parametrize(("second", "method"), [("customers", "cookie"), ("staff", "ticket")])
@@ -147,7 +147,7 @@ def test_bindings_do_not_count_against_the_limit_of_cookies() -> None:
     cookies = [BrowserCookie(letter * 24, 60.0) for letter in "abcdefghij"]
     for cookie in cookies:
         Browser(node, cookie, authid="joe", by=path("customers"))
-    known = [cookie for cookie in cookies if node.router.session_manager.recognises(cookie.value)]
+    known = [cookie for cookie in cookies if node.router.session_manager.knows_cookie(cookie.value)]
     assert known == cookies[-3:]
     for cookie in known:
         assert isinstance(Browser(node, cookie, by=path("staff"), methods=("cookie",)).last, Abort)
@@ -174,7 +174,7 @@ def test_logging_out_ends_the_other_sessions_of_the_browser_and_lets_nobody_in_a
     assert other.method == "ticket", "another browser of the same user stays"
     for name in "ab":
         assert isinstance(Browser(cluster[name]).last, Abort)
-        assert not cluster[name].router.session_manager.recognises(FIRST.value), "the browser is given another cookie"
+        assert not cluster[name].router.session_manager.knows_cookie(FIRST.value), "the browser is given another cookie"
         assert Browser(cluster[name], SECOND).method == "cookie"
     assert [kind for kind, _ in cluster["a"].audit if kind == "logged_out"] == ["logged_out"]
     assert cluster["a"].counters["cookies_forgotten"] == 1
@@ -272,7 +272,7 @@ def test_a_cookie_whose_principal_has_changed_is_followed_by_the_next_method_and
     client_handler.receive(hello(authmethods=["cookie", "ticket"], authid="joe"))
     client_handler.receive(autobahn.Authenticate("new"))
     assert client.sent[-1].details["authmethod"] == "ticket"
-    assert not node.router.session_manager.recognises(FIRST.value)
+    assert not node.router.session_manager.knows_cookie(FIRST.value)
 
 
 def test_a_logout_that_is_lost_is_stated_again_until_it_has_taken_effect() -> None:
@@ -310,7 +310,7 @@ def test_a_cookie_ends_in_time_and_only_the_leader_counts_it() -> None:
     for node in cluster.nodes.values():
         node.tick()
     passed = 0.0
-    while cluster["b"].router.session_manager.recognises(FIRST.value):
+    while cluster["b"].router.session_manager.knows_cookie(FIRST.value):
         assert passed <= FIRST.lifetime_s + 2 * PERIOD_S
         for node in cluster.nodes.values():
             node.tick(PERIOD_S / 4)

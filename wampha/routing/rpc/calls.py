@@ -20,7 +20,7 @@ from wampha.routing.ports import Client, Ports
 from wampha.routing.replies import CALL, error_payload, refusal
 from wampha.routing.rpc.deferred_calls import QueuedCalls
 from wampha.routing.rpc.timeouts import Timeouts
-from wampha.routing.sessions.session import PendingCall, Served, Session, Work
+from wampha.routing.sessions.session import IncomingCall, PendingCall, Session, Work
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee
 
@@ -45,7 +45,7 @@ class Calls:
         self._outbox: Final = ports.outbox
         self._outgoing: Final[dict[Owner, dict[int, PendingCall]]] = {}  # callee's node -> number -> call
         self._loads: Final[dict[int, int]] = {}  # index of a remote callee -> pending calls from this node
-        self._incoming: Final[dict[Owner, dict[int, Served]]] = {}  # caller's node -> number -> call
+        self._incoming: Final[dict[Owner, dict[int, IncomingCall]]] = {}  # caller's node -> number -> call
         self.queued: Final = QueuedCalls(ports)
         self._retries: list[tuple[PendingCall, Callable[[PendingCall], None]]] = []  # to retry on the next tick
         self._number = 0  # number of the last forwarded call; never reused
@@ -241,7 +241,9 @@ class Calls:
 
     # ---- the callee's side
 
-    def add_invocation(self, callee: Session, work: PendingCall | Served, registration: int, details: Options) -> int:
+    def add_invocation(
+        self, callee: Session, work: PendingCall | IncomingCall, registration: int, details: Options
+    ) -> int:
         """Assign the call to `callee`, and return the request id for its INVOCATION."""
         work.invocation = callee.invoked = request = callee.invoked + 1
         work.callee = callee
@@ -250,10 +252,10 @@ class Calls:
         callee.invocations[request] = work
         return request
 
-    def serve(self, served: Served) -> None:
+    def add_incoming(self, served: IncomingCall) -> None:
         self._incoming.setdefault(served.source, {})[served.number] = served
 
-    def pop_invocation(self, callee: Session, invocation: int) -> PendingCall | Served | None:
+    def pop_invocation(self, callee: Session, invocation: int) -> PendingCall | IncomingCall | None:
         """Remove and return the call that a YIELD or ERROR answers. Return None if the callee has no such call.
 
         After a reconnect, a client library may answer an INVOCATION of its previous session. That violates the
@@ -265,20 +267,20 @@ class Calls:
         self.release(work)
         return work
 
-    def find_invocation(self, callee: Session, invocation: int) -> PendingCall | Served | None:
+    def find_invocation(self, callee: Session, invocation: int) -> PendingCall | IncomingCall | None:
         """Return the callee's call with this INVOCATION id, and keep it pending. If none, count a late answer."""
         work = callee.invocations.get(invocation)
         if work is None:
             self._counters.add("late_yields")
         return work
 
-    def release(self, work: PendingCall | Served) -> None:
+    def release(self, work: PendingCall | IncomingCall) -> None:
         """Detach the call from its callee, and forget the call if it came from another node."""
         work.callee = None
-        if isinstance(work, Served):
+        if isinstance(work, IncomingCall):
             self._incoming.get(work.source, {}).pop(work.number, None)
 
-    def find_incoming(self, source: Owner, number: int) -> Served | None:
+    def find_incoming(self, source: Owner, number: int) -> IncomingCall | None:
         return self._incoming.get(source, {}).get(number)
 
     def cancel_incoming(self, source: Owner, cancel: CancelInvoke) -> None:
@@ -294,12 +296,12 @@ class Calls:
         if cancel.mode == KILL:
             self.reply_error(served.source, served.number, canceled_by_caller())
 
-    def abandon_incoming(self, served: Served, mode: str, reason: str) -> None:
+    def abandon_incoming(self, served: IncomingCall, mode: str, reason: str) -> None:
         """Forget a call from another node and drop its callee's answer. See `abandon` for `mode` and `reason`."""
         del self._incoming[served.source][served.number]
         self._stop(served, mode, reason)
 
-    def _stop(self, work: PendingCall | Served, mode: str, reason: str) -> None:
+    def _stop(self, work: PendingCall | IncomingCall, mode: str, reason: str) -> None:
         if work.queued_in is not None:
             work.queued_in.dequeue(work)
         else:

@@ -62,7 +62,7 @@ class Dealer:
         self._calls: Final = calls
         self._procedures: Final = procedures
         self.timeout_unit_s = timeout_unit_s
-        self._standing: Final = offers.active
+        self._active: Final = offers.active
         self._round_robin: Final = RoundRobin(ports.ids)
         self.callees: Final = Callees(
             ports, realm=realm, uris=uris, offers=offers, calls=calls, queue_max=queue_max, dealer=self
@@ -167,7 +167,7 @@ class Dealer:
             if len(callees) > 1 or pending.refusals is not None or target.concurrency:
                 self._search(pending, registration)
                 return
-            offer = self._standing.get((registration.id, target.session))
+            offer = self._active.get((registration.id, target.session))
             if offer is not None and offer.never_reroutes and pending.caller.last_calls is None:
                 pending.target = target
                 pending.attempts += 1
@@ -212,7 +212,7 @@ class Dealer:
         """Return True if the callee has no free slot. For a remote callee, only this node's calls are counted."""
         if callee.owner != self._ledger.owner:
             return self._calls.load(callee) >= callee.concurrency
-        offer = self._standing.get((registration, callee.session))
+        offer = self._active.get((registration, callee.session))
         return offer is not None and offer.slots is not None and offer.slots.full
 
     def _try_callee(
@@ -226,7 +226,7 @@ class Dealer:
         if waits:
             pending.failed_attempts().may_wait = True
         if target.owner == self._ledger.owner:
-            offer = self._standing.get((registration.id, target.session))
+            offer = self._active.get((registration.id, target.session))
             # A reload that revoked the previous callee's permission may have revoked this callee's too.
             if pending.attempts > 1 and offer is not None and not may_serve(offer.session, pending.call.procedure):
                 return NotTaken.ABSENT

@@ -31,7 +31,7 @@ from wampha.routing.rpc.calls import KILLNOWAIT, Calls
 from wampha.routing.rpc.deferred_calls import not_delivered
 from wampha.routing.rpc.registrations import Offer, Offers
 from wampha.routing.rpc.rerouting import NotTaken
-from wampha.routing.sessions.session import ConcurrencySlots, PendingCall, Served, Session
+from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session
 from wampha.state.commands import Owner
 
 
@@ -67,7 +67,7 @@ class Callees:
         self._counts: Final = ports.counters.values
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        self._standing: Final = offers.active
+        self._active: Final = offers.active
         self._calls: Final = calls
         self.queue_max = queue_max  # calls that may wait for one callee with a `concurrency` limit
         self._dealer: Final = dealer
@@ -82,7 +82,7 @@ class Callees:
             return
         if self._calls.queued:
             self._calls.queued.release()  # queued calls arrived before this one
-        offer = self._standing.get((invoke.registration, invoke.callee))
+        offer = self._active.get((invoke.registration, invoke.callee))
         if offer is None or not self._owns(offer):
             self._outbox.forward(source, not_delivered(invoke.call))
             return
@@ -95,9 +95,9 @@ class Callees:
                 return
             if BINARY in details:
                 payload = payload.readable(takes_binary=offer.session.features.callee_takes_binary)
-        served = Served(source, invoke.call)
+        served = IncomingCall(source, invoke.call)
         if self.deliver(offer, served, details, payload, waits=invoke.waits):
-            self._calls.serve(served)
+            self._calls.add_incoming(served)
         else:
             self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
 
@@ -106,7 +106,7 @@ class Callees:
 
         A progressive call is never queued, because its later parts would have to be queued too.
         """
-        offer = self._standing.get((invoke.registration, invoke.callee))
+        offer = self._active.get((invoke.registration, invoke.callee))
         row = offer and self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
         if row and len(row.callees) == 1 and "progress" not in invoke.details:
             self._calls.queued.queue(source, invoke, self.invoke)
@@ -125,7 +125,7 @@ class Callees:
         return True
 
     def deliver(
-        self, offer: Offer, work: PendingCall | Served, details: Options, payload: Payload, *, waits: bool
+        self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload, *, waits: bool
     ) -> bool:
         """Send the INVOCATION, or queue the call for a slot if `waits` allows it. Return False if neither works."""
         slots = offer.slots
@@ -142,7 +142,7 @@ class Callees:
         self.send(offer, work, details, payload)
         return True
 
-    def send(self, offer: Offer, work: PendingCall | Served, details: Options, payload: Payload) -> None:
+    def send(self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload) -> None:
         """Send the INVOCATION. If the callee has a concurrency limit, one of its slots must be free."""
         session = offer.session
         request = self._calls.add_invocation(session, work, offer.id, details)
@@ -168,7 +168,7 @@ class Callees:
             slots.dequeue(work)
             self._reroute(work)
 
-    def invoke_more(self, served: Served, part: InvokeMore) -> None:
+    def invoke_more(self, served: IncomingCall, part: InvokeMore) -> None:
         """Deliver a later part of another node's call. End the call if this node does not serve (rule 2)."""
         served.parts += 1
         if self._ledger.serving():
@@ -180,7 +180,7 @@ class Callees:
             self._calls.abandon_incoming(served, KILLNOWAIT, error.uri)
             self._calls.reply_error(served.source, served.number, error)
 
-    def send_part(self, work: PendingCall | Served, more: bool, payload: Payload) -> None:
+    def send_part(self, work: PendingCall | IncomingCall, more: bool, payload: Payload) -> None:
         """Send a later part of a progressive call, with the details of the first part."""
         assert work.callee is not None, "the first part was delivered"
         details = work.shown
@@ -203,7 +203,7 @@ class Callees:
                 self._progressed(callee, result)
                 return
         work = self._calls.pop_invocation(callee, result.request)
-        if isinstance(work, Served):
+        if isinstance(work, IncomingCall):
             self._reply(work, Reply(work.number, RESULT, "", options, result.payload))
         elif options and work is not None:
             self._dealer.result(work, options, result.payload)
@@ -215,7 +215,7 @@ class Callees:
     def caller_nodes(self, callee: Session, answer: Yield | Error) -> Iterable[Owner]:
         """Return the other node that the callee's answer goes to, if any, for backpressure."""
         work = callee.invocations.get(answer.request)
-        return (work.source,) if isinstance(work, Served) else ()
+        return (work.source,) if isinstance(work, IncomingCall) else ()
 
     def _progressed(self, callee: Session, result: Yield) -> None:
         work = self._calls.find_invocation(callee, result.request)
@@ -240,10 +240,10 @@ class Callees:
         if callee.slots:
             callee.release_slot(error.request)
 
-    def _pass_error(self, callee: Session, work: PendingCall | Served, error: Error) -> None:
+    def _pass_error(self, callee: Session, work: PendingCall | IncomingCall, error: Error) -> None:
         uri, payload = error.error, error.payload
         if uri == Unavailable.uri and callee.features.callee_reroutes:
-            if isinstance(work, Served):
+            if isinstance(work, IncomingCall):
                 self._reply(work, Reply(work.number, CallEnd.UNAVAILABLE, uri, NO_OPTIONS, NOTHING))
             else:
                 self._dealer.declined(work, NotTaken.UNAVAILABLE)
@@ -252,7 +252,7 @@ class Callees:
             self._uris.check_reason(uri)
         except InvalidUri as refused:
             uri, payload = refused.uri, error_payload(refused)
-        if isinstance(work, Served):
+        if isinstance(work, IncomingCall):
             self._reply(work, Reply(work.number, CallEnd.ERROR, uri, error.details, payload))
         else:
             self._dealer.error(work, error.details, uri, payload)
@@ -272,15 +272,15 @@ class Callees:
             if work is not None:
                 self._reroute(work)
 
-    def _reroute(self, work: PendingCall | Served) -> None:
+    def _reroute(self, work: PendingCall | IncomingCall) -> None:
         """Return a call that its callee never received to the caller's dealer, which may try another callee."""
         self._calls.release(work)
-        if isinstance(work, Served):
+        if isinstance(work, IncomingCall):
             self._outbox.forward(work.source, not_delivered(work.number))
         else:
             self._dealer.declined(work, NotTaken.ABSENT)
 
-    def cancel_progressive(self, callee: Session, work: PendingCall | Served) -> None:
+    def cancel_progressive(self, callee: Session, work: PendingCall | IncomingCall) -> None:
         """End a progressive call whose callee may not receive its remaining parts."""
         error = Canceled("The callee has lost its permission to serve this procedure.", {"outcome": "unknown"})
         self._calls.interrupt(work, error.uri)
@@ -296,12 +296,12 @@ class Callees:
         session.invocations.clear()
         for work in works:
             self._calls.release(work)
-            if isinstance(work, Served):
+            if isinstance(work, IncomingCall):
                 self._outbox.forward(work.source, Reply(work.number, CallEnd.LOST, "", NO_OPTIONS, NOTHING))
             else:
                 self._dealer.declined(work, NotTaken.LOST)
 
-    def _reply(self, served: Served, reply: Reply) -> None:
+    def _reply(self, served: IncomingCall, reply: Reply) -> None:
         """Send the final reply to the caller's node. If it is too large to forward, send an ERROR to end the call."""
         if not self._outbox.forward(served.source, reply):
             self._calls.reply_error(served.source, served.number, _too_large_between_nodes())

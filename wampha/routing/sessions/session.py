@@ -212,7 +212,7 @@ class Session:
         self.calls: Final[dict[int, PendingCall]] = {}  # CALL.Request -> calls that wait for their end
         # callee's session -> order of the last call there, and where that was (`Calls.hand`)
         self.last_calls: dict[int, tuple[int, Owner | None]] | None = None
-        self.invocations: Final[dict[int, PendingCall | Served]] = {}  # INVOCATION.Request -> not answered yet
+        self.invocations: Final[dict[int, PendingCall | IncomingCall]] = {}  # INVOCATION.Request -> not answered yet
         self.slots: Final[dict[int, ConcurrencySlots]] = {}  # INVOCATION.Request -> where it takes a place
         self.unfinished: dict[int, None] = {}  # progressive calls that ended before their last part came, oldest first
         self.invoked = 0  # INVOCATION.Request of the last one; they count from 1 (basic profile, "IDs")
@@ -336,7 +336,7 @@ class PendingCall(Work):
         return self.refusals
 
 
-class Served(Work):
+class IncomingCall(Work):
     """A call that came from another node, while a callee of this one works on it."""
 
     __slots__ = ("number", "source")
@@ -362,7 +362,7 @@ class ConcurrencySlots:
 
     def __init__(self, limit: int, freed: Callable[[], None]) -> None:
         """`freed` is called when a place is free again."""
-        self.queue: Final[dict[PendingCall | Served, tuple[Options, Payload]]] = {}  # -> INVOCATION; oldest first
+        self.queue: Final[dict[PendingCall | IncomingCall, tuple[Options, Payload]]] = {}  # -> INVOCATION; oldest first
         self._limit: Final = limit
         self._taken = 0
         self._freed = freed
@@ -390,12 +390,12 @@ class ConcurrencySlots:
         """The registration is gone, and nobody gets its places any more."""
         self._freed = _nobody_waits
 
-    def enqueue(self, work: PendingCall | Served, details: Options, payload: Payload) -> None:
+    def enqueue(self, work: PendingCall | IncomingCall, details: Options, payload: Payload) -> None:
         """Let a call wait for a place."""
         self.queue[work] = (details, payload)
         work.queued_in = self
 
-    def dequeue(self, work: PendingCall | Served) -> tuple[Options, Payload]:
+    def dequeue(self, work: PendingCall | IncomingCall) -> tuple[Options, Payload]:
         """A call waits no longer."""
         work.queued_in = None
         return self.queue.pop(work)

@@ -277,7 +277,7 @@ class SessionManager:
         """Its realm."""
         return self._realms.by_name[session.realm]
 
-    def recognises(self, cookie: str) -> bool:
+    def knows_cookie(self, cookie: str) -> bool:
         """Whether somebody has proved who they are with this cookie."""
         return self._cookies.knows(cookie)
 

@@ -1,4 +1,4 @@
-"""The web server of a listener without sockets, on the parts of `transports.Bench`, for unit tests."""
+"""A listener's web server without sockets, built on `transports.Bench`, for unit tests."""
 
 from __future__ import annotations
 
@@ -20,8 +20,6 @@ from wampha.web.server import web_server
 
 
 class HttpAnswer(NamedTuple):
-    """One answer of a web server."""
-
     status: int
     headers: dict[str, str]  # names in lower case
     body: bytes
@@ -35,11 +33,11 @@ class Connection(RecordingTransport):
         self.peerAddr = IPv4Address("TCP", "192.0.2.1", 50000)
         self._website = website
         self._new = True
-        self.refusal: str | None = None  # if it is one too many
+        self.refusal: str | None = None  # set to simulate a connection beyond the limit
         self.rest = b""
 
     def send(self, data: bytes) -> None:
-        """Bytes of the browser."""
+        """Deliver bytes from the browser to the server."""
         if self._new:
             self._new = False
             hand_over(self, self._website.server.choose(data), data, age=0, refusal=self.refusal)
@@ -50,7 +48,7 @@ class Connection(RecordingTransport):
         self.write(b"".join(data))
 
     def ask(self, path: str, method: str = "GET", body: bytes = b"", **headers: str) -> HttpAnswer:
-        """One request and its answer; `if_none_match="x"` is the header If-None-Match."""
+        """Send a request and return its response. `if_none_match="x"` sets the header If-None-Match."""
         lines = [f"{method} {path} HTTP/1.1", "Host: example.com:8080"]
         lines += [f"{name.replace('_', '-')}: {value}" for name, value in headers.items()]
         lines += [f"Content-Length: {len(body)}"] if body else []
@@ -58,7 +56,7 @@ class Connection(RecordingTransport):
         return self.answer(head=method == "HEAD")
 
     def answer(self, *, head: bool = False) -> HttpAnswer:
-        """The next answer that has come."""
+        """Return the next response that the server has written."""
         self._website.bench.turn()
         self.rest += self.taken()
         top, end, rest = self.rest.partition(b"\r\n\r\n")
@@ -71,15 +69,15 @@ class Connection(RecordingTransport):
 
 
 class Website:
-    """One listener with these sections as its `paths`."""
+    """A listener with the given sections as its `paths`."""
 
     def __init__(
         self, *paths: dict[str, Any], bench: Bench | None = None, node: Node | None = None, **listener: Any
     ) -> None:
-        """`node`: one of a cluster, if requests may be handed to others."""
+        """Pass a cluster's `node` to let long-poll requests be forwarded to other nodes."""
         self.bench = bench or Bench()
         self._node = node
-        self.sessions: LongPollSessions | None = None  # of its paths of type longpoll, if it has some
+        self.sessions: LongPollSessions | None = None  # created by the first long-poll path
         given = {"endpoint": "tcp:8080", "auth": {"anonymous": {"role": "guest"}}, "paths": paths, **listener}
         settings = ListenerSettings.model_validate(given, strict=True)
         entries = Entries(bytes(32)).add(settings, self.bench.limits)
@@ -115,21 +113,20 @@ class Website:
         return self.sessions
 
     def run(self, work: Callable[[], Any], done: Callable[[Any], None]) -> bool:
-        """Its threads take no time."""
+        """Act as the thread pool, and run the work at once."""
         done(work())
         return True
 
     def connect(self) -> Connection:
-        """A new connection."""
         return Connection(self)
 
     def ask(self, path: str, method: str = "GET", body: bytes = b"", **headers: str) -> HttpAnswer:
-        """One request by a connection of its own."""
+        """Send a request over a new connection."""
         return self.connect().ask(path, method, body, **headers)
 
 
 def write_files(folder: Path, **files: str) -> Path:
-    """Files of a folder, by names in which `__` stands for the dot; returns the folder."""
+    """Write files into a directory and return it. In a name, `__` stands for a dot."""
     for name, content in files.items():
         (folder / name.replace("__", ".")).write_text(content)
     return folder

@@ -1,4 +1,4 @@
-"""The HTTP server below the monitoring port: what it answers, and what bounds it."""
+"""The HTTP server behind the monitoring port: its responses and limits."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Transport(StringTransportWithDisconnection):
 
 
 class Served:
-    """A server with some paths."""
+    """A server with a few test routes."""
 
     def __init__(self, hosts: tuple[str, ...] = ("*",)) -> None:
         self.clock = Clock()
@@ -48,8 +48,8 @@ class Served:
             {
                 "/hello": {"GET": self._hello},
                 "/metrics": {"GET": self._hello},
-                "/later": {"GET": lambda asked, tell: self.later.append(tell)},
-                "/do": {"POST": lambda asked, tell: tell(json({"done": True}, 202))},
+                "/later": {"GET": lambda asked, respond: self.later.append(respond)},
+                "/do": {"POST": lambda asked, respond: respond(json({"done": True}, 202))},
                 "/wrong": {"GET": self._fail},
                 **monitor.routes(),
             },
@@ -58,12 +58,12 @@ class Served:
             hosts,
         )
 
-    def _hello(self, asked: HttpRequest, tell: Respond) -> None:
+    def _hello(self, asked: HttpRequest, respond: Respond) -> None:
         self.asked.append(asked)
-        tell(text("hello"))
+        respond(text("hello"))
 
-    def _fail(self, asked: HttpRequest, tell: Respond) -> None:
-        raise ValueError("a mistake of ours")
+    def _fail(self, asked: HttpRequest, respond: Respond) -> None:
+        raise ValueError("a mistake in the handler")
 
     def connect(self) -> Transport:
         transport = Transport(peerAddress=IPv4Address("TCP", "192.0.2.1", 50000))
@@ -181,7 +181,7 @@ def test_a_connection_beyond_the_limit_replaces_the_oldest() -> None:
 
 
 def test_a_burst_of_connections_replaces_as_many_old_ones(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Transport, "loseConnection", lambda transport: None)  # it ends in a later turn
+    monkeypatch.setattr(Transport, "loseConnection", lambda transport: None)  # a real connection closes later
     served = Served()
     transports = [served.connect() for _ in range(CONNECTIONS_MAX + 5)]
     assert [transport.aborted for transport in transports] == [True] * 5 + [False] * CONNECTIONS_MAX

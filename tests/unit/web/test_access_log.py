@@ -1,4 +1,4 @@
-"""The log of HTTP requests, and what browsers are told about TLS."""
+"""The access log and the HSTS header."""
 
 from __future__ import annotations
 
@@ -50,8 +50,8 @@ def test_hsts_is_sent_only_over_tls(scheme: str) -> None:
     browser = Website(PAGE, bench=Bench(proxies=trusted), hsts_max_age=100).connect()
     browser.peerAddr = IPv4Address("TCP", "10.0.0.1", 50000)
     for path in ("/page", "/other"):
-        told = browser.ask(path, Forwarded=f"for=203.0.113.1;proto={scheme}").headers.get("strict-transport-security")
-        assert told == ("max-age=100" if scheme == "https" else None)
+        header = browser.ask(path, Forwarded=f"for=203.0.113.1;proto={scheme}").headers.get("strict-transport-security")
+        assert header == ("max-age=100" if scheme == "https" else None)
 
 
 @pytest.mark.parametrize("given", [{"access_log": True}, {"hsts_max_age": 0}])

@@ -1,4 +1,4 @@
-"""Files of a ZIP archive: sent as those of a folder, whoever made the archive and whatever becomes of it."""
+"""Serving files from a ZIP archive, including odd, damaged and replaced archives."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from wampha.zip_archive import ArchiveError, ZipArchive
 TEXT = b"wampha " * 1000
 
 
-def write(place: Path, files: Mapping[str, bytes], method: int = ZIP_DEFLATED) -> Path:
-    """An archive, as a deployment brings it: all at once."""
-    new = place.with_suffix(".new")
+def write(archive_path: Path, files: Mapping[str, bytes], method: int = ZIP_DEFLATED) -> Path:
+    """Write an archive atomically, as a deployment does."""
+    new = archive_path.with_suffix(".new")
     with ZipFile(new, "w", method) as archive:
         for name, content in files.items():
             archive.writestr(name, content)
-    new.replace(place)
-    return place
+    new.replace(archive_path)
+    return archive_path
 
 
 def site(archive: Path, **settings: Any) -> Website:
@@ -40,7 +40,7 @@ def site(archive: Path, **settings: Any) -> Website:
 
 
 def bodies(website: Website, *paths: str) -> dict[str, bytes | int]:
-    """What is sent, or the status if it is not 200."""
+    """Return each path's body, or its status if that is not 200."""
     answers = {path: website.ask(path) for path in paths}
     return {path: answer.body if answer.status == 200 else answer.status for path, answer in answers.items()}
 
@@ -80,12 +80,12 @@ def test_folder_and_index_select_the_root_and_its_default_file(tmp_path: Path) -
 
 
 def test_names_from_different_zip_tools_are_normalized(tmp_path: Path) -> None:
-    place = write(
+    archive_path = write(
         tmp_path / "a.zip", {"css\\app.css": b"1", "./b.txt": b"2", "/c.txt": b"3", "naive": b"4", "\\d\\": b""}
     )
-    # As macOS does it: UTF-8 without the flag that says so.
-    place.write_bytes(place.read_bytes().replace(b"naive", "naï".encode() + b"v"))
-    assert bodies(site(place), "/css/app.css", "/b.txt", "/c.txt", "/na%C3%AFv", "/d") == {
+    # macOS writes UTF-8 names without setting the flag.
+    archive_path.write_bytes(archive_path.read_bytes().replace(b"naive", "naï".encode() + b"v"))
+    assert bodies(site(archive_path), "/css/app.css", "/b.txt", "/c.txt", "/na%C3%AFv", "/d") == {
         **{"/css/app.css": b"1", "/b.txt": b"2", "/c.txt": b"3", "/na%C3%AFv": b"4"},
         "/d": 301,
     }
@@ -95,10 +95,10 @@ def test_hidden_files_keys_and_links_are_not_served(tmp_path: Path) -> None:
     link = ZipInfo("link.txt")
     link.create_system, link.external_attr = 3, 0o120777 << 16
     hidden = (".env", ".git/config", "node.KEY", "../up.txt", "a/../../up.txt", "sub/.x", "nul\0")
-    place = write(tmp_path / "a.zip", {**dict.fromkeys(hidden, b"s"), ".well-known/x.txt": b"open"})
-    with ZipFile(place, "a") as archive:
+    archive_path = write(tmp_path / "a.zip", {**dict.fromkeys(hidden, b"s"), ".well-known/x.txt": b"open"})
+    with ZipFile(archive_path, "a") as archive:
         archive.writestr(link, "/etc/passwd")
-    website = site(place, listing=True)
+    website = site(archive_path, listing=True)
     paths = (*(f"/{name}" for name in hidden[:-1]), "/%2e%2e/up.txt", "/..%2fup.txt", "/link.txt", "/a/%2E%2E/x")
     statuses = [website.ask(path).status for path in paths]
     assert statuses == [404, 404, 404, 400, 400, 404, 400, 400, 404, 404]  # 400: the path leaves its section
@@ -163,7 +163,7 @@ def test_a_file_that_cannot_be_unpacked_is_sent_whole(tmp_path: Path, monkeypatc
 
 
 @pytest.mark.parametrize(
-    ("takes", "packed"),
+    ("accept_encoding", "packed"),
     [
         ("gzip", True),
         ("deflate, GZIP;q=0.5, br", True),
@@ -174,25 +174,27 @@ def test_a_file_that_cannot_be_unpacked_is_sent_whole(tmp_path: Path, monkeypatc
         ("x-gzip-like", False),
     ],
 )
-def test_a_compressed_file_is_sent_as_gzip_if_the_client_accepts_it(tmp_path: Path, takes: str, packed: bool) -> None:
+def test_a_compressed_file_is_sent_as_gzip_if_the_client_accepts_it(
+    tmp_path: Path, accept_encoding: str, packed: bool
+) -> None:
     browser = site(write(tmp_path / "a.zip", {"a.txt": TEXT})).connect()
-    answer = browser.ask("/a.txt", accept_encoding=takes)
+    answer = browser.ask("/a.txt", accept_encoding=accept_encoding)
     assert answer.headers["vary"] == "Accept-Encoding"
     assert (answer.headers.get("content-encoding") == "gzip", len(answer.body) < 200) == (packed, packed)
     assert (gzip.decompress(answer.body) if packed else answer.body) == TEXT
-    assert browser.ask("/a.txt", accept_encoding=takes, if_none_match=answer.headers["etag"]).status == 304
+    assert browser.ask("/a.txt", accept_encoding=accept_encoding, if_none_match=answer.headers["etag"]).status == 304
     other = browser.ask("/a.txt", accept_encoding="" if packed else "gzip")
     assert other.headers["etag"] != answer.headers["etag"]
 
 
 def test_a_replaced_archive_is_served_while_old_downloads_finish(tmp_path: Path) -> None:
-    place = write(tmp_path / "a.zip", {"same.txt": b"same", "other.txt": b"old", "gone.txt": TEXT}, ZIP_STORED)
-    website = site(place)
+    archive_path = write(tmp_path / "a.zip", {"same.txt": b"same", "other.txt": b"old", "gone.txt": TEXT}, ZIP_STORED)
+    website = site(archive_path)
     browser = website.connect()
     tags = {path: browser.ask(path).headers["etag"] for path in ("/same.txt", "/other.txt")}
     slow = website.connect()
     slow.send(b"GET /gone.txt HTTP/1.1\r\nHost: a\r\n\r\n")
-    write(place, {"same.txt": b"same", "other.txt": b"new"})
+    write(archive_path, {"same.txt": b"same", "other.txt": b"new"})
     assert [browser.ask(path, if_none_match=tag).status for path, tag in tags.items()] == [304, 200]
     assert bodies(website, "/other.txt", "/gone.txt") == {"/other.txt": b"new", "/gone.txt": 404}
     assert slow.answer().body == TEXT
@@ -212,18 +214,18 @@ def test_a_kubernetes_symlink_swap_is_detected(tmp_path: Path) -> None:
 
 
 def test_a_missing_archive_gives_503_until_it_appears(tmp_path: Path) -> None:
-    place = tmp_path / "a.zip"
-    website = site(place)
+    archive_path = tmp_path / "a.zip"
+    website = site(archive_path)
     with capturedLogs() as events:
         assert [website.ask("/").status for _ in range(3)] == [503] * 3
-        place.write_bytes(b"PK" * 100)  # half of it has come, say
+        archive_path.write_bytes(b"PK" * 100)  # like a half-copied file
         assert website.ask("/").body == b"The archive for this path cannot be read. See the node's log.\n"
-        write(place, {"index.html": b"home"})
+        write(archive_path, {"index.html": b"home"})
         assert bodies(website, "/") == {"/": b"home"}
-        place.unlink()
+        archive_path.unlink()
         assert website.ask("/").status == 503
-    told = [event["log_format"].format(**event) for event in events]
-    assert [line.replace(str(place), "it") for line in told] == [
+    messages = [event["log_format"].format(**event) for event in events]
+    assert [line.replace(str(archive_path), "it") for line in messages] == [
         "it does not exist; requests get 503 until you fix this",
         "it is not a readable ZIP archive: File is not a zip file; requests get 503 until you fix this",
         "serving it at /",
@@ -232,10 +234,10 @@ def test_a_missing_archive_gives_503_until_it_appears(tmp_path: Path) -> None:
 
 
 def test_only_an_archive_with_a_configured_digest_is_served(tmp_path: Path) -> None:
-    place = write(tmp_path / "a.zip", {"index.html": b"home"})
-    digest = hashlib.sha256(place.read_bytes()).hexdigest()
-    assert bodies(site(place, sha256=("0" * 64, digest)), "/") == {"/": b"home"}
-    assert bodies(site(place, sha256=("0" * 64,)), "/") == {"/": 503}
+    archive_path = write(tmp_path / "a.zip", {"index.html": b"home"})
+    digest = hashlib.sha256(archive_path.read_bytes()).hexdigest()
+    assert bodies(site(archive_path, sha256=("0" * 64, digest)), "/") == {"/": b"home"}
+    assert bodies(site(archive_path, sha256=("0" * 64,)), "/") == {"/": 503}
 
 
 def test_a_huge_file_is_inflated_only_as_fast_as_the_client_reads(tmp_path: Path) -> None:
@@ -262,67 +264,67 @@ def test_a_huge_file_is_inflated_only_as_fast_as_the_client_reads(tmp_path: Path
 
 
 def test_unsupported_files_are_skipped_and_reported(tmp_path: Path) -> None:
-    place = write(tmp_path / "a.zip", {"old.txt": TEXT}, ZIP_BZIP2)
-    with ZipFile(place, "a") as archive:
+    archive_path = write(tmp_path / "a.zip", {"old.txt": TEXT}, ZIP_BZIP2)
+    with ZipFile(archive_path, "a") as archive:
         archive.writestr("secret.txt", b"x")
         archive.writestr("open.txt", b"open")
-    content = bytearray(place.read_bytes())
+    content = bytearray(archive_path.read_bytes())
     content[content.rindex(b"secret.txt") - 38] |= 1  # the flag of an encrypted file
-    place.write_bytes(content)
-    assert bodies(site(place), "/old.txt", "/secret.txt", "/open.txt") == {
+    archive_path.write_bytes(content)
+    assert bodies(site(archive_path), "/old.txt", "/secret.txt", "/open.txt") == {
         **{"/old.txt": 404, "/secret.txt": 404},
         "/open.txt": b"open",
     }
-    assert ZipArchive(str(place)).left_out == ["old.txt", "secret.txt"]
+    assert ZipArchive(str(archive_path)).left_out == ["old.txt", "secret.txt"]
 
 
 def test_a_damaged_file_aborts_the_connection(tmp_path: Path) -> None:
-    place = write(tmp_path / "a.zip", {"a.txt": TEXT})
-    website = site(place)
+    archive_path = write(tmp_path / "a.zip", {"a.txt": TEXT})
+    website = site(archive_path)
     assert website.ask("/a.txt").body == TEXT
-    content = bytearray(place.read_bytes())
+    content = bytearray(archive_path.read_bytes())
     found = content.index(zlib.compress(TEXT, wbits=-15)[:8])
     for wrong in (found, found + 8):
-        place.write_bytes(content[:wrong] + b"\xff" + content[wrong + 1 :])
+        archive_path.write_bytes(content[:wrong] + b"\xff" + content[wrong + 1 :])
         with capturedLogs() as events:
             browser = website.connect()
             browser.send(b"GET /a.txt HTTP/1.1\r\nHost: a\r\n\r\n")
         assert browser.aborted
         assert events[-1]["log_format"].format(**events[-1]).endswith("the archive is damaged or was overwritten")
-    place.write_bytes(b"xxxx" + content[4:])
+    archive_path.write_bytes(b"xxxx" + content[4:])
     assert bodies(website, "/a.txt") == {"/a.txt": 404}
 
 
 def test_an_oversized_file_list_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    place = write(tmp_path / "a.zip", {f"{number}.txt": b"" for number in range(100)})
+    archive_path = write(tmp_path / "a.zip", {f"{number}.txt": b"" for number in range(100)})
     monkeypatch.setattr(zip_archive, "_LIST_BYTES_MAX", 5000)
     with pytest.raises(ArchiveError, match="has a file list of 5190 bytes; the limit is 5000"):
-        ZipArchive(str(place))
+        ZipArchive(str(archive_path))
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_random_damage_raises_only_the_expected_errors(tmp_path: Path, seed: int) -> None:
-    """Nothing else is raised, and nothing stays open."""
-    chance = random.Random(seed)
-    files = {f"{name}/{name}.txt": chance.randbytes(5) * chance.randrange(30) for name in "abc"}
+    """Also check that no file descriptor leaks."""
+    rng = random.Random(seed)
+    files = {f"{name}/{name}.txt": rng.randbytes(5) * rng.randrange(30) for name in "abc"}
     whole = write(tmp_path / "a.zip", files).read_bytes()
-    place = tmp_path / "b.zip"
+    archive_path = tmp_path / "b.zip"
     before = len(os.listdir("/proc/self/fd")) if os.path.isdir("/proc/self/fd") else 0
     refused = 0
     for _ in range(400):
         content = bytearray(whole)
-        for _ in range(chance.randrange(1, 4)):
-            content[chance.randrange(len(content))] = chance.choice((0, 1, 255, chance.randrange(256)))
-        place.write_bytes(content[: chance.choice((len(content), chance.randrange(len(content))))])
+        for _ in range(rng.randrange(1, 4)):
+            content[rng.randrange(len(content))] = rng.choice((0, 1, 255, rng.randrange(256)))
+        archive_path.write_bytes(content[: rng.choice((len(content), rng.randrange(len(content))))])
         try:
-            archive = ZipArchive(str(place), chance.choice(("", "a")))
+            archive = ZipArchive(str(archive_path), rng.choice(("", "a")))
         except ArchiveError as error:
             refused += 1
             assert str(error)
             continue
         for path in archive.files:
             try:
-                file, size = archive.open(path, gzip=chance.random() < 0.5)
+                file, size = archive.open(path, gzip=rng.random() < 0.5)
             except OSError:
                 continue
             with closing(file), suppress(OSError):
@@ -367,17 +369,17 @@ def test_no_more_than_the_listed_size_is_unpacked(tmp_path: Path) -> None:
 def test_a_transfer_ends_when_the_archive_is_overwritten_in_place(
     tmp_path: Path, method: int, gzipped: bool, keeps_time: bool
 ) -> None:
-    place = write(tmp_path / "a.zip", {"a": b"old" * 100}, method)
+    archive_path = write(tmp_path / "a.zip", {"a": b"old" * 100}, method)
     other = write(tmp_path / "b.zip", {"a": b"new" * 100}, method).read_bytes()
-    website, before = site(place), place.stat()
+    website, before = site(archive_path), archive_path.stat()
     assert website.ask("/a").body == b"old" * 100
-    file, _ = ZipArchive(str(place)).open("a", gzip=gzipped)
+    file, _ = ZipArchive(str(archive_path)).open("a", gzip=gzipped)
     with closing(file):
         assert file.read(10)
-        while place.stat().st_ctime_ns == before.st_ctime_ns:  # the clock of a file system is coarse
-            place.write_bytes(other)
+        while archive_path.stat().st_ctime_ns == before.st_ctime_ns:  # the clock of a file system is coarse
+            archive_path.write_bytes(other)
         if keeps_time:
-            os.utime(place, ns=(before.st_atime_ns, before.st_mtime_ns))
+            os.utime(archive_path, ns=(before.st_atime_ns, before.st_mtime_ns))
         with pytest.raises(OSError, match="overwritten"):
             file.read(1000)
     assert website.ask("/a").body == b"new" * 100

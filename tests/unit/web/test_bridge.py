@@ -1,4 +1,4 @@
-"""The HTTP bridge: requests as bytes, through Twisted's web server, into a router on a clock that the test moves."""
+"""The HTTP bridge, tested with raw requests and a router on a simulated clock."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ CONTENT = {"content_type": "application/json"}
 
 
 class Outbox(RecorderOutbox):
-    """Lets those go on who wait for something."""
+    """Resumes the producers that wait because of backpressure."""
 
     delivery: Delivery
 
@@ -37,7 +37,7 @@ class Outbox(RecorderOutbox):
 
 
 class Web:
-    """A node and a listener with the two paths, and whatever else a test says of them."""
+    """A node and a listener with a publisher path and a caller path."""
 
     def __init__(
         self, origins: tuple[str, ...] = ("same-host",), node: Mapping[str, Any] | None = None, **settings: Any
@@ -72,8 +72,8 @@ class Web:
         return self.send(path, body, headers, method).answer()
 
 
-def said(answer: HttpAnswer) -> Any:
-    """The document of an answer."""
+def document_of(answer: HttpAnswer) -> Any:
+    """Return the JSON document of a response."""
     return json.loads(answer.body)
 
 
@@ -92,7 +92,7 @@ def test_an_event_is_published_and_the_answer_is_its_id() -> None:
     subscriber.subscribed("com.topic")
     answer = web.ask("/publish", {"topic": "com.topic", "args": ["é", 1.5], "kwargs": {"a": None}})
     event = subscriber.one()
-    assert (answer.status, said(answer)) == (200, {"id": event.publication})
+    assert (answer.status, document_of(answer)) == (200, {"id": event.publication})
     assert (event.payload.args(), event.payload.kwargs()) == (["é", 1.5], {"a": None})
     assert answer.headers["content-type"] == "application/json; charset=UTF-8"
 
@@ -115,7 +115,7 @@ def test_receivers_can_be_chosen_and_unknown_options_do_not_matter() -> None:
     for peer in (one, other):
         peer.subscribed("com.topic")
     options = {"exclude": one.session, "acknowledge": False, "ppt_scheme": "x_own", "whatever": 1}
-    assert "id" in said(web.ask("/publish", {"topic": "com.topic", "options": options}))
+    assert "id" in document_of(web.ask("/publish", {"topic": "com.topic", "options": options}))
     assert (one.take(), len(other.take())) == ([], 1)
 
 
@@ -124,7 +124,7 @@ def test_the_role_applies_and_a_denied_event_gets_an_error_status() -> None:
     web = Web(role="guest", node={"roles": {"guest": Permissions([some])}})
     assert web.ask("/publish", {"topic": "com.open"}).status == 200
     answer = web.ask("/publish", {"topic": "com.closed"})
-    assert (answer.status, said(answer)["error"]) == (403, "wamp.error.not_authorized")
+    assert (answer.status, document_of(answer)["error"]) == (403, "wamp.error.not_authorized")
     assert web.ask("/publish", {"topic": "not a uri"}).status == 400
     assert web.ask("/publish", {"topic": "wamp.session.on_join"}).status == 400
 
@@ -152,7 +152,7 @@ def test_a_call_is_answered_by_its_result() -> None:
     adder.result(invocation.request, Payload.of([5]))
     web.clock.advance(0)
     answer = connection.answer()
-    assert (answer.status, said(answer)) == (200, {"args": [5]})
+    assert (answer.status, document_of(answer)) == (200, {"args": [5]})
 
 
 @pytest.mark.parametrize(
@@ -170,7 +170,7 @@ def test_results_look_as_crossbar_writes_them(payload: Payload, expected: dict[s
     connection = web.send("/call", b'{"procedure": "com.add"}')
     adder.result(adder.one().request, payload)
     web.clock.advance(0)
-    assert said(connection.answer()) == expected
+    assert document_of(connection.answer()) == expected
 
 
 def test_errors_of_a_call_are_answered_with_200_as_clients_expect() -> None:
@@ -180,12 +180,12 @@ def test_errors_of_a_call_are_answered_with_200_as_clients_expect() -> None:
     adder.error(adder.one().request, "com.error.full", Payload.of(["no room"], {"left": 0}))
     web.clock.advance(0)
     answer = connection.answer()
-    assert (answer.status, said(answer)) == (
+    assert (answer.status, document_of(answer)) == (
         200,
         {"error": "com.error.full", "args": ["no room"], "kwargs": {"left": 0}},
     )
     answer = web.ask("/call", {"procedure": "com.nobody"})
-    assert (answer.status, said(answer)["error"]) == (200, "wamp.error.no_such_procedure")
+    assert (answer.status, document_of(answer)["error"]) == (200, "wamp.error.no_such_procedure")
 
 
 def test_a_call_times_out_and_its_callee_is_interrupted() -> None:
@@ -213,7 +213,7 @@ def test_a_call_continues_after_its_client_disconnects() -> None:
     assert web.ask("/publish", {"topic": "com.topic"}).status == 200
 
 
-# ---- what holds for sessions
+# ---- session rules
 
 
 def test_a_request_waits_for_the_lease_and_then_gets_503() -> None:
@@ -247,8 +247,8 @@ def test_a_killed_session_is_reopened() -> None:
     session.connection.dismiss(Ending(How.EXPELLED, "wamp.close.killed", "Go."))
     web.clock.advance(0)
     web.clock.advance(0)
-    assert said(connection.answer())["error"] == "wamp.error.canceled"
-    assert said(web.ask("/call", {"procedure": "com.nobody"}))["error"] == "wamp.error.no_such_procedure"
+    assert document_of(connection.answer())["error"] == "wamp.error.canceled"
+    assert document_of(web.ask("/call", {"procedure": "com.nobody"}))["error"] == "wamp.error.no_such_procedure"
 
 
 def test_requests_above_the_rate_limit_wait() -> None:
@@ -313,7 +313,7 @@ def test_a_dynamic_authorizer_is_asked() -> None:
 def test_an_invalid_document_gets_an_error_message(body: bytes, says: str) -> None:
     answer = Web().ask("/publish", body)
     assert answer.status == 400
-    assert says in json.dumps(said(answer), ensure_ascii=False)
+    assert says in json.dumps(document_of(answer), ensure_ascii=False)
 
 
 def test_an_oversized_body_is_refused_and_the_connection_stays_open() -> None:
@@ -410,7 +410,7 @@ SIGNED = {"key": "app", "secret": "a secret of both"}
 
 
 def signed(body: bytes, **changed: str) -> str:
-    """The query as Crossbar's documents describe it."""
+    """Build a signed query as Crossbar's documentation describes."""
     now = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
     values = {"key": "app", "timestamp": now, "seq": "1", "nonce": "123"} | changed
     text = "".join(values[name] for name in ("key", "timestamp", "seq", "nonce")).encode() + body
@@ -423,7 +423,7 @@ def test_a_path_with_a_secret_accepts_only_signed_requests() -> None:
     assert web.ask(f"/publish{signed(body)}", body).status == 200
     unsigned = web.ask("/publish", body)
     assert unsigned.status == 400
-    assert "lacks key, timestamp, seq, nonce, signature" in said(unsigned)["error"]
+    assert "lacks key, timestamp, seq, nonce, signature" in document_of(unsigned)["error"]
 
 
 @pytest.mark.parametrize(
@@ -443,7 +443,7 @@ def test_an_invalid_signature_gets_an_error_message(changed: dict[str, str], sta
     web, body = Web(**SIGNED), b'{"topic": "com.topic"}'
     answer = web.ask(f"/publish{signed(body, **changed)}", body)
     assert answer.status == status
-    assert said(answer)["error"]
+    assert document_of(answer)["error"]
 
 
 def test_a_signature_is_valid_only_for_its_body() -> None:

@@ -1,4 +1,4 @@
-"""Documents that follow from the configuration: JSON, another address, the page about this router."""
+"""The path types `json`, `redirect` and `info`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An archive that is fetched from a web server of the test: whole and checked, or not at all."""
+"""Downloading an archive from a local server. Only a complete, verified archive is kept."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ GOOD: Final = _archive()
 
 
 class Origin(BaseHTTPRequestHandler):
-    """Has one archive, and much that is none."""
+    """Serves one valid archive and several faulty responses."""
 
     asked: Final[list[str]] = []
-    goes_on: Final = threading.Event()  # what /slow.zip waits for
-    left: Final = threading.Event()  # nobody listens to /dripping.zip any more
+    release: Final = threading.Event()  # /slow.zip waits for this
+    disconnected: Final = threading.Event()  # set when the client of /dripping.zip disconnects
 
     def do_GET(self) -> None:
         self.asked.append(self.path)
@@ -43,7 +43,7 @@ class Origin(BaseHTTPRequestHandler):
             self._drip()
             return
         if path == "/slow.zip":
-            self.goes_on.wait(10)
+            self.release.wait(10)
             path = "/good.zip"
         if path == "/moved.zip":
             self.send_response(302)
@@ -59,12 +59,12 @@ class Origin(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def _drip(self) -> None:
-        """Send a byte now and then, for as long as somebody listens."""
+        """Send bytes slowly until the client disconnects."""
         self.send_response(200)
         self.end_headers()
         for _ in range(500):
             self.wfile.write(b"x")
-            if self.left.wait(0.01):
+            if self.disconnected.wait(0.01):
                 return
         self.asked.append("all of it has come")
 
@@ -106,23 +106,23 @@ def test_a_partial_file_of_a_killed_process_is_overwritten(tmp_path: Path, origi
 
 def test_a_very_slow_download_times_out(tmp_path: Path, origin: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(download, "_DOWNLOAD_S", 0.1)
-    Origin.left.clear()
+    Origin.disconnected.clear()
     with pytest.raises(ArchiveError, match="did not finish within"):
         fetch(f"{origin}/dripping.zip", tmp_path / "app.zip", ())
-    Origin.left.set()
+    Origin.disconnected.set()
     assert Origin.asked == ["/dripping.zip"]
 
 
 def test_downloads_into_one_directory_do_not_block_each_other(tmp_path: Path, origin: str) -> None:
     slow, place = tmp_path / "slow.zip", tmp_path / "app.zip"
     fetcher = threading.Thread(target=fetch, args=(f"{origin}/slow.zip", slow, ()))
-    Origin.goes_on.clear()
+    Origin.release.clear()
     fetcher.start()
     while not Origin.asked:
         time.sleep(0.01)
     fetch(f"{origin}/good.zip", place, ())
     assert [place.exists(), slow.exists()] == [True, False]
-    Origin.goes_on.set()
+    Origin.release.set()
     fetcher.join()
     assert slow.read_bytes() == GOOD
 

@@ -1,4 +1,4 @@
-"""Objects of the user's own, found by their names."""
+"""Loading a user's object by name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""WAMP over HTTP long-poll: requests as bytes, through Twisted's web server, to a router that remembers."""
+"""WAMP over HTTP long-poll, tested with raw requests and a router that records messages."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ HELLO = b'[1,"realm1",{"roles":{}}]'
 
 
 class Client:
-    """One session, whose requests come by connections of their own."""
+    """A long-poll client that uses a new connection for each request."""
 
     def __init__(self, website: Website, protocol: str = "wamp.2.json", **headers: str) -> None:
         self.website = website
@@ -37,7 +37,7 @@ class Client:
         return self.website.ask(f"/lp/{step}", "POST", body, **headers)
 
     def begin(self, step: str, body: bytes = b"", more: str = "") -> Connection:
-        """Send a request that may have to wait for its answer; `more` lines of its head."""
+        """Send a request without waiting for its response. `more` adds header lines."""
         connection = self.website.connect()
         head = f"POST /lp/{self.id}/{step} HTTP/1.1\r\nHost: example.com\r\nContent-Length: {len(body)}\r\n{more}\r\n"
         connection.send(head.encode() + body)
@@ -127,7 +127,7 @@ def test_a_session_expires_when_its_client_stops_polling() -> None:
     website = longpoll(session_timeout_s=30.0)
     client = Client(website)
     waiting = client.begin("receive")
-    website.bench.pass_time(35)  # in the first ten of which it asks
+    website.bench.pass_time(35)  # the client polls during the first 10 s
     assert waiting.answer().status == 204
     assert not client.conversation.losses
     waiting = client.begin("receive")
@@ -154,7 +154,7 @@ def test_closing_a_session_is_idempotent() -> None:
 
 def test_an_invalid_message_ends_the_session_with_a_reason() -> None:
     client = Client(longpoll())
-    assert client.post(f"{client.id}/send").status == 400  # nothing at all does no harm
+    assert client.post(f"{client.id}/send").status == 400  # an empty body does not end the session
     answer = client.send(b"{not json")
     assert (answer.status, answer.body) == (400, b"This is not a valid WAMP message; the session is closed.\n")
     assert json.loads(client.receive().body)[0] == 3

@@ -1,4 +1,4 @@
-"""Requests of long-poll clients that reach another node than the one that has their session."""
+"""Long-poll requests that reach a node other than the session's."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from wampha.transport.liveness import TcpStatus
 
 
 class Balanced:
-    """Nodes `a` and `b`; a session of `a` whose requests reach `b`."""
+    """Two nodes. Node `a` holds the session, and its requests arrive at node `b`."""
 
     def __init__(self, **path: Any) -> None:
         self.cluster = Cluster("a", "b")
@@ -27,7 +27,7 @@ class Balanced:
         self.conversation = self.client.conversation
 
     def settle(self) -> None:
-        """Let the nodes talk until they have said all."""
+        """Deliver messages between the nodes until none is left."""
         for _ in range(4):
             for site in self.sites.values():
                 site.bench.turn()

@@ -1,4 +1,4 @@
-"""A served directory never gives away a file of the node."""
+"""A served directory never exposes the node's own files."""
 
 from __future__ import annotations
 

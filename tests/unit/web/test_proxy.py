@@ -1,4 +1,4 @@
-"""The reverse proxy without sockets: what the other server gets, and what becomes of those who are late or gone."""
+"""The reverse proxy without sockets: forwarded requests, timeouts and disconnects."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from wampha.web.origin import RequestOrigin
 
 
 class Response:
-    """The head of an answer; the test sends the body."""
+    """A backend's status and headers. The test sends the body."""
 
     def __init__(self, code: int = 200, length: Any = 5, **headers: str) -> None:
         self.code, self.phrase, self.length = code, b"So", length
@@ -32,13 +32,13 @@ class Response:
         receiver.makeConnection(self.transport)
 
     def send(self, data: bytes, end: Any = None) -> None:
-        """A part of the body, and its end."""
+        """Send a chunk of the body, then end it."""
         self.receiver.dataReceived(data)
         self.receiver.connectionLost(Failure(end or ResponseDone()))
 
 
 class Agent:
-    """In place of Twisted's."""
+    """A fake of Twisted's Agent that records requests."""
 
     def __init__(self, *_: Any, **__: Any) -> None:
         self.asked: list[tuple[bytes, bytes, Headers, Any]] = []

@@ -1,4 +1,4 @@
-"""Requests to the web server: bodies, bounds, deadlines, the end of the node."""
+"""Requests to the web server: body limits, deadlines and shutdown."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from wampha.web import request as request_module
 
 
 class Echo(Resource):
-    """Answers with the body, once `answers` says so."""
+    """Responds with the request's body, unless the test delays the response."""
 
     isLeaf = True  # noqa: N815 - Twisted's name
     body_bytes_max = 10
@@ -213,7 +213,7 @@ PIECES = (
 )
 @settings(max_examples=150, deadline=None)
 def test_responses_do_not_depend_on_how_the_input_is_split(sent: list[bytes], sizes: list[int]) -> None:
-    """And none of them makes anything fail, which the log would show."""
+    """No input may cause an exception either; a logged failure fails the test."""
     answers = []
     data = b"GET /fixed HTTP/1.1\r\nHost: a\r\n\r\n" + b"".join(sent)
     for portions in ([len(data)], sizes):

@@ -1,4 +1,4 @@
-"""Who answers a request to a listener with paths."""
+"""Routing of requests to the paths of a listener."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files of a folder: what is sent, what is not sent again, and what nobody may see."""
+"""Serving a directory: content types, caching, ranges and hidden files."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def test_if_range_prevents_mixing_two_versions(tmp_path: Path) -> None:
 
 
 def test_hidden_and_private_files_are_not_served(tmp_path: Path) -> None:
-    """Each of these is there, and is answered like what is not."""
+    """Each of these files exists, but gets the same response as a missing file."""
     root, beside = tmp_path / "www", tmp_path / "beside"
     for folder in (root, beside, root / ".git", root / ".well-known", root / "sub"):
         folder.mkdir()

@@ -1,4 +1,4 @@
-"""Requests that a trusted proxy passes on: several people's by one connection."""
+"""Requests from a trusted proxy, which sends those of several clients over one connection."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_a_request_without_its_client_is_refused_and_others_are_not() -> None:
     [
         ("/ws", {}, 200),
         ("/app.json", {}, 200),
-        ("/nothing/here", {}, 400),  # below `/`, which tells everybody his own address
+        ("/nothing/here", {}, 400),  # handled by `/`, which needs the client's address
         ("/api", {}, 400),
         ("/app.json", {"Forwarded": "nonsense"}, 400),
         ("/ws", {"Upgrade": "websocket"}, 400),

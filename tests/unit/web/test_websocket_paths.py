@@ -1,4 +1,4 @@
-"""WebSocket at any path, each with its own terms."""
+"""WebSocket paths, each with its own settings."""
 
 from __future__ import annotations
 

@@ -1,11 +1,13 @@
-"""Tell for a folder of Crossbar.io node configurations which projects would find all that they use.
+"""Report which projects in a directory of Crossbar.io configurations Wampha supports completely.
 
 python -m tests.dropin FOLDER [--all]
 
-The folder stays outside of this repository. Its `index.tsv`, if there is one, says in the columns `number` and
-`repository` which file is of which project; else each file is a project. A project counts if `wampha start` would take
-all its files and leave out nothing that an application needs. What only this machine lacks (certificates, folders,
-programs, variables) is taken for given. Projects of examples, which show features and use none, count apart.
+The directory stays outside this repository. If it has an `index.tsv`, the columns `number` and `repository` map files
+to projects. Otherwise each file is a project.
+
+A project counts if `wampha start` accepts all its files and omits nothing that an application needs. Certificates,
+directories, programs and variables are assumed to exist. Example projects only demonstrate features, so they don't
+count.
 """
 
 from __future__ import annotations
@@ -28,19 +30,18 @@ NO_CONFIGURATION: Final = ("template", "no valid JSON")  # by the column `remark
 
 
 class EveryVariable(dict[str, str]):
-    """An environment in which each variable is set, and might be a port."""
+    """An environment in which every variable is set to a valid port number."""
 
     def __missing__(self, name: str) -> str:
         self[name] = str(20_000 + len(self))
         return self[name]
 
     def get(self, name: str, default: object = None) -> str:  # type: ignore[override]
-        """Its value."""
         return self[name]
 
 
 def missing(file: Path) -> list[str]:
-    """What `wampha start` would leave out of a file, though an application may need it."""
+    """List the features of a file that an application may need and `wampha start` omits."""
     try:
         conversion = read_and_convert(file, Relocation(file.parent), Variables(EveryVariable()))
     except ConfigError as error:
@@ -49,7 +50,7 @@ def missing(file: Path) -> list[str]:
 
 
 def projects(folder: Path) -> Iterator[tuple[str, list[Path]]]:
-    """The name of each project, and its files."""
+    """Yield each project's name and files."""
     index = folder / "index.tsv"
     found: dict[str, list[Path]] = collections.defaultdict(list)
     if index.exists():
@@ -65,10 +66,10 @@ def projects(folder: Path) -> Iterator[tuple[str, list[Path]]]:
 
 
 def main() -> None:
-    """Print the table, and how many it is."""
+    """Print the table and the totals."""
     parser = argparse.ArgumentParser(prog="python -m tests.dropin")
     parser.add_argument("folder", type=Path)
-    parser.add_argument("--all", action="store_true", help="those that find everything as well")
+    parser.add_argument("--all", action="store_true", help="also list the fully supported projects")
     options = parser.parse_args()
     whole: collections.Counter[bool] = collections.Counter()
     reasons: collections.Counter[str] = collections.Counter()

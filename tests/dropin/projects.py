@@ -1,6 +1,6 @@
-"""A dozen projects of the kinds that people have: a node directory, and the application beside it.
+"""Typical Crossbar.io projects, each with a node directory and an application.
 
-`PORT` stands for a free port. Each says by `seen` what its clients do, and must find.
+`PORT` stands for a free port.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def application(environ, start_response):
 
 @dataclass(frozen=True)
 class Project:
-    """`files` stand beside the node directory; `config` is a text, or data that becomes JSON."""
+    """A project. `files` go next to the node directory, and `config` is a string or data to write as JSON."""
 
     config: Any
     files: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
@@ -90,7 +90,7 @@ def tcp(**more: Any) -> dict[str, Any]:
 
 
 def web(**paths: Any) -> dict[str, Any]:
-    """A web transport; `root` is what is at `/`."""
+    """Return a web transport that serves `root` at `/`."""
     root = {"/": paths.pop("root")} if "root" in paths else {}
     return {"type": "web", "endpoint": tcp(backlog=1024), "paths": {**root, "ws": {"type": "websocket"}, **paths}}
 

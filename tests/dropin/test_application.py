@@ -1,6 +1,6 @@
-"""A whole application of Crossbar.io's, unchanged: the router serves its page, runs its backend, knows who is back.
+"""An unchanged Crossbar.io application: the router serves its page, runs its backend and logs users in by cookie.
 
-With `CROSSBAR=PROGRAM` in the environment the first test starts it by that program, too: it must hold there as well.
+Set `CROSSBAR=PROGRAM` to also run the first test with that program.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ PAGE: Final = """<!doctype html><meta charset=utf-8><link rel=icon href=data:,><
 
 
 def configuration(port: int) -> dict[str, Any]:
-    """The node's, as Crossbar reads it."""
+    """Return the node's configuration in Crossbar's format."""
 
     def role(name: str, *actions: str) -> dict[str, Any]:
         return {"name": name, "permissions": [{"uri": "org.counter.*", "allow": dict.fromkeys(actions, True)}]}
@@ -120,7 +120,7 @@ class Application:
         shutil.copy(LIBRARY, folder / "web")
 
     def run(self, command: Sequence[str]) -> subprocess.Popen[bytes]:
-        """Start a process of it."""
+        """Start one of the application's processes."""
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         with self.log.open("ab") as log:
             process = spawn([*command], self.folder, log, {"PATH": path})
@@ -128,7 +128,7 @@ class Application:
         return process
 
     def stop(self) -> None:
-        """End them all."""
+        """Stop all processes."""
         for process in self._processes:
             process.send_signal(signal.SIGTERM)
         for process in self._processes:
@@ -157,7 +157,7 @@ def page(tmp_path: Path) -> Iterator[Page]:
 
 
 def show(page: Page, port: int) -> None:
-    """Open it as soon as it is served."""
+    """Open the page as soon as it is served."""
 
     def served() -> bool:
         try:
@@ -172,7 +172,9 @@ def show(page: Page, port: int) -> None:
 
 
 @pytest.mark.parametrize("router", ROUTERS, ids=lambda router: router[-1])
-def test_it_runs_as_it_is_and_its_user_logs_in_once(application: Application, page: Page, router: Any) -> None:
+def test_the_application_runs_unchanged_and_its_user_logs_in_once(
+    application: Application, page: Page, router: Any
+) -> None:
     application.run([*router, "start"])
     show(page, application.port)
     assert page.value("seen.asked") == 1
@@ -182,7 +184,7 @@ def test_it_runs_as_it_is_and_its_user_logs_in_once(application: Application, pa
 
 
 def balancer(application: Application, port: int, servers: Sequence[int]) -> None:
-    """One address for all nodes, as behind any balancer of connections."""
+    """Run a TCP load balancer in front of all nodes."""
     lines = "\n".join(f"  server s{each} 127.0.0.1:{each} check inter 200ms fall 1 rise 1" for each in servers)
     (application.folder / "haproxy.cfg").write_text(
         "defaults\n  mode tcp\n  timeout connect 2s\n  timeout client 1h\n  timeout server 1h\n"
@@ -192,7 +194,7 @@ def balancer(application: Application, port: int, servers: Sequence[int]) -> Non
 
 
 def cluster(application: Application, balanced: int) -> dict[str, tuple[subprocess.Popen[bytes], int]]:
-    """Three nodes of the converted file: by name, the process and its monitoring port."""
+    """Start three nodes from the converted file. Map each name to its process and monitoring port."""
     convert = [*WAMPHA, "convert", "crossbar-config", ".crossbar/config.json", "-o", "config.yaml"]
     subprocess.run(convert, cwd=application.folder, check=True, capture_output=True, text=True)
     converted = yaml.safe_load((application.folder / "config.yaml").read_text())
@@ -228,7 +230,7 @@ def home(monitor: int) -> str:
     return component["node"]
 
 
-def test_on_three_nodes_it_outlives_the_one_that_has_its_backend(application: Application, page: Page) -> None:
+def test_the_application_survives_the_loss_of_its_backend_node(application: Application, page: Page) -> None:
     nodes = cluster(application, application.port)
     show(page, application.port)
     process, _ = nodes[home(nodes["a"][1])]

@@ -91,7 +91,7 @@ def test_classes_log_in_by_themselves(tmp_path: Path) -> None:
     assert error_lines(node.log()) == []
 
 
-def test_a_node_of_programs_alone_works_for_another_one(tmp_path: Path) -> None:
+def test_a_node_with_only_programs_connects_to_another_router(tmp_path: Path) -> None:
     for name in ("harbour", "ship"):
         (tmp_path / name).mkdir()
     with running(tmp_path / "harbour", project("flow")) as harbour:
@@ -130,7 +130,7 @@ def test_components_of_a_router_without_transports_talk_to_each_other(tmp_path: 
         assert again.exit_code == 1 and f"process {node.process.pid} already runs " in again.stderr
 
 
-def test_a_class_that_is_not_let_in_tries_again(tmp_path: Path) -> None:
+def test_a_rejected_class_retries(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     lost = container("Pilot", {"port": port}, f"ws://{HERE}:{port}", ticket="ebb")
     misled = container(

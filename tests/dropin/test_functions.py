@@ -1,4 +1,4 @@
-"""What Crossbar.io configures as type "function": authenticators and components that are functions of the user's."""
+"""Crossbar.io authenticators and components of type "function"."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ def project(files: Mapping[str, str], auth: Any, **router: Any) -> Project:
 
 @contextmanager
 def accepting(folder: Path, project: Project) -> Iterator[Node]:
-    """The node that `wampha start` makes of it; nothing that its programs need is there yet."""
+    """Start the project's node, without waiting for its programs."""
     with running(folder, project) as node:
         eventually(lambda: "wampha accepts" in node.log(), START_S, "the port", node.log)
         yield node
@@ -110,7 +110,7 @@ def case(node: Node, method: str, authid: str, secret: str) -> dict[str, Any]:
     return {"name": [method, authid], **way, "authid": authid, "secret": secret}
 
 
-def test_functions_let_people_in_by_each_method_from_the_first_moment(tmp_path: Path) -> None:
+def test_function_authenticators_work_for_each_method_from_the_start(tmp_path: Path) -> None:
     tickets = {**TICKETS, **dict.fromkeys((*ODD, "blocking", "a row"), "ebb")}
     auth = {
         "anonymous": function("gate.create_for_anybody"),
@@ -146,7 +146,7 @@ async def makes_nothing(config, controller):
 """
 
 
-def test_functions_that_are_not_there_keep_nobody_else_out(tmp_path: Path) -> None:
+def test_a_missing_function_does_not_block_other_logins(tmp_path: Path) -> None:
     auth = {
         "ticket": function("gate.create_for_tickets", tickets=TICKETS),
         "wampcra": function("importing.create"),
@@ -206,7 +206,7 @@ def disconnect(session, was_clean):
 """
 
 
-def test_a_component_that_is_functions_is_told_of_its_session(tmp_path: Path) -> None:
+def test_a_callback_component_gets_its_session_events(tmp_path: Path) -> None:
     events = ("connect", "join", "leave", "disconnect")
     component = {
         "type": "function",
@@ -233,7 +233,7 @@ def create(config, controller):
 
 
 def settings_of(folder: Path, port: int) -> dict[str, Any]:
-    """Those that `wampha convert` makes."""
+    """Return the settings that `wampha convert` produces."""
     (folder / ".crossbar").mkdir(exist_ok=True)
     (folder / "gate.py").write_text(TELLING)
     text = project({}, {"ticket": function("gate.create"), "anonymous": {"type": "static"}}).text(port)
@@ -241,7 +241,7 @@ def settings_of(folder: Path, port: int) -> dict[str, Any]:
 
 
 def log_in(node: NodeProcess) -> str:
-    """By whom the client was let in."""
+    """Log in, and return the name of the node whose authenticator admitted the client."""
     with connect(node.port) as connection:
         connection.send([HELLO, "realm1", {"roles": ROLES, "authmethods": ["ticket"], "authid": "joe"}])
         connection.receive()
@@ -251,7 +251,7 @@ def log_in(node: NodeProcess) -> str:
         return str(details["authid"])
 
 
-def test_in_a_cluster_each_node_has_one_and_all_ask_all(tmp_path: Path) -> None:
+def test_function_authenticators_run_on_each_node_and_serve_all_nodes(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     for node in cluster:
         node.settings.update(settings_of(tmp_path, node.port))
@@ -268,7 +268,7 @@ def test_in_a_cluster_each_node_has_one_and_all_ask_all(tmp_path: Path) -> None:
         cluster.tear_down()
 
 
-def test_all_workers_of_a_node_ask_one(tmp_path: Path) -> None:
+def test_all_workers_share_one_function_authenticator(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     settings = settings_of(tmp_path, port)
     node = NodeProcess(tmp_path, "a", port, {**settings, "node": {"name": "a", "workers": 2}})

@@ -1,4 +1,4 @@
-"""`wampha start` on node directories of Crossbar.io as people have them: their clients find what they found before."""
+"""Run `wampha start` on typical Crossbar.io node directories, and check that their clients still work."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Refused(Exception):
 
 
 class Client:
-    """A client of WAMP over WebSocket, as a library's that knows nothing of wampha."""
+    """A generic WAMP client over WebSocket."""
 
     def __init__(self, port: int, path: str = "/ws", **hello: Any) -> None:
         self._stack: Final = ExitStack()
@@ -103,7 +103,9 @@ class Node:
         self.folder: Final = folder
         self.log_file: Final = folder / "log"
         environment = {name: value.replace("PORT", str(self.port)) for name, value in project.environment.items()}
-        environment["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # as in an environment in use
+        environment["PATH"] = (
+            f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # as in an activated virtual environment
+        )
         with self.log_file.open("wb") as log, Path(os.devnull).open() as nothing:
             self.process: Final = warm.wampha(
                 ["start"],
@@ -118,20 +120,20 @@ class Node:
         return self.log_file.read_text()
 
     def client(self, path: str = "/ws", **hello: Any) -> Client:
-        """A session, as soon as there can be one."""
+        """Open a session as soon as the node accepts one."""
 
         def attempt() -> Client | None:
             assert self.process.poll() is None, self.log()
             try:
                 return Client(self.port, path, **hello)
-            except (OSError, EOFError, ConnectionClosed):  # logins wait for an authenticator only so long
+            except (OSError, EOFError, ConnectionClosed):  # logins wait only briefly for an authenticator
                 return None
 
         client: Client = eventually(attempt, START_S, "a session", self.log)
         return client
 
     def answer(self, client: Client, procedure: str, *arguments: Any) -> Any:
-        """What a component answers, once it has registered."""
+        """Call a component's procedure as soon as it is registered."""
 
         def attempt() -> Any:
             try:
@@ -158,7 +160,7 @@ class Node:
 
 @contextmanager
 def running(folder: Path, project: Project) -> Iterator[Node]:
-    """The node that `wampha start` makes of it, ended in good order."""
+    """Run the project with `wampha start`, and stop it cleanly."""
     node = Node(folder, project)
     try:
         yield node
@@ -171,7 +173,7 @@ def running(folder: Path, project: Project) -> Iterator[Node]:
 
 @pytest.fixture
 def node(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Node]:
-    """The project that the test is about; its log has no error, and it ends in good order."""
+    """Run the test's project. Check that it logs no error and stops cleanly."""
     node = Node(tmp_path, PROJECTS[request.param])
     try:
         yield node
@@ -202,7 +204,7 @@ def test_the_page_is_served_beside_the_router(node: Node) -> None:
 
 
 @project("a port from the environment")
-def test_the_port_is_that_of_the_environment(node: Node) -> None:
+def test_the_port_comes_from_the_environment(node: Node) -> None:
     with node.client() as client:
         assert client.role == "anonymous"
 
@@ -236,7 +238,7 @@ def test_a_component_answers_with_the_role_of_the_file(node: Node) -> None:
 
 
 @project("an authenticator of its own")
-def test_its_own_authenticator_lets_people_in(node: Node) -> None:
+def test_the_application_authenticator_admits_users(node: Node) -> None:
     def log_in(ticket: str) -> Client:
         return node.client(authmethods=["ticket"], authid="joe", proof=lambda _: ticket)
 
@@ -294,7 +296,7 @@ def test_each_path_has_its_own_logins(node: Node) -> None:
 
 
 @project("addresses that lead elsewhere")
-def test_addresses_lead_where_they_did(node: Node) -> None:
+def test_redirects_keep_their_targets(node: Node) -> None:
     with node.client():
         assert node.http("/") == (200, PAGE)
     assert json.loads(node.http("/charts/depths")[1]) == {"metres": [3, 5]}

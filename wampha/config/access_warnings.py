@@ -12,7 +12,6 @@ from wampha.routing.realm_rules import rules_of
 
 
 def report(document: Document, settings: Settings) -> None:
-    """Add the warnings to the document."""
     for path, message in (*_auth_procedures(settings), *_shared_secrets(settings)):
         document.warn(path, message)
 

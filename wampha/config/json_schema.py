@@ -22,12 +22,7 @@ def json_schema() -> dict[str, Any]:
 _REFERENCE: Final[dict[str, Any]] = {
     "description": "a value read from an environment variable, or from a file relative to this one",
     "oneOf": [
-        {
-            "type": "object",
-            "properties": {key: {"type": "string"}},
-            "required": [key],
-            "additionalProperties": False,
-        }
+        {"type": "object", "properties": {key: {"type": "string"}}, "required": [key], "additionalProperties": False}
         for key in ("env", "file")
     ],
 }

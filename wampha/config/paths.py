@@ -138,10 +138,7 @@ class FilesPath(PathSettings):
         None, min_length=1, description="file to serve instead of a missing one, for single-page applications"
     )
     cache_s: int = Field(
-        0,
-        ge=0,
-        le=31_536_000,
-        description="seconds that browsers may cache a file; 0: they revalidate it each time",
+        0, ge=0, le=31_536_000, description="seconds that browsers may cache a file; 0: they revalidate it each time"
     )
     cross_origin: bool = Field(False, description="allow scripts from other origins to read the files (CORS)")
     content_types: dict[str, ContentType] = Field(
@@ -216,10 +213,7 @@ class ProxyPath(PathSettings):
         "forwarded requests"
     )
     body_bytes_max: int = Field(
-        64 * MIB,
-        ge=0,
-        le=16 * 1024 * MIB,
-        description="maximum size of a request body, in bytes; the body is streamed",
+        64 * MIB, ge=0, le=16 * 1024 * MIB, description="maximum size of a request body, in bytes; the body is streamed"
     )
     timeout_s: float = Field(
         60.0, gt=0, le=3600, description="idle timeout: seconds to wait for data from the backend server"

@@ -68,10 +68,7 @@ def _check_workers(given: Any) -> Any:
     raise ValueError(f"should be auto, or a number from 1 to {WORKERS_MAX}")
 
 
-Workers = Annotated[
-    Annotated[int, Field(ge=1, le=WORKERS_MAX)] | Literal["auto"],
-    BeforeValidator(_check_workers),
-]
+Workers = Annotated[Annotated[int, Field(ge=1, le=WORKERS_MAX)] | Literal["auto"], BeforeValidator(_check_workers)]
 
 
 class NodeSettings(Section):

@@ -1,4 +1,4 @@
-"""Who is let in: the methods of a listener, in Crossbar's words."""
+"""Settings for a listener's authentication methods."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ listeners:
 
 
 def problem(folder: Path, old: str, new: str) -> str:
-    """The one problem of the file with a mistake in it, without the file's name."""
+    """Return the file's only error, without the file name."""
     assert old in WHOLE
     path = folder / "config.yaml"
     path.write_text(WHOLE.replace(old, new))

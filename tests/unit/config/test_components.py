@@ -1,4 +1,4 @@
-"""Section `components`: what it may say, and what would keep a component from running."""
+"""The `components` section: validation, and warnings about components that could not start."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def written(folder: Path, *components: str) -> Path:
 
 
 def warnings(folder: Path, *components: str) -> list[str]:
-    """What is said of them, without file and place."""
+    """Return the warnings for these components, without file and position."""
     found = examine(written(folder, *components)).warnings
     return [text for line in found if (text := line.partition(": ")[2]).startswith("components")]
 
@@ -67,14 +67,14 @@ def warnings(folder: Path, *components: str) -> list[str]:
         ("name: a, command: x, realm: realm3, role: other", 'components[0].realm: there is no realm "realm3"'),
     ],
 )
-def test_a_mistake_is_told_at_its_place(tmp_path: Path, component: str, sentence: str) -> None:
+def test_a_component_mistake_is_reported_at_its_position(tmp_path: Path, component: str, sentence: str) -> None:
     with pytest.raises(ConfigError) as raised:
         examine(written(tmp_path, component))
     (problem,) = raised.value.problems
     assert sentence in problem
 
 
-def test_a_class_with_a_login_of_its_own_may_be_at_home_elsewhere(tmp_path: Path) -> None:
+def test_a_class_with_a_router_section_may_use_an_unknown_realm(tmp_path: Path) -> None:
     (tmp_path / "a.py").write_text("class B: ...")
     files = "ca: [ca.crt], certificate: a.crt, key: a.key"
     path = written(tmp_path, f"name: a, class: a.B, realm: other, router: {{url: 'wss://a:1/ws', {files}}}")
@@ -96,16 +96,16 @@ def test_a_class_with_a_login_of_its_own_may_be_at_home_elsewhere(tmp_path: Path
         ("rs://localhost", "unix:/run/a.sock", "/run/a.sock"),
     ],
 )
-def test_where_a_class_connects(url: str, address: str | None, place: Any) -> None:
+def test_router_url_and_address_select_the_target(url: str, address: str | None, place: Any) -> None:
     assert RouterSettings(url=url, address=address).place == place
 
 
-def test_two_of_one_name_are_refused(tmp_path: Path) -> None:
+def test_duplicate_component_names_are_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match='"a" is given twice'):
         examine(written(tmp_path, "name: a, command: x", "name: a, command: y"))
 
 
-def test_a_command_is_split_as_a_shell_would_and_paths_are_seen_from_the_file(tmp_path: Path) -> None:
+def test_a_command_is_split_like_a_shell_and_paths_are_relative_to_the_file(tmp_path: Path) -> None:
     (tmp_path / "lib").mkdir()
     settings = examine(
         written(
@@ -121,14 +121,14 @@ def test_a_command_is_split_as_a_shell_would_and_paths_are_seen_from_the_file(tm
     assert second.directory == str(tmp_path)
 
 
-def test_folders_begin_at_the_root_however_the_file_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_component_directories_become_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     written(tmp_path, f"name: a, class: a.B, {JOINS}, directory: lib, python_path: [.]")
     monkeypatch.chdir(tmp_path)
     (component,) = examine(Path("config.yaml")).settings.components
     assert (component.directory, component.python_path) == (str(tmp_path / "lib"), (str(tmp_path),))
 
 
-def test_folders_and_classes_that_are_not_there_are_told_without_running_anything(tmp_path: Path) -> None:
+def test_missing_directories_and_classes_get_a_warning_without_running_code(tmp_path: Path) -> None:
     package = tmp_path / "lib" / "package"
     package.mkdir(parents=True)
     (package / "__init__.py").write_text("raise SystemExit('user code has run')")
@@ -156,7 +156,7 @@ def test_folders_and_classes_that_are_not_there_are_told_without_running_anythin
     assert told.startswith("components[0].python_path: warning:")
 
 
-def test_functions_that_are_not_there_are_told_too(tmp_path: Path) -> None:
+def test_missing_functions_get_a_warning(tmp_path: Path) -> None:
     (tmp_path / "gate.py").write_text("async def create(config, _): pass\ndef joined(session, details): pass")
     found = f"name: a, create: gate.create, procedure: com.authenticate, {JOINS}"
     assert warnings(tmp_path, found, f"name: b, callbacks: {{join: gate.joined}}, {JOINS}") == []
@@ -167,8 +167,8 @@ def test_functions_that_are_not_there_are_told_too(tmp_path: Path) -> None:
     ]
 
 
-def test_folders_that_nobody_may_look_at_are_told_likewise(tmp_path: Path) -> None:
-    refused = "x" * 300  # by the system, as a foreign folder
+def test_inaccessible_directories_get_a_warning(tmp_path: Path) -> None:
+    refused = "x" * 300  # the system rejects this name, like an inaccessible directory
     (told,) = warnings(tmp_path, f"name: a, command: x, directory: {refused}")
     assert "is not a directory" in told
     name, folder = warnings(tmp_path, f"name: a, class: nowhere.Class, {JOINS}, python_path: [{refused}]")
@@ -188,6 +188,6 @@ def test_components_may_change_while_a_node_runs(tmp_path: Path) -> None:
     assert merged(before, after).components == after.components
 
 
-def test_obstacles_of_a_component_that_may_run_are_none(tmp_path: Path) -> None:
+def test_a_runnable_component_has_no_startup_problems(tmp_path: Path) -> None:
     (component,) = examine(written(tmp_path, "name: a, command: 'true'")).settings.components
     assert list(startup_problems(component)) == []

@@ -1,4 +1,4 @@
-"""When browsers may be known again by a cookie."""
+"""Settings for cookie authentication."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ listeners:
 
 
 def problem(folder: Path, old: str, new: str) -> str:
-    """The one problem of the file with a mistake in it, without the file's name."""
+    """Return the file's only error, without the file name."""
     assert old in WHOLE
     path = folder / "config.yaml"
     path.write_text(WHOLE.replace(old, new))
@@ -32,7 +32,7 @@ def problem(folder: Path, old: str, new: str) -> str:
     return line.removeprefix(f"{path}:")
 
 
-def test_nothing_has_to_be_said(tmp_path: Path) -> None:
+def test_an_empty_cookie_section_gets_the_defaults(tmp_path: Path) -> None:
     (tmp_path / "config.yaml").write_text(WHOLE)
     cookie = load(tmp_path / "config.yaml").listeners[0].auth.cookie
     assert cookie is not None
@@ -56,11 +56,11 @@ def test_nothing_has_to_be_said(tmp_path: Path) -> None:
         ("cookie: {}", "cookie: {store: {type: file}}", "7:30: .*memory"),
     ],
 )
-def test_what_cannot_work_is_said(tmp_path: Path, old: str, new: str, line: str) -> None:
+def test_unusable_cookie_settings_are_rejected(tmp_path: Path, old: str, new: str, line: str) -> None:
     assert re.match(line, problem(tmp_path, old, new)), problem(tmp_path, old, new)
 
 
-def test_behind_a_proxy_with_tls_browsers_may_send_it_from_anywhere(tmp_path: Path) -> None:
+def test_same_site_none_is_allowed_behind_a_tls_proxy(tmp_path: Path) -> None:
     text = WHOLE.replace("cookie: {}", "cookie: {secure: true, same_site: none, name: __Host-id}")
     (tmp_path / "config.yaml").write_text(text)
     assert load(tmp_path / "config.yaml")

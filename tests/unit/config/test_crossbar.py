@@ -1,4 +1,4 @@
-"""`wampha convert crossbar-config`: what has a counterpart comes along, the rest is listed, the result is valid."""
+"""`wampha convert crossbar-config` converts supported features, lists the others, and writes a valid file."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ANYTHING: Final = {"uri": "", "match": "prefix", "allow": ALL, "cache": True}
 ROLE: Final = {"name": "anonymous", "permissions": [ANYTHING]}
 REALM: Final = {"name": "realm1", "roles": [ROLE]}
 TCP: Final = {"type": "tcp", "port": 8080}
-BUSY: Final = {"busy_timeout_s": 86_400.0}  # of clients that Crossbar sends no pings
+BUSY: Final = {"busy_timeout_s": 86_400.0}  # for clients that Crossbar does not ping
 CALLBACKS: Final = {"type": "function", "callbacks": {"join": "gate.joined"}, "realm": "realm1"}
 WEB: Final = {"type": "web", "endpoint": TCP, "paths": {"ws": {"type": "websocket"}}}
 
@@ -48,7 +48,7 @@ def run(*arguments: str | Path) -> Result:
 
 
 def converted(tmp_path: Path, data: Any, **environment: str) -> tuple[dict[str, Any], list[str]]:
-    """What a file becomes, as plain data, and the lines of what was left out; the output loads."""
+    """Convert a file and check that the output loads. Return its data and the notes."""
     source, target = tmp_path / "config.json", tmp_path / "config.yaml"
     source.write_text(json.dumps(data, indent="\t"))
     result = run(source, "-o", target)
@@ -61,7 +61,7 @@ def converted(tmp_path: Path, data: Any, **environment: str) -> tuple[dict[str, 
 
 
 def auth(tmp_path: Path, section: Any, **environment: str) -> tuple[Any, list[str]]:
-    """What the `auth` of a transport becomes."""
+    """Convert a transport's `auth`."""
     roles = [ROLE, {**ROLE, "name": "user"}]
     transport = {"type": "websocket", "endpoint": TCP, "auth": section}
     settings, left = converted(tmp_path, node(transport, realms=[{"name": "realm1", "roles": roles}]), **environment)
@@ -99,7 +99,9 @@ def test_the_configuration_of_a_new_crossbar_node_becomes_one_of_ours(tmp_path: 
                 "limits": BUSY,
                 "get_status": 200,
                 "auth": {"anonymous": {"role": "anonymous"}, "reasons": "crossbar"},
-                "paths": [{"path": "/ws", "type": "websocket"}],  # and below, as /ws/room: without paths it is not
+                "paths": [
+                    {"path": "/ws", "type": "websocket"}
+                ],  # also serves /ws/room, which the default path does not
             }
         ],
     }
@@ -406,7 +408,7 @@ def test_messages_are_compressed_where_they_were() -> None:
 @pytest.mark.parametrize(
     ("options", "origins"),
     [
-        # Crossbar lets in all, and those without a host unless it is told not to.
+        # By default, Crossbar allows all origins, including null.
         ({}, ["*"]),
         ({"allowed_origins": ["*"], "allow_null_origin": True}, ["*"]),
         ({"allowed_origins": ["https://*.example.com", "http://a:*"]}, ["https://*.example.com", "http://a:*", "null"]),
@@ -614,7 +616,7 @@ def test_functions_become_components_that_are_asked_where_no_client_comes(tmp_pa
     realms = [{"name": "realm1", "roles": [ROLE, {**ROLE, "name": "authenticators"}]}]
     settings, left = converted(tmp_path, node(transport, realms=realms, **more))
     assert left == []
-    private = "authenticators-2"  # the first name is taken, and who has that role could come in
+    private = "authenticators-2"  # the default name is taken, and clients with that role could join the realm
     offers = {"uri": "authenticate.*", "allow": {"register": True}}
     assert settings["realms"][1:] == [{"name": private, "roles": [{"name": private, "permissions": [offers]}]}]
     assert {name: made["authenticator"] for name, made in settings["listeners"][0]["auth"].items() if name in auth} == {
@@ -643,7 +645,7 @@ def test_functions_that_nobody_could_call_are_listed() -> None:
     result = made(node(WEB, {"type": "websocket", "endpoint": {**TCP, "port": 1}, "auth": nowhere}, components=nothing))
     assert [line.partition(":")[0] for line in result.missing] == [
         "workers[0].components[0]",
-        "workers[0].transports[1]",  # so nobody could come in there
+        "workers[0].transports[1]",  # no client could join there
         "workers[0].transports[1].auth.ticket",
     ]
     assert "workers[0].components[1].callbacks.joined: is not supported" in result.different
@@ -677,7 +679,7 @@ def test_credentials_without_a_counterpart_are_listed(tmp_path: Path, method: st
     assert [line.split(":")[0] for line in left] == [f"workers[0].transports[0].auth.{path}"]
 
 
-WEEK_S: Final = 604_800  # for which Crossbar knows a browser
+WEEK_S: Final = 604_800  # Crossbar's default cookie lifetime
 TICKETS: Final = {"ticket": {"principals": {"a": {"ticket": "t", "role": "anonymous"}}}}
 
 
@@ -968,5 +970,5 @@ def test_whatever_stands_there_the_result_is_valid_or_there_is_a_sentence(
     try:
         load(file, {})
     except ConfigError as error:
-        # Whether certificates can be read is not what the conversion is about.
+        # The conversion does not check that certificates are readable.
         assert all("tls" in problem for problem in error.problems), error.problems

@@ -1,4 +1,4 @@
-"""Converting a Crossbar node never lets in more people, and what works otherwise here is told by a sentence."""
+"""Converting a Crossbar node never widens access, and each difference gets a note."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def converted(
     components: Any = (),
     **transport: Any,
 ) -> Conversion:
-    """A router with WebSocket at /ws and what is given."""
+    """Convert a router with WebSocket at /ws and the given settings."""
     web = {"type": "web", "endpoint": endpoint, "paths": {"ws": {"type": "websocket"}, **(paths or {})}, **transport}
     realms = [{"name": "realm1", "roles": [ANYBODY], **(realm or {})}]
     router = {"type": "router", "realms": realms, "transports": [web], "components": list(components)}
@@ -57,7 +57,7 @@ def principal(role: str) -> dict[str, Any]:
     ],
     ids=["principal", "anonymous", "bridge", "component"],
 )
-def test_the_trusted_role_needs_no_description_and_may_do_everything(given: Any) -> None:
+def test_the_trusted_role_is_built_in_and_may_do_everything(given: Any) -> None:
     made = converted(**given)
     assert made.missing == made.different == ()
     _, trusted = made.settings["realms"][0]["roles"]
@@ -65,15 +65,15 @@ def test_the_trusted_role_needs_no_description_and_may_do_everything(given: Any)
     assert [(each["uri"], each["allow"]) for each in trusted["permissions"]] == [("*", ALL), ("wamp.*", ALL)]
 
 
-def test_nobody_gets_a_role_that_is_not_used() -> None:
+def test_the_trusted_role_is_added_only_if_it_is_used() -> None:
     assert [role["name"] for role in converted().settings["realms"][0]["roles"]] == ["anonymous"]
 
 
-# ---- what keeps people out does not fall away
+# ---- access restrictions are never dropped
 
 
 @pytest.mark.parametrize("networks", [["localhost"], ["10.1.0.0/16", "office"], "office", [7.5]])
-def test_a_path_for_some_networks_is_not_there_for_all(networks: Any) -> None:
+def test_a_path_with_an_invalid_ip_allowlist_is_not_opened_to_all(networks: Any) -> None:
     options = {"require_ip": networks}
     made = converted({"publish": {"type": "publisher", "realm": "realm1", "role": "anonymous", "options": options}})
     assert [path["path"] for path in made.settings["listeners"][0]["paths"]] == ["/ws"]
@@ -87,13 +87,13 @@ def test_one_network_needs_no_list() -> None:
     assert made.settings["listeners"][0]["paths"][1]["networks"] == ["10.1.0.0/16"]
 
 
-def test_a_port_with_half_of_its_tls_is_not_open_without() -> None:
+def test_a_port_with_incomplete_tls_is_not_opened_without_tls() -> None:
     with pytest.raises(ConfigError) as caught:
         converted(endpoint={**TCP, "tls": {"certificate": "server.crt"}})
     assert f"{AT}.endpoint.tls: key is missing; what it protects, {AT}, is left out" in caught.value.problems
 
 
-def test_clients_still_need_a_certificate_whatever_else_is_there() -> None:
+def test_client_certificates_stay_required() -> None:
     tls = {"certificate": "server.crt", "key": "server.key", "ca_certificates": ["ca.crt"]}
     made = converted({"/": {"type": "nodeinfo"}}, endpoint={**TCP, "tls": tls})
     assert made.settings["listeners"][0]["tls"] == {
@@ -103,7 +103,7 @@ def test_clients_still_need_a_certificate_whatever_else_is_there() -> None:
     }
 
 
-def test_a_port_whose_clients_have_nobody_to_sign_for_them_is_not_open() -> None:
+def test_a_port_with_an_empty_client_ca_list_is_not_opened() -> None:
     tls = {"certificate": "server.crt", "key": "server.key", "ca_certificates": []}
     with pytest.raises(ConfigError) as caught:
         converted(endpoint={**TCP, "tls": tls})
@@ -112,7 +112,7 @@ def test_a_port_whose_clients_have_nobody_to_sign_for_them_is_not_open() -> None
     )
 
 
-def test_without_the_meta_api_nobody_may_call_it() -> None:
+def test_a_disabled_meta_api_is_denied_to_all_roles() -> None:
     made = converted(realm={"options": {"enable_meta_api": False}})
     assert made.missing == made.different == ()
     permissions = made.settings["realms"][0]["roles"][0]["permissions"]
@@ -128,7 +128,7 @@ def test_without_the_meta_api_nobody_may_call_it() -> None:
         ({"salt": "salt123", "iterations": 100, "keylen": 16}, {"salt": "salt123", "iterations": 100, "keylen": 16}),
     ],
 )
-def test_a_secret_is_salted_if_all_is_said_about_it(stated: Any, kept: Any) -> None:
+def test_a_secret_is_salted_only_with_all_three_parameters(stated: Any, kept: Any) -> None:
     users = {"type": "static", "users": {"alice": {"secret": "secret", "role": "anonymous", **stated}}}
     made = converted({"ws": {"type": "websocket", "auth": {"wampcra": users}}})
     assert made.settings["listeners"][0]["auth"]["wampcra"]["users"]["alice"] == {
@@ -138,7 +138,7 @@ def test_a_secret_is_salted_if_all_is_said_about_it(stated: Any, kept: Any) -> N
     }
 
 
-# ---- what works otherwise is told
+# ---- differences get a note
 
 
 @pytest.mark.parametrize(
@@ -147,7 +147,7 @@ def test_a_secret_is_salted_if_all_is_said_about_it(stated: Any, kept: Any) -> N
         ({"max_connections": 100}, "max_connections: is ignored; limits.connections_max applies to all ports"),
     ],
 )
-def test_options_of_a_transport_that_have_no_effect_say_what_has(option: Any, words: str) -> None:
+def test_ignored_transport_options_name_their_replacement(option: Any, words: str) -> None:
     (line,) = converted(**option).different
     assert line.startswith(f"{AT}.{words}")
 
@@ -160,19 +160,19 @@ def test_options_of_a_transport_that_have_no_effect_say_what_has(option: Any, wo
         ({"hsts_max_age": 100, "access_log": False}, {}),
     ],
 )
-def test_what_a_web_server_logs_and_tells_browsers_stays(options: Any, kept: Any) -> None:
+def test_access_log_and_hsts_are_converted(options: Any, kept: Any) -> None:
     made = converted(options=options)
     (listener,) = made.settings["listeners"]
     assert {key: listener[key] for key in ("access_log", "hsts_max_age") if key in listener} == kept
     assert made.different == ()
 
 
-def test_options_that_are_off_need_no_sentence() -> None:
+def test_disabled_options_get_no_note() -> None:
     made = converted(options={"hsts": False, "access_log": False, "display_tracebacks": True})
     assert made.missing == made.different == ()
 
 
-def test_serializers_matter_if_none_of_them_is_spoken() -> None:
+def test_serializers_are_listed_only_if_none_is_supported() -> None:
     def missing(*serializers: str) -> tuple[str, ...]:
         return converted({"ws": {"type": "websocket", "serializers": list(serializers)}}).missing
 
@@ -182,7 +182,7 @@ def test_serializers_matter_if_none_of_them_is_spoken() -> None:
     )
 
 
-def test_a_reverse_proxy_for_websocket_is_one() -> None:
+def test_a_websocket_reverse_proxy_becomes_a_proxy_path() -> None:
     backend = {"type": "websocket", "endpoint": {"type": "tcp", "host": "127.0.0.1", "port": 9000}}
     made = converted({"app": {"type": "websocket-reverseproxy", "backend": {**backend, "url": "ws://localhost/live"}}})
     assert made.missing == made.different == ()
@@ -204,13 +204,13 @@ def test_a_reverse_proxy_for_websocket_is_one() -> None:
         ({"type": "resource", "classname": "app.Page"}, 86_400),
     ],
 )
-def test_an_answer_may_take_as_long_as_it_took(service: Any, timeout_s: int) -> None:
+def test_web_paths_get_the_maximum_timeouts(service: Any, timeout_s: int) -> None:
     made = converted({"app": service})
     assert made.missing == made.different == ()
     assert made.settings["listeners"][0]["paths"][1]["timeout_s"] == timeout_s
 
 
-def test_a_reverse_proxy_tells_what_it_says_otherwise() -> None:
+def test_ignored_reverse_proxy_options_are_listed() -> None:
     proxy = {"type": "reverseproxy", "host": "127.0.0.1", "port": 3000}
     made = converted({"app": {**proxy, "forwarded_port": 443, "forwarded_proto": "https"}})
     assert [line.split(":")[0] for line in made.different] == [
@@ -251,13 +251,13 @@ def test_a_class_that_has_a_login_uses_it(more: Any) -> None:
     ],
     ids=["port", "host", "tls", "socket"],
 )
-def test_a_class_connects_where_it_did(transport: Any, router: Any) -> None:
+def test_a_class_keeps_its_router_address(transport: Any, router: Any) -> None:
     made = converted({"ws": LOGIN}, container(**transport))
     assert made.settings["components"][0]["router"] == router
     assert made.missing == made.different == ()
 
 
-def test_a_class_that_says_nowhere_where_it_connects_is_not_taken() -> None:
+def test_a_class_without_an_endpoint_is_left_out() -> None:
     given = container()
     del given["components"][0]["transport"]
     made = converted(None, given)
@@ -265,7 +265,7 @@ def test_a_class_that_says_nowhere_where_it_connects_is_not_taken() -> None:
     assert made.missing == ("workers[1].components[0]: has no role and no transport endpoint to connect to",)
 
 
-def test_classes_of_crossbar_itself_are_named() -> None:
+def test_built_in_crossbar_classes_are_listed() -> None:
     (line,) = converted(None, container("crossbar.adapter.postgres.PostgreSQLCallee")).missing
     assert "crossbar.adapter.postgres.PostgreSQLCallee is a part of Crossbar.io" in line
 
@@ -278,14 +278,14 @@ def test_classes_of_crossbar_itself_are_named() -> None:
         ("crossbar.bridge.rest.callee.RESTCallee", "Callee"),
     ],
 )
-def test_those_of_its_http_bridge_are_here(theirs: str, ours: str) -> None:
+def test_http_bridge_classes_are_replaced(theirs: str, ours: str) -> None:
     made = converted(None, container(theirs))
     assert made.missing == ()
     (component,) = made.settings["components"]
     assert (component["name"], component["class"]) == (theirs.rpartition(".")[2], f"wampha.components.to_http.{ours}")
 
 
-def test_what_a_guest_does_not_get_and_gets_besides_is_told() -> None:
+def test_unsupported_guest_options_are_listed() -> None:
     options = {"stdin": {"type": "json", "value": 1}, "stdout": "drop"}
     made = converted(None, {"type": "guest", "executable": "node", "options": options})
     assert [line.split(":")[0] for line in made.missing] == ["workers[1].options.stdin"]
@@ -293,7 +293,7 @@ def test_what_a_guest_does_not_get_and_gets_besides_is_told() -> None:
 
 
 @pytest.mark.parametrize(("inherit", "variables"), [(True, None), (False, []), (["PATH", "HOME"], ["PATH", "HOME"])])
-def test_programs_have_the_variables_of_the_node_that_they_had(inherit: Any, variables: Any) -> None:
+def test_programs_inherit_the_same_environment_variables(inherit: Any, variables: Any) -> None:
     options = {"env": {"inherit": inherit, "vars": {"A": "b"}}}
     made = converted(
         None, {"type": "guest", "executable": "node", "options": options}, {**container(), "options": options}
@@ -303,24 +303,24 @@ def test_programs_have_the_variables_of_the_node_that_they_had(inherit: Any, var
         assert (component.get("inherit"), component["environment"]) == (variables, {"A": "b"})
 
 
-def test_payloads_that_nobody_checks_are_told() -> None:
+def test_payload_validation_is_listed_as_missing() -> None:
     permission = {**ANYBODY["permissions"][0], "validate": {"call": "trading.Period"}}
     (line,) = converted(realm={"roles": [{"name": "anonymous", "permissions": [permission]}]}).missing
     assert line.endswith("validate: payload validation is not supported; validate payloads in the receiving program")
 
 
-# ---- what a universal transport has twice, or for nobody
+# ---- duplicate and unusable parts of a universal transport
 
 
 def universal(**more: Any) -> Conversion:
-    """WebSocket at /ws for logins, and what is given."""
+    """Convert a universal transport with authenticated WebSocket at /ws and the given settings."""
     transport = {"type": "universal", "endpoint": TCP, "websocket": principal("user"), **more}
     realms = [{"name": "realm1", "roles": [{**ANYBODY, "name": "user"}]}]
     router = {"type": "router", "realms": realms, "transports": [transport]}
     return convert({"version": 2, "workers": [router]}, Relocation())
 
 
-def test_websocket_of_a_universal_transport_goes_before_pages_of_the_same_path() -> None:
+def test_universal_websocket_paths_override_web_paths() -> None:
     below = {"type": "path", "paths": {"info": {"type": "nodeinfo"}}}
     for page in ({"type": "websocket"}, {"type": "static", "directory": "web"}, below):
         made = universal(web={"paths": {"ws": page, "/": {"type": "nodeinfo"}}})
@@ -330,14 +330,14 @@ def test_websocket_of_a_universal_transport_goes_before_pages_of_the_same_path()
         assert list(listener["auth"]) == ["ticket", "reasons"]
 
 
-def test_a_way_in_that_was_for_nobody_is_not_missed() -> None:
+def test_an_unusable_transport_does_not_count_as_missing() -> None:
     made = universal(rawsocket={})
     assert made.missing == ()
     (line,) = made.different
     assert line.startswith(f'{AT}.rawsocket: is unusable: it has no auth, and no realm has the role "anonymous"')
 
 
-def test_what_makes_no_difference_is_not_told() -> None:
+def test_options_without_an_effect_get_no_note() -> None:
     node = {"version": 2, "controller": {"id": "node1", "options": {"title": "mine"}}}
     endpoint = {**TCP, "tls": {"key": "a.key", "certificate": "a.crt", "dhparam": "dh.pem"}}
     web = {"type": "web", "endpoint": endpoint, "paths": {"ws": {"type": "websocket"}}}
@@ -354,7 +354,7 @@ def test_what_makes_no_difference_is_not_told() -> None:
 
 
 @pytest.mark.parametrize("service", ["publisher", "caller"])
-def test_what_holds_for_websocket_does_not_for_requests_beside_it(service: str) -> None:
+def test_websocket_restrictions_do_not_apply_to_http_bridges(service: str) -> None:
     bridge = {"type": service, "realm": "realm1", "role": "anonymous"}
     options = {"allowed_origins": ["https://a.example.com"], "allow_null_origin": False, "max_message_size": 65536}
     (listener,) = converted({"ws": {"type": "websocket", "options": options}, "post": bridge}).settings["listeners"]
@@ -370,7 +370,7 @@ def test_what_holds_for_websocket_does_not_for_requests_beside_it(service: str) 
 # ---- nodes that Crossbar's documentation shows
 
 
-def test_a_node_without_realms_has_its_pages_and_nobody_joins() -> None:
+def test_a_node_without_realms_serves_pages_and_admits_no_client() -> None:
     pages = {"/": {"type": "wsgi", "module": "myapp", "object": "app"}, "old": {"type": "redirect", "url": "/new"}}
     for more in ({"ws": {"type": "websocket"}}, principal("trusted"), {}):
         web = {"type": "web", "endpoint": TCP, "paths": {**pages, **more}}
@@ -385,33 +385,33 @@ def test_a_node_without_realms_has_its_pages_and_nobody_joins() -> None:
     ("url", "address"),
     [("../foobar", "../foobar"), ("./a?b=1", "./a?b=1"), ("foobar", "./foobar"), ("a/b.html#c", "./a/b.html#c")],
 )
-def test_relative_addresses_lead_where_they_did(url: str, address: str) -> None:
+def test_relative_redirects_keep_their_target(url: str, address: str) -> None:
     made = converted({"old": {"type": "redirect", "url": url}})
     assert made.missing == made.different == ()
     assert made.settings["listeners"][0]["paths"][-1]["url"] == address
 
 
 @pytest.mark.parametrize("method", ["anonymous-proxy", "cryptosign-proxy"])
-def test_a_way_in_for_proxies_alone_is_not_missed(method: str) -> None:
+def test_a_transport_only_for_proxy_workers_does_not_count_as_missing(method: str) -> None:
     behind = {"type": "rawsocket", "endpoint": {"type": "unix", "path": "sock"}, "auth": {method: {"type": "static"}}}
     made = converted(None, {"type": "router", "transports": [behind]})
     assert made.missing == ()
     assert [listener["endpoint"] for listener in made.settings["listeners"]] == ["tcp:8080"]
 
 
-def test_statistics_that_nobody_publishes_are_told() -> None:
+def test_session_statistics_are_listed_as_missing() -> None:
     (line,) = converted(realm={"stats": {"trigger_on_join": True}}).missing
     assert line.startswith("workers[0].realms[0].stats: wamp.session.on_stats is not published")
 
 
 @pytest.mark.parametrize(("required", "spoken"), [(True, None), (False, "wamp.2.json")])
-def test_clients_may_name_no_subprotocol_where_they_need_not(required: bool, spoken: str | None) -> None:
+def test_an_optional_subprotocol_is_converted(required: bool, spoken: str | None) -> None:
     made = converted({"ws": {"type": "websocket", "options": {"require_websocket_subprotocol": required}}})
     assert made.missing == made.different == ()
     assert made.settings["listeners"][0].get("unnamed_subprotocol") == spoken
 
 
-def test_an_onion_service_is_told_how_to_come_here() -> None:
+def test_an_onion_endpoint_gets_advice() -> None:
     port = {"type": "websocket", "endpoint": {"type": "onion", "port": 80, "private_key_file": "service_key"}}
     (line, other) = converted(None, {"type": "router", "transports": [port]}).missing
     assert other.startswith("workers[1].transports[0].endpoint: ") and "HiddenServicePort" in other
@@ -419,7 +419,7 @@ def test_an_onion_service_is_told_how_to_come_here() -> None:
 
 
 @pytest.mark.parametrize("kind", ["flashpolicy", "websocket.testee", "stream.testee"])
-def test_ports_that_no_application_uses_are_not_missed(kind: str) -> None:
+def test_flash_and_test_transports_do_not_count_as_missing(kind: str) -> None:
     made = converted(None, {"type": "router", "transports": [{"type": kind, "endpoint": {**TCP, "port": 843}}]})
     assert made.missing == ()
     assert len(made.different) == 1

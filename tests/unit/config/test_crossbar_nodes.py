@@ -1,4 +1,4 @@
-"""Whole Crossbar nodes, of the shapes that its users have: what they become is loaded, and what is left is named."""
+"""Typical Crossbar nodes convert to files that load, and the omitted parts are listed."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ UNIVERSAL: Final = {
     "web": {"paths": {"call": {"type": "caller", "realm": "realm1", "role": "anonymous"}}},
 }
 AT: Final = "workers[0].transports[0]"
-# What it is -> its workers, the endpoints that become listeners, and the paths of what is different.
+# description -> workers, endpoints of the resulting listeners, paths that get a note
 NODES: Final[dict[str, tuple[list[Any], list[str], set[str]]]] = {
     "a dynamic authenticator among its components": (
         [

@@ -23,7 +23,7 @@ META: Final = {"uri": "wamp.*", "allow": ALL}
 
 
 def crossbar(stated: Sequence[Mapping[str, Any]], uri: str) -> frozenset[str]:
-    """What Crossbar allows with a URI, by looking at each permission in turn."""
+    """Return the actions that Crossbar allows on a URI, by checking each permission."""
     best: tuple[int, Mapping[str, Any]] | None = None
     wild: tuple[int, Mapping[str, Any]] | None = None
     for each in stated:  # of equally long texts the later one counts
@@ -75,7 +75,7 @@ wildcard = st.builds(
 @example([{"match": "prefix", "uri": "", "allow": ALL}, {"match": "exact", "uri": "a", "allow": {"call": True}}])
 @example([{"match": "exact", "uri": "a", "allow": ALL}, {"match": "prefix", "uri": "a", "allow": {}}])
 @given(st.lists(plain, max_size=6))
-def test_each_uri_is_judged_as_before(stated: list[dict[str, Any]]) -> None:
+def test_each_uri_gets_the_same_decision_as_in_crossbar(stated: list[dict[str, Any]]) -> None:
     permissions = here(convert_permissions(stated))
     for uri in UNIVERSE:
         assert allowed(permissions, uri) == crossbar(stated, uri), uri
@@ -83,7 +83,7 @@ def test_each_uri_is_judged_as_before(stated: list[dict[str, Any]]) -> None:
 
 @settings(max_examples=60)
 @given(st.lists(plain | wildcard, max_size=5))
-def test_with_stars_in_the_middle_it_is_so_or_there_is_a_sentence(stated: list[dict[str, Any]]) -> None:
+def test_wildcards_decide_as_in_crossbar_or_get_a_note(stated: list[dict[str, Any]]) -> None:
     converted = convert_permissions(stated)
     if not any("work differently" in sentence for sentence in converted.differences):
         permissions = here(converted)
@@ -91,7 +91,7 @@ def test_with_stars_in_the_middle_it_is_so_or_there_is_a_sentence(stated: list[d
             assert allowed(permissions, uri) == crossbar(stated, uri), uri
 
 
-def test_who_may_call_everything_may_change_things_by_the_meta_api() -> None:
+def test_a_role_that_may_call_everything_may_use_the_whole_meta_api() -> None:
     for stated, more in (
         ([EVERYTHING], [META]),
         ([{"uri": "wamp", "match": "prefix", "allow": ALL}], [{"uri": "wamp.", "match": "prefix", "allow": ALL}]),
@@ -125,7 +125,7 @@ def test_a_pattern_that_crossbar_lets_a_role_subscribe_to_is_filtered() -> None:
     assert not convert_permissions([{"uri": "com.*", "allow": ALL}, {"uri": "org.x"}]).filtered
 
 
-def test_what_hides_is_said_in_the_words_of_its_neighbour() -> None:
+def test_a_generated_deny_rule_follows_the_style_of_its_permission() -> None:
     assert convert_permissions([EVERYTHING, {"uri": "com.a", "allow": {"call": True}}]).permissions == [
         EVERYTHING,
         {"uri": "com.a", "allow": {"call": True}},
@@ -148,12 +148,12 @@ def test_what_hides_is_said_in_the_words_of_its_neighbour() -> None:
         ([EVERYTHING, {"uri": "com.a", "allow": {}}], 'cannot register a pattern that also matches "com.a"'),
     ],
 )
-def test_what_is_judged_otherwise_is_told_by_an_example(stated: list[dict[str, Any]], words: str) -> None:
+def test_a_different_decision_is_reported_with_an_example(stated: list[dict[str, Any]], words: str) -> None:
     assert any(words in sentence for sentence in convert_permissions(stated).differences), convert_permissions(
         stated
     ).differences
 
 
-def test_every_combination_of_words_comes_out() -> None:
+def test_every_combination_of_uri_and_match_is_converted() -> None:
     for match, uri in product(("exact", "prefix", "wildcard"), ("", "*", "a b", "a..b", "a.*", ".a", "a.", "#")):
         convert_permissions([{"uri": uri, "match": match, "allow": ALL}, {"uri": uri, "allow": ALL}])

@@ -1,4 +1,4 @@
-"""What `wampha start` makes of a node directory: the same settings however it is written, or a clear sentence."""
+"""Loading a node directory gives the same settings in any format, or a clear error message."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_a_file_means_the_same_however_it_is_written(tmp_path: Path, text: str |
     assert settings.monitoring is None  # as with Crossbar, nothing else is opened
 
 
-def test_a_node_that_may_not_write_starts_and_says_what_it_forgets(
+def test_a_read_only_node_starts_and_reports_what_a_restart_loses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data = node()
@@ -62,7 +62,7 @@ def test_a_node_that_may_not_write_starts_and_says_what_it_forgets(
     assert any(expected in remark for remark in loaded.remarks)
 
 
-def test_what_looks_like_a_comment_in_a_text_stays(tmp_path: Path) -> None:
+def test_comment_syntax_inside_a_string_is_kept(tmp_path: Path) -> None:
     ticket = {
         "ticket": {"type": "static", "principals": {"joe": {"ticket": 'a // b /* c */ ,] \\" ', "role": "anonymous"}}}
     }
@@ -117,7 +117,7 @@ def test_the_converted_file_reads_the_same_variables(tmp_path: Path) -> None:
         examine_ours(target, {})
 
 
-def test_commands_for_files_of_ours_name_the_way_for_such_a_file(tmp_path: Path) -> None:
+def test_commands_explain_how_to_use_a_crossbar_file(tmp_path: Path) -> None:
     for text in (json.dumps(node()), json.dumps(node(), indent="\t")):
         (tmp_path / "config.json").write_text(text)
         with pytest.raises(ConfigError, match=f"wampha start --cbdir {tmp_path}, or"):
@@ -126,7 +126,7 @@ def test_commands_for_files_of_ours_name_the_way_for_such_a_file(tmp_path: Path)
     assert done.exit_code == 0 and "OK, standalone node wampha; realms: realm1; listeners: tcp:8080" in done.output
 
 
-def test_a_missing_comma_is_told_by_check_as_it_is_at_the_start(tmp_path: Path) -> None:
+def test_check_and_start_report_a_missing_comma_alike(tmp_path: Path) -> None:
     file = tmp_path / "config.json"
     file.write_text('{\n  "version": 2\n  "workers": []\n}')
     done = CliRunner().invoke(main, ["check", str(file)])
@@ -156,7 +156,7 @@ def test_the_node_directory_is_found_as_crossbar_finds_it(tmp_path: Path, monkey
     assert node_directory(".crossbar/config.json") == tmp_path / ".crossbar"
 
 
-def test_warnings_name_the_place_in_the_file_that_people_have(tmp_path: Path) -> None:
+def test_warnings_name_the_path_in_the_crossbar_file(tmp_path: Path) -> None:
     data = node()
     (router,) = data["workers"]
     router["realms"].append({"name": "realm2", "roles": [ROLE, {"name": "idle", "permissions": []}]})
@@ -180,9 +180,7 @@ def test_warnings_name_the_place_in_the_file_that_people_have(tmp_path: Path) ->
     ]
 
 
-def test_check_finds_a_file_that_is_in_the_node_directory_alone(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_check_finds_a_file_in_the_node_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # `crossbar check --config NAME` looks nowhere else, as `start` does
     monkeypatch.chdir(tmp_path)
     (tmp_path / ".crossbar").mkdir()
@@ -206,7 +204,7 @@ def test_check_without_a_file_takes_the_one_that_start_takes(tmp_path: Path, mon
     assert done.exit_code == 0 and f"{tmp_path}/.crossbar/config.json: OK" in done.output
 
 
-def test_a_second_file_that_is_not_read_is_told(tmp_path: Path) -> None:
+def test_an_ignored_second_file_gets_a_remark(tmp_path: Path) -> None:
     def remarks(beside: Any) -> tuple[str, ...]:
         (tmp_path / "config.json").write_text(json.dumps(beside))
         return examine(tmp_path / "config.yaml", environment={}).remarks
@@ -219,7 +217,7 @@ def test_a_second_file_that_is_not_read_is_told(tmp_path: Path) -> None:
 
 
 def test_yaml_means_what_it_means_to_crossbar(tmp_path: Path) -> None:
-    """Maps that take over others, and keys that are given twice, of which the last one counts."""
+    """Merge keys work, and the last of duplicate keys wins."""
     (tmp_path / "config.yaml").write_text(
         """version: 2
 workers:
@@ -239,14 +237,14 @@ workers:
     assert done.exit_code == 0, done.output
 
 
-def test_check_tells_what_cannot_be_read_in_a_node_of_crossbar(tmp_path: Path) -> None:
+def test_check_reports_unreadable_values_in_a_crossbar_file(tmp_path: Path) -> None:
     (tmp_path / "config.yaml").write_text("version: 2\nworkers: [{type: router, realms: [{name: !vault x}]}]\n")
     done = CliRunner().invoke(main, ["check", str(tmp_path / "config.yaml")])
     assert done.exit_code == 1
     assert "config.yaml:2:42: workers[0].realms[0].name: has the tag !vault" in done.output
 
 
-def test_classes_are_found_in_the_folder_of_the_application(tmp_path: Path) -> None:
+def test_classes_are_found_in_the_application_directory(tmp_path: Path) -> None:
     """Crossbar's workers find modules where `crossbar start` was called, too, which nobody writes into the file."""
     folder = tmp_path / ".crossbar"
     folder.mkdir()
@@ -269,7 +267,7 @@ def test_classes_are_found_in_the_folder_of_the_application(tmp_path: Path) -> N
     assert len(warnings) == 2 and all("; add its directory to pythonpath" in each for each in warnings)
 
 
-def test_a_missing_part_of_crossbar_is_told_once(tmp_path: Path) -> None:
+def test_a_missing_crossbar_class_is_reported_once(tmp_path: Path) -> None:
     data = node()
     adapter = "crossbar.adapter.postgres.PostgreSQLCallee"
     data["workers"][0]["components"] = [{"type": "class", "classname": adapter, "realm": "realm1"}]

@@ -1,4 +1,4 @@
-"""What differs between two configurations, by key path, and what of it may change while a node runs."""
+"""Differences between two configurations, and which of them a reload applies."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ BEFORE: dict[str, Any] = {
 
 
 def changed(path: tuple[Any, ...], value: Any) -> Settings:
-    """BEFORE with another value; None takes a key or entry away."""
+    """Return BEFORE with one value changed. None removes the key or entry."""
     data = copy.deepcopy(BEFORE)
     at: Any = data
     for step in path[:-1]:
@@ -103,13 +103,13 @@ CHANGES_FOR_A_RESTART = [
 ]
 
 
-def test_nothing_differs_from_itself() -> None:
+def test_equal_settings_have_no_differences() -> None:
     assert differences(SETTINGS, Settings.model_validate(BEFORE)) == []
     assert merged(SETTINGS, Settings.model_validate(BEFORE)) == SETTINGS
 
 
 @pytest.mark.parametrize(("path", "value", "said"), LIVE_CHANGES)
-def test_what_may_change_is_named_and_taken_over(path: tuple[Any, ...], value: Any, said: str) -> None:
+def test_live_changes_are_listed_and_applied(path: tuple[Any, ...], value: Any, said: str) -> None:
     after = changed(path, value)
     found = differences(SETTINGS, after)
     assert ", ".join(map(str, found)) == said
@@ -118,7 +118,7 @@ def test_what_may_change_is_named_and_taken_over(path: tuple[Any, ...], value: A
 
 
 @pytest.mark.parametrize(("path", "value", "said"), CHANGES_FOR_A_RESTART)
-def test_what_needs_a_restart_is_named_and_stays_as_it_was(path: tuple[Any, ...], value: Any, said: str) -> None:
+def test_changes_that_need_a_restart_are_listed_and_not_applied(path: tuple[Any, ...], value: Any, said: str) -> None:
     after = changed(path, value)
     found = differences(SETTINGS, after)
     assert ", ".join(map(str, found)) == said
@@ -126,7 +126,7 @@ def test_what_needs_a_restart_is_named_and_stays_as_it_was(path: tuple[Any, ...]
     assert merged(SETTINGS, after) == SETTINGS
 
 
-def test_of_two_changes_the_one_that_may_is_taken_over() -> None:
+def test_only_the_live_one_of_two_changes_is_applied() -> None:
     data = copy.deepcopy(BEFORE)
     data["limits"] = {"message_bytes_max": 4096, "meta_list_max": 7}
     data["listeners"][0] |= {"protocols": ["websocket"], "auth": {"anonymous": {"role": "user"}}}
@@ -151,10 +151,10 @@ def test_the_keys_of_secrets_are_known() -> None:
     assert principals | {"environment", "extra"} | {"github_secret"} == SECRETS  # of components and webhooks
 
 
-# ---- limits that hold at once
+# ---- live limits
 
 
-def test_limits_change_as_a_whole_for_all_who_share_them() -> None:
+def test_replacing_live_limits_updates_the_shared_object() -> None:
     shared = PresentLimits.of(Limits(meta_list_max=1))
     seen: Limits = shared
     shared.become(Limits(meta_list_max=2, gathers_max=3))
@@ -163,7 +163,7 @@ def test_limits_change_as_a_whole_for_all_who_share_them() -> None:
 
 
 def kept_copies() -> set[str]:
-    """The limits that some constructor reads: whoever does keeps a copy."""
+    """Find the limits that a constructor reads, and so caches."""
     package = Path(wampha.__file__).parent
     kept: set[str] = set()
     for file in package.rglob("*.py"):
@@ -176,7 +176,7 @@ def kept_copies() -> set[str]:
 
 
 @pytest.mark.slow
-def test_a_limit_that_holds_at_once_is_read_whenever_it_is_needed() -> None:
+def test_no_constructor_caches_a_live_limit() -> None:
     copies = kept_copies()
     assert copies, "the check sees something"
     assert set(Limits.model_fields) >= LIVE

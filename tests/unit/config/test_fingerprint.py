@@ -1,4 +1,4 @@
-"""What nodes compare of their configurations, and what they do not."""
+"""The configuration fingerprint that nodes compare."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def differing(after: Settings) -> list[str]:
         ((*PRINCIPALS, "joe", "ticket"), "another", [SECRETS]),
     ],
 )
-def test_what_should_be_the_same_on_all_nodes_is_seen(path: tuple[Any, ...], value: Any, parts: list[str]) -> None:
+def test_shared_settings_change_the_fingerprint(path: tuple[Any, ...], value: Any, parts: list[str]) -> None:
     assert differing(changed(path, value)) == parts
 
 
@@ -52,19 +52,19 @@ def test_what_should_be_the_same_on_all_nodes_is_seen(path: tuple[Any, ...], val
         (("limits", "descriptors_reserved"), 500),
     ],
 )
-def test_what_is_a_node_s_own_is_not(path: tuple[Any, ...], value: Any) -> None:
+def test_node_specific_settings_do_not_change_the_fingerprint(path: tuple[Any, ...], value: Any) -> None:
     assert differing(changed(path, value)) == []
 
 
-def test_the_order_of_entries_is_not_either() -> None:
+def test_the_order_of_entries_does_not_change_the_fingerprint() -> None:
     data = copy.deepcopy(BEFORE)
     data["realms"][0]["roles"].reverse()
     data["listeners"].reverse()
-    del data["listeners"][-2]  # one of several that let in the same
+    del data["listeners"][-2]  # another listener has the same auth
     assert differing(Settings.model_validate(data)) == []
 
 
-def test_nothing_that_is_shown_depends_on_a_secret_and_guesses_need_the_cluster_s() -> None:
+def test_only_the_keyed_digest_depends_on_secrets() -> None:
     other_ticket = fingerprint(changed((*PRINCIPALS, "joe", "ticket"), "another"))
     assert public_digest(MINE) == public_digest(other_ticket)
     other_cluster = fingerprint(changed(("cluster", "secret"), "the secret of another cluster"))
@@ -72,7 +72,7 @@ def test_nothing_that_is_shown_depends_on_a_secret_and_guesses_need_the_cluster_
     assert {**other_cluster, SECRETS: ""} == {**MINE, SECRETS: ""}
 
 
-# What commit 0d2ede2, the first release, makes of BEFORE, and of the same with what stands in CHANGED.
+# The digests of commit 0d2ede2, the first release, for BEFORE and for BEFORE with CHANGED applied.
 CHANGED = {
     "realms": [{**BEFORE["realms"][0], "undeclared_features": "accepted"}],
     "realm_templates": [{"name": "tenants.*", "call_timeout_unit": "s"}],
@@ -83,42 +83,40 @@ CHANGED_THEN = {**FIRST_RELEASE, "realms": "74673bd81a970cdc", "limits": "763197
 
 
 @pytest.mark.parametrize(("more", "then"), [({}, FIRST_RELEASE), (CHANGED, CHANGED_THEN)])
-def test_nodes_of_the_first_release_see_no_difference_where_the_file_is_the_same(
-    more: dict[str, Any], then: dict[str, str]
-) -> None:
+def test_the_same_file_matches_the_first_release_fingerprint(more: dict[str, Any], then: dict[str, str]) -> None:
     made = fingerprint(Settings.model_validate({**BEFORE, **more}), first=True)
-    hint = "What is new in the configuration belongs into _LATER or _FORMERLY of wampha/config/difference.py."
+    hint = "Add new keys or changed defaults to _LATER or _FORMERLY in wampha/config/difference.py."
     assert made == {**then, SECRETS: "c957758c9a8a7d06"}, hint
 
 
-# What nodes between the first release and this one make of them.
+# The digests of later releases for the same files.
 LATER_RELEASES = {"realms": "ab10c98c328b4f2e", "limits": "ad565eaadb2f366f", "principals": "8796dbaaec5d2820"}
 CHANGED_LATER = {**LATER_RELEASES, "realms": "8d50faa02868e27d", "limits": "cf02921ecc5493ce"}
 
 
 @pytest.mark.parametrize(("more", "theirs"), [({}, LATER_RELEASES), (CHANGED, CHANGED_LATER)])
-def test_nor_do_those_of_later_releases(more: dict[str, Any], theirs: dict[str, str]) -> None:
+def test_the_same_file_matches_later_release_fingerprints(more: dict[str, Any], theirs: dict[str, str]) -> None:
     made = fingerprint(Settings.model_validate({**BEFORE, **more}))
-    hint = "What is new in the configuration belongs into _LATEST of wampha/config/difference.py."
+    hint = "Add new keys to _LATEST in wampha/config/difference.py."
     assert made == {**theirs, SECRETS: "0140e62d99d8d9bf"}, hint
     used = changed(("realms", 0, "session_details"), "crossbar")
     assert differing(used) == ["realms"], "who does not use the new key treats clients differently"
 
 
-def test_a_key_that_came_later_is_nothing_to_them(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_later_key_does_not_change_the_first_release_fingerprint(monkeypatch: pytest.MonkeyPatch) -> None:
     before = fingerprint(SETTINGS, first=True)
-    monkeypatch.setattr(module, "_keys_of", module._keys_of.__wrapped__)  # which remembers
+    monkeypatch.setattr(module, "_keys_of", module._keys_of.__wrapped__)  # bypass the cache
     monkeypatch.setattr(module, "_LATER", {"Limits": {"message_bytes_max"}, "Realm": {"call_queue_max"}})
     for path, value in ((("limits", "message_bytes_max"), 4096), (("realms", 0, "call_queue_max"), 7)):
         assert fingerprint(changed(path, value), first=True) == fingerprint(SETTINGS, first=True) != before
         assert differing(changed(path, value)), "others see it"
 
 
-def test_a_default_that_has_changed_is_another_setting_than_the_former_one_when_that_is_stated() -> None:
+def test_an_explicit_old_default_differs_from_the_new_default() -> None:
     stated = changed(("realms", 0, "undeclared_features"), "refused")
     assert differing(stated) == ["realms"]
     assert fingerprint(stated, first=True) == fingerprint(SETTINGS, first=True)
 
 
-def test_a_node_on_its_own_has_one_as_well() -> None:
+def test_a_standalone_node_has_a_fingerprint() -> None:
     assert set(fingerprint(changed(("cluster",), None))) == set(MINE)

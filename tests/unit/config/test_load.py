@@ -1,4 +1,4 @@
-"""The loader: each kind of mistake has its sentence and its place, and all of them come at once."""
+"""The loader reports all mistakes at once, each with a message and a position."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ cluster:
 
 
 class Files:
-    """Writes configuration files and tells what the loader says about them, without the file's name."""
+    """A helper that writes configuration files and returns the loader's messages without the file name."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -715,7 +715,7 @@ def test_every_problem_is_reported_at_once_in_the_order_of_the_file(files: Files
     ]
 
 
-# ---- anything at all
+# ---- arbitrary input
 
 KEYS = ["node", "name", "cluster", "voters", "realms", "roles", "permissions", "uri", "allow", "listeners", "auth"]
 JUNK = st.recursive(
@@ -852,13 +852,13 @@ def test_two_templates_of_one_name_are_told(files: Files) -> None:
     assert 'realm_templates[1].name: "tenants.*" is given twice' in files.problem(TEMPLATE + "  - name: tenants.*\n")
 
 
-# ---- what is no mistake, but hardly meant
+# ---- warnings
 
 GRANTING = SMALLEST.replace("- name: guest\n", "- {name: guest, permissions: [{uri: com.x, allow: {call: true}}]}\n")
 
 
 def warnings(files: Files, text: str) -> list[str]:
-    """What `examine` warns of, without the name of the file."""
+    """Return the warnings of `examine`, without the file name."""
     return [line.removeprefix(f"{files.path}:") for line in examine(files.write(text)).warnings]
 
 

@@ -1,4 +1,4 @@
-"""`listeners[].paths`: sections that differ by their type, and what is wrong with them."""
+"""Validation of `listeners[].paths` for each path type."""
 
 from __future__ import annotations
 
@@ -62,17 +62,17 @@ def test_each_path_has_a_section_of_its_type(tmp_path: Path) -> None:
          "segments, . or .."),
     ],
 )  # fmt: skip
-def test_what_is_wrong_is_told_at_its_place(tmp_path: Path, wrong: str, problem: str) -> None:
+def test_a_path_mistake_is_reported_at_its_position(tmp_path: Path, wrong: str, problem: str) -> None:
     assert problems(tmp_path, wrong) == [problem]
 
 
-def test_a_path_is_given_once_however_it_is_spelt(tmp_path: Path) -> None:
+def test_duplicate_paths_are_rejected_in_any_spelling(tmp_path: Path) -> None:
     one = "{path: /ws, type: json, value: 1}"
     assert problems(tmp_path, one, one) == ['[1].path: "/ws" is given twice']
     assert problems(tmp_path, one, one.replace("/ws", "ws/")) == ['[1].path: "ws/" is given twice, first as "/ws"']
 
 
-def test_a_folder_that_is_not_there_or_has_more_than_pages_is_no_mistake_but_told(tmp_path: Path) -> None:
+def test_a_missing_directory_or_one_with_node_files_gets_a_warning(tmp_path: Path) -> None:
     (tmp_path / "www").mkdir()
     paths = [f"{{path: /{at}, type: static, directory: {name}}}" for at, name in enumerate(("www", "gone", "."))]
     listener(tmp_path, *paths)
@@ -80,13 +80,15 @@ def test_a_folder_that_is_not_there_or_has_more_than_pages_is_no_mistake_but_tol
     assert [warning[:25] for warning in told] == ["[1].directory: warning: t", "[2].directory: warning: c"]
 
 
-def test_a_folder_that_nobody_may_look_at_is_told_likewise(tmp_path: Path) -> None:
-    listener(tmp_path, f"{{path: /, type: static, directory: {'x' * 300}}}")  # as the system refuses a foreign folder
+def test_an_inaccessible_directory_gets_a_warning(tmp_path: Path) -> None:
+    listener(
+        tmp_path, f"{{path: /, type: static, directory: {'x' * 300}}}"
+    )  # the system rejects this name, like an inaccessible directory
     (told,) = examine(tmp_path / "config.yaml", {}).warnings
     assert "does not exist; requests get HTTP 404" in told
 
 
-def test_an_archive_that_cannot_be_served_is_told(tmp_path: Path) -> None:
+def test_an_unusable_archive_gets_a_warning(tmp_path: Path) -> None:
     for name in ("good", "odd"):
         with ZipFile(tmp_path / f"{name}.zip", "w", ZIP_LZMA if name == "odd" else ZIP_STORED) as archive:
             archive.writestr("app-1/index.html", "home")
@@ -114,7 +116,7 @@ def sha256(file: Path) -> str:
     return hashlib.sha256(file.read_bytes()).hexdigest()
 
 
-def test_who_may_come_in_is_checked_for_each_path(tmp_path: Path) -> None:
+def test_auth_is_checked_for_each_path(tmp_path: Path) -> None:
     own = "{path: /a, type: websocket, auth: {anonymous: {role: gest}}}"
     assert problems(tmp_path, own) == ['[0].auth.anonymous.role: no realm has a role "gest". Did you mean "guest"?']
     large = "{path: /a, type: websocket, limits: {message_bytes_max: 2000000}}"
@@ -125,7 +127,7 @@ def test_who_may_come_in_is_checked_for_each_path(tmp_path: Path) -> None:
         load(file, {})
 
 
-def test_a_listener_of_pages_alone_lets_nobody_in(tmp_path: Path) -> None:
+def test_a_listener_with_only_web_paths_needs_no_auth(tmp_path: Path) -> None:
     file = tmp_path / "config.yaml"
     page = FILE.format("{path: /a, type: json, value: 1}").replace("    auth: {anonymous: {role: guest}}\n", "")
     file.write_text(page)

@@ -1,4 +1,4 @@
-"""Who upgrades from commit 0d2ede2 is told which rules have an effect that they had not."""
+"""Warnings about rules whose effect has changed since commit 0d2ede2."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ ALL = {"uri": "*", "allow": EVERYTHING}
 def warnings(
     folder: Path, permissions: list[dict[str, Any]], templates: list[dict[str, Any]] | None = None
 ) -> list[str]:
-    """Of a file with one thing per line, without the places."""
+    """Return the warnings for a file with one item per line, without their positions."""
     path = folder / "config.yaml"
     role = {"name": "guest", "permissions": permissions}
     data = {
@@ -94,7 +94,7 @@ def test_too_many_permissions_are_not_compared(tmp_path: Path, monkeypatch: pyte
 
 
 def formerly(stated: dict[Pattern, Stated], action: str, uri: str) -> bool:
-    """By the order of 0d2ede2: exact, the longest prefix, the wildcard that is literal where two first differ."""
+    """Apply the order of 0d2ede2: exact, longest prefix, then the wildcard that is literal at the first difference."""
 
     def rank(pattern: Pattern) -> tuple[int, Any]:
         if pattern.match == PREFIX:

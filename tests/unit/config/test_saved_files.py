@@ -1,4 +1,4 @@
-"""Configuration files as people save and type them: read like a clean one, or answered by the cause and the way out."""
+"""Files with other encodings or with typos either load like a clean file, or get an error with cause and advice."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ def test_a_file_means_the_same_however_it_was_saved(tmp_path: Path, save: Callab
         ),
     ],
 )
-def test_a_slip_is_answered_by_its_cause(tmp_path: Path, clean: str, typed: str, problem: str) -> None:
+def test_a_typo_is_reported_with_its_cause(tmp_path: Path, clean: str, typed: str, problem: str) -> None:
     assert refusal(tmp_path, CLEAN.replace(clean, typed, 1)) == problem
 
 
@@ -176,8 +176,8 @@ def test_utf_16_without_a_mark_is_named(tmp_path: Path) -> None:
         ("realm1 ", "realm1\u200b ", "contains an invisible zero width space (U+200B)"),
     ],
 )
-def test_what_is_hardly_meant_is_used_and_warned_of(tmp_path: Path, clean: str, typed: str, warning: str) -> None:
-    """A node that started with it before still does."""
+def test_a_suspicious_string_is_used_and_gets_a_warning(tmp_path: Path, clean: str, typed: str, warning: str) -> None:
+    """A file that loaded in an earlier release must still load."""
     loaded = saved(tmp_path, CLEAN.replace(clean, typed, 1))
     (said,) = loaded.warnings
     assert "warning: " in said
@@ -185,7 +185,7 @@ def test_what_is_hardly_meant_is_used_and_warned_of(tmp_path: Path, clean: str, 
     assert "TICKET" not in said, "a secret is not shown"
 
 
-def test_an_authenticator_that_would_have_to_let_itself_in_is_warned_of(tmp_path: Path) -> None:
+def test_an_authenticator_that_cannot_log_in_gets_a_warning(tmp_path: Path) -> None:
     dynamic = CLEAN.replace(
         "ticket:\n        principals:\n          joe: {ticket: grüße, role: guest}",
         "ticket: {type: dynamic, authenticator: com.example.judge}",
@@ -195,16 +195,16 @@ def test_an_authenticator_that_would_have_to_let_itself_in_is_warned_of(tmp_path
     assert saved(tmp_path, dynamic.replace("auth:\n", "auth:\n      anonymous: {role: guest}\n")).warnings == ()
 
 
-def test_programs_may_be_given_several_lines(tmp_path: Path) -> None:
+def test_environment_variables_may_have_several_lines(tmp_path: Path) -> None:
     component = '{name: a, command: "true", environment: {KEY: "one\\ntwo"}}'
     assert saved(tmp_path, CLEAN + f"components: [{component}]\n").warnings == ()
 
 
-def test_nothing_is_said_of_secrets_that_only_begin_like_a_variable(tmp_path: Path) -> None:
+def test_a_secret_that_only_starts_like_a_variable_gets_no_warning(tmp_path: Path) -> None:
     assert saved(tmp_path, CLEAN.replace("grüße", "$ecret+")).warnings == ()
 
 
-def test_a_secret_in_a_file_has_no_mark(tmp_path: Path) -> None:
+def test_a_secret_file_loses_its_byte_order_mark(tmp_path: Path) -> None:
     (tmp_path / "ticket").write_bytes(codecs.BOM_UTF8 + b"opensesame\r\n")
     (tmp_path / "ticket").chmod(0o600)
     loaded = saved(tmp_path, CLEAN.replace("grüße", "{file: ticket}"))
@@ -213,8 +213,8 @@ def test_a_secret_in_a_file_has_no_mark(tmp_path: Path) -> None:
     assert ticket.principals["joe"].ticket == "opensesame"
 
 
-def test_no_blank_changes_a_file_in_silence(tmp_path: Path) -> None:
-    """One that looks like a space or like nothing, at any place: the same settings, or its name, or its line."""
+def test_an_invisible_character_never_changes_settings_silently(tmp_path: Path) -> None:
+    """An invisible character anywhere gives the same settings, or a message with its name or line."""
     chance, clean = random.Random(20), saved(tmp_path, CLEAN)
     for _ in range(150):
         at = chance.randrange(len(CLEAN))
@@ -230,14 +230,14 @@ def test_no_blank_changes_a_file_in_silence(tmp_path: Path) -> None:
             assert loaded.settings == clean.settings or loaded.warnings, content
 
 
-def test_a_node_of_crossbar_may_be_saved_likewise(tmp_path: Path) -> None:
+def test_a_crossbar_file_may_use_the_same_encodings(tmp_path: Path) -> None:
     file = tmp_path / "config.json"
     for encoding in ("utf-8", "utf-8-sig", "utf-16"):
         file.write_text('{"version": 2, "workers": [] // none\r\n}', encoding)
         assert read_node(file) == {"version": 2, "workers": []}
 
 
-def test_numbers_of_crossbar_may_stand_in_quotes(tmp_path: Path) -> None:
+def test_crossbar_numbers_may_be_quoted(tmp_path: Path) -> None:
     text = """{"version": 2, "workers": [{"type": "router", "realms": [{"name": "a", "roles": [{"name": "b"}]}],
         "transports": [{"type": "websocket", "endpoint": {"type": "tcp", "port": 8080, "backlog": 1024},
         "auth": {"anonymous": {"type": "static", "role": "b"}},

@@ -1,4 +1,4 @@
-"""Permissions in Crossbar's words, places, and the JSON Schema."""
+"""Permission patterns, endpoints, addresses and the JSON Schema."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_who_leaves_a_component_out_is_told_of_the_star() -> None:
         Permission.model_validate({"uri": "a..b...c"}, strict=True)
 
 
-# ---- places
+# ---- endpoints and addresses
 
 
 @pytest.mark.parametrize(

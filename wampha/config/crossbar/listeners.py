@@ -268,7 +268,7 @@ def _listener(
 
 
 def _check_serializers(part: Part) -> None:
-    """Add a note if Wampha supports none of the listed serializers. It always offers all of its own."""
+    """Add a note if none of the listed serializers is supported. Every listener offers all supported ones."""
     stated = [each.partition(".")[0] for each in part.strings("serializers")]
     if stated and not set(stated) & set(_SERIALIZERS):
         part.skip("serializers", "are not supported; clients must use JSON, MessagePack or CBOR", missing=True)

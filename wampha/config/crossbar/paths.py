@@ -6,12 +6,11 @@ import importlib.util
 import re
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final, get_args
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from wampha.config.crossbar.endpoints import Relocation
 from wampha.config.crossbar.part import Part
-from wampha.config.paths import AnyPath
 from wampha.transport.browsers import ANY
 
 _UNSUPPORTED: Final = {
@@ -31,9 +30,6 @@ _MAXIMUMS: Final[Mapping[str, Mapping[str, int]]] = {
 _LONGPOLL_S: Final = {"request_timeout": 3600, "session_timeout": 86_400}  # key -> maximum
 _CACHE_S: Final = 12 * 60 * 60  # Crossbar's default cache time
 _RELATIVE_URL: Final = re.compile(r"[\w-][\w.-]*(/.*)?", re.ASCII)  # a relative URL such as `new/page`
-_PATH_TYPES: Final = frozenset(
-    kind for each in get_args(get_args(AnyPath)[0]) for kind in get_args(each.model_fields["type"].annotation)
-)
 
 
 def joined(parent: str, path: str) -> str:
@@ -67,7 +63,7 @@ def services(
 
 def _service(kind: str, part: Part, relocation: Relocation) -> dict[str, Any] | None:
     convert, path_type = _SERVICES.get(kind, (None, ""))
-    if convert is None or path_type not in _PATH_TYPES:
+    if convert is None:
         part.note(_UNSUPPORTED.get(kind, f'a service of type "{kind}" is not supported'), missing=kind != "nodeinfo")
         return None
     part.ignore("id")

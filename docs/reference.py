@@ -29,7 +29,7 @@ _BOUNDS: Final = (
     ("minimum", "at least {}"),
     ("exclusiveMinimum", "more than {}"),
     ("maximum", "at most {}"),
-    ("minLength", "at least {} characters"),
+    ("minLength", "minimum length {}"),
     ("minItems", "at least {}"),
     ("maxItems", "at most {} entries"),
 )

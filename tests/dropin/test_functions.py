@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -21,6 +20,7 @@ from tests.integration.test_authentication_of_libraries import KEYS, TICKETS, as
 from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
 from tests.support.wampclient import HELLO, ROLES, WELCOME, AnsweredError, ConnectionEndedError, connect
+from wampha.config.crossbar.endpoints import Relocation
 from wampha.config.crossbar.node import convert
 
 pytestmark = pytest.mark.integration
@@ -237,7 +237,7 @@ def settings_of(folder: Path, port: int) -> dict[str, Any]:
     (folder / ".crossbar").mkdir(exist_ok=True)
     (folder / "gate.py").write_text(TELLING)
     text = project({}, {"ticket": function("gate.create"), "anonymous": {"type": "static"}}).text(port)
-    return convert(json.loads(text), lambda path: os.path.normpath(folder / ".crossbar" / path)).settings
+    return convert(json.loads(text), Relocation(folder / ".crossbar")).settings
 
 
 def log_in(node: NodeProcess) -> str:

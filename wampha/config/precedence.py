@@ -17,7 +17,7 @@ from wampha.names.patterns import PatternIndex, common
 from wampha.names.uri import WILDCARD
 from wampha.routing.access.permissions import ACTIONS, Permission, verdict_of
 
-_TOLD_MAX: Final = 20  # enough to show the problem
+_WARNINGS_MAX: Final = 20  # enough to show the problem
 _PAIRS_MAX: Final = 50_000  # pairs of permissions to compare per role; takes about 0.2 s
 
 _Pattern = tuple[str, str]  # match, and the pattern without stars
@@ -27,7 +27,7 @@ _Found = tuple[PathInFile, str]
 def report(document: Document, settings: Settings) -> None:
     """Warn about each permission or template that now wins over one that won at commit 0d2ede2."""
     found = _differences(document, settings)
-    for path, message in islice(found, _TOLD_MAX):
+    for path, message in islice(found, _WARNINGS_MAX):
         document.warn(path, message)
     if (one_more := next(found, None)) is not None:
         document.warn(one_more[0], "also has a different effect than at commit 0d2ede2, and later entries may too")

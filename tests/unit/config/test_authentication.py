@@ -68,7 +68,7 @@ def test_every_method_can_be_configured(tmp_path: Path) -> None:
     assert "secret2" not in repr(auth)
 
 
-def test_either_word_for_argon2id_means_the_same(tmp_path: Path) -> None:
+def test_both_spellings_of_argon2id_are_equal(tmp_path: Path) -> None:
     path = tmp_path / "config.yaml"
     read = []
     for word in ("argon2id-13", "argon2id13"):
@@ -121,5 +121,5 @@ def test_either_word_for_argon2id_means_the_same(tmp_path: Path) -> None:
         ("type: static, role: guest", "type: static", "anonymous: should have role, and no authenticator, unless"),
     ],
 )
-def test_a_mistake_is_reported_where_it_stands(tmp_path: Path, old: str, new: str, words: str) -> None:
+def test_an_auth_mistake_is_reported_at_its_position(tmp_path: Path, old: str, new: str, words: str) -> None:
     assert words in problem(tmp_path, old, new)

@@ -70,7 +70,7 @@ def auth(tmp_path: Path, section: Any, **environment: str) -> tuple[Any, list[st
     return made, left
 
 
-def test_the_configuration_of_a_new_crossbar_node_becomes_one_of_ours(tmp_path: Path) -> None:
+def test_the_default_crossbar_configuration_is_converted(tmp_path: Path) -> None:
     settings, left = converted(tmp_path, node(WEB))
     assert left == []
     assert settings == {
@@ -111,7 +111,7 @@ def test_the_configuration_of_a_new_crossbar_node_becomes_one_of_ours(tmp_path: 
 # ---- realms
 
 
-def test_permissions_keep_their_words_and_the_older_form_is_read_too(tmp_path: Path) -> None:
+def test_permissions_are_converted_in_both_formats(tmp_path: Path) -> None:
     permissions = [
         {"uri": "com.a.*", "allow": {"call": True, "publish": False}, "disclose": {"caller": True}},
         {"uri": "com..b", "match": "wildcard", "publish": True, "subscribe": True},
@@ -130,7 +130,7 @@ def test_permissions_keep_their_words_and_the_older_form_is_read_too(tmp_path: P
     assert {line.split(":")[0] for line in left} == {at, f"{at}.permissions[4]"}
 
 
-def test_a_role_without_permissions_may_do_everything_if_that_is_its_default(tmp_path: Path) -> None:
+def test_allow_by_default_grants_everything_without_permissions(tmp_path: Path) -> None:
     roles = [
         {"name": "anonymous", "allow-by-default": True},
         {"name": "stated", "allow-by-default": True, "permissions": []},
@@ -145,7 +145,7 @@ def test_a_role_without_permissions_may_do_everything_if_that_is_its_default(tmp
     assert left == []
 
 
-def test_an_authorizer_is_asked_and_not_the_permissions(tmp_path: Path) -> None:
+def test_an_authorizer_overrides_permissions(tmp_path: Path) -> None:
     role = {"name": "anonymous", "authorizer": "com.example.authorize", "permissions": [ANYTHING]}
     settings, left = converted(tmp_path, node(WEB, realms=[{"name": "realm1", "roles": [role]}]))
     assert settings["realms"][0]["roles"] == [{"name": "anonymous", "authorizer": "com.example.authorize"}]
@@ -169,7 +169,7 @@ def test_options_and_stores_of_a_realm(tmp_path: Path) -> None:
     assert [line.split(":")[0] for line in left] == ["workers[0].realms[0].store.call-queue"]
 
 
-def test_options_without_a_counterpart_are_listed(tmp_path: Path) -> None:
+def test_unsupported_options_are_listed(tmp_path: Path) -> None:
     options = {"bridge_meta_api": True, "novel": 1}
     realm = {**REALM, "options": options, "store": {"type": "cfxdb", "path": ".db", "maxsize": 1}, "statistics": {}}
     settings, left = converted(tmp_path, node(WEB, realms=[realm]))
@@ -181,7 +181,7 @@ def test_options_without_a_counterpart_are_listed(tmp_path: Path) -> None:
     }
 
 
-def test_the_realms_of_several_routers_are_together_and_a_second_one_of_the_same_name_is_listed(tmp_path: Path) -> None:
+def test_realms_of_all_routers_are_merged_and_duplicates_are_listed(tmp_path: Path) -> None:
     data = node(WEB)
     data["workers"] += node({**WEB, "endpoint": {**TCP, "port": 8081}}, realms=[REALM, {**REALM, "name": "realm2"}])[
         "workers"
@@ -211,14 +211,14 @@ def test_the_realms_of_several_routers_are_together_and_a_second_one_of_the_same
         ({"type": "twisted", "server_string": "tcp:port=8080"}, "tcp:port=8080"),
     ],
 )
-def test_endpoints_become_those_of_twisted(tmp_path: Path, endpoint: Any, words: str) -> None:
+def test_endpoints_become_twisted_endpoint_strings(tmp_path: Path, endpoint: Any, words: str) -> None:
     settings, left = converted(tmp_path, node({**WEB, "endpoint": endpoint}))
     assert settings["listeners"][0]["endpoint"] == words
     assert left == []
 
 
 @pytest.mark.parametrize(("below", "addresses"), [("tcp:8080", ["0.0.0.0/0", "::/0"]), ("unix:/run/w.sock", ["unix"])])
-def test_an_endpoint_that_speaks_the_proxy_protocol_trusts_whom_it_did(
+def test_a_proxy_protocol_endpoint_keeps_trusting_all_addresses(
     tmp_path: Path, below: str, addresses: list[str]
 ) -> None:
     endpoint = {"type": "twisted", "server_string": f"haproxy:{below}"}
@@ -229,7 +229,7 @@ def test_an_endpoint_that_speaks_the_proxy_protocol_trusts_whom_it_did(
     assert any("list your proxies in trusted_proxies" in line for line in left)
 
 
-def test_kinds_of_transports_say_which_protocols_are_spoken(tmp_path: Path) -> None:
+def test_the_transport_type_selects_the_protocols(tmp_path: Path) -> None:
     ports = iter(range(8001, 8010))
 
     def at(**transport: Any) -> dict[str, Any]:
@@ -289,7 +289,7 @@ def test_services_keep_their_paths(tmp_path: Path) -> None:
     ]
 
 
-def test_longpoll_lets_in_anybody_as_it_did(tmp_path: Path) -> None:
+def test_longpoll_stays_anonymous(tmp_path: Path) -> None:
     options = {"request_timeout": 8, "session_timeout": 0, "queue_limit_messages": 100, "debug_transport_id": "x"}
     paths = {"lp": {"type": "longpoll"}, "other": {"type": "longpoll", "options": options}}
     ticket = {"type": "static", "principals": {"joe": {"ticket": "secret", "role": "anonymous"}}}
@@ -318,7 +318,7 @@ def test_a_webhook_keeps_its_topic_and_answers(tmp_path: Path) -> None:
     assert left == []
 
 
-def test_archives_are_served_from_where_they_are_and_fetched_only_where_that_was_wished(tmp_path: Path) -> None:
+def test_archives_are_served_in_place_and_downloaded_only_on_request(tmp_path: Path) -> None:
     fetched = {
         **{"type": "archive", "archive": "autobahn.zip", "origin": "https://example.com/v1.zip", "download": True},
         **{"object_prefix": "autobahn-1", "default_object": "autobahn.min.js", "cache": True, "hashes": ["AB" * 32]},
@@ -337,7 +337,7 @@ def test_archives_are_served_from_where_they_are_and_fetched_only_where_that_was
     assert left == []
 
 
-def test_services_without_a_counterpart_are_listed_each_by_its_path(tmp_path: Path) -> None:
+def test_unsupported_services_are_listed_by_path(tmp_path: Path) -> None:
     paths = {kind: {"type": kind, "directory": "x", "options": {}} for kind in ("cgi", "upload", "novel")}
     _, left = converted(tmp_path, node({**WEB, "paths": {**WEB["paths"], **paths}}))
     assert {line.split(":")[0] for line in left} == {f"workers[0].transports[0].paths.{kind}" for kind in paths}
@@ -378,12 +378,12 @@ def test_options_of_websocket_become_limits_of_its_connections(tmp_path: Path) -
 @pytest.mark.parametrize(
     "options", [{}, {"auto_ping_interval": 0, "auto_ping_timeout": 0}, {"auto_ping_interval": 9000}]
 )
-def test_clients_that_are_busy_stay_where_crossbar_cuts_nobody(options: dict[str, int]) -> None:
+def test_busy_clients_stay_connected_if_crossbar_sends_no_pings(options: dict[str, int]) -> None:
     (listener,) = made(node({"type": "websocket", "endpoint": TCP, "options": options})).settings["listeners"]
     assert listener["limits"]["busy_timeout_s"] == 86_400.0
 
 
-def test_messages_are_compressed_where_they_were() -> None:
+def test_compression_is_converted() -> None:
     def websocket(**compression: Any) -> dict[str, Any]:
         return {"type": "websocket", "options": {"compression": compression}}
 
@@ -418,15 +418,13 @@ def test_messages_are_compressed_where_they_were() -> None:
         ({"allow_null_origin": False}, ["*://*"]),
     ],
 )
-def test_pages_that_may_connect_are_those_of_before(
-    tmp_path: Path, options: dict[str, Any], origins: list[str] | None
-) -> None:
+def test_allowed_origins_are_converted(tmp_path: Path, options: dict[str, Any], origins: list[str] | None) -> None:
     settings, left = converted(tmp_path, node({"type": "websocket", "endpoint": TCP, "options": options}))
     assert settings["listeners"][0].get("origins") == origins
     assert left == []
 
 
-def test_an_origin_that_cannot_be_one_is_listed(tmp_path: Path) -> None:
+def test_an_invalid_origin_is_listed(tmp_path: Path) -> None:
     options = {"allowed_origins": ["example.com", "https://a.example.com"]}
     settings, left = converted(tmp_path, node({"type": "websocket", "endpoint": TCP, "options": options}))
     assert settings["listeners"][0]["origins"] == ["https://a.example.com", "null"]
@@ -444,27 +442,27 @@ def test_an_origin_that_cannot_be_one_is_listed(tmp_path: Path) -> None:
         ("websocket", 2**24, 2**24 - 1),
     ],
 )
-def test_messages_may_be_as_large_as_crossbar_takes_them(tmp_path: Path, kind: str, size: int, taken: int) -> None:
+def test_the_message_size_limit_matches_crossbar(tmp_path: Path, kind: str, size: int, taken: int) -> None:
     transport = {"type": kind, "endpoint": TCP, "options": {"max_message_size": size}}
     settings, left = converted(tmp_path, node(transport))
     assert (settings["listeners"][0]["limits"], left) == ({"message_bytes_max": taken, **BUSY}, [])
 
 
 @pytest.mark.parametrize("size", [0, 2**24 + 1, 2**26])
-def test_it_is_said_that_larger_messages_cannot_come(tmp_path: Path, size: int) -> None:
+def test_a_message_size_above_the_maximum_is_listed(tmp_path: Path, size: int) -> None:
     transport = {"type": "websocket", "endpoint": TCP, "options": {"max_message_size": size}}
     _, left = converted(tmp_path, node(transport))
     assert left == ["workers[0].transports[0].options.max_message_size: no message may be larger than 16 MiB"]
 
 
-def test_options_of_rawsocket_may_stand_in_a_section_of_their_own(tmp_path: Path) -> None:
+def test_rawsocket_options_may_be_in_an_options_section(tmp_path: Path) -> None:
     transport = {"type": "rawsocket", "endpoint": TCP, "options": {"max_message_size": 2_000_000, "novel": 1}}
     settings, left = converted(tmp_path, node(transport))
     assert settings["listeners"][0]["limits"] == {"message_bytes_max": 2_097_152, **BUSY}
     assert left == ["workers[0].transports[0].options.novel: is not supported"]
 
 
-def test_tls_comes_along_with_paths_as_seen_from_the_new_file(tmp_path: Path) -> None:
+def test_tls_paths_become_relative_to_the_new_file(tmp_path: Path) -> None:
     folder = tmp_path / ".crossbar"
     folder.mkdir()
     authority = Authority.new(1)
@@ -508,7 +506,7 @@ def test_a_transport_that_becomes_no_listener_is_listed(tmp_path: Path, transpor
     assert left and all(line.startswith("workers[0].transports[1]") for line in left)
 
 
-def test_each_way_into_a_listener_has_its_own_auth_and_limits(tmp_path: Path) -> None:
+def test_each_path_and_protocol_keeps_its_auth_and_limits(tmp_path: Path) -> None:
     ticket = {"type": "static", "principals": {"joe": {"ticket": "t", "role": "anonymous"}}}
     transport = {
         "type": "universal",
@@ -538,7 +536,7 @@ def test_each_way_into_a_listener_has_its_own_auth_and_limits(tmp_path: Path) ->
 # ---- authentication
 
 
-def test_all_static_methods_come_along(tmp_path: Path) -> None:
+def test_all_static_methods_are_converted(tmp_path: Path) -> None:
     key = "54" * 32
     scram = {
         "kdf": "argon2id-13",
@@ -577,11 +575,11 @@ def test_all_static_methods_come_along(tmp_path: Path) -> None:
     }
 
 
-def test_an_empty_section_lets_anybody_in_like_none(tmp_path: Path) -> None:
+def test_an_empty_auth_section_allows_anonymous_access(tmp_path: Path) -> None:
     assert auth(tmp_path, {}) == ({"anonymous": {"role": "anonymous"}}, [])
 
 
-def test_what_crossbar_takes_and_others_write_otherwise_comes_along(tmp_path: Path) -> None:
+def test_alternative_spellings_that_crossbar_accepts_are_converted(tmp_path: Path) -> None:
     key = "54" * 32
     scram = {"kdf": "pbkdf2", "iterations": 4, "salt": "00" * 16, "stored-key": key, "server-key": key, "role": "user"}
     signer = {"authorized_keys": [key], "role": "user"}
@@ -600,13 +598,13 @@ def test_what_crossbar_takes_and_others_write_otherwise_comes_along(tmp_path: Pa
 
 
 @pytest.mark.parametrize("method", ["anonymous", "ticket", "wampcra", "scram", "cryptosign", "tls"])
-def test_dynamic_authenticators_are_asked_as_before(tmp_path: Path, method: str) -> None:
+def test_dynamic_authenticators_are_converted(tmp_path: Path, method: str) -> None:
     section = {"type": "dynamic", "authenticator": "com.example.auth", "authenticator-realm": "realm1"}
     got, left = auth(tmp_path, {method: {**section, "authenticator-role": "authenticator"}})
     assert (got, left) == ({method: section}, [])
 
 
-def test_functions_become_components_that_are_asked_where_no_client_comes(tmp_path: Path) -> None:
+def test_function_authenticators_become_components_in_a_private_realm(tmp_path: Path) -> None:
     def asked(**config: Any) -> dict[str, Any]:
         return {"type": "function", "create": "gate.create", **({"config": config} if config else {})}
 
@@ -631,7 +629,7 @@ def test_functions_become_components_that_are_asked_where_no_client_comes(tmp_pa
     assert settings["components"] == [{**first, **where}, {**second, **where}, {**watching, **once}]
 
 
-def test_data_that_would_mean_something_in_our_file_is_listed() -> None:
+def test_user_data_that_looks_like_a_reference_is_listed() -> None:
     create = {"type": "function", "create": "gate.create", "config": {"file": "users.json"}}
     data = node({"type": "websocket", "endpoint": TCP, "auth": {"ticket": create}})
     (line,) = made(data).missing
@@ -639,7 +637,7 @@ def test_data_that_would_mean_something_in_our_file_is_listed() -> None:
     assert convert(data, Relocation(), Variables({})).missing == ()  # `wampha start` writes no file
 
 
-def test_functions_that_nobody_could_call_are_listed() -> None:
+def test_malformed_function_authenticators_are_listed() -> None:
     nowhere = {"ticket": {"type": "function", "create": "create"}}
     nothing = [{**CALLBACKS, "callbacks": {}}, {**CALLBACKS, "callbacks": {"join": "a.b", "joined": "a.b"}}]
     result = made(node(WEB, {"type": "websocket", "endpoint": {**TCP, "port": 1}, "auth": nowhere}, components=nothing))
@@ -673,7 +671,7 @@ def test_authenticators_have_a_minute_since_crossbar_waits_for_them() -> None:
         ("anonymous-proxy", {"type": "static"}, "anonymous-proxy"),
     ],
 )
-def test_credentials_without_a_counterpart_are_listed(tmp_path: Path, method: str, section: Any, path: str) -> None:
+def test_unsupported_credentials_are_listed(tmp_path: Path, method: str, section: Any, path: str) -> None:
     got, left = auth(tmp_path, {method: section, "anonymous": {"role": "user"}})
     assert got["anonymous"] == {"role": "user"}
     assert [line.split(":")[0] for line in left] == [f"workers[0].transports[0].auth.{path}"]
@@ -695,9 +693,7 @@ TICKETS: Final = {"ticket": {"principals": {"a": {"ticket": "t", "role": "anonym
         (None, None, ["auth.cookie"]),
     ],
 )  # fmt: skip
-def test_browsers_that_are_tracked_by_the_transport_are_let_in_again(
-    tmp_path: Path, tracking: Any, cookie: Any, left: list[str]
-) -> None:
+def test_cookie_login_is_converted(tmp_path: Path, tracking: Any, cookie: Any, left: list[str]) -> None:
     transport = {**WEB["paths"]["ws"], "auth": {**TICKETS, "cookie": {}}}
     if tracking is not None:
         transport["cookie"] = tracking
@@ -722,7 +718,7 @@ def test_cookies_in_a_file_are_still_known_after_a_restart(store: Any, lasts: bo
     assert settings.get("node") == ({"data_dir": "wampha-data"} if lasts else None)
 
 
-def test_browsers_that_are_only_tracked_are_known_to_the_authenticator() -> None:
+def test_a_tracking_cookie_is_kept_for_the_authenticator() -> None:
     asked = {"type": "dynamic", "authenticator": "com.example.auth"}
     logins = {"authmethod": "first", "max_age": 60}
     for more, cookie in (({}, {"login": False, "max_age": 60}), ({"cookie": {}}, logins)):
@@ -732,7 +728,7 @@ def test_browsers_that_are_only_tracked_are_known_to_the_authenticator() -> None
         assert conversion.missing + conversion.different == ()
 
 
-def test_rawsocket_shares_the_listener_of_browsers_that_come_back(tmp_path: Path) -> None:
+def test_rawsocket_can_share_a_listener_with_cookie_login(tmp_path: Path) -> None:
     ways = {
         "websocket": {"ws": {"cookie": {}, "auth": {**TICKETS, "cookie": {}}}},
         "rawsocket": {"auth": TICKETS},
@@ -744,7 +740,7 @@ def test_rawsocket_shares_the_listener_of_browsers_that_come_back(tmp_path: Path
     assert lines == []
 
 
-def test_a_secret_is_in_no_line_of_what_is_listed(tmp_path: Path) -> None:
+def test_notes_contain_no_secret(tmp_path: Path) -> None:
     section = {"ticket": {"principals": {"a": {"ticket": "geheim", "role": "none"}}}, "anonymous": {"role": "user"}}
     _, left = auth(tmp_path, section)
     assert left and "geheim" not in str(left)
@@ -803,7 +799,7 @@ def test_programs_become_components(tmp_path: Path) -> None:
     assert [line.split(": ")[0] for line in left] == ["workers[4]", "workers[5]"]
 
 
-def test_what_packages_offer_becomes_a_component_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wamplets_become_components(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     installed = tmp_path / "vote_game-1.0.dist-info"
     installed.mkdir()
     (installed / "METADATA").write_text("Metadata-Version: 2.1\nName: vote_game\nVersion: 1.0\n")
@@ -817,14 +813,14 @@ def test_what_packages_offer_becomes_a_component_too(tmp_path: Path, monkeypatch
     ]
 
 
-def test_long_names_of_programs_are_cut_and_stay_different(tmp_path: Path) -> None:
+def test_long_program_names_are_shortened_and_stay_unique(tmp_path: Path) -> None:
     data = node(WEB)
     data["workers"] += [{"type": "guest", "executable": "python", "arguments": [f"{'x' * 80}.py"]}] * 2
     settings, _ = converted(tmp_path, data)
     assert [component["name"] for component in settings["components"]] == ["x" * 60, f"{'x' * 60}-2"]
 
 
-def test_where_proxies_take_connections_nodes_do(tmp_path: Path) -> None:
+def test_proxy_transports_become_listeners(tmp_path: Path) -> None:
     inside = {"type": "rawsocket", "endpoint": {"type": "unix", "path": "/run/r.sock"}}
     proxy = {
         "type": "proxy",
@@ -846,14 +842,14 @@ def test_where_proxies_take_connections_nodes_do(tmp_path: Path) -> None:
     assert "has this endpoint already, with other settings" in line
 
 
-def test_yaml_is_read_as_well_and_standard_output_written(tmp_path: Path) -> None:
+def test_convert_reads_yaml_and_writes_to_standard_output(tmp_path: Path) -> None:
     (tmp_path / "config.yaml").write_text(yaml.safe_dump(node(WEB)))
     result = run(tmp_path / "config.yaml")
     assert result.exit_code == 0
     assert yaml.safe_load(result.stdout)["listeners"][0]["endpoint"] == "tcp:8080"
 
 
-def test_an_output_that_is_there_already_stays(tmp_path: Path) -> None:
+def test_an_existing_output_file_is_not_overwritten(tmp_path: Path) -> None:
     (tmp_path / "config.json").write_text(json.dumps(node(WEB)))
     (tmp_path / "out.yaml").write_text("mine")
     result = run(tmp_path / "config.json", "-o", tmp_path / "out.yaml")
@@ -876,19 +872,19 @@ def test_an_output_that_is_there_already_stays(tmp_path: Path) -> None:
         ("x" * 5_000_000, "too many for a configuration"),
     ],
 )
-def test_a_file_that_is_none_gets_a_sentence(tmp_path: Path, content: str, words: str) -> None:
+def test_an_invalid_file_gets_an_error_message(tmp_path: Path, content: str, words: str) -> None:
     (tmp_path / "config.json").write_text(content)
     result = run(tmp_path / "config.json")
     assert result.exit_code == 1
     assert words in result.stderr and result.stdout == ""
 
 
-def test_a_file_that_is_missing_gets_a_sentence(tmp_path: Path) -> None:
+def test_a_missing_file_gets_an_error_message(tmp_path: Path) -> None:
     assert "cannot be read" in run(tmp_path / "none.json").stderr
 
 
 @pytest.mark.slow
-def test_what_our_own_checks_refuse_is_left_out_and_too_much_of_it_is_no_configuration(tmp_path: Path) -> None:
+def test_invalid_values_are_removed_and_too_many_are_an_error(tmp_path: Path) -> None:
     history = [{"uri": f"com.t{number}", "limit": 10**9} for number in range(3)]
     realm = {**REALM, "store": {"event-history": [*history, {"uri": "com.good"}]}}
     settings, left = converted(tmp_path, node(WEB, realms=[realm]))
@@ -899,7 +895,7 @@ def test_what_our_own_checks_refuse_is_left_out_and_too_much_of_it_is_no_configu
         made(node(WEB, realms=[many]))
 
 
-def test_the_file_says_where_it_comes_from_and_what_it_lacks(tmp_path: Path) -> None:
+def test_the_output_names_its_source_and_the_missing_features(tmp_path: Path) -> None:
     text = made(node(WEB, {"type": "mqtt\x1b", "endpoint": TCP})).text("config.json")
     head = text.split("\n\n")[0].splitlines()
     assert head[0] == "# Made from config.json by: wampha convert crossbar-config"
@@ -954,7 +950,7 @@ def replaced(data: Any, path: tuple[Any, ...], value: Any) -> Any:
 
 @pytest.mark.slow
 @given(changes=st.lists(st.tuples(st.sampled_from(list(places(RICH))), SCRAPS), min_size=1, max_size=3))
-def test_whatever_stands_there_the_result_is_valid_or_there_is_a_sentence(
+def test_any_input_gives_a_valid_result_or_an_error_message(
     tmp_path_factory: pytest.TempPathFactory, changes: list[tuple[tuple[Any, ...], Any]]
 ) -> None:
     data: Any = RICH

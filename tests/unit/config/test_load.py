@@ -123,13 +123,13 @@ def files_text(folder: Path, text: str) -> Path:
     return path
 
 
-def test_a_missing_file_is_said_so(files: Files) -> None:
+def test_a_missing_file_is_reported(files: Files) -> None:
     with pytest.raises(ConfigError) as raised:
         load(files.folder / "none.yaml")
     assert raised.value.problems == (f"{files.folder / 'none.yaml'}: cannot be read: No such file or directory",)
 
 
-def test_a_folder_is_no_file(files: Files) -> None:
+def test_a_directory_is_rejected(files: Files) -> None:
     with pytest.raises(ConfigError, match="cannot be read: Is a directory"):
         load(files.folder)
 
@@ -161,7 +161,7 @@ def test_a_second_document_is_refused(files: Files) -> None:
 
 
 @pytest.mark.parametrize("text", ["- a\n", "just text\n"])
-def test_a_file_that_is_no_section_is_refused(files: Files, text: str) -> None:
+def test_a_file_that_is_not_a_mapping_is_rejected(files: Files, text: str) -> None:
     assert files.problem(text).startswith("1:1: should be a section (keys with values), not ")
 
 
@@ -213,7 +213,7 @@ def test_a_mistake_in_a_long_file_is_explained_like_one_in_a_short_file(tmp_path
     assert abs(told[0][2] - told[1][2]) <= 1  # of an escape: the backslash, or what is behind it
 
 
-def test_a_map_takes_over_what_others_say(tmp_path: Path) -> None:
+def test_merge_keys_copy_entries(tmp_path: Path) -> None:
     (tmp_path / "a.yaml").write_text(
         """a: &a {x: 1, y: 1}
 b: &b {<<: *a, y: 2, z: 2}
@@ -229,18 +229,18 @@ d: {x: 9, <<: *b}
     assert data["<<"] == 5  # in quotes it is a key like others
 
 
-def test_what_a_map_cannot_take_over_is_told(files: Files) -> None:
+def test_invalid_merge_keys_are_reported(files: Files) -> None:
     assert files.problem("log: {<<: 5}\n" + SMALLEST) == "1:11: log: << takes a mapping, as in <<: *name"
     assert "once its aliases are followed" in files.problem("log: &a {<<: *a}\n")
 
 
-def test_a_bomb_of_aliases_is_not_built(files: Files) -> None:
+def test_an_alias_bomb_is_not_expanded(files: Files) -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 10)}]" for n in range(1, 6)]  # a million values
     assert "once its aliases are followed" in files.problem("\n".join(lines))
 
 
-def test_an_alias_to_the_list_that_holds_it_ends(files: Files) -> None:
+def test_a_recursive_alias_is_rejected(files: Files) -> None:
     assert "once its aliases are followed" in files.problem("a: &a [*a]\n")
 
 
@@ -253,13 +253,13 @@ def test_an_unknown_key_gets_the_nearest_known_one(files: Files) -> None:
     )
 
 
-def test_a_misspelt_key_is_not_missing_as_well(files: Files) -> None:
+def test_a_misspelled_key_is_not_also_reported_as_missing(files: Files) -> None:
     assert files.problem(SMALLEST.replace("endpoint", "endpont")) == (
         '6:5: listeners[0].endpont: unknown key. Did you mean "endpoint"?'
     )
 
 
-def test_an_unknown_key_without_neighbour_gets_the_list(files: Files) -> None:
+def test_an_unknown_key_without_a_similar_one_gets_the_list(files: Files) -> None:
     assert files.problem("frobnicate: 1\n" + SMALLEST) == (
         "1:1: frobnicate: unknown key; known here: node, cluster, realms, realm_templates, listeners, "
         "components, limits, monitoring, log"
@@ -277,7 +277,7 @@ def test_a_key_given_twice_names_the_line_of_the_first(files: Files) -> None:
     assert problem == "9:1: log: given twice; the first is in line 1: move this one's content there"
 
 
-def test_a_key_is_what_is_written(files: Files) -> None:
+def test_keys_are_always_strings(files: Files) -> None:
     assert files.problem("on: 1\n" + SMALLEST).startswith("1:1: on: unknown key")
 
 
@@ -290,7 +290,7 @@ def test_a_key_is_what_is_written(files: Files) -> None:
         ("role: guest", "1:1: role: unknown key; known here: "),  # many sections have one
     ],
 )
-def test_a_key_in_the_wrong_column_is_told_where_it_belongs(files: Files, line: str, sentence: str) -> None:
+def test_a_wrongly_indented_key_gets_its_proper_section(files: Files, line: str, sentence: str) -> None:
     assert files.problem(f"{line}\n{SMALLEST}").startswith(sentence)
 
 
@@ -317,7 +317,7 @@ def test_a_missing_key_is_reported_where_its_section_begins(files: Files) -> Non
         ("a b", "should be 1 to 63 letters, digits, '.', '_' or '-', with a letter or digit at both ends"),
     ],
 )
-def test_a_name_that_is_none(files: Files, value: str, sentence: str) -> None:
+def test_an_invalid_name_is_reported(files: Files, value: str, sentence: str) -> None:
     assert files.problem(f"node:\n  name: {value}\n" + SMALLEST).partition("node.name: ")[2] == sentence
 
 
@@ -329,7 +329,7 @@ def test_a_name_that_is_none(files: Files, value: str, sentence: str) -> None:
         ("endpoint: tcp:8080, auth: {anonymous: guest}", "as in: anonymous: {role: guest}"),
     ],
 )
-def test_what_people_write_in_the_place_of_a_listener_gets_an_example(files: Files, line: str, sentence: str) -> None:
+def test_a_malformed_listener_gets_an_example(files: Files, line: str, sentence: str) -> None:
     assert files.problem(SMALLEST.partition("listeners:")[0] + f"listeners:\n  - {{{line}}}\n").endswith(sentence)
 
 
@@ -350,7 +350,7 @@ def test_a_secret_in_the_place_of_a_principal_is_not_shown(files: Files, method:
         ("99999999", "should be at most 16777215, not 99999999"),
     ],
 )
-def test_a_bound_that_is_none(files: Files, value: str, sentence: str) -> None:
+def test_an_invalid_limit_is_reported(files: Files, value: str, sentence: str) -> None:
     problem = files.problem(SMALLEST + f"limits: {{message_bytes_max: {value}}}\n")
     assert problem == f"8:29: limits.message_bytes_max: {sentence}"
 
@@ -370,13 +370,13 @@ def test_a_scalar_in_place_of_a_list_is_explained(files: Files) -> None:
     )
 
 
-def test_files_of_tls_are_sought_beside_the_configuration_and_tried(files: Files) -> None:
+def test_tls_files_are_relative_to_the_configuration_and_validated(files: Files) -> None:
     assert files.problem(SMALLEST + "    tls: {certificate: x.pem, key: x.key}\n") == (
         f"8:24: listeners[0].tls.certificate: {files.folder / 'x.pem'} cannot be read: No such file or directory"
     )
 
 
-def test_a_listener_is_encrypted_once(files: Files) -> None:
+def test_an_ssl_endpoint_excludes_a_tls_section(files: Files) -> None:
     text = SMALLEST.replace("tcp:8080:interface=127.0.0.1", "tcp:8080") + "    tls: {certificate: x.pem}\n"
     assert files.problem(text).endswith("listeners[0].tls.key: is missing")
 
@@ -392,7 +392,7 @@ def test_a_node_needs_a_realm(files: Files) -> None:
     assert any(problem.endswith("realms: should have at least 1 entry") for problem in problems)
 
 
-def test_a_node_may_do_without_clients_if_it_is_of_use_by_something_else(files: Files) -> None:
+def test_a_node_with_components_or_a_cluster_needs_no_listener(files: Files) -> None:
     nobodys = SMALLEST.partition("listeners")[0] + "listeners: []\n"
     problem = files.problem(nobodys)
     assert "listeners: is empty, and the node has no components and no cluster" in problem
@@ -477,7 +477,7 @@ def test_a_role_that_no_realm_has_gets_the_nearest_one(files: Files) -> None:
     )
 
 
-def test_a_listener_that_lets_nobody_in_is_a_mistake(files: Files) -> None:
+def test_a_listener_without_auth_is_rejected(files: Files) -> None:
     text = SMALLEST.replace("    auth: {anonymous: {role: guest}}\n", "")
     assert files.problem(text).startswith("6:5: listeners[0]: has no authentication method")
 
@@ -519,7 +519,7 @@ def test_two_listeners_on_a_free_port_each_are_fine(files: Files) -> None:
         ("link_queue_bytes_max", 2 * 17 * 1_048_576 - 1),
     ],
 )
-def test_a_bound_must_hold_what_it_is_to_contain(files: Files, limit: str, value: int) -> None:
+def test_a_limit_must_cover_the_limits_that_it_contains(files: Files, limit: str, value: int) -> None:
     assert files.problem(SMALLEST + f"limits: {{{limit}: {value}}}\n").partition(" ")[2].startswith(f"limits.{limit}: ")
 
 
@@ -576,7 +576,7 @@ def test_a_voter_advertises_its_address(files: Files) -> None:
     )
 
 
-def test_a_folder_for_what_is_kept_is_for_a_node_alone(files: Files) -> None:
+def test_data_dir_needs_a_standalone_node_with_one_worker(files: Files) -> None:
     alone = files.write(SMALLEST + "node: {name: a, data_dir: data}\n")
     assert load(alone, {}).node.data_dir == str(files.folder / "data")
     problem = files.problem(SMALLEST + CLUSTER.replace("{name: a}", "{name: a, data_dir: data}"))
@@ -585,11 +585,11 @@ def test_a_folder_for_what_is_kept_is_for_a_node_alone(files: Files) -> None:
     assert "node.data_dir: works only with a single worker" in problem
 
 
-def test_a_node_of_a_cluster_has_a_name_of_its_own(files: Files) -> None:
+def test_a_cluster_node_needs_a_name(files: Files) -> None:
     assert "node.name: is missing" in files.problem(SMALLEST + CLUSTER.replace("node: {name: a}\n", ""))
 
 
-def test_voters_are_named_and_reached_once(files: Files) -> None:
+def test_voter_names_and_addresses_are_unique(files: Files) -> None:
     twice = CLUSTER.replace('{name: c, address: "127.0.0.1:8073"}', '{name: b, address: "127.0.0.1:8072"}')
     problems = files.problems(SMALLEST + twice)
     assert [problem.partition(" ")[2] for problem in problems] == [
@@ -649,7 +649,7 @@ def test_a_cluster_beyond_loopback_needs_no_secret_if_it_has_tls(files: Files) -
         (("tls/ca.pem", "tls/a.key"), "ca", "a.key holds no certificate in PEM format"),
     ],
 )
-def test_the_files_of_links_are_tried_and_must_fit_the_node(
+def test_cluster_tls_files_are_validated_and_must_match_the_node(
     files: Files, certificates: Path, change: tuple[str, str], key: str, why: str
 ) -> None:
     text = ENCRYPTED.replace(*change)
@@ -661,7 +661,7 @@ def test_the_files_of_links_are_tried_and_must_fit_the_node(
 
 
 @pytest.mark.usefixtures("certificates")
-def test_a_certificate_without_names_is_that_of_nobody(files: Files) -> None:
+def test_a_node_certificate_without_dns_names_is_rejected(files: Files) -> None:
     text = ENCRYPTED.replace("tls/a.pem", "tls/ca.pem").replace("tls/a.key", "tls/ca.key")
     assert 'ca.pem is for no DNS name, but node.name is "a"' in files.problem(SMALLEST + text)
 
@@ -802,7 +802,7 @@ listeners:
         ("{uri: com.log.}", "{uri: com.log, limt: 5}", "7:24", 'Did you mean "limit"?'),
     ],
 )
-def test_mistakes_in_histories_are_told(files: Files, line: str, wrong: str, place: str, sentence: str) -> None:
+def test_history_mistakes_are_reported(files: Files, line: str, wrong: str, place: str, sentence: str) -> None:
     text = HISTORY.replace(line, "{uri: com.log}")
     history = load(files.write(text), {}).realms[0].history
     assert [(each.match, each.uri, each.limit) for each in history] == [
@@ -844,11 +844,11 @@ def test_roles_and_realms_of_a_template_count(files: Files) -> None:
         ("roles: [{name: tenant}]", "roles: [{name: t}, {name: t}]", '"t" is given twice'),
     ],
 )
-def test_what_is_wrong_with_a_template_is_told(files: Files, old: str, new: str, problem: str) -> None:
+def test_template_mistakes_are_reported(files: Files, old: str, new: str, problem: str) -> None:
     assert problem in files.problem(TEMPLATE.replace(old, new))
 
 
-def test_two_templates_of_one_name_are_told(files: Files) -> None:
+def test_duplicate_template_names_are_rejected(files: Files) -> None:
     assert 'realm_templates[1].name: "tenants.*" is given twice' in files.problem(TEMPLATE + "  - name: tenants.*\n")
 
 
@@ -863,25 +863,25 @@ def warnings(files: Files, text: str) -> list[str]:
 
 
 @pytest.mark.parametrize("more", ["", "\n        permissions: [{uri: com.x, allow: {call: false}}, {uri: com.y}]"])
-def test_a_role_that_grants_nothing_is_warned_of_with_a_remedy(files: Files, more: str) -> None:
+def test_a_role_that_grants_nothing_gets_a_warning_with_advice(files: Files, more: str) -> None:
     (line,) = warnings(files, SMALLEST.replace("- name: guest\n", f"- name: guest{more}\n"))
     assert line.startswith('4:9: realms[0].roles[0]: warning: role "guest" grants nothing')
     assert "permissions: [{uri:" in line
 
 
-def test_a_realm_with_a_star_in_its_name_is_told_of_templates(files: Files) -> None:
+def test_a_star_in_a_realm_name_suggests_templates(files: Files) -> None:
     (line,) = warnings(files, GRANTING.replace("name: realm1", 'name: "*"'))
     assert line.endswith(
         'warning: is a single realm named "*", not a pattern; to match several names, use realm_templates'
     )
 
 
-def test_a_role_that_grants_something_or_asks_an_authorizer_is_not(files: Files) -> None:
+def test_a_role_with_a_grant_or_an_authorizer_gets_no_warning(files: Files) -> None:
     assert warnings(files, GRANTING) == []
     assert warnings(files, SMALLEST.replace("name: guest\n", "name: guest\n        authorizer: com.ask\n", 1)) == []
 
 
-def test_a_secret_in_a_file_that_everybody_may_read_is_warned_of_and_no_other_file(files: Files) -> None:
+def test_only_world_readable_secret_files_get_a_warning(files: Files) -> None:
     (files.folder / "ticket").write_text("geheim")
     (files.folder / "ticket").chmod(0o644)
     text = GRANTING.replace(
@@ -897,7 +897,7 @@ def test_a_secret_in_a_file_that_everybody_may_read_is_warned_of_and_no_other_fi
     assert warnings(files, text) == []
 
 
-def test_a_private_key_that_everybody_may_read_is_warned_of(files: Files) -> None:
+def test_a_world_readable_private_key_gets_a_warning(files: Files) -> None:
     authority = Authority.new(30)
     write(files.folder, "a", *authority.sign("a", [], 30))
     text = GRANTING + "    tls: {certificate: a.pem, key: a.key}\n"
@@ -916,9 +916,7 @@ def test_a_private_key_that_everybody_may_read_is_warned_of(files: Files) -> Non
         ("a.pem", "a.pem", "key: {}/a.pem is not a PEM private key that matches {}/a.pem"),
     ],
 )
-def test_a_certificate_that_is_none_or_does_not_fit_its_key_gets_a_line(
-    files: Files, certificate: str, key: str, line: str
-) -> None:
+def test_an_invalid_or_mismatched_certificate_is_reported(files: Files, certificate: str, key: str, line: str) -> None:
     authority = Authority.new(30)
     for name in "ab":
         write(files.folder, name, *authority.sign(name, [], 10))
@@ -930,7 +928,7 @@ def test_a_certificate_that_is_none_or_does_not_fit_its_key_gets_a_line(
     ("days", "words"),
     [(20, "a.pem expired on "), (-20, "a.pem is not valid before "), (0, None)],
 )
-def test_a_certificate_out_of_its_time_is_warned_of(
+def test_a_certificate_outside_its_validity_gets_a_warning(
     files: Files, monkeypatch: pytest.MonkeyPatch, days: int, words: str | None
 ) -> None:
     authority = Authority.new(30)
@@ -944,7 +942,7 @@ def test_a_certificate_out_of_its_time_is_warned_of(
     assert all(at in line and str(words) in line for line in told)
 
 
-def test_a_mistake_is_told_without_warnings(files: Files) -> None:
+def test_errors_suppress_warnings(files: Files) -> None:
     assert files.problem(SMALLEST + "log: {level: 7}\n").startswith("8:14: log.level: should be")
 
 
@@ -952,7 +950,7 @@ def named(files: Files, file: ConfigFile) -> set[str]:
     return {str(each.relative_to(files.folder)) for each in file.files}
 
 
-def test_a_file_knows_what_it_names_certificates_too(files: Files) -> None:
+def test_referenced_files_and_certificates_are_recorded(files: Files) -> None:
     authority = Authority.new(30)
     write(files.folder, "a", *authority.sign("a", [], 30))
     (files.folder / "role").write_text("guest")
@@ -978,7 +976,7 @@ def test_a_file_names_the_certificates_of_components(files: Files) -> None:
     assert "router.ca: should be a list" in files.problem(path.read_text().replace("[authority]", "7"))
 
 
-def test_a_file_that_cannot_be_used_names_what_it_named_before_and_what_may_still_come(files: Files) -> None:
+def test_a_failed_reload_records_both_old_and_new_referenced_files(files: Files) -> None:
     path = files.folder / "config.yaml"
     path.write_text(GRANTING)
     file = ConfigFile(path)
@@ -1000,7 +998,7 @@ def behind(addresses: str, header: str = "proxy-protocol") -> str:
     return f"{SMALLEST}    trusted_proxies: {{addresses: [{addresses}], header: {header}}}\n"
 
 
-def test_a_list_that_trusts_everybody_is_warned_of(files: Files) -> None:
+def test_trusting_all_addresses_gets_a_warning(files: Files) -> None:
     for everybody in ("0.0.0.0/0", "10.0.0.1, '::/0'", "0.0.0.0/1, 128.0.0.0/1"):
         (line,) = [each for each in warnings(files, behind(everybody)) if "trusts" in each]
         assert "listeners[0].trusted_proxies.addresses: warning: trusts all addresses" in line
@@ -1018,9 +1016,7 @@ def test_a_list_that_trusts_everybody_is_warned_of(files: Files) -> None:
         ("10.0.0.1", "forwarded", "    protocols: [websocket]\n", ""),
     ],
 )
-def test_a_proxy_that_could_tell_nothing_is_refused(
-    files: Files, addresses: str, header: str, more: str, told: str
-) -> None:
+def test_unusable_proxy_settings_are_rejected(files: Files, addresses: str, header: str, more: str, told: str) -> None:
     text = behind(addresses, header) + more
     if told:
         assert told in files.problem(text)

@@ -37,7 +37,7 @@ def warnings(
     return [line.removeprefix(f"{path}:") for line in examine(path).warnings]
 
 
-def test_a_denial_that_had_no_effect_is_named(tmp_path: Path) -> None:
+def test_a_denial_that_now_applies_gets_a_warning(tmp_path: Path) -> None:
     (line,) = warnings(tmp_path, [ALL, {"uri": "com.*.admin", "allow": {"call": True}}])
     assert line.endswith(
         '"com.*.admin" now overrides "*" in line 19, which won at commit 0d2ede2; '
@@ -54,16 +54,16 @@ def test_a_denial_that_had_no_effect_is_named(tmp_path: Path) -> None:
         [{"uri": "com.*"}, {"uri": "org.*.admin", "allow": EVERYTHING}],
     ],
 )
-def test_where_nothing_has_changed_nothing_is_said(tmp_path: Path, permissions: list[dict[str, Any]]) -> None:
+def test_unchanged_precedence_gets_no_warning(tmp_path: Path, permissions: list[dict[str, Any]]) -> None:
     assert warnings(tmp_path, permissions) == []
 
 
-def test_other_words_about_the_session_are_named_as_well(tmp_path: Path) -> None:
+def test_changed_disclosure_gets_a_warning(tmp_path: Path) -> None:
     (line,) = warnings(tmp_path, [ALL, {"uri": "com.*.x", "allow": EVERYTHING, "disclose": {"caller": True}}])
     assert line.endswith("other disclosure or trustlevel: call")
 
 
-def test_a_realm_template_that_had_no_effect_is_named(tmp_path: Path) -> None:
+def test_a_template_that_now_applies_gets_a_warning(tmp_path: Path) -> None:
     templates = [{"name": "tenants.*"}, {"name": "tenants.*.eu"}, {"name": "tenants.a.*"}]
     (line,) = warnings(tmp_path, [ALL], templates)
     assert '"tenants.*.eu" now overrides "tenants.*" in line' in line
@@ -80,9 +80,9 @@ def test_templates_that_match_the_same_are_refused(tmp_path: Path) -> None:
         warnings(tmp_path, [ALL], [{"name": "tenants.*.eu"}, {"name": "tenants.*.eu*"}])
 
 
-def test_so_many_lines_are_enough(tmp_path: Path) -> None:
+def test_the_number_of_warnings_is_limited(tmp_path: Path) -> None:
     lines = warnings(tmp_path, [ALL, *({"uri": f"com.*.x{number}"} for number in range(50))])
-    assert len(lines) == precedence._TOLD_MAX + 1
+    assert len(lines) == precedence._WARNINGS_MAX + 1
     assert lines[-1].endswith("and later entries may too")
 
 
@@ -119,7 +119,7 @@ permissions = st.lists(
 @pytest.mark.slow
 @settings(max_examples=50)
 @given(permissions)
-def test_something_is_said_if_and_only_if_some_uri_is_judged_otherwise(
+def test_a_warning_appears_exactly_if_a_decision_changes(
     tmp_path_factory: pytest.TempPathFactory, stated: list[Stated]
 ) -> None:
     written = [

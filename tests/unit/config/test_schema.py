@@ -65,7 +65,7 @@ def test_a_history_takes_stars_as_a_permission_does() -> None:
 
 
 @pytest.mark.parametrize("section", [Permission, HistorySettings])
-def test_who_leaves_out_match_is_told_how_a_prefix_is_written(section: type[Section]) -> None:
+def test_a_trailing_dot_suggests_the_prefix_syntax(section: type[Section]) -> None:
     with pytest.raises(ValueError, match=r'to match it as a prefix, write "com\.shop\.\*"'):
         section.model_validate({"uri": "com.shop."}, strict=True)
 
@@ -81,12 +81,12 @@ def test_who_leaves_out_match_is_told_how_a_prefix_is_written(section: type[Sect
         {"uri": "a.*.b c"},
     ],
 )
-def test_a_permission_for_no_uri_is_refused(given: dict[str, str]) -> None:
+def test_a_permission_with_an_invalid_uri_is_rejected(given: dict[str, str]) -> None:
     with pytest.raises(ValueError, match="is not a valid URI"):
         Permission.model_validate(given, strict=True)
 
 
-def test_who_leaves_a_component_out_is_told_of_the_star() -> None:
+def test_an_empty_component_suggests_a_star() -> None:
     with pytest.raises(ValueError, match=r'any component, write a star: "a\.\*\.b\.\*\.\*\.c"'):
         Permission.model_validate({"uri": "a..b...c"}, strict=True)
 
@@ -104,7 +104,7 @@ def test_who_leaves_a_component_out_is_told_of_the_star() -> None:
         ("systemd:domain=INET:index=0", None),
     ],
 )
-def test_an_endpoint_tells_what_it_binds(endpoint: str, place: BindAddress | None) -> None:
+def test_bind_address_parses_an_endpoint(endpoint: str, place: BindAddress | None) -> None:
     assert bind_address(endpoint) == place
 
 
@@ -128,14 +128,14 @@ def test_an_endpoint_tells_what_it_binds(endpoint: str, place: BindAddress | Non
         ("ssl:443:privateKey=/none.pem", "No such file"),
     ],
 )
-def test_an_endpoint_that_is_none_says_why(endpoint: str, sentence: str) -> None:
+def test_an_invalid_endpoint_gets_an_explanation(endpoint: str, sentence: str) -> None:
     with pytest.raises(ValueError, match=r".") as raised:
         bind_address(endpoint)
     assert sentence in str(raised.value)
 
 
 @pytest.mark.filterwarnings("ignore:Passing pyOpenSSL")  # Twisted does
-def test_an_endpoint_with_tls_is_one_and_its_files_are_tried(tmp_path: Path) -> None:
+def test_an_ssl_endpoint_has_its_files_validated(tmp_path: Path) -> None:
     authority = Authority.new(1)
     for name in ("a", "b"):
         write(tmp_path, name, *authority.sign(name, [], 1))
@@ -159,7 +159,7 @@ def test_an_address_is_host_and_port(address: str) -> None:
 @pytest.mark.parametrize(
     "address", ["", "host", "host:", ":80", "host:0", "host:65536", "::1:80", "a b:80", "http://h:80", "h:8o"]
 )
-def test_an_address_that_is_none_is_refused(address: str) -> None:
+def test_an_invalid_address_is_rejected(address: str) -> None:
     with pytest.raises(ValueError, match="should be host:port"):
         check_address(address)
 
@@ -184,12 +184,12 @@ def test_only_loopback_counts_as_this_machine(host: str, loopback: bool) -> None
 # ---- the JSON Schema
 
 
-def test_the_committed_schema_is_the_one_of_the_code() -> None:
+def test_the_committed_schema_is_up_to_date() -> None:
     committed = Path(schema.__file__).with_name("schema.json").read_text()
     assert committed == schema_text(), "run: wampha schema > wampha/config/schema.json"
 
 
-def test_every_key_says_what_it_means() -> None:
+def test_every_key_has_a_description() -> None:
     sections: dict[str, Any] = {**json.loads(schema_text())["$defs"], "Settings": Settings.model_json_schema()}
     silent = [
         f"{section}.{key}"

@@ -101,7 +101,7 @@ class Components:
             return None
         setting, default_name = code
         result = {"name": self._names.take(identity or default_name), **setting, "realm": realm, **login}
-        extra = {**(extra or {}), **({"cbdir": self._relocation(".")} if part.notes.variables.known else {})}
+        extra = {**(extra or {}), **({"cbdir": self._relocation.apply(".")} if part.notes.variables.known else {})}
         return {**result, "extra": extra} if extra else result
 
     def _login(self, transport: Part | None) -> dict[str, Any] | None:
@@ -129,22 +129,24 @@ class Components:
         name = host
         if tls is not None:
             name = tls.take("hostname", str, host)
-            result = {key: self._relocation(file) for key in ("certificate", "key") if (file := tls.take(key, str))}
+            result = {
+                key: self._relocation.apply(file) for key in ("certificate", "key") if (file := tls.take(key, str))
+            }
             if ca_files := tls.strings("ca_certificates"):
-                result["ca"] = [self._relocation(each) for each in ca_files]
+                result["ca"] = [self._relocation.apply(each) for each in ca_files]
             tls.ignore(*tls)
         place.ignore(*place)
         own = f"{_bracketed(name)}:{port}" if socket is None else name
-        address = f"unix:{self._relocation(socket)}" if socket is not None else f"{_bracketed(host)}:{port}"
+        address = f"unix:{self._relocation.apply(socket)}" if socket is not None else f"{_bracketed(host)}:{port}"
         elsewhere = {"address": address} if address != own else {}
         return {"url": f"{scheme}{'s' if tls is not None else ''}://{own}{path}", **elsewhere, **result}
 
     def _guest(self, part: Part, options: Part) -> dict[str, Any] | None:
         program, arguments = part.take("executable", str), part.strings("arguments")
         identity = part.take("id", str)
-        directory = self._relocation(options.take("workdir", str, "."))
+        directory = self._relocation.apply(options.take("workdir", str, "."))
         watch = options.part("watch")
-        watched = [self._relocation(each) for each in watch.strings("directories")] if watch is not None else []
+        watched = [self._relocation.apply(each) for each in watch.strings("directories")] if watch is not None else []
         if options.take("stdin", (str, Mapping), "close") != "close":
             options.skip(
                 "stdin", "is not supported; pass data to the program in arguments or options.env.vars", missing=True

@@ -27,7 +27,7 @@ class Relocation:
     source: Path | None = None  # the directory at which Crossbar's paths start
     target: Path | None = None  # the directory of the converted file; without it, paths are joined to `source`
 
-    def __call__(self, path: str) -> str:
+    def apply(self, path: str) -> str:
         if self.source is None:
             return path
         if self.target is None:
@@ -95,7 +95,7 @@ def _unix(part: Part, relocation: Relocation) -> dict[str, Any] | None:
         part.note("has no path")
         return None
     variables = part.notes.variables
-    return {"endpoint": variables.text("unix:" + _escaped(relocation(variables.path(path))))}
+    return {"endpoint": variables.text("unix:" + _escaped(relocation.apply(variables.path(path))))}
 
 
 def _twisted(part: Part, relocation: Relocation) -> dict[str, Any] | None:
@@ -124,11 +124,13 @@ def _tls(part: Part | None, relocation: Relocation) -> dict[str, Any] | None:
     part.ignore("dhparam")  # key exchange uses elliptic curves
     part.skip("ciphers", "is ignored; Wampha always uses TLS 1.3, or TLS 1.2 with forward secrecy")
     part.close()
-    result: dict[str, Any] = {key: relocation(value) for key, value in files.items() if value}
+    result: dict[str, Any] = {key: relocation.apply(value) for key, value in files.items() if value}
     if chain:
-        result["chain_certificates"] = [relocation(each) for each in chain]
+        result["chain_certificates"] = [relocation.apply(each) for each in chain]
     if "ca_certificates" in part:  # requires client certificates; validation rejects an empty list later
-        result["client_ca"] = relocation(ca_files[0]) if len(ca_files) == 1 else [relocation(a) for a in ca_files]
+        result["client_ca"] = (
+            relocation.apply(ca_files[0]) if len(ca_files) == 1 else [relocation.apply(a) for a in ca_files]
+        )
     if version is not None:
         result["minimum_version"] = version
     return result

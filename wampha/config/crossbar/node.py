@@ -130,7 +130,7 @@ def convert(
         settings["realms"] = [{"name": _PLACEHOLDER_REALM, "roles": []}]
     settings["realms"] += functions.realms()
     if notes.needs_data_dir:
-        settings["node"] = {"data_dir": relocation(_DATA)}
+        settings["node"] = {"data_dir": relocation.apply(_DATA)}
     _remove_invalid(settings, notes)
     if has_transports and not settings["listeners"]:  # a node without transports may still run components
         raise _unusable(notes, ("listeners",))
@@ -217,7 +217,7 @@ def _guarded(path: PathInFile) -> PathInFile:
 
 def _problem(settings: dict[str, Any]) -> tuple[PathInFile, str] | None:
     """Return the first validation error, at the closest path that exists in the settings, or None."""
-    document = Document("made", frozen(settings))
+    document = Document("converted", frozen(settings))
     try:
         Settings.model_validate(document.data, strict=True)
     except ValidationError as error:

@@ -108,7 +108,7 @@ def _static(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     if directory is None:
         part.note("has no directory")
         return None
-    result: dict[str, Any] = {"directory": relocation(directory), "cache_s": _CACHE_S, "cross_origin": True}
+    result: dict[str, Any] = {"directory": relocation.apply(directory), "cache_s": _CACHE_S, "cross_origin": True}
     if options is None:
         return result
     given = {
@@ -140,7 +140,7 @@ def _archive(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     if archive is None:
         part.note("has no archive")
         return None
-    return {"archive": relocation(archive), **{key: value for key, value in result.items() if value}}
+    return {"archive": relocation.apply(archive), **{key: value for key, value in result.items() if value}}
 
 
 def _json(part: Part, _: Relocation) -> dict[str, Any] | None:

@@ -37,7 +37,7 @@ def program_settings_of(worker: Part, relocation: Relocation, start_dir: str | N
     """
     options = options_of(worker)
     named = [*options.strings("pythonpath"), *([start_dir] if start_dir is not None else [])]
-    directories = list(dict.fromkeys(map(relocation, named)))
+    directories = list(dict.fromkeys(map(relocation.apply, named)))
     options.skip("python", "is ignored; classes run in the node's Python interpreter")
     options.ignore("disabled", "title", "cpu_affinity", "expose_controller", "expose_shared", "extra", "reactor")
     options.ignore("restart")
@@ -45,7 +45,7 @@ def program_settings_of(worker: Part, relocation: Relocation, start_dir: str | N
         options.skip("shutdown", SHUTDOWN_IGNORED)
     variables = environment(options)
     options.close()
-    return {"directory": relocation("."), **({"python_path": directories} if directories else {}), **variables}
+    return {"directory": relocation.apply("."), **({"python_path": directories} if directories else {}), **variables}
 
 
 def environment(options: Part) -> dict[str, Any]:

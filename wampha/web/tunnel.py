@@ -6,7 +6,8 @@ Until then the handshake is an ordinary request, and the backend gets nothing el
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, Final, cast
+import typing
+from typing import Any, Final, cast
 
 import attrs
 from twisted.internet.protocol import Factory, Protocol, connectionDone
@@ -15,15 +16,21 @@ from twisted.web import client
 
 from wampha.limits import KIB
 from wampha.transport.listener import hand_over
-
-if TYPE_CHECKING:
-    from wampha.web.proxy import ReverseProxy
+from wampha.web.context import WebContext
 
 _INTERIM_BYTES_MAX: Final = 64 * KIB  # for the headers of a 1xx response
 _INFORMATIONAL: Final = re.compile(rb"HTTP/1\.[01] (1\d\d)")
 _STATUS_BYTES: Final = len(b"HTTP/1.1 101")
 _HEAD_END: Final = re.compile(rb"\n\r?\n")
 _TO_WEBSOCKET: Final = re.compile(rb"\nupgrade:[ \t]*websocket[ \t]*\r?\n", re.IGNORECASE)
+
+
+class Proxy(typing.Protocol):
+    @property
+    def context(self) -> WebContext: ...
+
+    def release(self) -> None:
+        """Free the request slot of a tunnel that has closed."""
 
 
 class _End(Protocol):
@@ -58,7 +65,7 @@ class _ClientEnd(_End):
     opening = False
     spoke = 0
 
-    def __init__(self, proxy: ReverseProxy) -> None:
+    def __init__(self, proxy: Proxy) -> None:
         self._proxy: Final = proxy
         self._service: Final = proxy.context.service
 
@@ -88,7 +95,7 @@ class _ClientEnd(_End):
 
 @attrs.define(eq=False, repr=False)
 class _ClientEndFactory:
-    _proxy: ReverseProxy
+    _proxy: Proxy
     age: int = 0
 
     def protocol(self) -> _ClientEnd:
@@ -140,7 +147,7 @@ class ServerEnd(_End):
         else:
             self._http.connectionLost(reason)
 
-    def open_tunnel(self, channel: Any, proxy: ReverseProxy) -> None:
+    def open_tunnel(self, channel: Any, proxy: Proxy) -> None:
         """Take over the client's connection and send it the 101 response."""
         other = hand_over(channel.detach(), _ClientEndFactory(proxy), b"", age=0, refusal=channel.refusal)
         other.join(self)

@@ -8,6 +8,7 @@ import hashlib
 import hmac
 import json
 import re
+import urllib.request
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -560,8 +561,8 @@ def test_brute_force_is_not_listened_to_and_others_are(fresh_node: Callable[...,
 class Browser(WebSocketConnection):
     """A WebSocket client that keeps the cookie it is given."""
 
-    def __init__(self, port: int, cookie: str | None = None) -> None:
-        self.cookie = cookie
+    def __init__(self, port: int, cookie: str | None = None, path: str = "/ws") -> None:
+        self.cookie, self.path = cookie, path
         super().__init__(port, "websocket", "json")
 
     def headers(self) -> str:
@@ -613,3 +614,42 @@ def test_a_browser_is_known_again_on_every_node_until_it_logs_out(dynamic_cluste
             eventually(lambda node=node: by_cookie(node, browser.cookie)[0] == ABORT, 5, "the logout", node.log)
         for node in (a, b, c):
             assert browser.cookie.partition("=")[2] not in node.log()
+
+
+def long_poll_login(port: int, path: str, cookie: str) -> list[Any]:
+    """Log in as joe at a long-poll path, and return the router's reply to AUTHENTICATE."""
+
+    def post(step: str, body: Any = None) -> Any:
+        data = b"" if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(f"http://127.0.0.1:{port}{path}/{step}", data, {"Cookie": cookie})
+        with urllib.request.urlopen(request, timeout=START_S) as response:
+            return json.loads(response.read() or "null")
+
+    transport = post("open", {"protocols": ["wamp.2.json"]})["transport"]
+    hello = [HELLO, "realm1", {"roles": ROLES, "authmethods": ["ticket"], "authid": "joe"}]
+    for message in (hello, [AUTHENTICATE, "secret", {}]):
+        post(f"{transport}/send", message)
+        reply: list[Any] = post(f"{transport}/receive")
+    return reply
+
+
+def test_a_cookie_from_a_path_with_login_false_logs_no_client_in(fresh_node: Callable[..., NodeProcess]) -> None:
+    """Such a path keeps any cookie that the client sends, so remembering it would allow session fixation."""
+    principals = {"joe": {"ticket": "secret", "role": "anonymous"}}
+    methods = {"ticket": {"principals": principals}, "anonymous": {"role": "anonymous"}}
+    node = fresh_node()
+    node.settings["listeners"][0]["paths"] = [
+        {"path": "/ws", "type": "websocket", "auth": {**methods, "cookie": {}}},
+        {"path": "/tracked", "type": "websocket", "auth": {**methods, "cookie": {"login": False}}},
+        {"path": "/lp", "type": "longpoll", "auth": {**methods, "cookie": {"login": False}}},
+    ]
+    node.launch().wait_until_serving()
+    door, planted = Door(node.port, node.log), [f"cbtid={letter * 24}" for letter in "ab"]
+    with Browser(node.port, planted[0], "/tracked") as browser:
+        assert browser.cookie == planted[0]
+        assert prove(browser, "ticket", "joe", {}, ticket("secret"))[0] == WELCOME
+    assert long_poll_login(node.port, "/lp", planted[1])[0] == WELCOME
+    with Browser(node.port) as browser:  # a later login whose cookie is remembered
+        assert prove(browser, "ticket", "joe", {}, ticket("secret"))[0] == WELCOME
+    eventually(lambda: by_cookie(door, browser.cookie)[0] == WELCOME, 5, "the cookie", node.log)
+    assert [by_cookie(door, cookie)[0] for cookie in planted] == [ABORT, ABORT]

@@ -254,7 +254,7 @@ def test_another_user_on_the_same_cookie_ends_it() -> None:
     node = Node()
     joe = Browser(node, authid="joe")
     eva = Browser(node, authid="eva", methods=("ticket",))
-    assert isinstance(joe.last, Goodbye) and "somebody else has logged in" in joe.last.details["message"]
+    assert isinstance(joe.last, Goodbye) and "another user logged in" in joe.last.details["message"]
     assert eva.method == "ticket"
     assert isinstance(Browser(node).last, Abort)
     assert isinstance(Browser(node, authid="joe").last, Welcome)

@@ -125,4 +125,4 @@ def test_a_request_twice_is_a_violation_all_the_same(node: Node) -> None:
 def test_before_the_session_is_open_it_is_a_violation_that_names_the_message(node: Node) -> None:
     client = RecorderClient()
     node.router.connected(client, auth_for("user")).receive(Uncarried(Publish(7, {}, "a.topic", NOTHING), WHY))
-    assert client.take()[0].details["message"] == "PUBLISH before the session was opened."
+    assert client.take()[0].details["message"] == "Received PUBLISH before the session was opened."

@@ -1,7 +1,7 @@
-"""Sessions of dead nodes: their client proves by its token who it was, and gets a new session as that.
+"""Recover the sessions of dead nodes: a client with a valid token gets its session id and identity back.
 
-What a session had was its node's. The cluster remembers who it was and the digest of its token
-(`state/session_table.py`), and decides through the log who gets it, so that it is never at two nodes
+The rest of the session's state died with its node. The cluster keeps the identity and the token's digest
+(`state/session_table.py`). The log decides which node gets the session, so it is never on two nodes
 (docs/guide/resumable-sessions.md).
 
 A Kill leaves these records in the table. The node that proposed it then removes them (`session_registry.discarding`).
@@ -10,9 +10,9 @@ A Kill leaves these records in the table. The node that proposed it then removes
 from __future__ import annotations
 
 import hmac
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple, Protocol
 
 from wampha.auth.cookie import LOGOUT
 from wampha.auth.listener_methods import ListenerAuth
@@ -30,7 +30,7 @@ from wampha.routing.resume.tokens import cookie_of, digest_of
 from wampha.routing.sessions.client_features import ClientFeatures
 from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.sessions.session_registry import discarding, transport_of
-from wampha.routing.sessions.session_updates import SessionUpdates, Told
+from wampha.routing.sessions.session_updates import OnMatched, SessionUpdates
 from wampha.state.changes import SessionsMatched
 from wampha.state.commands import Owner
 from wampha.state.session_table import LostSession
@@ -38,20 +38,21 @@ from wampha.state.session_updates import End, Revive
 from wampha.state.tables import DEAD_MAX
 
 
-class Recovery:
-    """One client that wants such a session."""
+class Recovery(NamedTuple):
+    """A client's request to resume a session of a dead node."""
 
-    __slots__ = ("connection", "hello", "lost", "realm")
+    connection: Connection
+    hello: Any
+    realm: Realm
+    lost: LostSession
 
-    def __init__(self, connection: Connection, hello: Any, realm: Realm, lost: LostSession) -> None:
-        self.connection: Final = connection
-        self.hello: Final = hello
-        self.realm: Final = realm
-        self.lost: Final = lost
+
+class Coordinator(Protocol):
+    def on_recovered(self, recovery: Recovery, resumption: Resumption, used: Key) -> None: ...
 
 
 class Recoveries:
-    """All that are asked for at this node."""
+    """Handles the requests for dead nodes' sessions that reach this node."""
 
     def __init__(
         self,
@@ -62,9 +63,8 @@ class Recoveries:
         authentication: Authentication,
         cookies: KnownCookies,
         realms: Mapping[str, Realm],
-        revived: Callable[[Recovery, Resumption, Key], None],
+        coordinator: Coordinator,
     ) -> None:
-        """`revived(recovery, resumption, used key)`: the session is one of this node from now on."""
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
@@ -73,18 +73,18 @@ class Recoveries:
         self._authentication: Final = authentication
         self._cookies: Final = cookies
         self._realms: Final = realms
-        self._revived: Final = revived
-        self._deaths: Final[dict[Owner, float]] = {}  # when this node heard of them, or was first asked
+        self._coordinator: Final = coordinator
+        self._deaths: Final[dict[Owner, float]] = {}  # dead incarnation -> when this node learned of its death
         session_updates.kill_lost = self._kill
 
     def node_gone(self, owner: Owner) -> None:
-        """The grace time of its sessions begins."""
+        """Start the grace period for the sessions of a dead incarnation, unless it has started already."""
         if owner not in self._deaths and len(self._deaths) >= DEAD_MAX:
             del self._deaths[next(iter(self._deaths))]
         self._deaths.setdefault(owner, self._clock.now())
 
-    def can(self, hello: Any, rules: ResumptionRules) -> bool:
-        """Whether the session is there to be revived, for this token and now."""
+    def can_recover(self, hello: Any, rules: ResumptionRules) -> bool:
+        """Return True if HELLO's token belongs to a dead node's session that can still be recovered."""
         lost = self._ledger.tables.session_table.locks.lost(hello.realm, hello.resume_session)
         if lost is None or not hmac.compare_digest(lost.digest, digest_of(hello.resume_token)):
             return False
@@ -93,13 +93,13 @@ class Recoveries:
         return self._in_time(lost, rules) and not (cookie and self._cookies.is_logged_out(cookie, if_unknown=True))
 
     def _in_time(self, lost: LostSession, rules: ResumptionRules) -> bool:
-        self.node_gone(lost.owner)  # no news, unless a snapshot told of it
+        self.node_gone(lost.owner)  # needed if this node learned of the death from a snapshot
         return self._clock.now() - self._deaths[lost.owner] <= rules.grace_s
 
     def begin(self, connection: Connection, hello: Any, realm: Realm) -> None:
-        """Ask the cluster, and tell the connection the outcome. Raises SessionRefused if it is not admitted here."""
+        """Ask the cluster for the session, then resume or refuse it. Raises SessionRefused if it is not admitted."""
         lost = self._ledger.tables.session_table.locks.lost(hello.realm, hello.resume_session)
-        assert lost is not None, "it was looked at just now"
+        assert lost is not None, "`can_recover` has just found the record"
         recovery = Recovery(connection, hello, realm, lost)
         self._admit(recovery)  # before the record is used up: another node or path may admit the session
         transport = transport_of(connection.client.describe())
@@ -114,7 +114,7 @@ class Recoveries:
         grant, listener_auth = readmit(grant, realm.name, token, lost.evidence, connection.listener_auth)
         return grant, listener_auth, self._authentication.permissions(realm, lost.id, grant, connection.client)
 
-    def _kill(self, change: SessionsMatched, told: Told) -> None:
+    def _kill(self, change: SessionsMatched, callback: OnMatched) -> None:
         """Remove the lost sessions that a Kill of this node matched, then report all sessions that it ended."""
         assert change.kill is not None, "only a Kill matches lost sessions"
         realm = self._realms.get(change.kill.realm)
@@ -127,17 +127,19 @@ class Recoveries:
         ended = tuple(dict.fromkeys((*change.sessions, *(lost.id for lost in waiting))))
         *facts, last = (fact for lost in change.lost for fact in discarding(lost))
         self._session_updates.report(*facts)
-        self._session_updates.report_now(last, lambda met: told(None if met is None else ended))
+        self._session_updates.report_now(last, lambda met: callback(None if met is None else ended))
 
     def _decline(self, lost: LostSession) -> None:
-        """It may have become a session of this node, and nobody wants it."""
+        """End a session that the cluster may have assigned to this node although its recovery failed."""
         self._session_updates.report(End(lost.id))
 
     def _decided(self, recovery: Recovery, met: tuple[int, ...] | None) -> None:
         lost, connection, realm = recovery.lost, recovery.connection, recovery.realm
         if met is None:
             self._decline(lost)
-            connection.refused(SessionUnavailable(Unavailable.uri, "It could not be decided who gets the session."))
+            connection.refused(
+                SessionUnavailable(Unavailable.uri, "The cluster did not decide in time; try resuming again.")
+            )
             return
         here = lost.id in self._ledger.tables.session_table.owned(self._ledger.owner)  # else it was killed meanwhile
         rules = realm.resumption  # None: the configuration has changed meanwhile
@@ -165,5 +167,5 @@ class Recoveries:
             resumable=True,
             listener_auth=listener_auth,
         )
-        assert resumption.former is not None, "a session arrives by a token"
-        self._revived(recovery, resumption, resumption.former)
+        assert resumption.former is not None, "`arrive` sets the previous key"
+        self._coordinator.on_recovered(recovery, resumption, resumption.former)

@@ -1,17 +1,15 @@
-"""HELLO with `resume-session`: the session is here, at another node, or its node is dead.
+"""Handle a HELLO with `resume-session`, for a session on this node, on another node, or on a dead node.
 
-    resumption.py   who may, until when; what waits meanwhile is in `session_outbox.py`
-    takeover.py      fetches a session from its home, which gives it away (`handing_over.py`)
-    recovery.py      lets a session go on of which only the identity is left
-
-All of it ends here: a session goes on with another connection, and its client gets WELCOME.
+resumption.py   keeps this node's resumable sessions; `session_outbox.py` queues their messages
+takeover.py     fetches a session from another node, where `handing_over.py` releases it
+recovery.py     recovers the identity of a session whose node has died
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from wampha.messages.model import Options
 from wampha.routing.access.authentication import Authentication
@@ -31,15 +29,21 @@ from wampha.routing.rpc.calls import Calls
 from wampha.routing.sessions.client_features import ClientFeatures
 from wampha.routing.sessions.details_like_crossbar import connection_details
 from wampha.routing.sessions.ends import LOGGED_OUT, LOST, Ending
-from wampha.routing.sessions.kill import SessionKiller
+from wampha.routing.sessions.kill import SessionEnder, SessionKiller
 from wampha.routing.sessions.session import Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import SessionRegistry, join_of
 from wampha.state.commands import Owner
 from wampha.state.session_updates import Modify
 
 
-class Resumes:
-    """The sessions of one node that outlive their connection, and those that come to it for their client's sake."""
+class Manager(SessionEnder, Protocol):
+    """The methods of `SessionManager` that resuming needs."""
+
+    def welcome_details(self, realm: Realm, session: Session, peer: str) -> Options: ...
+
+
+class ResumeCoordinator:
+    """Detaches and resumes sessions, and coordinates their migration and recovery."""
 
     def __init__(
         self,
@@ -53,12 +57,11 @@ class Resumes:
         connections: dict[Connection, None],
         authentication: Authentication,
         session_killer: SessionKiller,
-        welcome: Callable[[Realm, Session, str], Options],
-        over: Callable[[Session, Ending], None],
+        manager: Manager,
         cookies: KnownCookies,
         policy_reload: PolicyReload,
     ) -> None:
-        """`sessions` and `connections` are the router's; `welcome` makes WELCOME.Details, `over` ends a session."""
+        """`sessions` and `connections` are the manager's own tables, which this class changes too."""
         self._ledger: Final = ports.ledger
         self._session_registry: Final = session_registry
         self._calls: Final = calls
@@ -67,13 +70,12 @@ class Resumes:
         self._sessions: Final = sessions
         self._connections: Final = connections
         self._audit: Final = ports.audit
-        self._welcome: Final = welcome
-        self._over: Final = over
+        self._manager: Final = manager
         self._cookies: Final = cookies
         self._counters: Final = ports.counters
         self._session_killer: Final = session_killer
         self._policy_reload: Final = policy_reload
-        self._resumptions: Final = Resumptions(ports, end=self.end, cookie=cookies.digest)
+        self._resumptions: Final = Resumptions(ports, coordinator=self, cookies=cookies)
         flush_barrier = FlushBarrier(ledger=ports.ledger, cluster_queries=cluster_queries, clock=ports.clock)
         self._hand_offs: Final = HandOffs(
             ports,
@@ -82,10 +84,7 @@ class Resumes:
             sessions=sessions,
             realms=realms.by_name,
             resumptions=self._resumptions,
-            arriving=lambda session: session in self._takeovers,
-            supersede=self._supersede,
-            cut=self._part,
-            end=self.end,
+            coordinator=self,
             session_updates=session_registry.session_updates,
         )
         self._takeovers: Final = Takeovers(
@@ -93,9 +92,8 @@ class Resumes:
             cluster_queries=cluster_queries,
             flush_barrier=flush_barrier,
             resumptions=self._resumptions,
-            decide_timeout_s=ports.limits.decide_timeout_s,
             authentication=authentication,
-            landed=self._landed,
+            coordinator=self,
         )
         self._recoveries: Final = Recoveries(
             ports,
@@ -104,33 +102,32 @@ class Resumes:
             authentication=authentication,
             cookies=cookies,
             realms=realms.by_name,
-            revived=self._revived,
+            coordinator=self,
         )
 
-    # ---- what the router asks
+    # ---- called by the session manager and the client handler
 
     def status(self) -> dict[str, int]:
-        """How many sessions have no connection, and the bytes that wait to be sent when they come back."""
+        """Return the number of detached sessions, and the bytes queued for all resumable sessions."""
         return self._resumptions.status()
 
     def open(self, connection: Connection, realm: Realm) -> Resumption:
-        """For a session that is about to open, and is to outlive its connection: what belongs to it."""
-        assert realm.resumption is not None, "the realm has such sessions"
+        """Create the state for a new resumable session. Pass it to `opened` once the session exists."""
+        assert realm.resumption is not None, "the realm allows resumable sessions"
         return self._resumptions.open(connection, realm.resumption, realm.slow_clients)
 
     def opened(self, session: Session, resumption: Resumption) -> Options:
-        """WELCOME.Details that are added for a session that can be resumed."""
+        """Register a new resumable session. Return the WELCOME.Details with its first token."""
         self._resumptions.begin(resumption, session)
         return self._resumptions.token(resumption, self._ledger.owner.name)
 
     def key_of(self, session: Session) -> Key:
-        """What opens a session that can be resumed."""
         return self._resumptions.by_session[session].key
 
     def resume(self, hello: Any, connection: Connection) -> None:
-        """Let a session go on with another connection; the conversation is told, now or later, what came of it.
+        """Resume the session that HELLO names on `connection`. Fetch it first if it is on another node.
 
-        A session of another node comes to this one first. Raises SessionRefused if nothing can come of it.
+        Raises SessionRefused, or calls the connection's `resumed` or `refused`, now or later.
         """
         session, realm = self._sessions.get(hello.resume_session), self._all_realms.find(hello.realm)
         if session is None and realm is not None and realm.resumption is not None:
@@ -138,83 +135,84 @@ class Resumes:
                 self._counters.add("resumptions_refused")
                 raise no_such_session()
             moved_to = self._hand_offs.moved_to(hello.resume_session)
-            if moved_to is None and self._recoveries.can(hello, realm.resumption):
+            if moved_to is None and self._recoveries.can_recover(hello, realm.resumption):
                 self._recoveries.begin(connection, hello, realm)
             else:
                 self._takeovers.begin(connection, hello, realm, moved_to)
             return
         resumption, used = self._resumptions.opened_by(session, hello)
-        assert session is not None, "what is opened is there"
+        assert session is not None, "a valid token belongs to a session"
         check_resume(session, connection.listener_auth)
-        self._supersede(resumption)
+        self.supersede(resumption)
         self._session_registry.came(session, join_of(session, connection.client.describe()))
         session.features = ClientFeatures.of(hello.roles, undeclared=self._realms[session.realm].undeclared)
         self._resume(session, resumption, used, connection)
 
     def flush(self, session: Session) -> None:
-        """Send what was delivered to the session in this turn."""
+        """Pass a resumable session's batched events to its connection or queue."""
         if session.resumable:
             self._resumptions.by_session[session].session_outbox.flush()
 
     def proved(self, session: Session) -> None:
-        """The client of a session that was resumed has shown that it knows."""
+        """Invalidate the session's previous token, because its client has sent a message after resuming."""
         self._resumptions.by_session[session].proved()
 
     def lost(self, connection: Connection, session: Session, proved: bool, ending: Ending = LOST) -> None:
-        """The connection of a session that can be resumed is lost; `proved`: the client had got WELCOME."""
+        """Detach a session whose connection was lost, or end it at the limit. `proved`: the client had got WELCOME."""
         resumption = self._resumptions.by_session[session]
         self._connections.pop(connection, None)
         if proved:
             resumption.proved()
-        fields = {**audit_fields(session), **ending.told()}
+        fields = {**audit_fields(session), **ending.audit_fields()}
         if not self._resumptions.detach(resumption):
-            self._over(session, ending)
+            self._manager.end_session(session, ending)
             return
         self._audit.record("detached", fields)
         session.connection = None
         self._session_registry.detached(session)
 
     def may_move(self, session: Session | None) -> bool:
-        """Whether the session may go on at another node."""
+        """Return True if the session is resumable and another node is up to take it over."""
         return session is not None and session.resumable and len(self._ledger.tables.up) > 1
 
-    def lingers(self) -> bool:
-        """Whether sessions wait that may be fetched by other nodes, or are being fetched."""
+    def awaits_migrations(self) -> bool:
+        """Return True if a drain should wait, because other nodes may still fetch sessions from this one."""
         return len(self._ledger.tables.up) > 1 and bool(self._resumptions.detached() or self._hand_offs.under_way)
 
     def end(self, session: Session, ending: Ending) -> None:
-        """End a session for good, whether it has a connection or not; harmless if it has ended."""
+        """End a session, with or without a connection. Do nothing if it has already ended."""
         if self._sessions.get(session.id) is not session:
             return
         if session.connection is not None:
             session.connection.dismiss(ending)
         else:
-            self._over(session, ending)
+            self._manager.end_session(session, ending)
 
     def ended(self, session: Session) -> None:
-        """A session is over."""
         self._resumptions.ended(session)
 
     def node_gone(self, owner: Owner) -> None:
-        """An incarnation is dead."""
         self._recoveries.node_gone(owner)
 
     def clear(self, ending: Ending) -> None:
-        """End every session that has no connection, those included that are on their way from or to another node."""
+        """Abort all migrations to and from this node, and end all detached sessions."""
         self._takeovers.clear()
         self._hand_offs.clear()
         for session in self._resumptions.detached():
-            self._over(session, ending)
+            self._manager.end_session(session, ending)
 
-    # ---- a session goes on
+    # ---- resuming and migrating
+
+    def is_arriving(self, session: int) -> bool:
+        return session in self._takeovers
 
     def _ending(self, hello: Any) -> Ending | None:
         """Return why the session of another node must not continue here: it was killed, or its user logged out."""
         logged_out = self._cookies.is_logged_out(cookie_of(hello.resume_token))
         return self._session_registry.killed(hello.resume_session) or (LOGGED_OUT if logged_out else None)
 
-    def _stays(self, session: Session, hello: Any, connection: Connection) -> bool:
-        """Link an arriving session to its cookie. End it and return False if it was expelled on its way."""
+    def _admit_arrival(self, session: Session, hello: Any, connection: Connection) -> bool:
+        """Link an arriving session to its cookie. If it was killed or logged out meanwhile, end it and return False."""
         self._cookies.arrived(session, cookie_of(hello.resume_token))
         ending = self._ending(hello)
         if ending is not None:
@@ -223,14 +221,14 @@ class Resumes:
             self._session_killer.expel([(session, ending)])
         return ending is None
 
-    def _supersede(self, resumption: Resumption) -> None:
-        """Close the session's connection, if it has one: the client knows better that it is dead."""
-        before = resumption.session.connection
-        if before is not None:
-            self._connections.pop(before, None)
+    def supersede(self, resumption: Resumption) -> None:
+        """Close the session's old connection, if any. The client has reconnected, so that one is dead."""
+        previous = resumption.session.connection
+        if previous is not None:
+            self._connections.pop(previous, None)
             resumption.session.connection = None
             resumption.session_outbox.flush()
-            before.superseded(RESUMED, "The session was resumed by another connection.")
+            previous.superseded(RESUMED, "The session was resumed by another connection.")
 
     def _resume(
         self,
@@ -249,44 +247,44 @@ class Resumes:
             headers = connection_details(connection.client.connection_details())
             self._session_registry.session_updates.report(Modify(realm.name, session.id, headers))
         owner = self._ledger.owner.name
-        resumed = self._resumptions.resume(resumption, used, connection, owner, lost=lost, node_lost=node_lost)
-        self._session_registry.locked(session, resumption.key)
+        resumed = self._resumptions.resume(resumption, used, owner, lost=lost, node_lost=node_lost)
+        self._session_registry.report_key(session, resumption.key)
         peer = connection.client.describe()
-        details = {**self._welcome(realm, session, peer), **resumed}
+        details = {**self._manager.welcome_details(realm, session, peer), **resumed}
         fields = {"session": session.id, "authid": session.authid, "authrole": session.authrole}
         self._audit.record("resumed", {"realm": realm.name, "peer": peer, **fields})
         if connection.resumed(session, details):
             resumption.session_outbox.attach(connection.client)
-        else:  # it has gone while the session came
+        else:  # the client left while its session was migrating
             self.lost(connection, session, proved=False)
 
-    def _landed(self, takeover: Takeover, used: Key) -> None:
-        """A session has come from another node."""
+    def on_migrated(self, takeover: Takeover, used: Key) -> None:
+        """Make a migrated session a local one, and resume it unless it was expelled meanwhile."""
         session, connection = takeover.resumption.session, takeover.connection
         self._resumptions.begin(takeover.resumption, session)
         self._sessions[session.id] = session
         self._hand_offs.arrived(session.id)
         self._session_registry.came(session, join_of(session, connection.client.describe()))
-        if not self._stays(session, takeover.hello, connection):
+        if not self._admit_arrival(session, takeover.hello, connection):
             return
         resume = partial(self._resume, session, takeover.resumption, used, connection, lost=takeover.lost)
         self._policy_reload.arrive(takeover.realm, session, resume)
 
-    def _revived(self, recovery: Recovery, resumption: Resumption, used: Key) -> None:
-        """A session of a dead node goes on here, and has nothing but its identity."""
+    def on_recovered(self, recovery: Recovery, resumption: Resumption, used: Key) -> None:
+        """Make a dead node's session a local one and resume it. It keeps only its identity."""
         session = resumption.session
         self._resumptions.begin(resumption, session)
         self._sessions[session.id] = session
         recovery.realm.enter(session)
         self._session_registry.revived(session)
-        if self._stays(session, recovery.hello, recovery.connection):
+        if self._admit_arrival(session, recovery.hello, recovery.connection):
             self._resume(session, resumption, used, recovery.connection, node_lost=True)
 
-    def _part(self, session: Session) -> None:
-        """A session goes on at another node."""
+    def migrate_out(self, session: Session) -> None:
+        """Remove a session that migrates to another node. End its calls, and reroute its unsent invocations."""
         session.open = False
         del self._sessions[session.id]
-        self._session_registry.parted(session)
+        self._session_registry.migrated_out(session)
         self._cookies.left(session)
         self._calls.caller_dismissed(session)
         unsent = self._resumptions.by_session[session].session_outbox.unsent_invocations()

@@ -1,10 +1,10 @@
-"""The outbox of a session that can be resumed: its connection, or what waits until it has one again.
+"""Send a resumable session's messages to its connection, or queue them until it has one again.
 
-    ATTACHED    messages go to the connection at once
-    DETACHED    messages wait, bounded and in order; the realm's `slow_clients` applies
-    REPLAYING   there is a connection, but older messages still wait: new ones go behind them
+    attached    messages go to the connection at once
+    detached    messages are queued in order, up to a limit; the realm's `slow_clients` policy applies
+    replaying   there is a connection, but older messages are still queued; new ones go behind them
 
-A session that cannot be resumed has none; its client is its way out.
+Other sessions have no such outbox, and send directly to their connection.
 """
 
 from __future__ import annotations
@@ -21,50 +21,47 @@ from wampha.messages.model import Event, Interrupt, Invocation
 from wampha.routing.ports import Cancellable, Client, Clock
 from wampha.routing.sessions.slow_policy import SlowPolicy
 
-MESSAGE_OVERHEAD_BYTES: Final = 256  # what Python adds to a message and its place here (P10)
+MESSAGE_OVERHEAD_BYTES: Final = 256  # Python's memory for a queued message without its payload (P10)
 
 
 class WaitingMessages:
-    """Messages for one session, oldest first.
+    """The queued messages of one session, oldest first.
 
-    Events can go from either end while everything else keeps its place: so there are two queues, and each message has
-    the number under which it came.
+    Events can be dropped from either end, but other messages must stay. So there are two queues, and a sequence number
+    restores the order between them.
     """
 
-    __slots__ = ("_count", "_events", "_owed", "_policy", "dropped", "held_bytes")
+    __slots__ = ("_count", "_events", "_others", "_policy", "dropped", "held_bytes")
 
     def __init__(self, policy: SlowPolicy) -> None:
         self._policy: Final = policy
         self._events: Final[deque[tuple[int, Any, int]]] = deque()  # (number, message, bytes)
-        self._owed: Final[deque[tuple[int, Any, int]]] = deque()
+        self._others: Final[deque[tuple[int, Any, int]]] = deque()
         self._count = 0
         self.held_bytes = 0
-        self.dropped = 0  # events, since the beginning
+        self.dropped = 0  # events, in total
 
     def __len__(self) -> int:
-        return len(self._events) + len(self._owed)
+        return len(self._events) + len(self._others)
 
     def __iter__(self) -> Iterator[Any]:
-        """All that is not an event, oldest first."""
-        return (message for _, message, _ in self._owed)
+        """Iterate over the messages that are not events, oldest first."""
+        return (message for _, message, _ in self._others)
 
     def add(self, message: Any, room_bytes: int) -> bool:
-        """Keep a message, if `room_bytes` hold it with all others; events make room as far as the policy allows it.
-
-        False if there is no room and none can be made: then the session must end.
-        """
+        """Queue a message, and drop events by the policy to stay within `room_bytes`. Return False if that fails."""
         size = _size(message)
         is_event = type(message) is Event
         if self._policy is SlowPolicy.DROP_NEWEST and is_event and self.held_bytes + size > room_bytes:
             self.dropped += 1
             return True
-        (self._events if is_event else self._owed).append((self._count, message, size))
+        (self._events if is_event else self._others).append((self._count, message, size))
         self._count += 1
         self.held_bytes += size
         return self.held_bytes <= room_bytes or self.shrink(room_bytes)
 
     def shrink(self, room_bytes: int) -> bool:
-        """Drop events by the policy until no more than `room_bytes` are held; False if that cannot be reached."""
+        """Drop events by the policy until at most `room_bytes` are queued. Return False if that is not possible."""
         if self._policy is not SlowPolicy.DISCONNECT:
             drop = self._events.popleft if self._policy is SlowPolicy.DROP_OLDEST else self._events.pop
             while self._events and self.held_bytes > room_bytes:
@@ -73,15 +70,15 @@ class WaitingMessages:
         return self.held_bytes <= room_bytes
 
     def take(self) -> Any:
-        """Remove and return the oldest message; there must be one."""
-        first_owed = bool(self._owed) and (not self._events or self._owed[0][0] < self._events[0][0])
-        _, message, size = (self._owed if first_owed else self._events).popleft()
+        """Remove and return the oldest message. The queue must not be empty."""
+        other_first = bool(self._others) and (not self._events or self._others[0][0] < self._events[0][0])
+        _, message, size = (self._others if other_first else self._events).popleft()
         self.held_bytes -= size
         return message
 
     def remove(self, unwanted: Callable[[Any], bool]) -> None:
         """Remove the unwanted messages and keep the order of the others."""
-        for queue in (self._events, self._owed):
+        for queue in (self._events, self._others):
             for _ in range(len(queue)):
                 entry = queue.popleft()
                 if unwanted(entry[1]):
@@ -90,9 +87,8 @@ class WaitingMessages:
                     queue.append(entry)
 
     def clear(self) -> None:
-        """Forget everything."""
         self._events.clear()
-        self._owed.clear()
+        self._others.clear()
         self.held_bytes = 0
 
 
@@ -109,12 +105,12 @@ def _size(message: Any) -> int:
 
 # ---- the outbox
 
-_REPLAYED_MAX: Final = 500  # messages per turn, some 5 ms
-_SLOW_S: Final = 0.05  # until a client that does not read gets more of what waits for it
+_REPLAYED_MAX: Final = 500  # messages per event-loop iteration, about 5 ms
+_SLOW_S: Final = 0.05  # delay before replaying more to a slow client
 
 
 class _Unframed:
-    """The group of who has no connection: what is delivered stays the message that it is (`Client.group`)."""
+    """The `Client.group` of an outbox that queues: events stay message objects instead of becoming frames."""
 
     def frame(self, message: Any) -> Any:
         return message
@@ -124,54 +120,54 @@ _UNFRAMED: Final = _Unframed()
 
 
 class QueueOwner(Protocol):
-    """Who grants the memory (`resumption.Resumption`)."""
+    """The object that limits and accounts for an outbox's memory (`resumption.Resumption`)."""
 
     @property
     def room_bytes(self) -> int:
-        """What the line may hold."""
+        """The most bytes that the outbox may queue."""
 
     def held(self) -> None:
-        """What the line holds has changed."""
+        """Update the memory totals, because the queue has changed."""
 
     def overflowed(self) -> None:
-        """The bound is passed and nothing can be dropped: the session ends, in a later turn."""
+        """End the session in a later event-loop iteration, because the queue is full and nothing can be dropped."""
 
 
 class _NoOwner:
-    """That of a line that has ended: with its own one, which keeps it, it would stay in memory."""
+    """Replaces the owner of an ended outbox, to break the reference cycle between the two."""
 
     room_bytes = 0
 
     def held(self) -> None:
-        """Nothing is held any more."""
+        pass
 
     def overflowed(self) -> None:
-        """Nothing can be."""
+        pass
 
 
 _NO_OWNER: Final = _NoOwner()
 
 
 class SessionOutbox:
-    """One session's way out; what the core knows as `routing.ports.Client`."""
+    """The `ports.Client` of a resumable session. It wraps the current connection, if there is one."""
 
     __slots__ = ("_client", "_clock", "_owner", "_timer", "_waiting_messages", "ended", "queue", "sent")
 
     def __init__(self, *, client: Client | None, policy: SlowPolicy, owner: QueueOwner, clock: Clock) -> None:
-        self.queue: Final[list[Any]] = []  # delivered in this turn: frames for the connection, or messages to be kept
-        self.sent = 0  # messages handed to connections of this session, WELCOME not counted
+        self.queue: Final[list[Any]] = []  # events of this event-loop iteration: frames to send, then messages to queue
+        self.sent = 0  # messages passed to the session's connections, without WELCOME
         self._client = client
         self._waiting_messages: Final = WaitingMessages(policy)
         self._owner = owner
         self._clock: Final = clock
-        self._timer: Cancellable | None = None  # of the rest of a replay
-        self.ended = False  # what comes from here on goes nowhere
+        self._timer: Cancellable | None = None  # continues a replay
+        self.ended = False  # if True, new messages are discarded
 
     # ---- routing.ports.Client
 
     @property
     def group(self) -> Any:
-        """That of the connection, as long as nothing older waits and it can still be sent to."""
+        """The connection's framing group, or `_UNFRAMED` if new events have to be queued."""
         client = self._client
         if client is None or self._waiting_messages or self.ended or (self.queue and type(self.queue[-1]) is not bytes):
             return _UNFRAMED
@@ -180,11 +176,10 @@ class SessionOutbox:
 
     @property
     def slow(self) -> bool:
-        """Who has no connection does not read either."""
+        """True if the client is slow or disconnected."""
         return self._client is None or self._client.slow
 
     def send(self, message: Any) -> None:
-        """Queue one message behind all others."""
         if self.queue:
             self.flush()
         self._put(message)
@@ -200,15 +195,14 @@ class SessionOutbox:
             client.send(message)
 
     def send_frames(self, frames: list[bytes]) -> None:
-        """Nobody stands behind a line."""
-        raise AssertionError("frames come to a line by its queue")
+        raise AssertionError("a session outbox gets frames only through `queue`")
 
     def flush(self) -> None:
-        """Hand on what was delivered in this turn."""
+        """Send or queue the events that were delivered in this event-loop iteration."""
         if not self.queue:
             return
         frames = [item for item in self.queue if type(item) is bytes]
-        messages = [item for item in self.queue if type(item) is not bytes]  # they stand behind the frames
+        messages = [item for item in self.queue if type(item) is not bytes]  # these come after the frames
         self.queue.clear()
         if frames and self._client is not None:
             self.sent += len(frames)
@@ -228,92 +222,82 @@ class SessionOutbox:
         return unsent + held - self.held
 
     def failed(self) -> None:
-        """`flush` has raised: what the client will get is no longer known."""
+        """Fail the connection and end the session after an error in `flush`, because messages may be missing."""
         if self._client is not None:
             self._client.failed()
         self._overflow()
 
     def finish(self) -> None:
-        """Close the connection, if there is one."""
         if self._client is not None:
             self._client.finish()
 
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
-        """Close the connection, if there is one, so that the client comes back."""
         if self._client is not None:
             self._client.close_for_reconnect(message, clean=clean)
 
     def certificate(self) -> Certificate | None:
-        """What the present client has shown in its TLS handshake."""
         return None if self._client is None else self._client.certificate()
 
     def channel_data(self, binding: str) -> bytes:
-        """What identifies the TLS channel of the present client."""
         return no_channel(binding) if self._client is None else self._client.channel_data(binding)
 
     def connection_details(self) -> Mapping[str, Any]:
-        """Those of the present client."""
         return {} if self._client is None else self._client.connection_details()
 
     def cookie(self) -> BrowserCookie | None:
-        """The cookie of the present client."""
         return None if self._client is None else self._client.cookie()
 
     def probe(self, callback: Callable[[bool], None]) -> None:
-        """Who has no connection is waited for, and not examined."""
+        """Probe the connection. A detached session counts as alive, because its grace period applies instead."""
         if self._client is None:
             callback(True)
         else:
             self._client.probe(callback)
 
     def has_left(self) -> bool:
-        """Whether the present client has."""
         return self._client is not None and self._client.has_left()
 
     @property
     def kind(self) -> tuple[str, str]:
-        """That of the connection, or that there is none."""
         return ("", "") if self._client is None else self._client.kind
 
     def describe(self) -> str:
-        """The connection, or that there is none."""
         return "detached" if self._client is None else self._client.describe()
 
-    # ---- coming and going of connections
+    # ---- detaching, attaching and migrating
 
     @property
     def held_bytes(self) -> int:
-        """The memory that waits."""
         return self._waiting_messages.held_bytes
 
     @property
     def held(self) -> int:
-        """The messages that wait."""
+        """The number of queued messages."""
         return len(self._waiting_messages)
 
     @property
     def dropped(self) -> int:
-        """Events that were dropped since the beginning."""
+        """The total number of dropped events."""
         return self._waiting_messages.dropped
 
     def unsent_invocations(self) -> set[int]:
-        """The ids of the INVOCATIONs that wait."""
+        """Return the request ids of the queued INVOCATIONs."""
         return {message.request for message in self._waiting_messages if type(message) is Invocation}
 
     def take(self) -> Any:
-        """Remove and return the oldest message that waits; there must be one."""
+        """Remove and return the oldest queued message. The queue must not be empty."""
         message = self._waiting_messages.take()
         self._owner.held()
         return message
 
-    def forget_work(self) -> None:
-        """Forget the INVOCATIONs that wait, and their INTERRUPTs: somebody else was told that they have ended."""
+    def discard_invocations(self) -> None:
+        """Discard the queued INVOCATIONs and INTERRUPTs, whose calls were rerouted or ended by a migration."""
         self.flush()
         self._waiting_messages.remove(lambda message: type(message) in (Invocation, Interrupt))
         self._owner.held()
 
-    def precede(self, messages: Iterable[Any]) -> None:
-        """Put what waited elsewhere before what waits here, but for events that are here too."""
+    def prepend(self, messages: Iterable[Any]) -> None:
+        """Put the messages from the session's old node before the queued ones, and remove duplicate events."""
         self.flush()
         own = [self._waiting_messages.take() for _ in range(len(self._waiting_messages))]
         before = set()
@@ -326,25 +310,25 @@ class SessionOutbox:
                 self._put(message)
 
     def detach(self) -> None:
-        """The connection is gone: what it was handed is not sent again, what comes from here on waits."""
+        """Queue all further messages. Messages that the old connection already got are not sent again."""
         self.flush()
         self._client = None
         self._stop()
 
     def attach(self, client: Client) -> None:
-        """There is a connection again: it gets what waits, in order, and then what comes."""
+        """Replay the queued messages to a new connection in order, then send new messages directly."""
         self.flush()
         self._client = client
         self._replay()
 
     def shrink(self, room_bytes: int) -> None:
-        """Hold no more than so many bytes, by the policy: the session may end."""
+        """Drop events by the policy until at most `room_bytes` are queued. End the session if that is not possible."""
         if not self._waiting_messages.shrink(room_bytes):
             self._overflow()
         self._owner.held()
 
     def end(self) -> None:
-        """The session is over; what waits is forgotten."""
+        """Discard all queued and future messages, because the session has ended."""
         self.flush()
         self.ended = True
         self._stop()

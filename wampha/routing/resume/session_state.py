@@ -1,14 +1,12 @@
-"""The state of a session that moves to another node, and the messages between its old and its new home.
+"""Define the state of a migrating session, and the requests that its new node sends to its old node.
 
-The new home asks, the old one answers (`cluster_queries.py`):
+    TakeSession     freeze the session, and return its identity, subscriptions and registrations
+    CutSession      these now exist at the new node; remove the session once no message is in flight to the old one only
+    RestOfSession   return the next piece of the session's queued messages
+    LeaveSession    the new node is done, or gives up
 
-    TakeSession     may I have it?                   -> Estate: who it is, what it has subscribed to and registered
-    CutSession      all that stands at my node, too  -> end yours, once nothing can be on its way to you alone
-    RestOfSession   what has waited for it at yours? -> Piece after Piece
-    LeaveSession     I have all, or cannot; I ask no more
-
-Before it ends its own, the old home waits until all is through that others sent to it alone; before it goes on, the
-new home waits until all is through of which the old one got a copy (`handing_over.py`).
+The old node waits for messages in flight before it removes the session (`handing_over.py`). The new node waits for its
+copies of the old node's events before it sends WELCOME (`takeover.py`).
 """
 
 from __future__ import annotations
@@ -39,44 +37,44 @@ from wampha.state.session_updates import Evidence
 
 
 class TakeSession(Question, frozen=True, tag="TakeSession"):
-    """Another node has a client that wants this session."""
+    """Ask a node to freeze and describe a session that a client wants to resume at node `taker`."""
 
     realm: str
     session: int
     digest: bytes  # of its token
-    taker: Owner  # who asks
+    taker: Owner
 
 
 class CutSession(Question, frozen=True, tag="CutSession"):
-    """The session's rows stand at the new home."""
+    """Ask the old node to remove a session whose subscriptions and registrations now exist at the new node."""
 
     session: int
 
 
 class RestOfSession(Question, frozen=True, tag="RestOfSession"):
-    """Give the bytes from `start` on; what stands before has arrived."""
+    """Ask for the session's encoded messages from byte `start` on, and acknowledge all earlier bytes."""
 
     session: int
     start: int
 
 
 class LeaveSession(Question, frozen=True, tag="LeaveSession"):
-    """The new home asks no more: it has everything, or gives up."""
+    """Notify the old node that the new node has finished or abandoned the migration."""
 
     session: int
 
 
 class Followed(msgspec.Struct, frozen=True, array_like=True):
-    """One subscription."""
+    """A subscription of a migrating session."""
 
     match: str
     topic: str
     id: int
-    point: int  # index of the log up to which it has got what was retained; 0: it did not ask
+    point: int  # log index up to which it has received retained events; 0 if it asked for none
 
 
 class Offered(msgspec.Struct, frozen=True, array_like=True):
-    """One registration."""
+    """A registration of a migrating session."""
 
     match: str
     procedure: str
@@ -88,33 +86,33 @@ class Offered(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SessionState(msgspec.Struct, frozen=True, array_like=True):
-    """A session as its old home describes it."""
+    """A migrating session, as its old node describes it."""
 
     grant: Grant
     subscriptions: list[Followed]
     registrations: list[Offered]
     invoked: int  # the id of the last INVOCATION that was sent
-    sent: int  # messages since the token was handed out
-    dropped: int  # events since then
+    sent: int  # messages since the token was issued
+    dropped: int  # events dropped since then
     evidence: Evidence | None = None  # of its token
 
 
 class TakeSessionAnswer(msgspec.Struct, frozen=True, array_like=True):
-    """To TakeSession: what is known of it, or nothing."""
+    """The answer to TakeSession. All fields are empty if the session is unknown or the token is invalid."""
 
     session_state: SessionState | None = None
-    elsewhere: Owner | None = None  # it has moved on to this node
-    busy: bool = False  # it is about to, or this node does not serve
+    elsewhere: Owner | None = None  # the node that the session has migrated to
+    busy: bool = False  # the session is migrating, or the node does not serve
 
 
 class WaitingPiece(msgspec.Struct, frozen=True, array_like=True):
-    """Some of the messages that waited, as `write` wrote them."""
+    """The answer to RestOfSession: a piece of the session's queued messages, encoded by `write`."""
 
-    ready: bool  # False: not yet, ask again; or, if `last`, never
+    ready: bool  # if False, ask again; with `last`, the node has no such migration
     data: bytes = b""
     last: bool = False
     dropped: int = 0  # as in `SessionState`, with the last piece
-    unfinished: tuple[int, ...] = ()  # likewise: calls that have ended, and of which the client may send more parts
+    unfinished: tuple[int, ...] = ()  # with the last piece: `Session.unfinished`
 
 
 _KINDS: Final[tuple[type, ...]] = (
@@ -134,24 +132,24 @@ _KINDS: Final[tuple[type, ...]] = (
 _NUMBERS: Final = {kind: number for number, kind in enumerate(_KINDS)}
 _DECODERS: Final[list[msgspec.msgpack.Decoder[Any]]] = [msgspec.msgpack.Decoder(kind) for kind in _KINDS]
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
-_HEAD_BYTES: Final = 5  # length of the rest, and its kind
+_HEAD_BYTES: Final = 5  # four for the length of the body, one for the message type
 
 
 def write(message: Any) -> bytes:
-    """One message that waits for a session, for another node."""
+    """Encode a queued message for the session's new node."""
     body = _ENCODE(message)
     return len(body).to_bytes(4, "big") + bytes((_NUMBERS[type(message)],)) + body
 
 
 class WaitingReader:
-    """Puts messages together from the bytes that come."""
+    """Decodes the stream that `write` produces, from pieces of any size."""
 
     def __init__(self) -> None:
         self._buffer: Final = bytearray()
         self.received = 0  # bytes
 
     def read(self, data: bytes) -> Iterator[Any]:
-        """The messages that are complete with `data`; ValueError, RecursionError or IndexError for what is none."""
+        """Yield the messages that `data` completes. Bad data raises ValueError, RecursionError or IndexError."""
         self._buffer.extend(data)
         self.received += len(data)
         start = 0

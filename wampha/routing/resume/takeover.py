@@ -1,17 +1,20 @@
-"""Taking a session over from another node, because its client came back here (`session_state.py`, `handing_over.py`).
+"""Fetch a session from another node, because its client has reconnected here (`session_state.py`, `handing_over.py`).
 
-First it is waited for what its client may have had there and is still on its way here, for others: it must find nobody.
-Then its subscriptions and registrations are made here before they go there, by the ordinary barrier (rule 22); events
-wait meanwhile, as they do at the old home. What waited there comes first, and no publication twice. Then WELCOME.
+1. Wait for messages that are still in flight to this node. The client may have received them at its old node, so they
+   must arrive before the session does.
+2. Add its subscriptions and registrations here (rule 22) before the old node removes them. Both nodes queue its events.
+3. Fetch the old node's queue and put it before the local one, without duplicate publications. Then send WELCOME.
 
-From the moment at which the old home has cut the session, it belongs here, whatever becomes of the client.
+Once the old node has cut the session, it belongs to this node, even if the client disconnects.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol
+
+import attrs
 
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.routing.access.authentication import Authentication
@@ -20,7 +23,7 @@ from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realm import Realm
 from wampha.routing.resume.handing_over import FlushBarrier
-from wampha.routing.resume.resumption import Resumption, Resumptions, no_such_session
+from wampha.routing.resume.resumption import Key, Resumption, Resumptions, no_such_session
 from wampha.routing.resume.session_state import (
     CutSession,
     LeaveSession,
@@ -37,49 +40,36 @@ from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Owner
 
-_ARRIVALS_MAX: Final = 50  # at once; each may hold twice what may wait for a session
-_HOPS_MAX: Final = 3  # nodes that are asked one after the other where a session is
-_POLL_S: Final = 0.01  # until the old home is asked again
-_CUT_MAX_S: Final = 30.0  # for the old home to end what it gave
-_TRY_AGAIN: Final = "The session could not be brought here from its node; try again."
+_ARRIVALS_MAX: Final = 50  # concurrent takeovers; each may hold twice a session's buffer limit
+_HOPS_MAX: Final = 3  # nodes that are asked in sequence for one session
+_POLL_S: Final = 0.01  # delay before asking the old node again
+_CUT_MAX_S: Final = 30.0  # time for the old node to release the session and its queue
+_TRY_AGAIN: Final = "The session could not be moved here from its node; try again."
 
 
+@attrs.define(eq=False, repr=False)
 class Takeover:
-    """One session on its way."""
+    """One session that is migrating to this node."""
 
-    __slots__ = (
-        "connection",
-        "cut",
-        "hello",
-        "hops",
-        "lost",
-        "messages",
-        "owner",
-        "reader",
-        "realm",
-        "resumption",
-        "timer",
-        "waiting",
-    )
+    connection: Connection
+    hello: Any
+    realm: Realm
+    owner: Owner  # the node that is being asked for the session
+    resumption: Resumption = attrs.field(init=False)  # unset until the old node has described the session
+    hops: int = 1
+    waiting: int = 0  # subscriptions and registrations that the cluster has not decided yet
+    lost: list[int] = attrs.Factory(list)  # registrations that another callee took meanwhile
+    reader: WaitingReader = attrs.Factory(WaitingReader)
+    messages: list[Any] = attrs.Factory(list)  # fetched from the old node's queue
+    timer: Cancellable | None = None
 
-    resumption: Resumption  # with its session, once the old home has described it
 
-    def __init__(self, connection: Connection, hello: Any, realm: Realm, owner: Owner) -> None:
-        self.connection: Final = connection
-        self.hello: Final = hello
-        self.realm: Final = realm
-        self.owner = owner  # who is asked
-        self.hops = 1
-        self.waiting = 0  # rows that do not stand yet
-        self.lost: list[int] = []  # registrations that somebody else took meanwhile
-        self.cut = False  # whether the old home has been told to end it
-        self.reader: Final = WaitingReader()
-        self.messages: list[Any] = []  # what waited there
-        self.timer: Cancellable | None = None
+class Coordinator(Protocol):
+    def on_migrated(self, takeover: Takeover, used: Key) -> None: ...
 
 
 class Takeovers:
-    """All sessions that are on their way to this node."""
+    """Fetches sessions from other nodes."""
 
     def __init__(
         self,
@@ -88,32 +78,26 @@ class Takeovers:
         cluster_queries: ClusterQueries,
         flush_barrier: FlushBarrier,
         resumptions: Resumptions,
-        decide_timeout_s: float,
         authentication: Authentication,
-        landed: Callable[[Takeover, Any], None],
+        coordinator: Coordinator,
     ) -> None:
-        """`landed(takeover, used key)`: the session is one of this node from now on."""
         self._ledger: Final = ports.ledger
         self._cluster_queries: Final = cluster_queries
         self._flush_barrier: Final = flush_barrier
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
         self._resumptions: Final = resumptions
-        self._decide_timeout_s: Final = decide_timeout_s
+        self._decide_timeout_s: Final = ports.limits.decide_timeout_s
         self._authentication: Final = authentication
-        self._landed: Final = landed
+        self._coordinator: Final = coordinator
         self._takeovers: Final[dict[int, Takeover]] = {}  # by session id
 
     def __contains__(self, session: int) -> bool:
-        """Whether the session of this id is on its way here."""
         return session in self._takeovers
 
     def begin(self, connection: Connection, hello: Any, realm: Realm, moved_to: Owner | None) -> None:
-        """Look for the session at its node; the conversation is told what came of it, in a later turn.
-
-        Raises SessionRefused if it is known at once that nothing can come of it.
-        """
-        owner = moved_to or self._living(home_of(hello.resume_token))
+        """Start to fetch the session from its node. Raises SessionRefused, or resumes or refuses it later."""
+        owner = moved_to or self._find_node(home_of(hello.resume_token))
         if owner is None or owner == self._ledger.owner:
             self._counters.add("resumptions_refused")
             raise no_such_session()
@@ -128,14 +112,14 @@ class Takeovers:
             raise SessionUnavailable(error.uri, error.sentence) from None
 
     def clear(self) -> None:
-        """This node's incarnation has ended, or it stops."""
+        """Abort all takeovers and refuse their clients, because this incarnation ends."""
         for takeover in list(self._takeovers.values()):
             self._drop(takeover)
 
-    def _living(self, name: str) -> Owner | None:
+    def _find_node(self, name: str) -> Owner | None:
         return next((owner for owner in reversed(self._ledger.tables.up) if owner.name == name), None)
 
-    # ---- asking the old home
+    # ---- asking the old node
 
     def _look_for(self, takeover: Takeover) -> None:
         hello = takeover.hello
@@ -151,10 +135,10 @@ class Takeovers:
         if answer is None or answer.busy:
             self._refuse(takeover, SessionUnavailable(Unavailable.uri, _TRY_AGAIN))
         elif answer.session_state is not None:
-            # What its client has had may still be on its way here, for others: it must come before the session does.
+            # Messages that the client already got at its old node may be in flight to here; let them pass first.
             takeover.timer = StallTolerantTimer(self._clock, self._decide_timeout_s, self._fail, takeover)
             wanted = partial(self._wanted, takeover)
-            self._flush_barrier.wait(wanted, partial(self._settle, takeover, answer.session_state))
+            self._flush_barrier.wait(wanted, partial(self._adopt, takeover, answer.session_state))
         elif answer.elsewhere in (None, self._ledger.owner) or takeover.hops >= _HOPS_MAX:
             self._counters.add("resumptions_refused")
             self._refuse(takeover, no_such_session())
@@ -168,7 +152,7 @@ class Takeovers:
                 self._refuse(takeover, SessionUnavailable(error.uri, error.sentence))
 
     def _ask(self, takeover: Takeover, question: Question, then: Callable[[Takeover, Any], None]) -> None:
-        """Ask the old home until it answers; it may stand still. If it is dead, the session is lost."""
+        """Ask the old node until it answers, because it may be paused. Fail the takeover if that node dies."""
 
         def done(query_result: QueryResult) -> None:
             answer = query_result.answers.get(takeover.owner)
@@ -188,9 +172,9 @@ class Takeovers:
         except Unavailable:
             self._clock.call_later(_POLL_S, self._ask, takeover, question, then)
 
-    # ---- making it a session of this node
+    # ---- moving the session here
 
-    def _settle(self, takeover: Takeover, session_state: SessionState) -> None:
+    def _adopt(self, takeover: Takeover, session_state: SessionState) -> None:
         hello, realm, connection = takeover.hello, takeover.realm, takeover.connection
         try:
             grant, listener_auth = readmit(
@@ -200,7 +184,7 @@ class Takeovers:
             rules = realm.resumption
             if rules is None:  # the configuration has changed meanwhile
                 raise no_such_session()
-        except SessionRefused as refused:  # another attempt here would fail too; the old home keeps the session
+        except SessionRefused as refused:  # another attempt here would fail too; the old node keeps the session
             self._counters.add("resumptions_refused")
             self._refuse(takeover, refused)
             self._ask_no_more(takeover)
@@ -224,9 +208,9 @@ class Takeovers:
         realm.adopt(session, session_state, takeover.owner, partial(self._decided, takeover))
         self._decided(takeover, 0, True)
 
-    def _decided(self, takeover: Takeover, row: int, stands: bool) -> None:
+    def _decided(self, takeover: Takeover, row: int, accepted: bool) -> None:
         takeover.waiting -= 1
-        if not stands:
+        if not accepted:
             takeover.lost.append(row)
         if not takeover.waiting:
             self._ask(takeover, CutSession(takeover.hello.resume_session), self._cut)
@@ -235,7 +219,7 @@ class Takeovers:
         if not known:
             self._fail(takeover)
             return
-        assert takeover.timer is not None, "it runs since the session was described"
+        assert takeover.timer is not None, "`_found` started the timer"
         takeover.timer.cancel()
         takeover.timer = StallTolerantTimer(self._clock, _CUT_MAX_S, self._fail, takeover)
         self._fetch(takeover)
@@ -256,35 +240,35 @@ class Takeovers:
             self._fail(takeover)
             return
         if piece.last:
-            # Of what the old home got, copies may still be on their way here.
+            # Copies of the events that the old node queued may still be in flight to this node.
             wanted = partial(self._wanted, takeover)
-            self._flush_barrier.wait(wanted, lambda: self._land(takeover, piece))
+            self._flush_barrier.wait(wanted, lambda: self._complete(takeover, piece))
         else:
             self._fetch(takeover)
 
     def _wanted(self, takeover: Takeover) -> bool:
         return self._takeovers.get(takeover.hello.resume_session) is takeover
 
-    def _land(self, takeover: Takeover, piece: WaitingPiece) -> None:
+    def _complete(self, takeover: Takeover, piece: WaitingPiece) -> None:
         used, session_outbox = takeover.resumption.former, takeover.resumption.session_outbox
-        assert used is not None, "a session arrives by a token"
-        session_outbox.precede(takeover.messages)
-        if session_outbox.ended:  # too much has waited
+        assert used is not None, "`arrive` sets the previous key"
+        session_outbox.prepend(takeover.messages)
+        if session_outbox.ended:  # the queue has overflowed
             self._fail(takeover)
             return
         takeover.resumption.session.unfinished = dict.fromkeys(piece.unfinished)
         self._forget(takeover)
         self._ask_no_more(takeover)
-        self._landed(takeover, used._replace(dropped=-piece.dropped))
+        self._coordinator.on_migrated(takeover, used._replace(dropped=-piece.dropped))
 
-    # ---- the end
+    # ---- finishing
 
     def _refuse(self, takeover: Takeover, refused: SessionRefused) -> None:
         self._forget(takeover)
         takeover.connection.refused(refused)
 
     def _fail(self, takeover: Takeover) -> None:
-        """Nothing came of it: the old home keeps the session, if there is one and it has not cut it."""
+        """Abort the takeover and notify the old node, which keeps the session unless it has already cut it."""
         self._drop(takeover)
         self._ask_no_more(takeover)
 
@@ -294,7 +278,7 @@ class Takeovers:
                 LeaveSession(takeover.hello.resume_session), lambda _: None, nodes=(takeover.owner,)
             )
         except Unavailable:
-            return  # it notices the silence
+            return  # the old node times out instead
 
     def _drop(self, takeover: Takeover) -> None:
         self._forget(takeover)

@@ -1,4 +1,4 @@
-"""Resume tokens: `NODE:SECRET`, or `NODE:SECRET.COOKIE.AUTHENTICATOR`.
+"""Build and parse resume tokens: `NODE:SECRET`, or `NODE:SECRET.COOKIE.AUTHENTICATOR`.
 
 The last two parts are digests in hexadecimal, and either may be empty. They name the login cookie whose logout ends the
 session, and the authenticator that admitted it. The cluster keeps a digest of the whole token, so a client cannot
@@ -15,7 +15,7 @@ def make_token(node: str, secret: str, cookie: bytes, authenticator: bytes) -> s
 
 
 def digest_of(token: str) -> bytes:
-    """Return what the cluster keeps of a token."""
+    """Return the token's hash, which the cluster stores instead of the token."""
     return hashlib.sha256(token.encode(errors="replace")).digest()
 
 

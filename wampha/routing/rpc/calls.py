@@ -20,7 +20,7 @@ from wampha.routing.ports import Client, Ports
 from wampha.routing.replies import CALL, error_payload, refusal
 from wampha.routing.rpc.deferred_calls import QueuedCalls
 from wampha.routing.rpc.timeouts import Timeouts
-from wampha.routing.sessions.session import IncomingCall, PendingCall, Session, Work
+from wampha.routing.sessions.session import BaseCall, IncomingCall, PendingCall, Session
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee
 
@@ -30,7 +30,7 @@ KILL: Final = "kill"
 KILLNOWAIT: Final = "killnowait"
 _ANY_CALLEE: Final = 0  # not a valid session id; its entry in `Session.last_calls` applies to all callees
 _NEVER: Final = (0, None)  # sorts before every call
-_Work = TypeVar("_Work", bound=Work)
+_Call = TypeVar("_Call", bound=BaseCall)
 _UNKNOWN: Final = {"outcome": "unknown"}  # the callee may have done all, some or none of the work
 
 
@@ -311,7 +311,7 @@ class Calls:
         """End a call from node `source` by sending the router's own ERROR to that node."""
         self._outbox.forward(source, Reply(number, CallEnd.ERROR, error.uri, NO_OPTIONS, error_payload(error)))
 
-    def _drop(self, work: Work, mode: str, reason: str) -> None:
+    def _drop(self, work: BaseCall, mode: str, reason: str) -> None:
         callee = work.callee
         assert callee is not None, "only a call that has a callee can be dropped"
         interrupted = mode != SKIP and self._interrupt(work, KILLNOWAIT, reason)
@@ -320,11 +320,11 @@ class Calls:
         if interrupted:  # a callee that was not interrupted keeps working, and keeps its slot until it answers
             callee.release_slot(work.invocation)
 
-    def interrupt(self, work: Work, reason: str) -> None:
+    def interrupt(self, work: BaseCall, reason: str) -> None:
         """Send INTERRUPT in mode `killnowait` to the call's callee, if the callee supports canceling."""
         self._interrupt(work, KILLNOWAIT, reason)
 
-    def _interrupt(self, work: Work, mode: str, reason: str) -> bool:
+    def _interrupt(self, work: BaseCall, mode: str, reason: str) -> bool:
         """Send INTERRUPT, in mode `kill` at most once. Return False if the callee does not support canceling."""
         assert work.callee is not None, "only a call that has a callee can be interrupted"
         if not work.callee.features.callee_cancels:
@@ -408,7 +408,7 @@ def _send_dismissed(client: Client, requests: list[int]) -> None:
         client.send(refusal(CALL, request, _dismissed()))
 
 
-def _latest_first(calls: dict[int, _Work]) -> list[_Work]:
+def _latest_first(calls: dict[int, _Call]) -> list[_Call]:
     """Return the calls newest first, so that ending one does not deliver a queued call that is about to end too."""
     return list(reversed(calls.values()))
 

@@ -1,7 +1,7 @@
-"""What a client can do, as far as the router treats it differently for that: by what it has announced in HELLO.
+"""Derive from HELLO which features a client supports, and which known quirks its library has.
 
-That is features, and the quirks of some client libraries. None of these says its name, so the exact list of features
-stands for it. Whoever announces anything else, or has an `agent`, is treated as the specification says.
+The libraries with quirks send no `agent`, so their exact list of features identifies them. A client with any other
+list, or with an `agent`, is treated according to the specification.
 """
 
 from __future__ import annotations
@@ -14,77 +14,79 @@ from typing import Any, Final
 
 
 class Undeclared(enum.Enum):
-    """What a realm makes of features that a client uses and did not announce."""
+    """A realm's policy for features that a client uses without announcing them."""
 
-    REFUSED = "refused"  # by the letter of the specification
-    TOLERATED = "tolerated"  # it may use them, and is sent nothing that it may not understand
-    ACCEPTED = "accepted"  # it is also taken to understand passthru mode and rerouting, as with Crossbar
+    REFUSED = "refused"  # as the specification requires
+    TOLERATED = "tolerated"  # the client may use them, but receives only what it announced
+    ACCEPTED = "accepted"  # the client is also assumed to support passthru mode and rerouting, as in Crossbar
 
 
 @dataclass(frozen=True, slots=True)
 class ClientFeatures:
-    """The features of one client, by the role that has them; equal ones are one object."""
+    """One client's features, by role. Clients with equal features share one instance."""
 
     caller_streams: bool = False  # progressive_call_invocations
-    caller_passthru: bool = False  # payload_passthru_mode: it may send such calls
-    caller_takes_passthru: bool = False  # and may be sent such results
+    caller_passthru: bool = False  # payload_passthru_mode: may send such calls
+    caller_takes_passthru: bool = False  # may receive such results
     callee_cancels: bool = False  # call_canceling
     callee_progresses: bool = False  # progressive_call_results, which by the specification needs call_canceling
-    callee_streams: bool = False  # progressive_call_invocations, likewise
-    callee_passthru: bool = False  # it may send such results
-    callee_takes_passthru: bool = False  # and may be sent such calls
+    callee_streams: bool = False  # progressive_call_invocations, which needs call_canceling too
+    callee_passthru: bool = False  # may send passthru results
+    callee_takes_passthru: bool = False  # may receive passthru calls
     callee_reroutes: bool = False  # call_reroute
     callee_revocable: bool = False  # registration_revocation
     publisher_passthru: bool = False
-    subscriber_revocable: bool = False  # subscription_revocation, if it does what it says
-    # payload_transparency: payloads may be one binary value, in place of a list (`enc_algo`)
+    subscriber_revocable: bool = False  # subscription_revocation, if the library really supports it
+    # payload_transparency: a payload may be one binary value instead of a list (`enc_algo`)
     caller_takes_binary: bool = False
     callee_takes_binary: bool = False
     subscriber_takes_binary: bool = False
-    # What some libraries do, without a feature that says so: see below.
+    # Quirks of client libraries: see `_is_autobahn_js` and `_is_autobahn_python`.
     caller_forgets: bool = False
     caller_counts_seconds: bool = False
     misses_end_of_stream: bool = False
 
     @classmethod
     def of(cls, roles: Mapping[str, Any], *, undeclared: Undeclared = Undeclared.REFUSED) -> ClientFeatures:
-        """From the roles of a HELLO: role -> an object with an attribute per feature.
+        """Derive the features from HELLO's roles, which map each role to an object with one attribute per feature.
 
-        Whatever a realm makes of undeclared features: INTERRUPT, INVOCATIONs in parts, and UNREGISTERED that it did not
-        ask for, go to nobody who did not announce that he understands them.
+        Regardless of `undeclared`, a client gets INTERRUPT, progressive INVOCATIONs and an unrequested UNREGISTERED
+        only if it announced the feature.
         """
         announced = frozenset(zip(roles, map(_announced_by, roles.values()), strict=True))
-        return _judge(announced, bool(_agent(roles)), undeclared)
+        return _derive_features(announced, bool(_agent(roles)), undeclared)
 
 
-@lru_cache(maxsize=128)  # there are few client libraries, but strangers may announce much
-def _judge(announced: frozenset[tuple[str, frozenset[str]]], named: bool, undeclared: Undeclared) -> ClientFeatures:
+@lru_cache(maxsize=128)  # there are few client libraries, but any client can invent new lists
+def _derive_features(
+    announced: frozenset[tuple[str, frozenset[str]]], has_agent: bool, undeclared: Undeclared
+) -> ClientFeatures:
     roles = dict(announced)
 
     def has(role: str, *names: str) -> bool:
         return not roles.get(role, frozenset()).isdisjoint(names)
 
-    known = {} if named else roles
+    known = {} if has_agent else roles
     python, javascript = _is_autobahn_python(known), _is_autobahn_js(known)
-    may, all_of_it = undeclared is not Undeclared.REFUSED, undeclared is Undeclared.ACCEPTED
-    # Two chapters of the advanced profile spell this one differently.
+    may_use, assume_all = undeclared is not Undeclared.REFUSED, undeclared is Undeclared.ACCEPTED
+    # Two chapters of the advanced profile spell this feature differently.
     cancels = has("callee", "call_canceling", "call_cancelling")
     return _shared(
-        caller_streams=may or has("caller", "progressive_call_invocations"),
-        caller_passthru=may or has("caller", "payload_passthru_mode"),
-        caller_takes_passthru=all_of_it or has("caller", "payload_passthru_mode"),
+        caller_streams=may_use or has("caller", "progressive_call_invocations"),
+        caller_passthru=may_use or has("caller", "payload_passthru_mode"),
+        caller_takes_passthru=assume_all or has("caller", "payload_passthru_mode"),
         callee_cancels=cancels,
-        callee_progresses=may or (cancels and has("callee", "progressive_call_results")),
-        callee_streams=(may or cancels) and has("callee", "progressive_call_invocations"),
-        callee_passthru=may or has("callee", "payload_passthru_mode"),
-        callee_takes_passthru=all_of_it or has("callee", "payload_passthru_mode"),
-        callee_reroutes=all_of_it or has("callee", "call_reroute"),
+        callee_progresses=may_use or (cancels and has("callee", "progressive_call_results")),
+        callee_streams=(may_use or cancels) and has("callee", "progressive_call_invocations"),
+        callee_passthru=may_use or has("callee", "payload_passthru_mode"),
+        callee_takes_passthru=assume_all or has("callee", "payload_passthru_mode"),
+        callee_reroutes=assume_all or has("callee", "call_reroute"),
         callee_revocable=has("callee", "registration_revocation"),
-        publisher_passthru=may or has("publisher", "payload_passthru_mode"),
+        publisher_passthru=may_use or has("publisher", "payload_passthru_mode"),
         subscriber_revocable=has("subscriber", "subscription_revocation") and not python,
-        caller_takes_binary=all_of_it or has("caller", "payload_transparency"),
-        callee_takes_binary=all_of_it or has("callee", "payload_transparency"),
-        subscriber_takes_binary=all_of_it or has("subscriber", "payload_transparency"),
+        caller_takes_binary=assume_all or has("caller", "payload_transparency"),
+        callee_takes_binary=assume_all or has("callee", "payload_transparency"),
+        subscriber_takes_binary=assume_all or has("subscriber", "payload_transparency"),
         caller_forgets=javascript,
         caller_counts_seconds=python,
         misses_end_of_stream=javascript,
@@ -98,7 +100,7 @@ def _shared(**flags: bool) -> ClientFeatures:
 
 # ---- client libraries
 
-# Autobahn|JS, 18.10.2 to 26.3.1 at least (`WAMP_FEATURES` in lib/session.js). Earlier ones cannot cancel.
+# Autobahn|JS, 18.10.2 to at least 26.3.1 (`WAMP_FEATURES` in lib/session.js). Earlier versions cannot cancel.
 _AUTOBAHN_JS: Final = {
     "caller": frozenset(("caller_identification", "call_canceling", "progressive_call_results")),
     "callee": frozenset(
@@ -110,10 +112,10 @@ _AUTOBAHN_JS: Final = {
     "publisher": frozenset(("publisher_identification", "subscriber_blackwhite_listing", "publisher_exclusion")),
     "subscriber": frozenset(("publisher_identification", "pattern_based_subscription", "subscription_revocation")),
 }
-# Of Autobahn|Python alone, 17.10 to 26.11 at least (`DEFAULT_CLIENT_ROLES` in wamp/role.py).
+# Only Autobahn|Python announces these, 17.10 to at least 26.11 (`DEFAULT_CLIENT_ROLES` in wamp/role.py).
 _AUTOBAHN_PYTHON: Final = frozenset(("payload_transparency", "payload_encryption_cryptobox"))
 
-# The command line of wampha's first release (`_roles` in cli/session.py). Later ones need not be told apart from it.
+# The command line of Wampha's first release (`_roles` in cli/session.py). Later releases may match too, harmlessly.
 _FIRST_COMMAND_LINE: Final = {
     "caller": frozenset(("progressive_call_results", "call_canceling", "call_timeout")),
     "callee": frozenset(
@@ -128,20 +130,20 @@ _FIRST_COMMAND_LINE: Final = {
 
 
 def _is_autobahn_js(announced: Mapping[str, frozenset[str]]) -> bool:
-    """Whether these features, by the role that has them, are those of Autobahn|JS.
+    """Return True if the announced features are those of Autobahn|JS.
 
-    It forgets a call when it cancels it, unless by mode `kill`, and closes the connection if that is answered. Over
-    RawSocket it keeps its half of the stream open (`allowHalfOpen` in lib/transport/rawsocket.js), so it notices no end
-    of its connection but a reset.
+    It forgets a call that it cancels, except in mode `kill`, and closes the connection if the router answers that call.
+    Over RawSocket it keeps its half of the stream open (`allowHalfOpen` in lib/transport/rawsocket.js), so it notices a
+    closed connection only after a TCP reset.
     """
     return announced == _AUTOBAHN_JS
 
 
-def hopes_after_abort(roles: Mapping[str, Any]) -> bool:
-    """Whether the client is told by ABORT that it got no session, even if it might get one soon.
+def wants_abort(roles: Mapping[str, Any]) -> bool:
+    """Return True if this client library should get ABORT even when its HELLO is refused only temporarily.
 
-    Autobahn|Python comes back all the same, and can tell its program why. `connect()` of Wampy.js ends in no other way
-    once the connection is open; who connects *again* goes on trying.
+    Autobahn|Python reconnects after ABORT, and can report the reason to its application. Wampy.js needs ABORT to end a
+    first `connect()` once the connection is open, and keeps retrying if it is reconnecting.
     """
     agent = _agent(roles)
     if agent:
@@ -150,29 +152,29 @@ def hopes_after_abort(roles: Mapping[str, Any]) -> bool:
 
 
 def _is_autobahn_python(announced: Mapping[str, frozenset[str]]) -> bool:
-    """Whether they are those of Autobahn|Python.
+    """Return True if the announced features are those of Autobahn|Python.
 
-    The `timeout` of its calls counts seconds. It announces `subscription_revocation`, and ends its session when an
-    UNSUBSCRIBED comes that it did not ask for.
+    It gives a call's `timeout` in seconds. It announces `subscription_revocation`, but ends its session on an
+    UNSUBSCRIBED that it did not request.
     """
     return announced.get("caller", frozenset()) >= _AUTOBAHN_PYTHON
 
 
 def is_first_command_line(roles: Mapping[str, Any]) -> bool:
-    """Whether they are those of wampha's own first command line.
+    """Return True if the client is the command line of Wampha's first release.
 
-    It knows argon2id by Autobahn's name only, though it uses the specification's method `wamp-scram`.
+    That client uses the specification's method `wamp-scram`, but knows argon2id only by Autobahn's name.
     """
     return not _agent(roles) and {role: _announced_by(each) for role, each in roles.items()} == _FIRST_COMMAND_LINE
 
 
 def _agent(roles: Mapping[str, Any]) -> Any:
-    """The name of its software; `messages.openings` keeps it with each role."""
+    """Return HELLO's `agent`, which `messages.openings` stores with each role."""
     return getattr(next(iter(roles.values()), None), "agent", None)
 
 
 def _announced_by(features: Any) -> frozenset[str]:
-    """All that a role of a HELLO has announced, as `messages.openings` has kept it; else what Autobahn knows of it."""
+    """Return all features that one role announced, or only those that Autobahn parsed if the list was not kept."""
     announced: frozenset[str] | None = getattr(features, "announced", None)
     return (
         frozenset(name for name, value in vars(features).items() if value is True) if announced is None else announced

@@ -1,4 +1,4 @@
-"""What everybody may know of a session where a realm tells of sessions as Crossbar does (`session_details`)."""
+"""Build the extra session details of realms that describe sessions as Crossbar does (`session_details`)."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from wampha.state.session_table import SessionRow
 
 _AUTHEXTRA: Final = "authextra"
 _HEADERS: Final = "http_headers_received"
-# Proxies and gateways that log users in have names of their own, such as X-Api-Key and X-Forwarded-Access-Token.
-_OF_SECRETS: Final = re.compile("auth|cookie|credential|jwt|key|oidc|passw|secret|session|token")
-_OF_THE_HANDSHAKE: Final = ("accept-encoding", "cache-control", "connection", "pragma", "sec-", "upgrade")
-# Programs show the process id to tell routers apart. What is told instead is above any that Linux gives, so that nobody
-# ends a process of another program by it, and differs from one start to the next.
+# Headers that may hold secrets. Login proxies use their own names, such as X-Api-Key and X-Forwarded-Access-Token.
+_SECRET_HEADERS: Final = re.compile("auth|cookie|credential|jwt|key|oidc|passw|secret|session|token")
+_HANDSHAKE_HEADERS: Final = ("accept-encoding", "cache-control", "connection", "pragma", "sec-", "upgrade")
+# Programs show `x_cb_pid` to distinguish routers. Our value changes with each incarnation, and is above every real
+# Linux process id, so that a `kill` cannot hit another program.
 _ABOVE_PROCESS_IDS: Final = 2**22
-_STARTS: Final = 2**30
+_FAKE_PROCESS_IDS: Final = 2**30
 
 
-def welcoming(authextra: Options, owner: Owner, peer: str) -> Options:
-    """`authextra` of WELCOME, which says who has answered; `peer`: see `Client.describe`."""
+def welcome_authextra(authextra: Options, owner: Owner, peer: str) -> Options:
+    """Add the node's identity and the client's address to WELCOME's `authextra`. `peer` is `Client.describe()`."""
     added = TextMap(_router(owner), x_cb_peer=peer.partition(" ")[0])
     return {**authextra, **added} if authextra else added
 
@@ -35,28 +35,28 @@ def _router(owner: Owner) -> Options:
     return {
         "x_cb_node": node_of(owner.name),
         "x_cb_worker": f"worker{number_of(owner.name):03}",
-        "x_cb_pid": _ABOVE_PROCESS_IDS + owner.incarnation % _STARTS,
+        "x_cb_pid": _ABOVE_PROCESS_IDS + owner.incarnation % _FAKE_PROCESS_IDS,
     }
 
 
-def added_details(grant: Grant, claim: LoginRequest) -> dict[str, Any]:
-    """What goes through the log beside what is told in any realm."""
-    added = {_AUTHEXTRA: bounded(grant.authextra), **connection_details(claim.transport())}
+def added_details(grant: Grant, request: LoginRequest) -> dict[str, Any]:
+    """Return the extra details to replicate for a new session: its `authextra` and HTTP headers, if any."""
+    added = {_AUTHEXTRA: bounded(grant.authextra), **connection_details(request.transport())}
     return {name: value for name, value in added.items() if value}
 
 
 def connection_details(transport: Mapping[str, Any]) -> dict[str, Any]:
     """Return the added details that describe the connection; None removes those of an earlier connection."""
-    of_the_client = {
+    headers = {
         name: value
         for name, value in (transport.get(_HEADERS) or {}).items()
-        if not _OF_SECRETS.search(name) and not name.startswith(_OF_THE_HANDSHAKE)
+        if not _SECRET_HEADERS.search(name) and not name.startswith(_HANDSHAKE_HEADERS)
     }
-    return {_HEADERS: bounded(of_the_client) or None}
+    return {_HEADERS: bounded(headers) or None}
 
 
 def told(member: SessionRow) -> dict[str, Any]:
-    """What `wamp.session.get` and `on_join` tell: programs made for Crossbar take it for granted that all is there."""
+    """Build the details for `wamp.session.get` and `on_join`, with all keys that programs for Crossbar expect."""
     details = member.details()
     transport = {**details["transport"], _HEADERS: details.pop(_HEADERS, {})}
     return {"realm": member.realm, _AUTHEXTRA: {}, **details, "transport": transport}

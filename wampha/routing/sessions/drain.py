@@ -1,9 +1,10 @@
-"""Draining: the sessions of a node that stops are sent away, so many per second, each when its calls are done.
+"""Drain the sessions of a stopping node at a steady rate.
 
-When its turn has come, a session's procedures are removed first, so that they are free when the client registers them
-elsewhere; what it works on, and what it waits for, may still end within a moment; then its connection ends. Until its
-turn it is served like ever. A session that can be resumed on another node keeps all it has and just loses its
-connection; for a while it is waited for until it has gone there.
+A session is served as usual until it is next. Its registrations are then removed, so that the client can register them
+on another node. Its pending calls get a short time to finish, and then its connection is closed.
+
+A session that can migrate keeps its state and only loses its connection. The node waits a while for another node to
+take it over.
 """
 
 from __future__ import annotations
@@ -14,18 +15,20 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from wampha.routing.ports import Cancellable, Clock
+from wampha.routing.resume.resume import ResumeCoordinator
+from wampha.routing.sessions.ends import STOPPING
 from wampha.routing.sessions.session import Connection
 
 BEAT_S: Final = 0.05
-# Each comes back to another node: HELLO, subscriptions, registrations, some 2 ms of work there. So a hundred a second
-# take a fifth of one core of one node, and need no spreading.
+# Minimum sessions per second. Each costs the node that it reconnects to about 2 ms (HELLO, subscriptions,
+# registrations), so this rate takes a fifth of one core and needs no spreading.
 RATE_MIN: Final = 100
-LINGER_S: Final = 5.0  # for the clients of such sessions to come to another node; libraries wait a second or two
-_TURN_MAX: Final = 500  # sessions per reactor turn, some 15 ms, however many they are and however short the spread
+LINGER_S: Final = 5.0  # time for resumable sessions to migrate; libraries reconnect after a second or two
+_TURN_MAX: Final = 500  # sessions per event-loop iteration, about 15 ms; overrides a shorter drain period
 
 
 class SessionDrain:
-    """Dismisses connections; ends by itself when all are over."""
+    """Closes the given connections in batches, then calls `done` once unless it was stopped."""
 
     def __init__(
         self,
@@ -34,48 +37,41 @@ class SessionDrain:
         clock: Clock,
         spread_s: float,
         answer_s: float,
-        dismiss: Callable[[Connection], None],
-        lingers: Callable[[], bool],
+        resumes: ResumeCoordinator,
         done: Callable[[], None],
     ) -> None:
-        """The last conversation has its turn after `spread_s`, or sooner if they are few; see `RATE_MIN`.
-
-        From its turn on, a session has at most `answer_s` for work in progress. `lingers`: whether sessions wait that
-        may go on elsewhere. `done` is called once, unless stopped.
-        """
+        """Spread the sessions over `spread_s`, or less if they are few. Each gets `answer_s` to finish its calls."""
         self._clock: Final = clock
         self._answer_s: Final = answer_s
-        self._dismiss: Final = dismiss
-        self._lingers: Final = lingers
+        self._resumes: Final = resumes
         self._linger_until = 0.0
         self._done: Final = done
         self._waiting: Final = deque(connections)
-        self._leaving: dict[Connection, float] = {}  # whose turn has come -> when their time is over
+        self._leaving: dict[Connection, float] = {}  # connections being drained -> deadline for their calls
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))
-        self._per_beat: Final = min(_TURN_MAX, math.ceil(rate * BEAT_S))
+        self._per_step: Final = min(_TURN_MAX, math.ceil(rate * BEAT_S))
         self._timer: Cancellable | None = None
 
     def start(self) -> None:
-        """Begin; the first ones have their turn at once."""
+        """Start draining. The first batch begins before this returns."""
         self._linger_until = self._clock.now() + LINGER_S
-        self._beat()
+        self._step()
 
-    def _beat(self) -> None:
+    def _step(self) -> None:
         now = self._clock.now()
-        for _ in range(min(self._per_beat, len(self._waiting))):
+        for _ in range(min(self._per_step, len(self._waiting))):
             self._leaving[self._waiting.popleft()] = now + self._answer_s
-        for connection, until in list(self._leaving.items()):
-            if connection.settled() or now >= until:
+        for connection, deadline in list(self._leaving.items()):
+            if connection.settled() or now >= deadline:
                 del self._leaving[connection]
-                self._dismiss(connection)
+                connection.send_away(STOPPING)
         if self._waiting or self._leaving:
             self._linger_until = now + LINGER_S
-        if self._waiting or self._leaving or (now < self._linger_until and self._lingers()):
-            self._timer = self._clock.call_later(BEAT_S, self._beat)
+        if self._waiting or self._leaving or (now < self._linger_until and self._resumes.awaits_migrations()):
+            self._timer = self._clock.call_later(BEAT_S, self._step)
         else:
             self._done()
 
     def stop(self) -> None:
-        """Dismiss nobody any more."""
         if self._timer is not None:
             self._timer.cancel()

@@ -1,55 +1,59 @@
-"""Killing many sessions of this node: as many as one turn allows, and each is told so some at a time."""
+"""End many sessions and notify their clients, in batches that do not block the event loop."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from typing import Final
+from collections.abc import Iterable, Sequence
+from typing import Final, Protocol
+
+import attrs
 
 from wampha.auth.cookie import LOGOUT
 from wampha.routing.ports import Clock
-from wampha.routing.sessions.ends import Ending, Word
+from wampha.routing.sessions.ends import Ending, Notify
 from wampha.routing.sessions.session import Session
 
-_TOLD_MAX: Final = 500  # clients that are told of their session's end per reactor turn
-_EXPELLED_MAX: Final = 1000  # sessions that are killed and end in one reactor turn, some 30 ms
+_TOLD_MAX: Final = 500  # clients that are notified per event-loop iteration
+_EXPELLED_MAX: Final = 1000  # sessions that end per event-loop iteration, about 30 ms
 
 
+class SessionEnder(Protocol):
+    """The methods of `SessionManager` that end a session without a connection, and invalidate its cookie."""
+
+    def end_session(self, session: Session, ending: Ending) -> None: ...
+
+    def log_out(self, session: Session) -> None: ...
+
+
+@attrs.define(eq=False, repr=False)
 class SessionKiller:
-    """Ends sessions."""
-
-    def __init__(
-        self, *, clock: Clock, over: Callable[[Session, Ending], None], log_out: Callable[[Session], None]
-    ) -> None:
-        """`over` ends a session that has no connection; `log_out` forgets the cookie of one that is logged out."""
-        self._clock: Final = clock
-        self._log_out: Final = log_out
-        self._over: Final = over
+    _clock: Clock
+    _manager: SessionEnder
 
     def expel(self, expelled: Sequence[tuple[Session, Ending]]) -> None:
-        """End these sessions, each as stands beside it; one that has ended meanwhile is passed over."""
+        """End each session with its ending, and notify its client. Skip sessions that have already ended."""
         self._expel_some(deque(expelled))
 
-    def tell(self, words: Iterable[Word]) -> None:
-        """Say what is to be said."""
-        self._tell_some(deque(words))
+    def notify(self, notifications: Iterable[Notify]) -> None:
+        """Call these functions in order and in batches. Each sends a client its last messages."""
+        self._notify_some(deque(notifications))
 
     def _expel_some(self, expelled: deque[tuple[Session, Ending]]) -> None:
-        words = deque[Word]()
+        notifications = deque[Notify]()
         for _ in range(min(_EXPELLED_MAX, len(expelled))):
             session, ending = expelled.popleft()
             if ending.reason == LOGOUT:
-                self._log_out(session)
+                self._manager.log_out(session)
             if session.connection is not None:
-                words.append(session.connection.expel(ending))
-            elif session.open:  # it has no connection at the moment
-                self._over(session, ending)
-        self._tell_some(words)
+                notifications.append(session.connection.expel(ending))
+            elif session.open:  # detached
+                self._manager.end_session(session, ending)
+        self._notify_some(notifications)
         if expelled:
             self._clock.call_later(0, self._expel_some, expelled)
 
-    def _tell_some(self, words: deque[Word]) -> None:
-        for _ in range(min(_TOLD_MAX, len(words))):
-            words.popleft()()
-        if words:
-            self._clock.call_later(0, self._tell_some, words)
+    def _notify_some(self, notifications: deque[Notify]) -> None:
+        for _ in range(min(_TOLD_MAX, len(notifications))):
+            notifications.popleft()()
+        if notifications:
+            self._clock.call_later(0, self._notify_some, notifications)

@@ -1,4 +1,4 @@
-"""Logging in, from HELLO to WELCOME."""
+"""Log a client in, from HELLO to WELCOME."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _Next = Step | Grant | SessionRefused
 
 
 class Login:
-    """One client on its way in: it ends by WELCOME, by `Connection.refused`, or by `stop`."""
+    """One client's login. It ends with WELCOME, `Connection.refused` or `stop`."""
 
     def __init__(self, hello: Any, connection: Connection, session_manager: SessionManager) -> None:
         self._hello: Final = hello
@@ -51,19 +51,19 @@ class Login:
         self._request: LoginRequest | None = None  # once a method was chosen
         self._steps: Final = self._log_in()
         self._awaits_answer = False
-        self._question: AuthorityQuestion | None = None  # to an authenticator
+        self._question: AuthorityQuestion | None = None  # the pending call to an authenticator
         self._attempt: Attempt | None = None  # while credentials are checked
         self._awaited_place: AwaitPlace | None = None
-        self._over = False
+        self._finished = False
 
     def _log_in(self) -> Generator[Step | AwaitLease | AwaitPlace, Any, None]:
-        """All that happens, in order; each `yield` waits for somebody. Raises SessionRefused."""
+        """Run all steps of the login in order. Each `yield` waits for something. Raises SessionRefused."""
         hello, connection, session_manager = self._hello, self._connection, self._session_manager
         session_manager.check_open()
         self._request, method = self._authentication.begin(hello, connection.client, connection.listener_auth)
         # CHALLENGE and AUTHENTICATE, a slow hash, a call of the user's authenticator
         grant = yield from (self._limited(method, self._request) if self._request.account else method)
-        if self._over:  # see `stop`
+        if self._finished:  # see `stop`
             return
         while not session_manager.serving():
             yield _AWAIT_LEASE  # rule 2
@@ -72,45 +72,47 @@ class Login:
         session_manager.welcomed(session, self._request)
         self._authentication.granted(self._request, grant, session)
 
-    def _limited(self, method: Steps, claim: LoginRequest) -> Generator[Step | AwaitPlace, Any, Grant]:
-        """Run the method's steps within the limits on failed logins; no method has to know them."""
-        self._limits.check(*self._authentication.origin(claim))
+    def _limited(self, method: Steps, request: LoginRequest) -> Generator[Step | AwaitPlace, Any, Grant]:
+        """Run the method's steps within the limits on failed logins, so that no method has to apply them itself."""
+        self._limits.check(*self._authentication.origin(request))
         step = _next(method, None)
         if not isinstance(step, SendChallenge):
-            step = yield from self._judge(method, claim, step)
+            step = yield from self._run_attempt(method, request, step)
         while isinstance(step, SendChallenge):
-            step = yield from self._judge(method, claim, _next(method, (yield step)))
+            step = yield from self._run_attempt(method, request, _next(method, (yield step)))
         if isinstance(step, SessionRefused):
             raise step
-        assert isinstance(step, Grant), "`_judge` has run all other steps"
+        assert isinstance(step, Grant), "`_run_attempt` has run all other steps"
         return step
 
-    def _judge(self, method: Steps, claim: LoginRequest, step: _Next) -> Generator[Step | AwaitPlace, Any, _Next]:
-        """Run one attempt: all steps from a message of the client to the reply, which it returns."""
+    def _run_attempt(
+        self, method: Steps, request: LoginRequest, step: _Next
+    ) -> Generator[Step | AwaitPlace, Any, _Next]:
+        """Run one attempt: the steps between a client's message and the reply. Return the reply or the result."""
         authenticator = f"{step.realm} {step.procedure}" if isinstance(step, CallProcedure) else ""
-        attempt = Attempt(*self._authentication.origin(claim), authenticator.encode(errors="replace"))
+        attempt = Attempt(*self._authentication.origin(request), authenticator.encode(errors="replace"))
         self._limits.check(attempt.identity, attempt.address)
         self._attempt, failed = attempt, False
         try:
-            self._limits.admit(attempt, self._woken)
+            self._limits.admit(attempt, self._on_admission)
             while isinstance(step, Compute | CallProcedure):
                 if not attempt.places:
                     yield AwaitPlace(early=isinstance(step, CallProcedure))
-                failed = isinstance(step, Compute) and step.telltale  # unless it gets its result
+                failed = isinstance(step, Compute) and step.telltale  # counts as a failure if the client leaves now
                 step = _next(method, (yield step))
             failed = False
             if not attempt.places:
                 yield AwaitPlace()
             self._limits.check(attempt.identity, attempt.address)
-            # It was no guess if it names no user, and an authenticator tells it to log in first.
-            failed = isinstance(step, LoginFailed) and not (claim.authid is None and isinstance(step, LoginDenied))
+            # An attempt without an authid that an authenticator denies is not a guess at credentials.
+            failed = isinstance(step, LoginFailed) and not (request.authid is None and isinstance(step, LoginDenied))
             return step
         finally:
             self._attempt = None
             self._limits.end(attempt, failed=failed)
 
-    def _woken(self, refused: SessionRefused | None) -> None:
-        """Go on with an attempt that was queued, or reject it at once: a delay could reveal its result."""
+    def _on_admission(self, refused: SessionRefused | None) -> None:
+        """Continue a queued attempt, or reject it at once: a delay could reveal its result."""
         if refused is not None:
             self.stop()
             self._refuse(refused)
@@ -120,35 +122,36 @@ class Login:
     def _resume(self, awaited: AwaitPlace) -> None:
         if self._awaited_place is awaited:
             self._awaited_place = None
-            self._go_on(None)
+            self._advance(None)
 
     def begin(self) -> None:
-        """Take the first step; the end may come before this returns."""
-        self._go_on(None)
+        """Start the login. It may finish before this returns."""
+        self._advance(None)
 
     def answer(self, answer: Authenticate) -> None:
-        """AUTHENTICATE has come; raises ProtocolViolation if no challenge awaits it."""
+        """Continue with the client's AUTHENTICATE. Raises ProtocolViolation if no CHALLENGE is pending."""
         if not self._awaits_answer:
-            raise ProtocolViolation("AUTHENTICATE without a CHALLENGE that awaits it.")
+            raise ProtocolViolation("Received AUTHENTICATE without a pending CHALLENGE.")
         self._awaits_answer = False
-        self._go_on(answer)
+        self._advance(answer)
 
     def expire(self) -> None:
-        """The client has had its time; if others have spent it, it may try again."""
+        """Refuse a login that has timed out. The refusal is temporary unless the client caused the delay."""
         if self._question is not None and self._question.open:
             refused: SessionRefused = postponed(self._question.cause)
         else:
             refusal = SessionRefused if self._awaits_answer else SessionUnavailable
-            refused = refusal("wamp.error.timeout", "The authentication was not complete in time.")
+            refused = refusal("wamp.error.timeout", "The authentication did not finish in time.")
         self.stop()
         self._refuse(refused)
 
     def stop(self) -> None:
-        """The client is gone or sent away, and gets no session.
+        """Abort the login without opening a session.
 
-        A guess that an authenticator is checking still counts: a client could leave whenever the answer is slow.
+        An attempt that an authenticator is checking still counts. Otherwise a client could avoid the limit on failed
+        logins by leaving whenever the answer is slow.
         """
-        self._over = True
+        self._finished = True
         question, attempt = self._question, self._attempt
         if question is not None and attempt is not None and attempt.places and not question.among:
             question.is_patient = False
@@ -158,13 +161,13 @@ class Login:
         if question is not None:
             question.withdraw()
 
-    def _go_on(self, answer: Any) -> None:
-        """Take the next step, with what the last one has brought; for who has left meanwhile it would be in vain."""
-        if not self._over and self._connection.client.has_left():
+    def _advance(self, answer: Any) -> None:
+        """Pass the previous step's result to the login and start the next step, unless the client has left."""
+        if not self._finished and self._connection.client.has_left():
             self._connection.lost()
-            self._over = True
+            self._finished = True
         question, self._question = self._question, None
-        if self._over:
+        if self._finished:
             if question is not None:  # see `stop`
                 with suppress(StopIteration, SessionRefused):
                     self._steps.send(answer)
@@ -173,9 +176,9 @@ class Login:
         try:
             step = self._steps.send(answer)
         except StopIteration:
-            self._over = True
+            self._finished = True
         except SessionRefused as refused:
-            self._over = True
+            self._finished = True
             self._refuse(refused)
         else:
             self._await(step)
@@ -185,18 +188,18 @@ class Login:
             self._awaits_answer = True
             self._connection.challenge(step)
         elif isinstance(step, AwaitLease):
-            self._session_manager.when_serving(self._connection, self._go_on)
+            self._session_manager.when_serving(self._connection, self._advance)
         elif isinstance(step, AwaitPlace):
             assert self._attempt is not None, "only an attempt waits for a place"
             self._awaited_place = step
             if step.early:
                 self._limits.start_early(self._attempt, partial(self._resume, step))
         elif isinstance(step, CallProcedure):
-            self._question = AuthorityQuestion(step, self._go_on, is_login=True)
+            self._question = AuthorityQuestion(step, self._advance, is_login=True)
             self._authentication.questions.ask(self._question)
-        elif not self._authentication.workers.run(lambda: None if self._over else step.run(), self._go_on):
+        elif not self._authentication.workers.run(lambda: None if self._finished else step.run(), self._advance):
             self.stop()
-            self._refuse(SessionUnavailable(Unavailable.uri, "Too many clients are being authenticated."))
+            self._refuse(SessionUnavailable(Unavailable.uri, "Too many logins are in progress; try again later."))
 
     def _refuse(self, refused: SessionRefused) -> None:
         if self._request is not None:

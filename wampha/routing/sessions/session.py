@@ -1,7 +1,7 @@
-"""One session, its requests that wait for the cluster, and the calls that it makes or works on.
+"""Define a session, its requests that wait for the cluster, and the calls that it makes or serves.
 
-These records point at each other, and so stand together. Who keeps them: `session_manager.py`, `pending_requests.py`,
-`rpc/calls.py`.
+These records refer to each other, so they share a module. `session_manager.py`, `pending_requests.py` and
+`rpc/calls.py` manage them.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from wampha.routing.replies import refusal
 from wampha.routing.rpc.rerouting import FailedAttempts
 from wampha.routing.rpc.timeouts import Timeout
 from wampha.routing.sessions.client_features import NO_FEATURES, ClientFeatures
-from wampha.routing.sessions.ends import Ending, Word
+from wampha.routing.sessions.ends import Ending, Notify
 from wampha.state.commands import Owner
 from wampha.state.session_table import Load
 from wampha.state.tables import Callee
@@ -34,116 +34,95 @@ _BOUNDS: Final = SessionBounds.of(Limits())
 
 
 class Connection(Protocol):
-    """A client's connection, for who ends sessions or lets them go on (`handshake.ClientHandler`)."""
+    """The methods of `ClientHandler` that the code for logins, resuming and ending sessions calls."""
 
     @property
-    def client(self) -> Client:
-        """What it is sent goes here."""
+    def client(self) -> Client: ...
 
     @property
-    def listener_auth(self) -> ListenerAuth:
-        """How its listener lets clients in."""
+    def listener_auth(self) -> ListenerAuth: ...
 
     @property
-    def established(self) -> bool:
-        """Whether WELCOME was sent and neither side has ended the session."""
+    def established(self) -> bool: ...
 
     @property
-    def session(self) -> Session | None:
-        """The session, while there is one."""
+    def session(self) -> Session | None: ...
 
-    def settled(self) -> bool:
-        """Prepare the end from our side; whether nothing is in progress any more. Asked again until it is so."""
+    def settled(self) -> bool: ...
 
-    def send_away(self, ending: Ending) -> None:
-        """This node stops: the session ends, or goes on at another node."""
+    def send_away(self, ending: Ending) -> None: ...
 
-    def dismiss(self, ending: Ending) -> None:
-        """End the session from our side, or the way to one, and tell the client what is due."""
+    def dismiss(self, ending: Ending) -> None: ...
 
-    def expel(self, ending: Ending) -> Word:
-        """`dismiss`, but without a word; what is returned says it, in this turn or a later one."""
+    def expel(self, ending: Ending) -> Notify: ...
 
-    def lost(self) -> None:
-        """The client has closed its connection."""
+    def lost(self) -> None: ...
 
-    def too_late(self) -> None:
-        """The client has had its time to open a session."""
+    def on_timeout(self) -> None: ...
 
-    def challenge(self, step: SendChallenge) -> None:
-        """Send CHALLENGE."""
+    def challenge(self, step: SendChallenge) -> None: ...
 
-    def welcome(self, session: Session, details: Options) -> None:
-        """The client has logged in: send WELCOME."""
+    def welcome(self, session: Session, details: Options) -> None: ...
 
-    def refused(self, refused: SessionRefused) -> None:
-        """The HELLO cannot be granted; nothing happens if the client has gone meanwhile."""
+    def refused(self, refused: SessionRefused) -> None: ...
 
-    def resumed(self, session: Session, details: Options) -> bool:
-        """The session goes on here; False if the client has gone meanwhile."""
+    def resumed(self, session: Session, details: Options) -> bool: ...
 
-    def superseded(self, reason: str, sentence: str) -> None:
-        """The session goes on with another connection: this one is told so and closed."""
+    def superseded(self, reason: str, message: str) -> None: ...
 
 
-class _Nowhere:
-    """Where messages go for sessions that are over (`ports.Client`)."""
+class NullConnection:
+    """The `ports.Client` of a session that has ended. It discards all messages."""
 
     group = None
     slow = False
     kind = ("", "")
 
     def send_frames(self, frames: list[bytes]) -> None:
-        """Nobody gets them."""
+        pass
 
     def send(self, message: Any) -> None:
-        """Nobody gets it."""
+        pass
 
     def recall(self, unwanted: Unwanted) -> int:
-        """Return 0: nothing is queued."""
         return 0
 
     def failed(self) -> None:
-        """There is nothing to lose."""
+        pass
 
     def finish(self) -> None:
-        """There is nothing to close."""
+        pass
 
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
-        """There is nobody."""
+        pass
 
     def certificate(self) -> None:
-        """None was shown."""
+        pass
 
     def channel_data(self, binding: str) -> bytes:
-        """There is no channel."""
         return no_channel(binding)
 
     def connection_details(self) -> Mapping[str, Any]:
-        """There is no connection."""
         return {}
 
     def cookie(self) -> None:
-        """There is none."""
+        pass
 
     def probe(self, callback: Callable[[bool], None]) -> None:
-        """There is nobody any more."""
         callback(False)
 
     def has_left(self) -> bool:
-        """It is over."""
         return True
 
     def describe(self) -> str:
-        """For a log line that comes late."""
         return "gone"
 
 
-NOWHERE: Final = _Nowhere()
+NULL_CONNECTION: Final = NullConnection()
 
 
 class Session:
-    """What the router knows of one session; small, since there are many."""
+    """The state of one WAMP session on this node. It uses slots, because a node has many sessions."""
 
     __slots__ = (
         "authid",
@@ -188,39 +167,43 @@ class Session:
         resumable: bool = False,
         listener_auth: ListenerAuth | None = None,
     ) -> None:
-        """`listener_auth` is the listener by whose principals it is judged when they change; None: it is not."""
         self.id: Final = session_id
         self.realm: Final = realm
         self.grant: Final = grant
         self.authid: Final = grant.authid
         self.authrole: Final = grant.authrole
-        self.permissions = permissions  # others, when the configuration has changed
-        self.client = client  # NOWHERE, once the session is over: its client may have another one
-        self.listener_auth: Final = listener_auth
+        self.permissions = permissions  # replaced when the configuration is reloaded
+        self.client = client  # NULL_CONNECTION after the end, because the connection may get a new session
+        self.listener_auth: Final = listener_auth  # if set, a reload checks the session against its principals
         self.features = features
-        self.resumable: Final = resumable  # it may outlive its connection
-        self.moving = False  # it is on its way to another node
-        self.bounds = _BOUNDS  # those of its role, once it has entered its realm
-        self.rate_limiter: RateLimiter | None = None  # None: it may send as fast as it likes
+        self.resumable: Final = resumable  # may outlive its connection
+        self.moving = False  # migrating to another node
+        self.bounds = _BOUNDS  # replaced by its role's limits when it enters its realm
+        self.rate_limiter: RateLimiter | None = None  # None: no rate limit
         self.originator: Final = Originator(session_id, grant.authid, grant.authrole)
         self.open = True
-        self.since = 0.0  # when it began here, by the node's clock
-        self.connection: Connection | None = None  # None: it has no connection
+        self.since = 0.0  # when it started on this node, by the node's clock
+        self.connection: Connection | None = None  # None while detached
         self.subscriptions: Final[dict[int, str]] = {}  # id -> topic or pattern; SUBSCRIBED was queued
         self.registrations: Final[dict[int, str]] = {}  # id -> procedure or pattern; REGISTERED was queued
-        self.removals = 0  # registrations whose removal has not been applied, once the session is being sent away
-        self.calls: Final[dict[int, PendingCall]] = {}  # CALL.Request -> calls that wait for their end
-        # callee's session -> order of the last call there, and where that was (`Calls.hand`)
+        self.removals = 0  # registrations that a drain is still removing from the cluster
+        self.calls: Final[dict[int, PendingCall]] = {}  # CALL.Request -> pending call
+        # callee's session id -> order of the last call to it, and the node that the call went to
         self.last_calls: dict[int, tuple[int, Owner | None]] | None = None
-        self.invocations: Final[dict[int, PendingCall | IncomingCall]] = {}  # INVOCATION.Request -> not answered yet
-        self.slots: Final[dict[int, ConcurrencySlots]] = {}  # INVOCATION.Request -> where it takes a place
-        self.unfinished: dict[int, None] = {}  # progressive calls that ended before their last part came, oldest first
-        self.invoked = 0  # INVOCATION.Request of the last one; they count from 1 (basic profile, "IDs")
-        self.testaments: Final[dict[str, Load]] = {}  # scope -> how much it leaves behind, asked for and not taken back
-        self.pending_requests: Final[dict[PendingRequest, None]] = {}  # that wait for the cluster, oldest first
+        self.invocations: Final[dict[int, PendingCall | IncomingCall]] = {}  # INVOCATION.Request -> unanswered call
+        self.slots: Final[dict[int, ConcurrencySlots]] = {}  # INVOCATION.Request -> the slots of which it takes one
+        # ids of progressive calls that ended before their last part, oldest first
+        self.unfinished: dict[int, None] = {}
+        self.invoked = 0  # the last INVOCATION.Request; ids start at 1 (basic profile, "IDs")
+        self.testaments: Final[dict[str, Load]] = {}  # scope -> size of the testaments that it added and did not flush
+        self.pending_requests: Final[dict[PendingRequest, None]] = {}  # waiting for the cluster, oldest first
+
+    def __repr__(self) -> str:
+        state = "closed" if not self.open else "migrating" if self.moving else "open" if self.connection else "detached"
+        return f"<Session {self.id} {state} realm={self.realm!r} authid={self.authid!r} authrole={self.authrole!r}>"
 
     def release_slot(self, invocation: int) -> None:
-        """The session works no longer on this INVOCATION, if it counted for a `concurrency`."""
+        """Free the concurrency slot that this INVOCATION takes, if it takes one."""
         slots = self.slots.pop(invocation, None)
         if slots is not None:
             slots.leave()
@@ -230,41 +213,40 @@ class Session:
 
 
 class PendingRequest:
-    """One SUBSCRIBE, REGISTER or UNREGISTER; it is answered exactly once, or its session ends."""
+    """A SUBSCRIBE, REGISTER or UNREGISTER that waits for the cluster. It gets one answer unless its session ends."""
 
     __slots__ = ("_withdraw", "code", "deadline", "open", "request", "session")
 
     def __init__(self, session: Session, code: int, request: int, withdraw: Callable[[PendingRequest], None]) -> None:
-        """`withdraw` is called when nobody waits for the answer any longer."""
         self.session: Final = session
         self.code: Final = code
         self.request: Final = request
-        self.deadline = math.inf  # until it is given one
+        self.deadline = math.inf  # set when it is queued
         self.open = True
-        self._withdraw = withdraw  # until it is closed: who is behind this may keep the request, and both would stay
+        self._withdraw = withdraw  # undoes the request; cleared on close to break a reference cycle
 
     def answer(self, message: Any) -> None:
-        """Answer the request; nothing happens if it is closed already."""
+        """Close the request and send `message`. Do nothing if the request is already closed."""
         if self.open:
             self._close()
             self.session.client.send(message)
 
     def refuse(self, error: WampError) -> None:
-        """Answer with ERROR, likewise."""
+        """Close the request and send ERROR. Do nothing if the request is already closed."""
         self.answer(refusal(self.code, self.request, error))
 
     def deny(self, error: WampError) -> None:
-        """Answer with ERROR, and let go of what it wanted."""
+        """Send ERROR and undo the request. Do nothing if the request is already closed."""
         if self.open:
             self.session.client.send(refusal(self.code, self.request, error))
             self.withdraw()
 
     def withdraw(self) -> None:
-        """Close it without a word and let go of what it wanted."""
+        """Close and undo the request without answering it."""
         if self.open:
-            let_go = self._withdraw
+            undo = self._withdraw
             self._close()
-            let_go(self)
+            undo(self)
 
     def _close(self) -> None:
         self.open = False
@@ -273,28 +255,28 @@ class PendingRequest:
 
 
 def no_cleanup(_: PendingRequest) -> None:
-    """There is nothing to let go of."""
+    """Do nothing: the `withdraw` callback of a request that has nothing to undo."""
 
 
-# ---- calls in progress, as the caller's node and the callee's node know them
+# ---- pending calls
 
 
-class Work:
-    """What the callee's home knows of a call while one of its sessions works on it."""
+class BaseCall:
+    """The part of a call's state that the callee's node needs."""
 
     __slots__ = ("callee", "interrupted", "invocation", "parts", "queued_in", "registration", "shown")
 
-    queued_in: ConcurrencySlots | None  # in whose queue it is, until the callee has a place for it
-    callee: Session | None  # while it is worked on; then the rest is there, too
-    invocation: int  # the id of its INVOCATION
-    registration: int  # INVOCATION.Registration, likewise
-    shown: Options  # INVOCATION.Details, likewise
-    interrupted: bool  # its end was asked for by mode `kill`
-    parts: int  # of a progressive call, sent so far; 1 for any other
+    queued_in: ConcurrencySlots | None  # set while the call waits for a concurrency slot
+    callee: Session | None  # set while a callee works on the call; the next three fields are valid then
+    invocation: int  # INVOCATION.Request
+    registration: int  # INVOCATION.Registration
+    shown: Options  # INVOCATION.Details
+    interrupted: bool  # an INTERRUPT was sent, or requested from the callee's node
+    parts: int  # parts sent so far; above 1 only for a progressive call
 
 
-class PendingCall(Work):
-    """A CALL of a session of this node that waits for its end."""
+class PendingCall(BaseCall):
+    """An unanswered CALL from a session of this node."""
 
     __slots__ = (
         "attempts",
@@ -315,29 +297,33 @@ class PendingCall(Work):
         self.callee = None
         self.queued_in = None
         self.interrupted = False
-        self.order: Final = order  # ascends with each call of this node
+        self.order: Final = order  # increases with each call on this node
         self.caller: Final = caller
-        self.call: Final = call  # its first part, if it is a progressive one
-        self.details: Final = details  # of any INVOCATION for it
+        self.call: Final = call  # the first part, for a progressive call
+        self.details: Final = details  # the base of its INVOCATION.Details
         self.ended = False
-        self.began = 0.0  # when the turn began in which it came
+        self.began = 0.0  # start of the event-loop iteration in which it arrived
         self.more = False  # another part will follow
         self.parts = 1
         self.attempts = 0
-        self.target: Callee | None = None  # whom it was sent to last
-        self.refusals: FailedAttempts | None = None  # what stands against asking somebody else, once there is any of it
-        self.number = 0  # at another node: the number under which that node knows it
+        self.target: Callee | None = None  # the callee that was tried last
+        self.refusals: FailedAttempts | None = None  # created on first use
+        self.number = 0  # identifies a forwarded call at the callee's node
         self.timeout: Timeout[PendingCall] | None = None
 
+    def __repr__(self) -> str:
+        state = "ended" if self.ended else "queued" if self.queued_in else "pending"
+        return f"<PendingCall {self.call.request} {state} procedure={self.call.procedure!r} caller={self.caller.id}>"
+
     def failed_attempts(self) -> FailedAttempts:
-        """What became of it at those who were asked."""
+        """Return `refusals`, and create it on first use."""
         if self.refusals is None:
             self.refusals = FailedAttempts()
         return self.refusals
 
 
-class IncomingCall(Work):
-    """A call that came from another node, while a callee of this one works on it."""
+class IncomingCall(BaseCall):
+    """An unanswered call from another node to a callee of this node."""
 
     __slots__ = ("number", "source")
 
@@ -349,64 +335,58 @@ class IncomingCall(Work):
         self.source: Final = source
         self.number: Final = number
 
+    def __repr__(self) -> str:
+        return f"<IncomingCall {self.number} from={self.source.name!r} callee={self.callee and self.callee.id}>"
+
 
 class ConcurrencySlots:
-    """The concurrency of a callee: how many calls of one registration it works on at once, and those that wait.
+    """The concurrency limit of one callee's registration, and the calls that wait for a free slot.
 
-    REGISTER.Options.concurrency, as Crossbar has it. The callee's home counts, and it alone knows. A place is taken by
-    an INVOCATION, and free again when the callee has answered it, or was told by INTERRUPT that nobody waits for the
-    answer.
+    This implements Crossbar's REGISTER.Options.concurrency. Only the callee's node has the exact count. Each INVOCATION
+    takes a slot until the callee answers it, or gets an INTERRUPT that needs no answer.
     """
 
     __slots__ = ("_freed", "_limit", "_taken", "queue")
 
     def __init__(self, limit: int, freed: Callable[[], None]) -> None:
-        """`freed` is called when a place is free again."""
-        self.queue: Final[dict[PendingCall | IncomingCall, tuple[Options, Payload]]] = {}  # -> INVOCATION; oldest first
+        # call -> INVOCATION; oldest first
+        self.queue: Final[dict[PendingCall | IncomingCall, tuple[Options, Payload]]] = {}
         self._limit: Final = limit
         self._taken = 0
-        self._freed = freed
+        self._freed = freed  # gives free slots to queued calls
 
     @property
     def full(self) -> bool:
-        """Whether the callee works on as many calls as it wants to."""
         return self._taken >= self._limit
 
     def take(self, session: Session, invocation: int) -> None:
-        """The callee's session gets this INVOCATION."""
         self._taken += 1
         session.slots[invocation] = self
 
     def leave(self) -> None:
-        """One INVOCATION has ended."""
+        """Free one slot and give it to the oldest queued call."""
         self._taken -= 1
         self._freed()
 
     def hand_out(self) -> None:
-        """Places that are free may be given now."""
+        """Give all free slots to queued calls."""
         self._freed()
 
     def close(self) -> None:
-        """The registration is gone, and nobody gets its places any more."""
-        self._freed = _nobody_waits
+        """Stop handing out slots, because the registration has ended."""
+        self._freed = lambda: None
 
     def enqueue(self, work: PendingCall | IncomingCall, details: Options, payload: Payload) -> None:
-        """Let a call wait for a place."""
         self.queue[work] = (details, payload)
         work.queued_in = self
 
     def dequeue(self, work: PendingCall | IncomingCall) -> tuple[Options, Payload]:
-        """A call waits no longer."""
         work.queued_in = None
         return self.queue.pop(work)
 
 
-def _nobody_waits() -> None:
-    """A place is free that nobody wants."""
-
-
 def audit_fields(session: Session) -> dict[str, object]:
-    """What the audit log says of a session."""
+    """Return the fields that identify a session in the audit log."""
     return {
         "realm": session.realm,
         "session": session.id,

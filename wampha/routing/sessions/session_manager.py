@@ -1,4 +1,4 @@
-"""The sessions of this node: WELCOME, and what happens to all of them at once (basic profile, "Sessions")."""
+"""Open, end and drain the sessions of this node (basic profile, "Sessions")."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ from wampha.routing.meta.cluster import Announce
 from wampha.routing.ports import Cancellable, Client, Ports, Workers
 from wampha.routing.realm import Realm
 from wampha.routing.realms import Realms
-from wampha.routing.resume.resume import Resumes
+from wampha.routing.resume.resume import ResumeCoordinator
 from wampha.routing.resume.resumption import OFFERED
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.sessions.client_features import ClientFeatures
-from wampha.routing.sessions.details_like_crossbar import added_details, welcoming
+from wampha.routing.sessions.details_like_crossbar import added_details, welcome_authextra
 from wampha.routing.sessions.drain import SessionDrain
-from wampha.routing.sessions.ends import LOGGED_OUT, STOPPING, SUSPENDED, Ending, How, Word, fenced
+from wampha.routing.sessions.ends import LOGGED_OUT, STOPPING, SUSPENDED, Ending, How, Notify, fenced
 from wampha.routing.sessions.kill import SessionKiller
-from wampha.routing.sessions.session import NOWHERE, Connection, Session, audit_fields
+from wampha.routing.sessions.session import NULL_CONNECTION, Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import SessionRegistry, join_of
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Owner
 
-# WELCOME.Details.roles: only what a test proves is announced.
+# WELCOME.Details.roles announces only features that a test covers.
 _BROKER_FEATURES: Final = (
     "event_history",
     "event_retention",
@@ -71,34 +71,13 @@ _ROLES: Final = TextMap(
     dealer={"features": dict.fromkeys(_DEALER_FEATURES, True)},
 )
 _NO_EXTRA: Final = TextMap()
-_HASHING_TIMES: Final = 6  # `hello_timeout_s`: a minute for what takes a fast processor two seconds
-_REFUSED_MAX: Final = 500  # clients without a session that are sent away per reactor turn, some 25 ms
-_LONGEST_TICK_S: Final = 1.0  # from one tick to the next; in what is more this process stood still
-
-
-def details_of(realm: Realm, grant: Grant, agent: str) -> dict[str, Any]:
-    """WELCOME.Details, but for what belongs to one session only; `agent` names the software."""
-    details: dict[str, Any] = {
-        "realm": realm.name,
-        "authid": grant.authid,
-        "authrole": grant.authrole,
-        "authmethod": grant.authmethod,
-        "authprovider": grant.authprovider,
-        # Crossbar's always has something in it, and programs made for it look there without asking whether it exists.
-        "authextra": grant.authextra or _NO_EXTRA,
-        "roles": _ROLES,
-        "agent": agent,
-    }
-    if realm.resumption:
-        details[OFFERED] = realm.resumption.grace_s
-    return details
-
-
-# ---- the sessions
+_HASHING_TIMES: Final = 6  # multiple of `hello_timeout_s`: a minute for what takes a fast processor two seconds
+_REFUSED_MAX: Final = 500  # clients without a session that are disconnected per event-loop iteration, about 25 ms
+_LONGEST_TICK_S: Final = 1.0  # any time beyond this between two ticks means that the process was paused
 
 
 class SessionManager:
-    """One per node."""
+    """Keeps this node's client connections and sessions."""
 
     def __init__(
         self,
@@ -114,10 +93,7 @@ class SessionManager:
         agent: str,
         announce: Announce,
     ) -> None:
-        """`listener_auths` are those of all listeners, `agent` names the software in WELCOME.
-
-        `announce` is `Router.announce`.
-        """
+        """`listener_auths` has the authentication settings of all listeners. `agent` names the router in WELCOME."""
         self.counters: Final = ports.counters
         self._audit: Final = ports.audit
         self._limits: Final = ports.limits
@@ -127,14 +103,15 @@ class SessionManager:
         self._calls: Final = calls
         self._agent: Final = agent
         self._announce: Final = announce
-        self._connections: Final[dict[Connection, None]] = {}  # with a client each, oldest first
-        self._newcomers: Final[dict[Connection, float]] = {}  # who have no session -> until when, by `_run_s`
-        self._run_s = 0.0  # for which this process had run at the last tick
+        self._connections: Final[dict[Connection, None]] = {}  # oldest first
+        self._newcomers: Final[dict[Connection, float]] = {}  # without a session -> deadline, in `_run_s` time
+        self._run_s = 0.0  # running time of this process at the last tick, without pauses
         self._ticked_at = ports.clock.now()
-        self._admitted: Final[dict[Connection, Callable[[None], None]]] = {}  # let in while this node did not serve
-        self.sessions: Final[dict[int, Session]] = {}  # session id -> sessions of this node
-        self._session_drain: SessionDrain | None = None  # once the node stops
-        self._session_killer: Final = SessionKiller(clock=ports.clock, over=self.over, log_out=self.log_out)
+        # logged in, waiting for this node to serve
+        self._admitted: Final[dict[Connection, Callable[[None], None]]] = {}
+        self.sessions: Final[dict[int, Session]] = {}  # by session id
+        self._session_drain: SessionDrain | None = None  # set when the node stops
+        self._session_killer: Final = SessionKiller(ports.clock, self)
         self.session_registry: Final = SessionRegistry(ports, session_killer=self._session_killer)
         self._cookies: Final = KnownCookies(ports, listener_auths)
         self.authentication: Final = Authentication(
@@ -153,7 +130,7 @@ class SessionManager:
             session_killer=self._session_killer,
             clock=ports.clock,
         )
-        self.resumes: Final = Resumes(
+        self.resumes: Final = ResumeCoordinator(
             ports,
             cluster_queries=cluster_queries,
             session_registry=self.session_registry,
@@ -163,8 +140,7 @@ class SessionManager:
             connections=self._connections,
             authentication=self.authentication,
             session_killer=self._session_killer,
-            welcome=self._details_of,
-            over=self.over,
+            manager=self,
             cookies=self._cookies,
             policy_reload=self.policy_reload,
         )
@@ -172,73 +148,76 @@ class SessionManager:
     # ---- connections
 
     def connected(self, connection: Connection) -> None:
-        """A client's transport is open."""
+        """Track a new connection and start its HELLO timeout."""
         self._connections[connection] = None
         self.await_session(connection)
 
     def await_session(self, connection: Connection) -> None:
-        """Tell the connection when its client has had its time to open a session, from now on."""
+        """Start or restart the time in which the client must open a session (`hello_timeout_s`)."""
         self._newcomers.pop(connection, None)
         self._newcomers[connection] = self._run_s + self._limits.hello_timeout_s
 
     def hashing_deadline(self, connection: Connection) -> Cancellable:
-        """The same for a client that has to calculate for long."""
+        """Replace the client's HELLO timeout with a longer one, because it has to compute a slow hash."""
         self._newcomers.pop(connection, None)
-        return StallTolerantTimer(self._clock, _HASHING_TIMES * self._limits.hello_timeout_s, connection.too_late)
+        return StallTolerantTimer(self._clock, _HASHING_TIMES * self._limits.hello_timeout_s, connection.on_timeout)
 
     def goodbye_deadline(self, expired: Callable[[], None]) -> Cancellable:
-        """Call `expired` when a client has had its time to close, or to say HELLO again, after GOODBYE."""
+        """Call `expired` when the time to close or send a new HELLO after GOODBYE is up."""
         return StallTolerantTimer(self._clock, self._limits.goodbye_timeout_s, expired)
 
     def serving(self) -> bool:
-        """Whether this node serves at this instant (rule 1)."""
+        """Return True if this node serves right now (rule 1)."""
         return self._ledger.serving()
 
     def ended(self, connection: Connection, session: Session | None, ending: Ending) -> None:
-        """A conversation is over, and with it its session, if there was one."""
+        """Forget a closed connection, and end its session if it has one."""
         for each in (self._connections, self._newcomers, self._admitted):
             each.pop(connection, None)
         if session is not None:
-            self.over(session, ending)
+            self.end_session(session, ending)
         elif ending.how in (How.VIOLATION, How.CUT):
-            self._audit.record(ending.how.value, {"peer": connection.client.describe(), **ending.told()})
+            self._audit.record(ending.how.value, {"peer": connection.client.describe(), **ending.audit_fields()})
 
-    # ---- sessions begin
+    # ---- opening sessions
 
     def check_open(self) -> None:
-        """Raise SessionRefused if no session can be opened any more, whoever it is."""
+        """Raise SessionRefused if the node is stopping and opens no more sessions."""
         if self._session_drain:
             raise _unavailable(STOPPING)
 
-    def when_serving(self, connection: Connection, go_on: Callable[[None], None]) -> None:
-        """Open the session of a client that was let in as soon as this node serves (rule 2), if it is still there."""
-        self._admitted[connection] = go_on
+    def when_serving(self, connection: Connection, finish_login: Callable[[None], None]) -> None:
+        """Call `finish_login` as soon as this node serves (rule 2), unless the connection closes first."""
+        self._admitted[connection] = finish_login
 
     def open_sessions(self) -> None:
-        """Open the sessions that have waited for this node to serve, if it does."""
+        """Finish the logins that have waited for this node to serve, if it serves now."""
         for connection in list(self._admitted) if self._admitted and self.serving() else ():
-            go_on = self._admitted.pop(connection, None)  # None: it ended because of another one
-            if go_on is not None:
-                go_on(None)
+            finish_login = self._admitted.pop(connection, None)  # None: an earlier login has ended this connection
+            if finish_login is not None:
+                finish_login(None)
 
-    def join(self, hello: Any, claim: LoginRequest, grant: Grant, connection: Connection) -> tuple[Session, Options]:
-        """Open a session for who was let in; returns it with WELCOME.Details, or raises SessionRefused."""
-        name = grant.realm if isinstance(grant, RealmGrant) else claim.realm
+    def join(self, hello: Any, request: LoginRequest, grant: Grant, connection: Connection) -> tuple[Session, Options]:
+        """Open a session for an authenticated client. Return it with WELCOME.Details, or raise SessionRefused."""
+        name = grant.realm if isinstance(grant, RealmGrant) else request.realm
         self.check_open()
         listener_auth = connection.listener_auth
-        if claim.edition != listener_auth.edition and not holds(grant, name, listener_auth):
-            raise postponed("the configuration has changed meanwhile")
-        if came_by_cookie(grant) and self._cookies.identity(claim.cookie, claim.realm, listener_auth) != claim.identity:
-            raise postponed("the user of the cookie has logged out meanwhile")
+        if request.edition != listener_auth.edition and not holds(grant, name, listener_auth):
+            raise postponed("the configuration changed during the login")
+        if (
+            came_by_cookie(grant)
+            and self._cookies.identity(request.cookie, request.realm, listener_auth) != request.identity
+        ):
+            raise postponed("the cookie's user logged out during the login")
         realm = self._realms.get_or_open(name, grant.authrole)
-        if claim.session in self.sessions:
-            raise SessionUnavailable(Unavailable.uri, "The session's id is taken; try again.")
+        if request.session in self.sessions:
+            raise SessionUnavailable(Unavailable.uri, "Another session has this id; try again.")
         resumes = hello.resumable and realm.resumption and listener_auth.resumes
         resumption = self.resumes.open(connection, realm) if resumes else None
         client = resumption.session_outbox if resumption else connection.client
-        permissions = self.authentication.permissions(realm, claim.session, grant, client)
+        permissions = self.authentication.permissions(realm, request.session, grant, client)
         session = Session(
-            session_id=claim.session,
+            session_id=request.session,
             realm=realm.name,
             grant=grant.kept(),
             permissions=permissions,
@@ -251,91 +230,83 @@ class SessionManager:
         self._newcomers.pop(connection, None)
         realm.enter(session)
         session.connection = connection
-        if claim.cookie is not None:
-            self._cookies.came_in(session, claim, grant, listener_auth)
-        details = self._details_of(realm, session, claim.peer)
+        if request.cookie is not None:
+            self._cookies.came_in(session, request, grant, listener_auth)
+        details = self.welcome_details(realm, session, request.peer)
         if resumption is not None:
             details |= self.resumes.opened(session, resumption)
         return session, details
 
-    def _details_of(self, realm: Realm, session: Session, peer: str) -> dict[str, Any]:
-        """WELCOME.Details; `peer`: see `Client.describe`."""
-        details = details_of(realm, session.grant, self._agent)
+    def welcome_details(self, realm: Realm, session: Session, peer: str) -> dict[str, Any]:
+        """Build WELCOME.Details. `peer` is the result of `Client.describe`."""
+        grant = session.grant
+        details: dict[str, Any] = {
+            "realm": realm.name,
+            "authid": grant.authid,
+            "authrole": grant.authrole,
+            "authmethod": grant.authmethod,
+            "authprovider": grant.authprovider,
+            # Crossbar always sends `authextra`, and programs written for it rely on that.
+            "authextra": grant.authextra or _NO_EXTRA,
+            "roles": _ROLES,
+            "agent": self._agent,
+        }
+        if realm.resumption:
+            details[OFFERED] = realm.resumption.grace_s
         if realm.rules.sessions_like_crossbar:
-            details["authextra"] = welcoming(session.grant.authextra, self._ledger.owner, peer)
+            details["authextra"] = welcome_authextra(grant.authextra, self._ledger.owner, peer)
         return details
 
-    def welcomed(self, session: Session, claim: LoginRequest) -> None:
-        """The session's WELCOME is on its way: the cluster is told of it."""
+    def welcomed(self, session: Session, request: LoginRequest) -> None:
+        """Report a new session to the cluster. Call this after queueing its WELCOME."""
         key = self.resumes.key_of(session) if session.resumable else None
         like_crossbar = self.realm_of(session).rules.sessions_like_crossbar
-        more = added_details(session.grant, claim) if like_crossbar else {}
-        self.session_registry.joined(session, join_of(session, claim.peer), key, more)
+        more = added_details(session.grant, request) if like_crossbar else {}
+        self.session_registry.joined(session, join_of(session, request.peer), key, more)
         self.counters.values["sessions_opened"] += 1
 
     def realm_of(self, session: Session) -> Realm:
-        """Its realm."""
         return self._realms.by_name[session.realm]
 
     def knows_cookie(self, cookie: str) -> bool:
-        """Whether somebody has proved who they are with this cookie."""
+        """Return True if a client has logged in with this cookie."""
         return self._cookies.knows(cookie)
 
     def announce_slow(self, realm: str, session: int, topic: str, details: Mapping[str, Any]) -> None:
-        """Tell the realm's subscribers on every node of a session that does not read; `topic`: see `slow_policy.py`."""
+        """Publish an event about a slow session to the realm on all nodes. `slow_policy.py` lists the topics."""
         self._announce(topic, [session], details, realm=realm, everywhere=True)
 
-    # ---- sessions outlive their connection
+    # ---- resuming sessions
 
     def resume(self, hello: Any, connection: Connection) -> None:
-        """Let a session go on with another connection; the conversation is told, now or later, what came of it.
-
-        A session of another node comes to this one first. Raises SessionRefused if nothing can come of it.
-        """
+        """Start to resume a session on `connection`, as `ResumeCoordinator.resume` does. Raises SessionRefused."""
         self.check_open()
         if not self.serving():
             raise _unavailable(SUSPENDED)
-        self._newcomers.pop(connection, None)  # whoever is asked has a deadline
+        self._newcomers.pop(connection, None)  # the steps of resuming have their own deadlines
         self.resumes.resume(hello, connection)
 
-    def unresumed(self, client: Client, refused: SessionRefused) -> None:
-        """A client did not get the session that it wanted."""
+    def audit_refused_resume(self, client: Client, refused: SessionRefused) -> None:
         self._audit.record("resumption_refused", {"peer": client.describe(), "reason": refused.reason})
 
-    def proved(self, session: Session) -> None:
-        """The client of a session that was resumed has shown that it knows."""
-        self.resumes.proved(session)
-
-    def flush(self, session: Session) -> None:
-        """Send what was delivered to the session in this turn."""
-        self.resumes.flush(session)
-
-    def detached(self, connection: Connection, session: Session, proved: bool, ending: Ending) -> None:
-        """The connection of a session that can be resumed is lost; `proved`: the client had got WELCOME."""
-        self.resumes.lost(connection, session, proved, ending)
-
-    def may_move(self, session: Session | None) -> bool:
-        """Whether the session may go on at another node."""
-        return self.resumes.may_move(session)
-
     def waiting(self) -> dict[str, int]:
-        """How many sessions have no connection, and the bytes that wait to be sent when they come back."""
+        """Return the number of detached sessions, and the bytes queued for all resumable sessions."""
         return self.resumes.status()
 
-    # ---- sessions end
+    # ---- ending sessions
 
     def caller_dismissed(self, session: Session) -> None:
-        """Answer the calls of a session that is about to get GOODBYE."""
+        """End the session's pending calls with ERROR. Call this before sending GOODBYE."""
         self._calls.caller_dismissed(session)
 
     def log_out(self, session: Session) -> None:
-        """The user of this session, which is about to end, shall not be let in again by a cookie."""
+        """Invalidate the login cookie of a session that is about to end."""
         self._cookies.log_out(session)
 
-    def over(self, session: Session, ending: Ending) -> None:
-        """A session has ended; its connection may stay, and get another one."""
+    def end_session(self, session: Session, ending: Ending) -> None:
+        """Remove a session from this node and report its end. Its connection may stay open for a new session."""
         lasted_s = round(self._clock.now() - session.since, 1)
-        self._audit.record(ending.how.value, {**audit_fields(session), "lasted_s": lasted_s, **ending.told()})
+        self._audit.record(ending.how.value, {**audit_fields(session), "lasted_s": lasted_s, **ending.audit_fields()})
         session.open = False
         del self.sessions[session.id]
         self.counters.values["sessions_closed"] += 1
@@ -344,12 +315,12 @@ class SessionManager:
         self.resumes.ended(session)
         self._realms.by_name[session.realm].leave(session)
         self.session_registry.ended(session)
-        session.client = NOWHERE
+        session.client = NULL_CONNECTION
 
     # ---- the node stops
 
     def refuse_newcomers(self, ending: Ending) -> None:
-        """Send every client away that has not opened a session; of very many the rest in the next turns."""
+        """Disconnect all clients that have no session, in batches over several event-loop iterations."""
         self._refuse_some(deque(each for each in self._connections if not each.established), ending)
 
     def _refuse_some(self, newcomers: deque[Connection], ending: Ending) -> None:
@@ -361,9 +332,9 @@ class SessionManager:
             self._clock.call_later(0, self._refuse_some, newcomers, ending)
 
     def drain(self, *, spread_s: float, answer_s: float, done: Callable[[], None]) -> None:
-        """The node stops: open no session any more, and end those that are open, one after the other (`SessionDrain`).
+        """Refuse new sessions and end the open ones gradually (`SessionDrain`), because the node stops.
 
-        `done` is called when all are over, perhaps before this returns; not after `close`.
+        `done` is called when all have ended, possibly before this returns. It is not called after `close`.
         """
         self.refuse_newcomers(STOPPING)
         self._session_drain = SessionDrain(
@@ -371,28 +342,27 @@ class SessionManager:
             clock=self._clock,
             spread_s=spread_s,
             answer_s=answer_s,
-            dismiss=lambda connection: connection.send_away(STOPPING),
-            lingers=self.resumes.lingers,
+            resumes=self.resumes,
             done=done,
         )
         self._session_drain.start()
 
     def close(self) -> None:
-        """End every conversation that is left."""
+        """Stop draining, and end all remaining connections and sessions at once."""
         if self._session_drain:
             self._session_drain.stop()
         for connection in list(self._connections):
             connection.dismiss(STOPPING)
         self.resumes.clear(STOPPING)
 
-    # ---- what happens to the cluster and its configuration
+    # ---- changes in the cluster and the configuration
 
     def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
-        """Something else is said of these roles of these realms; what that means for sessions: `policy_reload.py`."""
+        """Apply a reload to the sessions of the changed roles in each realm (`policy_reload.py`)."""
         self.policy_reload.revise(changed)
 
     def node_gone(self, owner: Owner) -> None:
-        """An incarnation is dead: who can prove that a session of it is theirs may go on with it here."""
+        """Start the grace period in which clients can resume the sessions of a dead node here."""
         self.resumes.node_gone(owner)
 
     def installed(self) -> None:
@@ -403,33 +373,33 @@ class SessionManager:
             self.node_gone(owner)
 
     def logged_out(self, digest: bytes) -> None:
-        """The sessions end that the same cookie has let in, in other windows of the same browser."""
+        """End all local sessions that logged in with this cookie, such as other windows of the same browser."""
         for session in self._cookies.let_in_by(digest):
             if session.connection is not None:
                 session.connection.dismiss(LOGGED_OUT)
             elif session.open:
-                self.over(session, LOGGED_OUT)
+                self.end_session(session, LOGGED_OUT)
 
-    def fenced(self, answers: Mapping[Session, Word], sentence: str) -> None:
-        """This incarnation is dead: every session ends (rule 4); `answers` end the calls of some before they do."""
-        ending, words = fenced(sentence), list[Word]()
+    def fenced(self, answers: Mapping[Session, Notify], reason: str) -> None:
+        """End all sessions because this incarnation is dead (rule 4). `answers` first send ERROR for their calls."""
+        ending, notifications = fenced(reason), list[Notify]()
         for connection in list(self._connections):
             session = connection.session
             if session is not None and session in answers:
-                words.append(answers[session])
-            words.append(connection.expel(ending))
-        self._session_killer.tell(words)
+                notifications.append(answers[session])
+            notifications.append(connection.expel(ending))
+        self._session_killer.notify(notifications)
         self.resumes.clear(ending)
 
     def on_tick(self) -> None:
-        """Look for cookies that have expired, for a lease that came back unnoticed, and for who opens no session."""
+        """Expire cookies, finish logins if the lease has returned, and time out clients that opened no session."""
         self._cookies.ticked()
         self.open_sessions()
-        # Who was late at the last tick already: behind a pause of this process, what came meanwhile is read first.
+        # Compare with the previous tick's time, so that after a pause the node first reads what has arrived.
         while self._newcomers and next(iter(self._newcomers.values())) <= self._run_s:
             connection = next(iter(self._newcomers))
             del self._newcomers[connection]
-            connection.too_late()
+            connection.on_timeout()
         now = self._clock.now()
         self._run_s += min(now - self._ticked_at, _LONGEST_TICK_S)
         self._ticked_at = now

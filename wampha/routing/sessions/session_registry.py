@@ -1,7 +1,7 @@
-"""Telling the cluster of this node's sessions: behind WELCOME, which does not wait for it.
+"""Report this node's sessions to the cluster, and end those that the cluster has killed.
 
-A session joins and leaves here, and that is reported in the next turn of the reactor. Each fact takes effect once
-(`session_updates.py`), so nothing need be compared after a snapshot but what others did to sessions of this node.
+Joins and leaves are reported asynchronously, so WELCOME does not wait for the log. Each update takes effect once
+(`session_updates.py`). After a snapshot, the registry therefore only looks for sessions that other nodes removed.
 """
 
 from __future__ import annotations
@@ -37,35 +37,33 @@ from wampha.state.session_updates import (
     Transport,
 )
 
-# What is said if whoever killed a session gave no reason (advanced profile, "Session Meta API").
+# The default reason for a killed session (advanced profile, "Session Meta API").
 KILLED_REASON: Final = "wamp.close.killed"
-# Of a session that somebody killed while this node took a snapshot in place of the log: the reason is not known.
+# For a kill that this node learned of from a snapshot, which does not contain the reason.
 KILLED: Final = Ending(How.EXPELLED, KILLED_REASON)
-_OF_SESSIONS: Final = frozenset((SessionJoined, SessionLeft, SessionIdTaken, SessionsMatched))  # these may end sessions
+# changes that may end sessions
+_ENDING_CHANGES: Final = frozenset((SessionJoined, SessionLeft, SessionIdTaken, SessionsMatched))
 DISCARDED: Final = Transport("discarded")  # marks a session that joins only to be removed; no event announces it
 
 
 class SessionRegistry:
-    """What this node tells the cluster of its sessions, and learns about them."""
+    """Keeps the replicated session table in step with this node's sessions."""
 
     def __init__(self, ports: Ports, *, session_killer: SessionKiller) -> None:
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._session_killer: Final = session_killer
         self.session_updates: Final = SessionUpdates(ports)
-        self._sessions: Final[dict[int, Session]] = {}  # open ones of this incarnation by id
-        # The last sessions that were killed, on any node. One that was moving or lost may still try to join.
+        self._sessions: Final[dict[int, Session]] = {}  # this incarnation's open sessions by id
+        # The last sessions that were killed, on any node. One that was migrating or lost may still try to join.
         self._kills: Final[OrderedDict[int, Kill]] = OrderedDict()
 
-    # ---- what happens to sessions of this node
+    # ---- changes to this node's sessions
 
     def joined(
         self, session: Session, join: Join, key: Key | None = None, more: Mapping[str, Any] = MappingProxyType({})
     ) -> None:
-        """The session is open; `join` tells of it, `key` is what opens it if this node dies.
-
-        `more`: what else everybody may know.
-        """
+        """Report a new session. `key` lets its client resume it if this node dies; `more` has extra public details."""
         self._begin(session)
         facts: list[AnyFact] = [join]
         if more:
@@ -87,30 +85,30 @@ class SessionRegistry:
             return _killed(kill)
         return KILLED if self._ledger.tables.session_table.is_killed(session) else None
 
-    def parted(self, session: Session) -> None:
-        """The session goes on at another node, which will say so."""
+    def migrated_out(self, session: Session) -> None:
+        """Forget a session that migrates to another node, without a report: its new node reports it."""
         self._sessions.pop(session.id, None)
 
     def revived(self, session: Session) -> None:
-        """A session of a dead node goes on here, as the cluster has decided."""
+        """Track a session that this node recovered from a dead node. The cluster's table already shows it here."""
         self._begin(session)
 
     def _begin(self, session: Session) -> None:
         session.since = self._clock.now()
         self._sessions[session.id] = session
 
-    def locked(self, session: Session, key: Key) -> None:
-        """What opens the session if this node dies."""
+    def report_key(self, session: Session, key: Key) -> None:
+        """Report the key that lets the client resume the session if this node dies."""
         self.session_updates.report(Lock(session.id, key.digest, key.evidence))
 
     def detached(self, session: Session) -> None:
-        """The session has lost its connection and goes on: its testaments for that are due."""
+        """Report that a resumable session lost its connection, which publishes its `detached` testaments."""
         if session.id in self._sessions:
             session.testaments.pop(DETACHED, None)
             self.session_updates.report(Detach(session.id))
 
     def ended(self, session: Session) -> None:
-        """The session is over, however it ended."""
+        """Report that a session has ended."""
         if self._sessions.pop(session.id, None) is not None:
             self.session_updates.report(End(session.id))
             # If its old node died while it moved here, its old token would still revive it.
@@ -118,15 +116,15 @@ class SessionRegistry:
             if lost:
                 self.session_updates.report(*discarding(lost))
 
-    # ---- what the ledger tells
+    # ---- called by the ledger
 
     def applied(self, changes: Iterable[Any]) -> None:
-        """Sessions of this node may have been killed, or refused for their id."""
+        """End the local sessions that these changes killed, or refused for a duplicate id."""
         self.session_updates.settle()
-        told = [change for change in changes if type(change) in _OF_SESSIONS]
-        if told:
+        relevant = [change for change in changes if type(change) in _ENDING_CHANGES]
+        if relevant:
             with self.session_updates.withheld():
-                self._end_expelled(self._expelled(told))
+                self._end_expelled(self._expelled(relevant))
         self.session_updates.notify_safe()
 
     def _expelled(self, changes: Iterable[Any]) -> dict[int, Ending]:
@@ -145,12 +143,12 @@ class SessionRegistry:
             elif kind is SessionsMatched:
                 self.session_updates.met(change)
                 if change.kill is not None:
-                    expelled.update(self._met_on_their_way(change.kill))
+                    expelled.update(self._kill_unreported(change.kill))
                     expelled.update(self._remember(change.kill, (*change.sessions, *(each.id for each in change.lost))))
         return expelled
 
     def _remember(self, kill: Kill, sessions: Sequence[int]) -> dict[int, Ending]:
-        """Note killed sessions. Return those that are here, whichever node the table named as their home."""
+        """Remember killed sessions. Return those that are here, even if the table placed them on another node."""
         short = msgspec.structs.replace(kill, of=SESSION, value=0, message=None)  # without texts of any length
         self._kills.update(dict.fromkeys(sessions[-LOST_MAX:], short))
         while len(self._kills) > LOST_MAX:
@@ -163,7 +161,7 @@ class SessionRegistry:
             self.session_updates.report(msgspec.structs.replace(self._kills[member.id], value=member.id))
 
     def _dead(self) -> bool:
-        """Whether this incarnation was declared dead: nobody killed its sessions, and the fence says why they end."""
+        """Return True if this incarnation was declared dead. Its sessions then end by fencing, not by a kill."""
         return self._ledger.owner.incarnation in self._ledger.tables.dead
 
     def _end_expelled(self, expelled: dict[int, Ending]) -> None:
@@ -172,7 +170,7 @@ class SessionRegistry:
             self._session_killer.expel(present)
 
     def installed(self) -> None:
-        """A snapshot replaced the tables: sessions of this node may be gone from them."""
+        """End the local sessions that are missing from a newly installed snapshot."""
         self.session_updates.installed()
         if not self._dead():
             table = self._ledger.tables.session_table
@@ -183,17 +181,17 @@ class SessionRegistry:
         self.session_updates.notify_safe()
 
     def reset(self) -> None:
-        """The incarnation is dead, and its sessions with it (rules 4, 28); reports begin anew."""
+        """Forget all sessions and pending reports, because the incarnation is dead (rules 4, 28)."""
         self._sessions.clear()
         self.session_updates.reset()
 
     def stop(self) -> None:
-        """Report nothing any more: the incarnation leaves, and its sessions with it (rules 5, 28)."""
+        """Stop reporting, because the incarnation leaves and takes its sessions with it (rules 5, 28)."""
         self._sessions.clear()
         self.session_updates.stop()
 
-    def _met_on_their_way(self, kill: Kill) -> dict[int, Ending]:
-        """Sessions that the table did not show yet: they end too, though nobody is told of them."""
+    def _kill_unreported(self, kill: Kill) -> dict[int, Ending]:
+        """Return the local sessions that match a kill but are not in the table yet. The kill's result omits them."""
         members = (SessionRow.of(join, self._ledger.owner) for join in self.session_updates.joining())
         return {
             member.id: _killed(kill)
@@ -213,13 +211,13 @@ def discarding(lost: LostSession) -> tuple[AnyFact, ...]:
 
 
 def transport_of(client: str) -> Transport:
-    """How a client is connected, from `Client.describe`."""
+    """Parse the result of `Client.describe`."""
     peer, kind, protocol, *_ = (*client.split(" "), "", "")
     return Transport(kind, protocol, peer)
 
 
 def join_of(session: Session, client: str) -> Join:
-    """What is told of a session that is open; `client`: see `Client.describe`."""
+    """Build the Join update for a session. `client` is the result of `Client.describe`."""
     grant = session.grant
     return Join(
         session=session.id,

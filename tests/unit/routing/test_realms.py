@@ -349,3 +349,13 @@ def test_opening_a_realm_does_not_recheck_the_existing_ones(monkeypatch: pytest.
     pass_s(node, 2.0)
     assert too_many(node, "tenants.more")
     assert len(looked_for) < 10
+
+
+def test_router_and_realm_show_their_state_in_a_debugger() -> None:
+    node = Node("a")
+    node.join()
+    realm = node.router._realms["realm1"]
+    assert repr(node.router) == "<Router node='a' realms=2 sessions=1>"
+    assert repr(realm) == "<Realm 'realm1' open sessions=1>"
+    realm.close()
+    assert repr(realm) == "<Realm 'realm1' closed sessions=1>"

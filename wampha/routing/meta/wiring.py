@@ -48,7 +48,7 @@ _TOPICS: Final[Mapping[type, tuple[str, ...]]] = {
 }
 _REALM: Final = attrgetter("realm")  # all these changes have one
 ON_GAP: Final = "wampha.meta.on_gap"
-_TOLD_MAX: Final = 200  # changes published per event-loop iteration; about 5 ms with one subscriber each
+_META_EVENTS_MAX: Final = 200  # changes published per event-loop iteration; about 5 ms with one subscriber each
 
 
 class MetaApis:
@@ -159,7 +159,7 @@ class MetaApis:
 
     def _publish_some(self) -> None:
         self._scheduled = False
-        for _ in range(min(_TOLD_MAX, len(self._queue))):
+        for _ in range(min(_META_EVENTS_MAX, len(self._queue))):
             if self._event_fence.holds(self._queue[0]):
                 return
             change = self._queue.popleft()

@@ -17,7 +17,7 @@ from wampha.routing.ports import Ports
 from wampha.state.commands import Clear, Command, Entrusted, Keep
 from wampha.state.event_table import Handled, weight
 
-_STATEMENT_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
+_KEEP_BATCH_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
 _RING_BYTES: Final = 40  # size per history that an event enters, without the pattern
 _SENT_MAX: Final = 20  # stored events sent per event-loop iteration; each may have very many subscribers
 _WAITING_BYTES_MAX: Final = 1024 * KIB  # above this, clients that store events must wait
@@ -37,7 +37,7 @@ class EventStoreWriter(LogWriter[_Write]):
     """Stores events through the log, in order of arrival."""
 
     def __init__(self, ports: Ports) -> None:
-        super().__init__(ports, repeats="keeps_repeated", bytes_max=_STATEMENT_BYTES_MAX)
+        super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX)
         self._waiting_bytes = 0
         self._applied: Final[deque[tuple[int, int | None, OnStored]]] = deque()  # (log index, result, callback)
         self._full = False

@@ -31,7 +31,7 @@ class Watcher:
     def waits(self) -> bool:
         return self._key not in self._world.acknowledged
 
-    def stands(self, row_id: int) -> None:
+    def confirmed(self, row_id: int) -> None:
         world = self._world
         assert world.ledger.is_serving
         assert world.have(self._key) == world.wanted[self._key]

@@ -277,7 +277,7 @@ def _rows_in_flight_stand(original: Any, self: Rows, row: Any) -> Any:
 @_wrapped("22-lease", Rows, "_confirm")
 def _rows_stand_without_a_lease(original: Any, self: Rows, row: Any, watcher: Any, standing: Any) -> None:
     if standing.added <= self._ledger.safe:
-        watcher.stands(standing.id)
+        watcher.confirmed(standing.id)
     else:
         original(self, row, watcher, standing)
 

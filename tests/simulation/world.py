@@ -82,7 +82,7 @@ class Want:
     def waits(self) -> bool:
         return not self.acknowledged
 
-    def stands(self, row_id: int) -> None:
+    def confirmed(self, row_id: int) -> None:
         self.acknowledged = True
         self.host.world.acknowledged(self)
 

@@ -153,9 +153,9 @@ class Watcher(Protocol):
     """The object that wants a row and is notified of the outcome."""
 
     def waits(self) -> bool:
-        """Return True if `stands` should be called. Checked whenever the table has the wanted row."""
+        """Return True if `confirmed` should be called. Checked whenever the table has the wanted row."""
 
-    def stands(self, row_id: int) -> None:
+    def confirmed(self, row_id: int) -> None:
         """Acknowledge the requests that wait for the row, which is now confirmed."""
 
     def refused(self, outcome: Outcome) -> None:
@@ -210,7 +210,7 @@ class Rows:
     def want(self, key: RowKey, value: Want, watcher: Watcher, session: int = 0) -> None:
         """Declare that `key` should have `value`. For a route, `session` is the subscriber that asks.
 
-        Calls `watcher.stands` when the row is confirmed, possibly before this returns.
+        Calls `watcher.confirmed` when the row is confirmed, possibly before this returns.
         """
         row = self._rows.get(key)
         if row is None:  # the table lacks it too, because `_rows` has all of this node's rows
@@ -509,7 +509,7 @@ class Rows:
         if table_row.added <= self._ledger.safe and self._ledger.serving():
             if row.key.table == REGISTRATIONS:
                 row.confirmed_id = table_row.id
-            watcher.stands(table_row.id)
+            watcher.confirmed(table_row.id)
         elif not row.queued:
             row.queued = True
             self._tie_break += 1

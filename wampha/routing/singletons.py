@@ -40,7 +40,7 @@ class Singleton:
     def waits(self) -> bool:
         return not self.held
 
-    def stands(self, row_id: int) -> None:
+    def confirmed(self, row_id: int) -> None:
         """Mark the name as held and notify the candidate. All serving nodes now know the holder."""
         self.held = True
         self._candidate.won()

@@ -24,7 +24,7 @@ class Watcher:
     def waits(self) -> bool:
         return self.waiting
 
-    def stands(self, row_id: int) -> None:
+    def confirmed(self, row_id: int) -> None:
         self.waiting = False
         self.told.append(row_id)
 

@@ -74,7 +74,7 @@ class Subscription:
             self.retained_indexes = {}
         self.retained_indexes[session] = index
 
-    def stands(self, row_id: int) -> None:
+    def confirmed(self, row_id: int) -> None:
         self._subscriptions.acknowledge(self, row_id)
 
     def refused(self, outcome: Outcome) -> None:

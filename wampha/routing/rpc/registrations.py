@@ -75,7 +75,7 @@ class Offer:
     def waits(self) -> bool:
         return self.id == 0
 
-    def stands(self, row_id: int) -> None:
+    def confirmed(self, row_id: int) -> None:
         self._offers.acknowledge(self, row_id)
 
     def refused(self, outcome: Outcome) -> None:

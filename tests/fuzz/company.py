@@ -404,7 +404,7 @@ class Company:
         self.check()
         router = self.node.router
         assert router.sessions() == 3, f"{router.sessions()} sessions are left where 3 should be"
-        assert router.session_manager.waiting()["sessions"] == 0, "detached sessions outlive their time"
+        assert router.session_manager.resumes.status()["sessions"] == 0, "detached sessions outlive their time"
         assert not self.strangers
         self.node.ledger.proposed.clear()
         self.node.audit.clear()

@@ -31,7 +31,7 @@ from tests.fuzz.seats import masked_frame
 from tests.support.rawclients import raw_frame, ws_frame
 from tests.support.transports import Bench, RecordingTransport
 from wampha.errors import Later, ProtocolViolation
-from wampha.routing.sessions.ends import Ending
+from wampha.routing.sessions.end_reasons import Ending
 from wampha.transport.connection import OPEN
 
 BYTES_MAX: Final = 64  # of an input: room for some short messages

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from tests.fuzz.company import ALL_ROLES, Company
 from tests.fuzz.seats import Seat
-from wampha.routing.sessions.ends import STOPPING
+from wampha.routing.sessions.end_reasons import STOPPING
 
 Prepare = Callable[[Company, Seat], None]
 

@@ -10,7 +10,7 @@ from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.errors import ProtocolViolation, WamphaError
 from wampha.messages.model import Abort, Event
-from wampha.routing.sessions.ends import Ending
+from wampha.routing.sessions.end_reasons import Ending
 from wampha.routing.sessions.slow_policy import SlowPolicy
 
 
@@ -78,7 +78,7 @@ class FakeConversation:
     def slow_policy(self) -> SlowPolicy:
         return self._router.slow_clients
 
-    def slow_teller(self) -> Callable[[str, Any], None]:
+    def slow_announcer(self) -> Callable[[str, Any], None]:
         return lambda topic, what: self.told.append((topic, what))
 
     def receive(self, message: Any) -> None:

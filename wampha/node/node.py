@@ -292,7 +292,7 @@ class Node:
             **self.client_listeners.status(),
             "components": self.components.status(),
             "sessions": self.router.sessions(),
-            "detached": self.router.session_manager.waiting(),
+            "detached": self.router.session_manager.resumes.status(),
             **of_process(),
             "log_lines_lost": self._log_lines_lost(),
             "turns": self.reactor_lag.status(),

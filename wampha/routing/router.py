@@ -24,7 +24,7 @@ from wampha.routing.relay import Relay
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.holders import Holders
 from wampha.routing.sessions.client_handler import ClientHandler
-from wampha.routing.sessions.ends import SUSPENDED
+from wampha.routing.sessions.end_reasons import SUSPENDED
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_manager import SessionManager
 from wampha.routing.singletons import Singletons

@@ -17,7 +17,7 @@ from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.unusual import OPENING_BYTES, opening_bytes_max
 from wampha.messages.validation import SESSION_FORMS
 from wampha.routing.replies import CALL, INVOCATION
-from wampha.routing.sessions.ends import LOST, Ending, How
+from wampha.routing.sessions.end_reasons import LOST, Ending, EndReason
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.sockets import address_of, close_system_socket
 from wampha.transport.connection_details import connection_details
@@ -319,9 +319,9 @@ class ClientConnection:
         """Return the realm's policy for slow clients. Without a session, nothing may be dropped."""
         return SlowPolicy.DISCONNECT if self._client_handler is None else self._client_handler.slow_policy()
 
-    def slow_teller(self) -> Callable[[str, Mapping[str, Any]], None] | None:
+    def slow_announcer(self) -> Callable[[str, Mapping[str, Any]], None] | None:
         """Return a function that publishes meta events about the session, or None without a session."""
-        return None if self._client_handler is None else self._client_handler.slow_teller()
+        return None if self._client_handler is None else self._client_handler.slow_announcer()
 
     def on_drained(self) -> None:
         """Count it as a sign of life that a slow client has emptied the transport's buffer."""
@@ -404,7 +404,7 @@ class ClientConnection:
             self.cut(reason)
             return
         # Close without a reset, so that TCP retransmits. If the network returns, even a passive client notices.
-        self.ending = Ending(How.CUT, message=reason)
+        self.ending = Ending(EndReason.CUT, message=reason)
         self.outbox.drop()
         self.closing()
         close_system_socket(self.transport)
@@ -441,7 +441,7 @@ class ClientConnection:
     def cut(self, why: str | None = None) -> None:
         """Drop the connection at once and discard queued data. `why` is the reason for the log."""
         if why is not None:
-            self.ending = Ending(How.CUT, message=why)
+            self.ending = Ending(EndReason.CUT, message=why)
         self.outbox.drop()
         self.closing()
         self.transport.abortConnection()
@@ -458,7 +458,7 @@ class ClientConnection:
     def gone(self, reason: Failure | None = None) -> None:
         """Release all resources and end the session. Call this once, when the transport has closed."""
         if reason is not None and self.ending is LOST:
-            self.ending = Ending(How.LOST, message=reason.getErrorMessage())
+            self.ending = Ending(EndReason.LOST, message=reason.getErrorMessage())
         self.phase = Phase.GONE
         self.flowing = False
         self._held = ()

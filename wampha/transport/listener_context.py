@@ -15,7 +15,7 @@ from wampha.limits import Limits
 from wampha.logger import LogRateLimit
 from wampha.metrics import Counters
 from wampha.routing.ports import NO_AUDIT, Audit
-from wampha.routing.sessions.ends import Ending
+from wampha.routing.sessions.end_reasons import Ending
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.transport.backpressure import Backpressure, LeaseGate, Reactor
 from wampha.transport.browsers import BrowserCookies, Origins
@@ -53,7 +53,7 @@ class ClientHandler(Protocol):
 
     def slow_policy(self) -> SlowPolicy: ...
 
-    def slow_teller(self) -> Callable[[str, Mapping[str, Any]], None] | None: ...
+    def slow_announcer(self) -> Callable[[str, Mapping[str, Any]], None] | None: ...
 
 
 class Ended(Protocol):

@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 from wampha.auth.steps import BrowserCookie, Certificate
 from wampha.errors import ProtocolViolation
 from wampha.messages.headers import Unwanted, read_header
-from wampha.routing.sessions.ends import Ending, How
+from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.transport.connection import ClientConnection, Phase
 from wampha.transport.forwarded_client import ForwardedClient
 from wampha.transport.frames import Serializer
@@ -429,7 +429,7 @@ class LongPollConnection(ClientConnection):
     def leave(self) -> None:
         """Close at the client's request, and discard its queued messages."""
         if self.phase is Phase.OPEN:
-            self.ending = Ending(How.LOST, message="It closed the connection")
+            self.ending = Ending(EndReason.LOST, message="It closed the connection")
         self.closing()
         self.transport.release()
         self.outbox.drop()

@@ -64,7 +64,7 @@ class OutboxConnection(Protocol):
 
     def slow_policy(self) -> SlowPolicy: ...
 
-    def slow_teller(self) -> Callable[[str, Mapping[str, Any]], None] | None: ...
+    def slow_announcer(self) -> Callable[[str, Mapping[str, Any]], None] | None: ...
 
 
 @implementer(IPushProducer)
@@ -261,14 +261,14 @@ class ClientOutbox:
     def _disconnect_slow(self, counter: str, waiting: int, limit: str) -> None:
         """Discard the backlog now, and disconnect in a later iteration: an event's delivery may be in progress."""
         self._slow.counters.add(counter)
-        publish = self._connection.slow_teller()
+        publish = self._connection.slow_announcer()
         if publish is not None:
             self._slow.later(partial(publish, ON_SLOW, {"waiting": waiting, "limit": limit}))
         self.drop()
         self._slow.later(partial(self._connection.cut, f"it does not read, and {waiting} bytes are queued for it"))
 
     def report_dropped(self, count: int) -> None:
-        publish = self._connection.slow_teller()
+        publish = self._connection.slow_announcer()
         if publish is not None:
             publish(ON_EVENTS_DROPPED, {"count": count})
 

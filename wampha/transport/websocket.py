@@ -18,7 +18,7 @@ from autobahn.util import encode_truncate
 from autobahn.websocket.types import ConnectionDeny, ConnectionRequest
 
 from wampha.auth.steps import BrowserCookie
-from wampha.routing.sessions.ends import Ending, How
+from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.transport.autobahn_overrides import (
     NULL_DEFERRED,
     OPTIONS,
@@ -482,7 +482,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             text = str(reasonRaw or b"", "utf8", "replace")
             # As `close()` in a browser.
             how = "without a code" if code is None else f"with code {code}{text and ': '}{text}"
-            self.ending = Ending(How.LOST, message=f"It closed the WebSocket {how}")
+            self.ending = Ending(EndReason.LOST, message=f"It closed the WebSocket {how}")
         self.closing()
         result: bool | None = super().onCloseFrame(code, reasonRaw)
         self.ended()
@@ -499,7 +499,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         """
         if self.phase is Phase.OPEN:
             self.service.counters.add("protocol_violations")
-            self.ending = Ending(How.VIOLATION, message=f"WebSocket: {reason}")
+            self.ending = Ending(EndReason.VIOLATION, message=f"WebSocket: {reason}")
         self.closing()
         super()._fail_connection(code, reason)
         self.ended()

@@ -21,7 +21,7 @@ from wampha.errors import Later
 from wampha.messages.model import Abort, Call, Cancel, Error, Goodbye, Publish, Published, Result, Uncarried
 from wampha.routing.access.unconnected import Unconnected
 from wampha.routing.ports import Clock
-from wampha.routing.sessions.ends import LOST
+from wampha.routing.sessions.end_reasons import LOST
 
 if TYPE_CHECKING:
     from wampha.transport.listener_context import ClientHandler, Router

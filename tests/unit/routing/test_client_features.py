@@ -17,7 +17,7 @@ from wampha.auth.scram import ARGON2ID, Scram, Verifier, stranger
 from wampha.messages.model import Abort, Error, Interrupt, Invocation, Result, SubscriptionRevoked
 from wampha.messages.payload import Family
 from wampha.routing.sessions.client_features import ClientFeatures, Undeclared
-from wampha.routing.sessions.ends import STOPPING
+from wampha.routing.sessions.end_reasons import STOPPING
 
 # As the libraries write it.
 AUTOBAHN_JS: dict[str, Any] = {

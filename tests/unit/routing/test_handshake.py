@@ -22,7 +22,7 @@ from wampha.messages.model import (
     Yield,
 )
 from wampha.messages.payload import NOTHING
-from wampha.routing.sessions.ends import STOPPING, SUSPENDED, Ending, How
+from wampha.routing.sessions.end_reasons import STOPPING, SUSPENDED, Ending, EndReason
 from wampha.state.commands import Outcome, Owner
 
 BROKER_FEATURES = (
@@ -282,7 +282,7 @@ def test_hello_after_goodbye_has_its_time_and_may_be_refused(node: Node) -> None
 
 def test_who_is_killed_has_its_turn_as_well(node: Node) -> None:
     peer = node.join()
-    peer.client_handler.dismiss(Ending(How.EXPELLED, "com.example.enough", "Enough."))
+    peer.client_handler.dismiss(Ending(EndReason.EXPELLED, "com.example.enough", "Enough."))
     assert peer.take() == [Goodbye({"message": "Enough."}, "com.example.enough")]
     assert node.router.sessions() == 0 and not peer.client.finished
     peer.receive(autobahn.Goodbye("wamp.close.goodbye_and_out"))

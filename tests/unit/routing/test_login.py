@@ -17,7 +17,7 @@ from wampha.auth.scram import Scram
 from wampha.auth.scram import stranger as unknown_verifier
 from wampha.auth.ticket import Ticket, TicketHolder, hashed, stranger
 from wampha.messages.model import Abort, Challenge, Welcome
-from wampha.routing.sessions.ends import STOPPING
+from wampha.routing.sessions.end_reasons import STOPPING
 
 HOLDERS = Principals(
     {

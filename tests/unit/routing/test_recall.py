@@ -54,7 +54,7 @@ def test_a_resumed_session_gets_only_the_events_that_it_may_still_receive() -> N
     back = resumed(node, user)
     assert payloads(back.opening) == ["com.open"]
     assert (gap_of(back)["replayed"], gap_of(back)["dropped"]) == (2, 0)  # the event and the revocation
-    assert node.router.session_manager.waiting()["bytes"] == 0
+    assert node.router.session_manager.resumes.status()["bytes"] == 0
 
 
 def test_a_filtered_pattern_stays_and_loses_the_events_of_forbidden_topics() -> None:

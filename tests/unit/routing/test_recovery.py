@@ -122,7 +122,7 @@ def test_a_client_that_goes_meanwhile_finds_it_again(cluster: Cluster) -> None:
     gone = asking(cluster["b"], peer)
     gone.client_handler.lost()
     reported(cluster)
-    assert cluster["b"].router.session_manager.waiting()["sessions"] == 1
+    assert cluster["b"].router.session_manager.resumes.status()["sessions"] == 1
     assert revived(cluster, "b", peer).session == peer.session
 
 

@@ -91,7 +91,7 @@ def test_a_session_that_did_not_ask_ends_with_its_connection(node: Node) -> None
     peer = node.join()
     peer.client_handler.lost()
     assert node.router.sessions() == 0
-    assert node.router.session_manager.waiting() == {"sessions": 0, "bytes": 0}
+    assert node.router.session_manager.resumes.status() == {"sessions": 0, "bytes": 0}
 
 
 def test_a_session_comes_back_with_the_same_id_and_a_new_token(node: Node) -> None:
@@ -216,7 +216,7 @@ def test_events_wait_and_are_replayed_in_order_before_what_comes_next(node: Node
     assert numbers(events) == list(range(1, 302))
     assert {(type(event), event.subscription) for event in events} == {(Event, subscription)}
     assert gap_of(again) == {**NO_GAP, "sent": 2, "replayed": 300}  # SUBSCRIBED and the event 0
-    assert node.router.session_manager.waiting() == {"sessions": 0, "bytes": 0}
+    assert node.router.session_manager.resumes.status() == {"sessions": 0, "bytes": 0}
 
 
 def test_a_long_replay_takes_several_turns_and_live_events_come_behind_it() -> None:
@@ -374,7 +374,7 @@ def test_a_detached_session_can_be_ended(node: Node) -> None:
     node.router.session_manager.resumes.end(session, KILLED)
     node.router.session_manager.resumes.end(session, KILLED)
     assert node.router.sessions() == 0
-    assert node.router.session_manager.waiting() == {"sessions": 0, "bytes": 0}
+    assert node.router.session_manager.resumes.status() == {"sessions": 0, "bytes": 0}
     refused(back(node, peer))
     assert node.clock.pending() == 0
 
@@ -443,7 +443,7 @@ def overfed(policy: SlowPolicy, events: int = 200) -> tuple[Node, Peer]:
 
 def test_by_policy_disconnect_a_session_ends_when_too_much_waits_for_it() -> None:
     node, peer = overfed(SlowPolicy.DISCONNECT)
-    assert node.router.session_manager.waiting()["bytes"] == 0
+    assert node.router.session_manager.resumes.status()["bytes"] == 0
     refused(back(node, peer))
     node.clock.advance(0)
     assert (node.router.sessions(), node.counters["resumable_sessions_overflowed"]) == (1, 1)
@@ -452,7 +452,7 @@ def test_by_policy_disconnect_a_session_ends_when_too_much_waits_for_it() -> Non
 @pytest.mark.parametrize("policy", [SlowPolicy.DROP_NEWEST, SlowPolicy.DROP_OLDEST])
 def test_by_the_other_policies_events_are_dropped_and_counted_in_the_gap(policy: SlowPolicy) -> None:
     node, peer = overfed(policy)
-    assert 90_000 < node.router.session_manager.waiting()["bytes"] <= RULES.buffer_bytes
+    assert 90_000 < node.router.session_manager.resumes.status()["bytes"] <= RULES.buffer_bytes
     again = back(node, peer)
     got = numbers(again.opening[1:])
     dropped = 200 - len(got)
@@ -502,7 +502,7 @@ def test_when_too_much_waits_for_all_those_with_most_end_or_lose_events() -> Non
         publisher.publish("b", number(1))
         for _ in range(1000):
             publisher.publish("a", KIB)
-        assert node.router.session_manager.waiting()["bytes"] <= MIB
+        assert node.router.session_manager.resumes.status()["bytes"] <= MIB
         assert numbers(back(node, small).opening[1:]) == [1]
         node.clock.advance(0)
         ended = policy is SlowPolicy.DISCONNECT

@@ -144,9 +144,9 @@ def test_a_session_without_connection_ends_too_and_cannot_be_resumed(cluster: Cl
     joe, eva = Client(node, resumable=True), Client(node, "eva", "eva's", resumable=True)
     for each in (joe, eva):
         each.client_handler.lost()
-    assert node.router.session_manager.waiting()["sessions"] == 2
+    assert node.router.session_manager.resumes.status()["sessions"] == 2
     change(node, CHANGES["gone"])
-    assert node.router.session_manager.waiting()["sessions"] == 1
+    assert node.router.session_manager.resumes.status()["sessions"] == 1
     assert joe.back(node).last.reason == "wamp.error.no_such_session"
     assert isinstance(eva.back(node).last, Welcome)
 

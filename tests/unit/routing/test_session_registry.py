@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.core import ALL, MEANT, Cluster, Node, SentBack
 from wampha.messages.model import Goodbye
 from wampha.routing.sessions import session_updates as reporting
-from wampha.routing.sessions.ends import ID_TAKEN
+from wampha.routing.sessions.end_reasons import ID_TAKEN
 from wampha.routing.sessions.session_registry import join_of
 from wampha.state.commands import Down, Lead, Leave, Outcome, Owner, Report, Up
 from wampha.state.session_updates import Bequeath, End, Join, Modify

@@ -19,7 +19,7 @@ def test_subscribers_of_the_realm_hear_of_a_slow_session_on_every_node() -> None
     cluster.settle()
     for peer in (here, there, elsewhere):
         peer.take()
-    tell = slow.client_handler.slow_teller()
+    tell = slow.client_handler.slow_announcer()
     assert tell is not None
     tell(ON_SLOW, {"waiting": 70000, "limit": "client_queue_bytes_max"})
     tell(ON_EVENTS_DROPPED, {"count": 17})
@@ -52,12 +52,12 @@ def test_the_end_of_the_session_does_not_keep_the_realm_from_hearing() -> None:
     node = Node()
     listener, slow = node.join(), node.join()
     listener.subscribed(ON_SLOW)
-    tell = slow.client_handler.slow_teller()
+    tell = slow.client_handler.slow_announcer()
     slow.client_handler.lost()
     assert tell is not None
     tell(ON_SLOW, {"waiting": 1, "limit": "clients_queue_bytes_max"})
     assert listener.one().payload.count
-    assert slow.client_handler.slow_teller() is None
+    assert slow.client_handler.slow_announcer() is None
 
 
 def test_the_realm_s_policy_is_that_of_its_sessions_and_all_is_owed_to_who_has_none() -> None:

@@ -521,7 +521,7 @@ def test_a_client_that_goes_while_its_session_comes_finds_it_again(cluster: Clus
     run(cluster)
     publisher.publish("t", number(1))
     run(cluster, 0.01)
-    assert cluster["b"].router.session_manager.waiting()["sessions"] == 1
+    assert cluster["b"].router.session_manager.resumes.status()["sessions"] == 1
     for name in "ca":  # its old token still leads to it
         again = moved(cluster, name, peer)
         assert again.session == peer.session
@@ -577,7 +577,7 @@ def test_a_long_wait_is_fetched_in_pieces() -> None:
     again = moved(cluster, "b", peer)
     assert numbers(again.opening[1:]) == list(range(20))
     run(cluster, 9.0)
-    assert [node.router.session_manager.waiting() for node in cluster.nodes.values()] == [
+    assert [node.router.session_manager.resumes.status() for node in cluster.nodes.values()] == [
         {"sessions": 0, "bytes": 0}
     ] * 3
     at_rest(cluster)
@@ -646,10 +646,10 @@ def test_what_was_not_fetched_is_forgotten(cluster: Cluster) -> None:
     peer.client_handler.lost()
     publisher.publish("t", number(1))
     cut_off(cluster, peer)
-    assert cluster["a"].router.session_manager.waiting()["bytes"] > 0
+    assert cluster["a"].router.session_manager.resumes.status()["bytes"] > 0
     cluster.die("b")
     run(cluster, 9.0)
-    assert cluster["a"].router.session_manager.waiting() == {"sessions": 0, "bytes": 0}
+    assert cluster["a"].router.session_manager.resumes.status() == {"sessions": 0, "bytes": 0}
     at_rest(cluster)
 
 

@@ -12,7 +12,7 @@ from tests.support.compressed import packed, table
 from tests.support.rawclients import BINARY, CLOSE, CONTINUATION, PING, PONG, TEXT, ws_frame
 from tests.support.transports import Bench, RecordingTransport, websocket_request
 from tests.unit.transport.test_outbox import event, subscribers
-from wampha.routing.sessions.ends import How
+from wampha.routing.sessions.end_reasons import EndReason
 from wampha.transport.compressed_websocket import CompressedWebSocketConnection
 from wampha.transport.deflate import COMPRESSED, Compressor, inflate
 from wampha.transport.frames import header_length
@@ -196,7 +196,7 @@ def test_corrupt_data_closes_the_connection_with_a_reason(fragments: bool) -> No
     assert reason.startswith("a compressed message cannot be inflated: ")
     assert bench.counted == {"protocol_violations": 1}
     ending = bench.router.conversations[0].ending
-    assert ending is not None and ending.how is How.VIOLATION
+    assert ending is not None and ending.cause is EndReason.VIOLATION
     transport.protocol.dataReceived(ws_frame(struct.pack(">H", 1000), CLOSE))
     assert transport.half_closed
 

@@ -13,7 +13,7 @@ from tests.support.fakerouter import JsonStandIn
 from tests.support.transports import Bench, RecordingTransport
 from wampha.messages.model import Challenge, Error, Event, Invocation, Published, Result, Welcome
 from wampha.messages.payload import Family, Payload
-from wampha.routing.sessions.ends import How
+from wampha.routing.sessions.end_reasons import EndReason
 
 KIB = 1024
 
@@ -212,7 +212,7 @@ def test_only_the_slow_client_is_disconnected_when_its_queue_overflows() -> None
     assert bench.counted["clients_cut_slow"] == 1
     slow.lose()
     ending = bench.router.conversations[0].ending
-    assert ending is not None and ending.how is How.CUT
+    assert ending is not None and ending.cause is EndReason.CUT
     found = re.fullmatch(r"it does not read, and (\d+) bytes are queued for it", ending.message or "")
     assert found and 64 * KIB < int(found[1]) < 66 * KIB
 

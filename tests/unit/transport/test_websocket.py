@@ -10,7 +10,7 @@ import pytest
 from tests.support.fakerouter import LISTENER_AUTH, FakeRouter
 from tests.support.rawclients import BINARY, CLOSE, CONTINUATION, PING, PONG, TEXT, ws_frame
 from tests.support.transports import Bench, RecordingTransport, websocket_request
-from wampha.routing.sessions.ends import Ending, How
+from wampha.routing.sessions.end_reasons import Ending, EndReason
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -398,7 +398,7 @@ def test_a_clients_close_is_answered_and_reported_to_the_router_at_once(frame: b
     assert close_code(transport) == 1000
     assert transport.half_closed and not transport.aborted
     assert bench.router.conversations[0].losses == 1
-    assert bench.router.conversations[0].ending == Ending(How.LOST, message=f"It closed the WebSocket {how}")
+    assert bench.router.conversations[0].ending == Ending(EndReason.LOST, message=f"It closed the WebSocket {how}")
     transport.lose()
     assert bench.router.conversations[0].losses == 1
 

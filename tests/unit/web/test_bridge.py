@@ -20,7 +20,7 @@ from wampha.clock import ReactorClock
 from wampha.limits import RoleLimits
 from wampha.messages.payload import Payload
 from wampha.routing.access.permissions import Authorizer, Permission, Permissions
-from wampha.routing.sessions.ends import Ending, How
+from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.transport.delivery import Delivery
 
 JSON = {"Content-Type": "application/json"}
@@ -244,7 +244,7 @@ def test_a_killed_session_is_reopened() -> None:
     connection = web.send("/call", b'{"procedure": "com.add"}')
     (session,) = [each for each in web.node.router.open_sessions() if each.client.describe().startswith("/call")]
     assert session.connection is not None
-    session.connection.dismiss(Ending(How.EXPELLED, "wamp.close.killed", "Go."))
+    session.connection.dismiss(Ending(EndReason.EXPELLED, "wamp.close.killed", "Go."))
     web.clock.advance(0)
     web.clock.advance(0)
     assert document_of(connection.answer())["error"] == "wamp.error.canceled"

@@ -21,7 +21,7 @@ from wampha.routing.access.recall import recall
 from wampha.routing.access.revalidation import GONE, NO_SUCH_PRINCIPAL, Revalidation
 from wampha.routing.ports import Clock
 from wampha.routing.realm import Realm
-from wampha.routing.sessions.ends import Ending, How
+from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Session
 
@@ -229,4 +229,4 @@ def _refusal(permissions: Rights, action: str, match: str, uri: str) -> NotAutho
 
 
 def _ended(reason: str, sentence: str) -> Ending:
-    return Ending(How.EXPELLED, reason, sentence)
+    return Ending(EndReason.EXPELLED, reason, sentence)

@@ -40,7 +40,9 @@ def recall(session: Session, callees: Callees, *, unregistered: bool) -> int:
     for request, work in list(session.invocations.items()):
         if request not in session.invocations:
             continue
-        if "progress" in work.shown and forbidden_call(work.registration, work.shown.get("procedure")):
+        if "progress" in work.invocation_details and forbidden_call(
+            work.registration, work.invocation_details.get("procedure")
+        ):
             callees.cancel_progressive(session, work)
         elif (request, work.registration) in recalled:
             callees.reroute_unsent(session, (request,))

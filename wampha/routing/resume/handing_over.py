@@ -33,7 +33,7 @@ from wampha.routing.resume.session_state import (
     WaitingPiece,
     write,
 )
-from wampha.routing.sessions.ends import LOST_IN_MIGRATION
+from wampha.routing.sessions.end_reasons import LOST_IN_MIGRATION
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
@@ -95,7 +95,7 @@ class _Stage(enum.Enum):
 
 @attrs.define(eq=False, repr=False)
 class _HandOff:
-    """One session that is migrating to node `taker`."""
+    """A session that is migrating to node `taker`."""
 
     resumption: Resumption
     used: Key

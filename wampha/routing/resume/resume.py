@@ -28,7 +28,7 @@ from wampha.routing.resume.tokens import cookie_of
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.sessions.client_features import ClientFeatures
 from wampha.routing.sessions.details_like_crossbar import connection_details
-from wampha.routing.sessions.ends import LOGGED_OUT, LOST, Ending
+from wampha.routing.sessions.end_reasons import LOGGED_OUT, LOST, Ending
 from wampha.routing.sessions.kill import SessionEnder, SessionKiller
 from wampha.routing.sessions.session import Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import SessionRegistry, join_of

@@ -21,7 +21,7 @@ from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realm_rules import ResumptionRules
 from wampha.routing.resume.session_outbox import SessionOutbox
 from wampha.routing.resume.tokens import digest_of, make_token
-from wampha.routing.sessions.ends import NOT_RESUMED, OVERFLOWED, Ending
+from wampha.routing.sessions.end_reasons import NOT_RESUMED, OVERFLOWED, Ending
 from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer

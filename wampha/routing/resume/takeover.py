@@ -49,7 +49,7 @@ _TRY_AGAIN: Final = "The session could not be moved here from its node; try agai
 
 @attrs.define(eq=False, repr=False)
 class Takeover:
-    """One session that is migrating to this node."""
+    """A session that is migrating to this node."""
 
     connection: Connection
     hello: Any

@@ -248,7 +248,7 @@ class Calls:
         work.invocation = callee.invoked = request = callee.invoked + 1
         work.callee = callee
         work.registration = registration
-        work.shown = details
+        work.invocation_details = details
         callee.invocations[request] = work
         return request
 

@@ -183,7 +183,7 @@ class Callees:
     def send_part(self, work: PendingCall | IncomingCall, more: bool, payload: Payload) -> None:
         """Send a later part of a progressive call, with the details of the first part."""
         assert work.callee is not None, "the first part was delivered"
-        details = work.shown
+        details = work.invocation_details
         if BINARY in details:
             payload = payload.readable(takes_binary=work.callee.features.callee_takes_binary)
         if not more:
@@ -221,7 +221,7 @@ class Callees:
         work = self._calls.find_invocation(callee, result.request)
         if work is None:
             return
-        if "receive_progress" not in work.shown:
+        if "receive_progress" not in work.invocation_details:
             self._counters.add("progress_unwanted")
         elif isinstance(work, PendingCall):
             self._dealer.progress(work, result.options, result.payload)

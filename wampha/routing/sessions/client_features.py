@@ -23,7 +23,7 @@ class Undeclared(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class ClientFeatures:
-    """One client's features, by role. Clients with equal features share one instance."""
+    """A client's features, by role. Clients with equal features share one instance."""
 
     caller_streams: bool = False  # progressive_call_invocations
     caller_passthru: bool = False  # payload_passthru_mode: may send such calls

@@ -34,7 +34,7 @@ from wampha.routing.realm import Realm
 from wampha.routing.replies import CALL, INVOCATION
 from wampha.routing.resume.resumption import no_such_session
 from wampha.routing.sessions.client_features import wants_abort
-from wampha.routing.sessions.ends import LOST, Ending, How, Notify
+from wampha.routing.sessions.end_reasons import LOST, Ending, EndReason, Notify
 from wampha.routing.sessions.login import Login
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_manager import SessionManager
@@ -123,7 +123,7 @@ class ClientHandler:
         """Send ABORT for a protocol violation and close the connection. Ignore violations after the session's end."""
         if self._state not in (State.EXPELLED, State.LEFT, State.CLOSED):
             self._session_manager.counters.add("protocol_violations")
-            self._abort(Ending(How.VIOLATION, violation.uri, str(violation)))
+            self._abort(Ending(EndReason.VIOLATION, violation.uri, str(violation)))
 
     def undelivered(self, error: Any) -> None:
         """End a call with `error`, because its INVOCATION or progressive RESULT could not be sent to this client."""
@@ -149,7 +149,7 @@ class ClientHandler:
         """Return the realm's policy for slow clients. Without a session no message may be dropped."""
         return SlowPolicy.DISCONNECT if self._realm is None else self._realm.slow_clients
 
-    def slow_teller(self) -> Callable[[str, Mapping[str, Any]], None] | None:
+    def slow_announcer(self) -> Callable[[str, Mapping[str, Any]], None] | None:
         """Return a function that publishes events about this session, even after its end. None without a session."""
         if self._realm is None or self._session is None:
             return None
@@ -184,14 +184,14 @@ class ClientHandler:
         if self._session is not None:
             self._session_manager.caller_dismissed(self._session)
             self._flush()
-        if welcomed and not ending.how.is_temporary:
+        if welcomed and not ending.cause.is_temporary:
             self._leave(State.EXPELLED, ending)
             return partial(self._send_goodbye, ending)
         left = self._state is State.LEFT
         self._end(ending)
         if left:
             return self.client.finish
-        if ending.how.is_temporary and (welcomed or not self._wants_abort):
+        if ending.cause.is_temporary and (welcomed or not self._wants_abort):
             return partial(self.client.close_for_reconnect, ending.message or "", clean=clean)
         return partial(self._send_abort, ending)
 
@@ -293,7 +293,7 @@ class ClientHandler:
         if self._state is State.RESUMING:
             self._session_manager.audit_refused_resume(self.client, refused)
         self._session_manager.counters.add("hello_refused")
-        how = How.UNAVAILABLE if isinstance(refused, SessionUnavailable) else How.REFUSED
+        how = EndReason.UNAVAILABLE if isinstance(refused, SessionUnavailable) else EndReason.REFUSED
         self.dismiss(Ending(how, self._listener_auth.reason(refused), str(refused)))
 
     def _goodbye(self, goodbye: Any) -> None:
@@ -303,7 +303,7 @@ class ClientHandler:
                 return
         self._flush()
         self.client.send(Goodbye(NO_OPTIONS, _NORMAL if goodbye.reason == _NORMAL else GOODBYE_AND_OUT))
-        self._leave(State.LEFT, Ending(How.LEFT, goodbye.reason, goodbye.message))
+        self._leave(State.LEFT, Ending(EndReason.LEFT, goodbye.reason, goodbye.message))
         self._await_client()
 
     def _await_client(self) -> None:
@@ -316,7 +316,7 @@ class ClientHandler:
         self.client.finish()
 
     def _aborted(self, abort: Any) -> None:
-        self._end(Ending(How.ABORTED, abort.reason, abort.message))
+        self._end(Ending(EndReason.ABORTED, abort.reason, abort.message))
         self.client.finish()
 
     def _second_hello(self, _: Any) -> None:
@@ -345,7 +345,7 @@ class ClientHandler:
         if self._login is not None:
             self._login.expire()
         else:
-            self._abort(Ending(How.REFUSED, "wamp.error.timeout", "No HELLO arrived in time."))
+            self._abort(Ending(EndReason.REFUSED, "wamp.error.timeout", "No HELLO arrived in time."))
 
     def _abort(self, ending: Ending) -> None:
         self.client.send(Abort(_details(ending), ending.reason))

@@ -16,7 +16,7 @@ from typing import Final
 
 from wampha.routing.ports import Cancellable, Clock
 from wampha.routing.resume.resume import ResumeCoordinator
-from wampha.routing.sessions.ends import STOPPING
+from wampha.routing.sessions.end_reasons import STOPPING
 from wampha.routing.sessions.session import Connection
 
 BEAT_S: Final = 0.05

@@ -10,7 +10,7 @@ import attrs
 
 from wampha.auth.cookie import LOGOUT
 from wampha.routing.ports import Clock
-from wampha.routing.sessions.ends import Ending, Notify
+from wampha.routing.sessions.end_reasons import Ending, Notify
 from wampha.routing.sessions.session import Session
 
 _TOLD_MAX: Final = 500  # clients that are notified per event-loop iteration

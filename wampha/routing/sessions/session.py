@@ -25,7 +25,7 @@ from wampha.routing.replies import refusal
 from wampha.routing.rpc.rerouting import FailedAttempts
 from wampha.routing.rpc.timeouts import Timeout
 from wampha.routing.sessions.client_features import NO_FEATURES, ClientFeatures
-from wampha.routing.sessions.ends import Ending, Notify
+from wampha.routing.sessions.end_reasons import Ending, Notify
 from wampha.state.commands import Owner
 from wampha.state.session_table import Load
 from wampha.state.tables import Callee
@@ -264,13 +264,13 @@ def no_cleanup(_: PendingRequest) -> None:
 class BaseCall:
     """The part of a call's state that the callee's node needs."""
 
-    __slots__ = ("callee", "interrupted", "invocation", "parts", "queued_in", "registration", "shown")
+    __slots__ = ("callee", "interrupted", "invocation", "invocation_details", "parts", "queued_in", "registration")
 
     queued_in: ConcurrencySlots | None  # set while the call waits for a concurrency slot
     callee: Session | None  # set while a callee works on the call; the next three fields are valid then
     invocation: int  # INVOCATION.Request
     registration: int  # INVOCATION.Registration
-    shown: Options  # INVOCATION.Details
+    invocation_details: Options  # INVOCATION.Details
     interrupted: bool  # an INTERRUPT was sent, or requested from the callee's node
     parts: int  # parts sent so far; above 1 only for a progressive call
 

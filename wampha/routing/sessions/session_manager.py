@@ -27,7 +27,7 @@ from wampha.routing.rpc.calls import Calls
 from wampha.routing.sessions.client_features import ClientFeatures
 from wampha.routing.sessions.details_like_crossbar import added_details, welcome_authextra
 from wampha.routing.sessions.drain import SessionDrain
-from wampha.routing.sessions.ends import LOGGED_OUT, STOPPING, SUSPENDED, Ending, How, Notify, fenced
+from wampha.routing.sessions.end_reasons import LOGGED_OUT, STOPPING, SUSPENDED, Ending, EndReason, Notify, fenced
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import NULL_CONNECTION, Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import SessionRegistry, join_of
@@ -176,8 +176,8 @@ class SessionManager:
             each.pop(connection, None)
         if session is not None:
             self.end_session(session, ending)
-        elif ending.how in (How.VIOLATION, How.CUT):
-            self._audit.record(ending.how.value, {"peer": connection.client.describe(), **ending.audit_fields()})
+        elif ending.cause in (EndReason.VIOLATION, EndReason.CUT):
+            self._audit.record(ending.cause.value, {"peer": connection.client.describe(), **ending.audit_fields()})
 
     # ---- opening sessions
 
@@ -289,10 +289,6 @@ class SessionManager:
     def audit_refused_resume(self, client: Client, refused: SessionRefused) -> None:
         self._audit.record("resumption_refused", {"peer": client.describe(), "reason": refused.reason})
 
-    def waiting(self) -> dict[str, int]:
-        """Return the number of detached sessions, and the bytes queued for all resumable sessions."""
-        return self.resumes.status()
-
     # ---- ending sessions
 
     def caller_dismissed(self, session: Session) -> None:
@@ -306,7 +302,7 @@ class SessionManager:
     def end_session(self, session: Session, ending: Ending) -> None:
         """Remove a session from this node and report its end. Its connection may stay open for a new session."""
         lasted_s = round(self._clock.now() - session.since, 1)
-        self._audit.record(ending.how.value, {**audit_fields(session), "lasted_s": lasted_s, **ending.audit_fields()})
+        self._audit.record(ending.cause.value, {**audit_fields(session), "lasted_s": lasted_s, **ending.audit_fields()})
         session.open = False
         del self.sessions[session.id]
         self.counters.values["sessions_closed"] += 1

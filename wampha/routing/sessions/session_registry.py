@@ -15,7 +15,7 @@ import msgspec
 
 from wampha.routing.ports import Ports
 from wampha.routing.resume.resumption import Key
-from wampha.routing.sessions.ends import ID_TAKEN, Ending, How
+from wampha.routing.sessions.end_reasons import ID_TAKEN, Ending, EndReason
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_updates import SessionUpdates
@@ -40,7 +40,7 @@ from wampha.state.session_updates import (
 # The default reason for a killed session (advanced profile, "Session Meta API").
 KILLED_REASON: Final = "wamp.close.killed"
 # For a kill that this node learned of from a snapshot, which does not contain the reason.
-KILLED: Final = Ending(How.EXPELLED, KILLED_REASON)
+KILLED: Final = Ending(EndReason.EXPELLED, KILLED_REASON)
 # changes that may end sessions
 _ENDING_CHANGES: Final = frozenset((SessionJoined, SessionLeft, SessionIdTaken, SessionsMatched))
 DISCARDED: Final = Transport("discarded")  # marks a session that joins only to be removed; no event announces it
@@ -201,7 +201,7 @@ class SessionRegistry:
 
 
 def _killed(kill: Kill) -> Ending:
-    return Ending(How.EXPELLED, kill.reason, kill.message)
+    return Ending(EndReason.EXPELLED, kill.reason, kill.message)
 
 
 def discarding(lost: LostSession) -> tuple[AnyFact, ...]:

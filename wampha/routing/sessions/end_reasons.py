@@ -18,7 +18,7 @@ SYSTEM_SHUTDOWN: Final = "wamp.close.system_shutdown"
 Notify = Callable[[], None]  # sends one client its last messages
 
 
-class How(enum.Enum):
+class EndReason(enum.Enum):
     """The reason why a session or login ended. The value is its `audit` value in the log."""
 
     # Caused by the client; the router sends no reason.
@@ -40,13 +40,13 @@ class How(enum.Enum):
         return self in _TEMPORARY
 
 
-_TEMPORARY: Final = frozenset((How.SENT_AWAY, How.UNAVAILABLE))
+_TEMPORARY: Final = frozenset((EndReason.SENT_AWAY, EndReason.UNAVAILABLE))
 
 
 class Ending(NamedTuple):
     """The end of a session or login, with the reason that the client or the router gave."""
 
-    how: How
+    cause: EndReason
     reason: str = ""  # the URI for GOODBYE, ABORT and the audit log
     message: str | None = None
 
@@ -55,23 +55,27 @@ class Ending(NamedTuple):
         return {name: value for name, value in (("reason", self.reason), ("message", self.message)) if value}
 
 
-LOST: Final = Ending(How.LOST)
+LOST: Final = Ending(EndReason.LOST)
 LOGGED_OUT: Final = Ending(
-    How.EXPELLED,
+    EndReason.EXPELLED,
     LOGOUT,
     "The user logged out in another session, or another user logged in with this browser.",
 )
-STOPPING: Final = Ending(How.SENT_AWAY, SYSTEM_SHUTDOWN, "This node is being stopped; connect to another one.")
+STOPPING: Final = Ending(EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, "This node is being stopped; connect to another one.")
 SUSPENDED: Final = Ending(
-    How.UNAVAILABLE, Unavailable.uri, "This node does not serve at the moment; connect to another one."
+    EndReason.UNAVAILABLE, Unavailable.uri, "This node does not serve at the moment; connect to another one."
 )
-ID_TAKEN: Final = Ending(How.SENT_AWAY, Unavailable.uri, "Another session has this id; connect again.")
+ID_TAKEN: Final = Ending(EndReason.SENT_AWAY, Unavailable.uri, "Another session has this id; connect again.")
 # Only for resumable sessions:
-NOT_RESUMED: Final = Ending(How.LOST, "wamp.error.timeout", "The session was not resumed in time.")
-OVERFLOWED: Final = Ending(How.SENT_AWAY, "wampha.close.buffer_full", "The session's queue exceeded its buffer limit.")
-LOST_IN_MIGRATION: Final = Ending(How.SENT_AWAY, Unavailable.uri, "The session was lost while moving to another node.")
+NOT_RESUMED: Final = Ending(EndReason.LOST, "wamp.error.timeout", "The session was not resumed in time.")
+OVERFLOWED: Final = Ending(
+    EndReason.SENT_AWAY, "wampha.close.buffer_full", "The session's queue exceeded its buffer limit."
+)
+LOST_IN_MIGRATION: Final = Ending(
+    EndReason.SENT_AWAY, Unavailable.uri, "The session was lost while moving to another node."
+)
 
 
 def fenced(reason: str) -> Ending:
     """Build the ending for sessions of a fenced node. `reason` says why the node was fenced."""
-    return Ending(How.SENT_AWAY, SYSTEM_SHUTDOWN, f"{reason[:1].upper()}{reason[1:]}; connect to another node.")
+    return Ending(EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, f"{reason[:1].upper()}{reason[1:]}; connect to another node.")

@@ -79,7 +79,6 @@ class Router:
             chance=chance,
             listener_auths=listener_auths,
             agent=agent,
-            announce=self.announce,
         )
         self._questions: Final = self.session_manager.authentication.questions
         self._sessions: Final = self.session_manager.sessions

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final, Protocol
+from collections.abc import Mapping
+from typing import Any, Final
 
 from wampha.names.workers import node_of, shown_address
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
@@ -31,20 +31,6 @@ _CLUSTER_FIELDS: Final = ("leader", "term", "recovering")  # fields that a stand
 
 class StatusOf(Question, frozen=True, tag="StatusOf"):
     """Asks a node for the status fields that clients may see."""
-
-
-class Announce(Protocol):
-    """`Router.announce`."""
-
-    def __call__(
-        self,
-        topic: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any] | None = None,
-        *,
-        realm: str | None = None,
-        everywhere: bool = False,
-    ) -> None: ...
 
 
 class ClusterApi:

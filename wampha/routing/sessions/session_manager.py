@@ -17,7 +17,6 @@ from wampha.routing.access.internal_session import InternalSessions
 from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.access.revalidation import Revalidation, holds
 from wampha.routing.cluster_queries import ClusterQueries
-from wampha.routing.meta.cluster import Announce
 from wampha.routing.ports import Cancellable, Client, Ports, Workers
 from wampha.routing.realm import Realm
 from wampha.routing.realms import Realms
@@ -91,7 +90,6 @@ class SessionManager:
         chance: RandomSource,
         listener_auths: Sequence[ListenerAuth],
         agent: str,
-        announce: Announce,
     ) -> None:
         """`listener_auths` has the authentication settings of all listeners. `agent` names the router in WELCOME."""
         self.counters: Final = ports.counters
@@ -102,7 +100,6 @@ class SessionManager:
         self._realms: Final = realms
         self._calls: Final = calls
         self._agent: Final = agent
-        self._announce: Final = announce
         self._connections: Final[dict[Connection, None]] = {}  # oldest first
         self._newcomers: Final[dict[Connection, float]] = {}  # without a session -> deadline, in `_run_s` time
         self._run_s = 0.0  # running time of this process at the last tick, without pauses
@@ -274,7 +271,7 @@ class SessionManager:
 
     def announce_slow(self, realm: str, session: int, topic: str, details: Mapping[str, Any]) -> None:
         """Publish an event about a slow session to the realm on all nodes. `slow_policy.py` lists the topics."""
-        self._announce(topic, [session], details, realm=realm, everywhere=True)
+        self._realms.announce(topic, [session], details, realm=realm, everywhere=True)
 
     # ---- resuming sessions
 

@@ -76,7 +76,7 @@ NOTICED: dict[str, Scene] = {
     "repair-compaction": witnesses.somebody_needs_a_snapshot,
     "repair-elections": lambda: cluster.TestPreVote().test_d14_a_node_that_sends_but_does_not_hear_deposes_nobody(),
     "1-cached": witnesses.a_client_comes_first_on_waking,
-    "2-open-gate": lease_gate.test_nothing_goes_on_before_the_node_serves_whatever_is_announced,
+    "2-open-gate": lease_gate.test_nothing_resumes_without_a_lease_even_after_a_notification,
     "3-lease": on_cluster(routing.test_rule_3_a_suspended_node_delivers_no_invocation),
     "3-session": on_cluster(
         lambda nodes: routing.test_rule_3_another_session_registration_or_realm_is_not_called(nodes, {"callee": 7})

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from bench import samples
-from wampha import sockets
+from wampha import twisted_internals
 
 ROOT = Path(__file__).parents[3]
 
@@ -24,7 +24,7 @@ def test_a_script_is_sampled_where_it_works(tmp_path: Path) -> None:
 
 
 def test_a_line_that_asks_the_system_is_not_its_files() -> None:
-    source = Path(sockets.__file__)
+    source = Path(twisted_internals.__file__)
     lines = source.read_text().splitlines()
     sends = next(number for number, line in enumerate(lines, 1) if "socket.send(" in line)
     assert samples.part(str(source), sends) == samples.SYSTEM

@@ -40,9 +40,9 @@ class WampError(WamphaError):
 
     uri: ClassVar[str] = "wamp.error.invalid_argument"
 
-    def __init__(self, sentence: str, kwargs: Mapping[str, Any] | None = None) -> None:
-        super().__init__(sentence)
-        self.sentence: Final = sentence
+    def __init__(self, message: str, kwargs: Mapping[str, Any] | None = None) -> None:
+        super().__init__(message)
+        self.message: Final = message
         self.kwargs: Final = dict(kwargs or {})
 
 
@@ -167,9 +167,9 @@ class MalformedUri(ProtocolViolation):
 class SessionRefused(WamphaError):
     """The HELLO cannot be granted; answered by ABORT with `reason`, then the connection is closed."""
 
-    def __init__(self, reason: str, sentence: str, cause: str = "") -> None:
+    def __init__(self, reason: str, message: str, cause: str = "") -> None:
         """`cause`: what the log says of it, and the client is not told."""
-        super().__init__(sentence)
+        super().__init__(message)
         self.reason: Final = reason
         self.cause: Final = cause
 
@@ -186,7 +186,7 @@ class SessionUnavailable(SessionRefused):
     """The HELLO cannot be granted now; the connection ends so that the client tries again by itself."""
 
 
-class Later(WamphaError):
+class RetryLater(WamphaError):
     """Nothing was done with the message: it is to be handed in again when what is `awaited` has come."""
 
     def __init__(self, awaited: Any) -> None:
@@ -194,15 +194,15 @@ class Later(WamphaError):
         self.awaited: Final = awaited
 
 
-class NodeBehind(Later):
+class NodeBehind(RetryLater):
     """The message is for a node for which much waits already; awaited: its incarnation (`state.commands.Owner`)."""
 
 
-class AwaitingAuthorization(Later):
+class AwaitingAuthorization(RetryLater):
     """It is not known yet whether the message is allowed; awaited: the decision (`routing.authorizer.Decision`)."""
 
 
-class TooFast(Later):
+class TooFast(RetryLater):
     """The session has sent as much as it may for now; awaited: its allowance (`routing.rate_limiter.RateLimiter`)."""
 
 

@@ -24,12 +24,9 @@ from wampha.auth.anonymous import Anonymous
 from wampha.auth.cryptosign import Cryptosign, KeyHolder, KeyHolders
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.principals import Principals
-from wampha.auth.scram import Scram
-from wampha.auth.scram import stranger as unknown_verifier
+from wampha.auth.scram import Scram, Verifier
 from wampha.auth.ticket import Ticket, TicketHolder
-from wampha.auth.ticket import stranger as unknown_holder
 from wampha.auth.wampcra import SecretHolder, WampCra
-from wampha.auth.wampcra import stranger as unknown_secret
 from wampha.clock import ReactorClock
 from wampha.cluster.frames import encode_message
 from wampha.limits import Limits, RoleLimits
@@ -106,9 +103,9 @@ def _listener_auth() -> ListenerAuth:
             "anonymous": Anonymous("user"),
             **{role: Anonymous(role) for role in ROLES},
             _HIDDEN: Anonymous("own"),
-            "ticket": Ticket(Principals({"joe": TicketHolder("user", "realm1", "secret")}, _KEY, unknown_holder)),
-            "wampcra": WampCra(Principals({"joe": SecretHolder("user", "secret")}, _KEY, unknown_secret)),
-            "wamp-scram": Scram(Principals({"joe": verifier("secret")}, _KEY, unknown_verifier), "wamp-scram"),
+            "ticket": Ticket(Principals({"joe": TicketHolder("user", "realm1", "secret")}, _KEY, TicketHolder)),
+            "wampcra": WampCra(Principals({"joe": SecretHolder("user", "secret")}, _KEY, SecretHolder)),
+            "wamp-scram": Scram(Principals({"joe": verifier("secret")}, _KEY, Verifier), "wamp-scram"),
             "cryptosign": Cryptosign(KeyHolders({"joe": KeyHolder("user", (bytes(32),))}, _KEY)),
         },
         sending=["ticket"],  # whatever realm is named

@@ -30,7 +30,7 @@ from tests.fuzz.readers import (
 from tests.fuzz.seats import masked_frame
 from tests.support.rawclients import raw_frame, ws_frame
 from tests.support.transports import Bench, RecordingTransport
-from wampha.errors import Later, ProtocolViolation
+from wampha.errors import ProtocolViolation, RetryLater
 from wampha.routing.sessions.end_reasons import Ending
 from wampha.transport.connection import OPEN
 
@@ -88,7 +88,7 @@ class Memory:
         act = message[:1]
         self._undecided = act == AWAITING and not self._undecided
         if self._undecided:
-            raise Later(self)
+            raise RetryLater(self)
         self.heard.append(message)
         if act == ECHOED:
             self._client.send(message)

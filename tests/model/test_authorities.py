@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.core import Cluster, Node, SentBack
 from tests.unit.routing.test_internal_session import AUTHENTICATOR, Guest
-from wampha.errors import Later
+from wampha.errors import RetryLater
 from wampha.limits import Limits
 from wampha.messages.model import Abort, Error, Invocation, Subscribe, Subscribed, Welcome
 from wampha.messages.payload import Payload
@@ -69,7 +69,7 @@ class Subscriber:
                 break
             try:
                 self.peer.receive(self._kept[0])
-            except Later as later:
+            except RetryLater as later:
                 self._awaited = later.awaited
             else:
                 self._awaited = None
@@ -159,7 +159,7 @@ class Scene:
         for node in self.cluster.nodes.values():
             questions = node.router._questions
             assert not questions._logins
-            assert not any(sought.waiting for sought in questions._sought.values())
+            assert not any(sought.waiting for sought in questions._by_procedure.values())
             assert not any(each.waits for each in questions._internal_sessions._by_realm.values())
             assert node.counters["calls"] == node.counters["calls_ended"]
             assert not node.router.session_manager.sessions

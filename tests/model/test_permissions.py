@@ -150,7 +150,7 @@ def test_the_most_specific_permissions_decide_for_a_uri(stated: list[Stated]) ->
         assert verdict(rules, action, uri) == expected, uri
         assert verdict(rules, action, uri) == expected, f"{uri}, once it is remembered"
         assert may_pattern(rules, action, Pattern(EXACT, uri)) is (expected is not None)
-        assert rules.hears(uri) is model.may("subscribe", uri)
+        assert rules.may_receive(uri) is model.may("subscribe", uri)
 
 
 @settings(max_examples=100)

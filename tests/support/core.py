@@ -13,8 +13,8 @@ from autobahn.wamp import message as autobahn
 from autobahn.wamp.role import RoleCalleeFeatures, RoleCallerFeatures, RolePublisherFeatures, RoleSubscriberFeatures
 
 from wampha.auth.anonymous import Anonymous
+from wampha.auth.digests import DigestMatcher
 from wampha.auth.listener_methods import ListenerAuth
-from wampha.auth.standing import Same
 from wampha.auth.steps import Proved, RandomSource, no_channel
 from wampha.limits import Limits, RoleLimits
 from wampha.messages.model import (
@@ -239,7 +239,7 @@ class AtOnce:
 class Trusting(ListenerAuth):
     """Accepts every session that any listener has admitted before."""
 
-    def standing(self, proved: Proved, realm: str, same: Same) -> bytes | None:
+    def matching_digest(self, proved: Proved, realm: str, same: DigestMatcher) -> bytes | None:
         return proved.standing
 
 

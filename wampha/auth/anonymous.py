@@ -7,8 +7,8 @@ from typing import Any, Final
 
 import msgspec
 
+from wampha.auth.digests import stable_digest
 from wampha.auth.principals import STATIC, PrincipalSource
-from wampha.auth.standing import standing
 from wampha.auth.steps import Grant, LoginRequest, Proved, RandomSource, Steps
 
 METHOD: Final = "anonymous"
@@ -21,7 +21,7 @@ class Anonymous:
         """`authid`: of all who come so; None: one is drawn for each."""
         self._role: Final = role
         self._authid: Final = authid
-        self._proved: Final = Proved(METHOD, "", standing(role))  # one for all, by their role
+        self._proved: Final = Proved(METHOD, "", stable_digest(role))  # one for all, by their role
 
     def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
         """Grant at once; the authid is never the client's claim."""
@@ -44,7 +44,7 @@ class Presented:
         """Ask about the client under a drawn name, which it keeps unless it is given another one."""
         named = msgspec.structs.replace(claim, authid=chance.bytes(8).hex())
         found = yield from self._source.find(named, METHOD)
-        principal, proved = found.principal, Proved(METHOD, "", self._source.mark(found.principal))
+        principal, proved = found.principal, Proved(METHOD, "", self._source.digest(found.principal))
         grant = Grant(found.name, principal.role, METHOD, self._source.provider, found.extra, proved=proved)
         return grant.within(principal.realm)
 

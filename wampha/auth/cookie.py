@@ -12,9 +12,9 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
+from wampha.auth.digests import matches_evidence, stable_digest
 from wampha.auth.principals import PrincipalSource
-from wampha.auth.standing import evident_by, standing
-from wampha.auth.steps import Grant, LoginRequest, Proved, RandomSource, Steps, failed
+from wampha.auth.steps import Grant, LoginRequest, Proved, RandomSource, Steps, login_failed
 from wampha.errors import SessionRefused, SessionUnavailable
 
 METHOD: Final = "cookie"
@@ -37,15 +37,15 @@ class Cookie:
         """Look the principal up, and compare it with the one of that time."""
         identity = claim.identity
         if identity is None or claim.cookie is None:
-            raise failed("no cookie that is known")
+            raise login_failed("no cookie that is known")
         source = self._sources.get(identity.authmethod)
         if source is None or claim.authid not in (None, identity.name):
-            raise failed("the cookie is another one's")
+            raise login_failed("the cookie is another one's")
         named = msgspec.structs.replace(claim, authid=identity.name)
         found = yield from source.find(named, identity.authmethod, cookie=True)
-        same = evident_by(claim.cookie.value, identity.proof)
-        if not found.known or not same(standing(found.principal)):
-            raise failed("the principal of the cookie has gone, or has changed")
+        same = matches_evidence(claim.cookie.value, identity.proof)
+        if not found.known or not same(stable_digest(found.principal)):
+            raise login_failed("the principal of the cookie has gone, or has changed")
         first = next(iter(source.standings(identity.name, found.principal.realm or claim.realm)))
         proved = Proved(identity.authmethod, identity.name, first)
         principal = found.principal
@@ -87,7 +87,7 @@ class CookieFirst:
         return ()
 
 
-def came_by_cookie(grant: Grant) -> bool:
+def is_cookie_login(grant: Grant) -> bool:
     """Whether a cookie has let the client in, whatever it is told of that."""
     return METHOD in (grant.authmethod, grant.authprovider)
 

@@ -12,8 +12,8 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from wampha.auth.decoys import Decoys
-from wampha.auth.principals import STATIC, PrincipalLookup, Principals, PrincipalSource
-from wampha.auth.standing import Holder, standing
+from wampha.auth.digests import Holder, stable_digest
+from wampha.auth.principals import STATIC, AuthenticatorResponse, PrincipalLookup, Principals, PrincipalSource
 from wampha.auth.steps import (
     CHANNEL_BINDINGS,
     TLS_UNIQUE,
@@ -26,7 +26,7 @@ from wampha.auth.steps import (
     Step,
     Steps,
     check_binding,
-    failed,
+    login_failed,
 )
 
 METHOD: Final = "cryptosign"
@@ -48,18 +48,29 @@ class KeyHolder(Holder, frozen=True):
 
     def standings(self) -> tuple[bytes, ...]:
         """One for each key."""
-        return tuple(standing(self.with_only(key)) for key in self.keys)
+        return tuple(stable_digest(self.with_only(key)) for key in self.keys)
 
     def with_only(self, key: bytes) -> KeyHolder:
         """As if it had no other key."""
         return msgspec.structs.replace(self, keys=(key,))
+
+    @classmethod
+    def decoy(cls, authid: str, decoys: Decoys[KeyHolder]) -> KeyHolder:
+        return cls("", ())
+
+    @classmethod
+    def from_response(cls, response: AuthenticatorResponse) -> KeyHolder:
+        keys = tuple(map(bytes.fromhex, [*response.authorized_keys, *([response.pubkey] if response.pubkey else [])]))
+        if not keys:
+            raise ValueError("`pubkey` or `authorized_keys` is missing")
+        return cls(response.role, keys, response.realm)
 
 
 class KeyHolders(Principals[KeyHolder]):
     """Those of the configuration; without authid, the owner of the client's key is meant, if it has only one."""
 
     def __init__(self, by_authid: Mapping[str, KeyHolder], key: bytes) -> None:
-        super().__init__(by_authid, key, stranger)
+        super().__init__(by_authid, key, KeyHolder)
         owners: dict[str, list[str]] = {}
         for authid, holder in by_authid.items():
             for each in holder.keys:
@@ -83,7 +94,7 @@ class Cryptosign:
         """Have 32 random bytes signed, XORed with the TLS channel's own if the client asks for that."""
         shown = _bytes(claim.extra.get("pubkey"), _MESSAGE)
         if shown is None and (self.source.provider == STATIC or claim.extra.get("pubkey") is not None):
-            raise failed("no pubkey")
+            raise login_failed("no pubkey")
         binding = claim.extra.get("channel_binding")
         # Who wants none says so by null, or by nothing in quotes. Who wants it and cannot have it is refused: to go on
         # without would be what a man in the middle wants.
@@ -97,14 +108,14 @@ class Cryptosign:
         tried = principal.keys if shown is None else (shown,)  # an authenticator may know whose key it is by the authid
         key = None if signed is None else _signer(tried, signed[:_SIGNATURE], signed[_SIGNATURE:], expected)
         if not found.known:
-            raise failed(found.cause)
+            raise login_failed(found.cause)
         if key is None:
-            raise failed("wrong signature")
+            raise login_failed("wrong signature")
         if key not in principal.keys:
-            raise failed("unknown key")
-        proved = Proved(METHOD, found.name, self.source.mark(principal.with_only(key)))
+            raise login_failed("unknown key")
+        proved = Proved(METHOD, found.name, self.source.digest(principal.with_only(key)))
         provider, extra = self.source.provider, found.extra
-        grant = Grant(found.name, principal.role, METHOD, provider, extra, standing(principal), proved)
+        grant = Grant(found.name, principal.role, METHOD, provider, extra, stable_digest(principal), proved)
         return grant.within(principal.realm)
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
@@ -112,15 +123,10 @@ class Cryptosign:
         return self.source.standings(name, realm)
 
 
-def stranger(authid: str, decoys: Decoys[KeyHolder]) -> KeyHolder:
-    """Return a decoy, which has no key."""
-    return KeyHolder("", ())
-
-
 def _channel_id(claim: LoginRequest, binding: Any) -> bytes:
     """32 bytes: of `tls-unique`, which may be shorter or longer, the SHA-256, as WAMP's clients do it."""
     check_binding(binding, CHANNEL_BINDINGS)
-    data = claim.channel_data(binding)
+    data = claim.connection.channel_data(binding)
     return hashlib.sha256(data).digest() if binding == TLS_UNIQUE else data
 
 

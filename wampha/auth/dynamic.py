@@ -16,27 +16,23 @@ principals that the authenticator has returned so far.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable
-from typing import Annotated, Any, Final, Generic
+from collections.abc import Generator, Iterable
+from typing import Any, Final, Generic
 
 import msgspec
 
-from wampha.auth.cryptosign import KeyHolder
 from wampha.auth.decoys import Decoys
-from wampha.auth.principals import P, PrincipalLookup, Stranger
-from wampha.auth.scram import ARGON2ID, KDFS, PBKDF2, Verifier, in_base64
-from wampha.auth.standing import ASKED
+from wampha.auth.digests import DYNAMIC_DIGEST
+from wampha.auth.principals import AuthenticatorResponse, P, PrincipalLookup
 from wampha.auth.steps import (
     AUTHENTICATION_FAILED,
     CallProcedure,
     LoginRequest,
     ProcedureResult,
     Step,
-    failed,
-    postponed,
+    login_failed,
+    login_unavailable,
 )
-from wampha.auth.ticket import TicketHolder
-from wampha.auth.wampcra import ITERATIONS_MAX, KEY_BYTES_MAX, Salt, SecretHolder
 from wampha.errors import LoginDenied, LoginFailed, SessionRefused
 from wampha.messages.loading import load
 from wampha.messages.values import MSGPACK, Untranscodable, dump
@@ -66,52 +62,25 @@ _AMBIGUOUS: Final = frozenset(
 _CRASHES: Final = frozenset(("thruway.error.invocation_exception",))
 
 
-class Said(msgspec.Struct, kw_only=True, rename={"stored_key": "stored-key", "server_key": "server-key"}):
-    """What an authenticator says of a principal; keys that are not known here are passed over."""
-
-    role: str
-    realm: str | None = None
-    authid: str | None = None
-    extra: dict[str, Any] | None = None
-    secret: str = ""
-    salt: str | None = None
-    iterations: Annotated[int, msgspec.Meta(ge=1, le=ITERATIONS_MAX)] = 1000
-    keylen: Annotated[int, msgspec.Meta(ge=1, le=KEY_BYTES_MAX)] = 32
-    kdf: str = PBKDF2
-    memory: int | None = None
-    stored_key: str = ""
-    server_key: str = ""
-    pubkey: str | None = None
-    authorized_keys: list[str] = []
-
-
 class Dynamic(Generic[P]):
     """The principals of one method, as an authenticator knows them."""
 
     provider: Final = DYNAMIC
 
-    def __init__(
-        self,
-        procedure: str,
-        realm: str | None,
-        read: Callable[[Said], P],
-        stranger: Stranger[P] | None = None,
-        key: bytes = b"",
-    ) -> None:
-        """`realm`: where the procedure is registered, or None for the realm that the client asks for.
+    def __init__(self, procedure: str, realm: str | None, kind: type[P], key: bytes | None = None) -> None:
+        """`realm` is where the procedure is registered; None means the realm that the client asks for.
 
-        `read` may raise ValueError. `stranger` and `key` make decoys, as for `Principals`.
+        `kind` is the method's class of principals. `key` is the decoy key; without it, no decoys are made.
         """
         self._procedure: Final = procedure
         self._realm: Final = realm
-        self._read: Final = read
-        self._stranger: Final = stranger
+        self._kind: Final = kind
         self._key: Final = key
         self._decoys: Final[dict[str, Decoys[P]]] = {}  # by the realm of the authenticator
 
     def find(self, claim: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
         """Ask the authenticator; `more` stands in `details`. Raises SessionRefused."""
-        if self._stranger is None or more or not claim.authid:  # no challenge follows, or there is no name to hide
+        if self._key is None or more or not claim.authid:  # no challenge follows, or there is no name to hide
             return (yield from self._ask(claim, method, more))
         realm = self._realm or claim.realm
         try:
@@ -119,10 +88,10 @@ class Dynamic(Generic[P]):
         except LoginFailed as refused:
             if isinstance(refused, LoginDenied) and (refused.reason, str(refused)) != (
                 AUTHENTICATION_FAILED,
-                str(failed()),
+                str(login_failed()),
             ):
                 raise  # the authenticator wants the client to know
-            decoy = self._stranger(claim.authid, self._decoys.get(realm) or Decoys(self._key))
+            decoy = self._kind.decoy(claim.authid, self._decoys.get(realm) or Decoys(self._key))
             return PrincipalLookup(claim.authid, decoy, known=False, cause=refused.cause)
         self._decoys.setdefault(realm, Decoys(self._key)).add(found.authid or "", found.principal)
         if len(self._decoys) > _REALMS_MAX:
@@ -136,7 +105,7 @@ class Dynamic(Generic[P]):
             "authid": claim.authid,
             "authrole": claim.authrole,
             "authextra": dict(claim.extra),
-            "transport": claim.transport(),
+            "transport": claim.connection.connection_details(),
             **more,
         }
         args = (claim.realm or None, claim.authid, details)
@@ -144,62 +113,36 @@ class Dynamic(Generic[P]):
         if asked.error is not None:
             raise _refusal(asked, f"{self._procedure} answered {asked.error}")
         if asked.value is None:
-            raise failed(f"{self._procedure} answered nothing, which means no")
+            raise login_failed(f"{self._procedure} answered nothing, which means no")
         try:
-            said = Said(role=asked.value) if isinstance(asked.value, str) else msgspec.convert(asked.value, Said)
-            principal = self._read(said)
+            said = (
+                AuthenticatorResponse(role=asked.value)
+                if isinstance(asked.value, str)
+                else msgspec.convert(asked.value, AuthenticatorResponse)
+            )
+            principal = self._kind.from_response(said)
             # In the form that every client and every other node can read.
             extra = load(MSGPACK, dump(MSGPACK, said.extra)) if said.extra else {}
         except (msgspec.ValidationError, ValueError, Untranscodable) as error:
-            raise failed(f"what {self._procedure} answered makes no sense: {error}") from None
+            raise login_failed(f"what {self._procedure} answered makes no sense: {error}") from None
         return PrincipalLookup(said.authid or claim.authid, principal, known=True, extra=extra, claimed=not said.authid)
 
-    def mark(self, principal: P) -> bytes:
+    def digest(self, principal: P) -> bytes:
         """The same for all."""
-        return ASKED
+        return DYNAMIC_DIGEST
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
         """That of all whom the authenticator has let in: they stay as long as it is asked at all."""
-        return (ASKED,)
+        return (DYNAMIC_DIGEST,)
 
 
 def _refusal(asked: ProcedureResult, cause: str) -> SessionRefused:
     """What the client is told of an authenticator's error."""
     uri, text = str(asked.error), None if asked.text is None else asked.text[:_TEXT_MAX]
     if not asked.final:
-        return postponed(cause)
+        return login_unavailable(cause)
     if uri in _CRASHES or (uri.startswith(_OF_WAMP) and uri not in _CHOSEN | _AMBIGUOUS):
-        return failed(f"{cause}: {text}" if text else cause)
+        return login_failed(f"{cause}: {text}" if text else cause)
     if text is None or uri in _AMBIGUOUS:
-        return LoginDenied(uri, str(failed()), f"{cause}: {text}" if text else cause)
+        return LoginDenied(uri, str(login_failed()), f"{cause}: {text}" if text else cause)
     return LoginDenied(uri, text, cause)
-
-
-def ticket_holder(said: Said) -> TicketHolder:
-    """The procedure got the ticket: its answer is the proof."""
-    return TicketHolder(said.role, said.realm)
-
-
-def secret_holder(said: Said) -> SecretHolder:
-    if not said.secret:
-        raise ValueError("it has no secret")
-    salted = None if said.salt is None else Salt(said.salt, said.iterations, said.keylen)
-    return SecretHolder(said.role, said.secret, said.realm, salted)
-
-
-def verifier(said: Said) -> Verifier:
-    stored, server = bytes.fromhex(said.stored_key), bytes.fromhex(said.server_key)
-    kdf = KDFS.get(said.kdf)
-    if len(stored) != 32 or len(server) != 32 or kdf is None or not said.salt:
-        raise ValueError("it has no salt, keys and kdf of SCRAM")
-    if kdf == ARGON2ID and said.memory is None:
-        raise ValueError("it has no memory, which argon2id needs")
-    memory = said.memory if kdf == ARGON2ID else None
-    return Verifier(said.role, kdf, in_base64(said.salt), said.iterations, stored, server, said.realm, memory)
-
-
-def key_holder(said: Said) -> KeyHolder:
-    keys = tuple(map(bytes.fromhex, [*said.authorized_keys, *([said.pubkey] if said.pubkey else [])]))
-    if not keys:
-        raise ValueError("it has no pubkey")
-    return KeyHolder(said.role, keys, said.realm)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final, Protocol, TypeVar
 
@@ -10,10 +10,10 @@ from wampha.auth import anonymous, cookie, cryptosign, dynamic, scram, ticket, t
 from wampha.auth.anonymous import Anonymous, Presented
 from wampha.auth.cookie import Cookie, CookieFirst
 from wampha.auth.cryptosign import Cryptosign, KeyHolder, KeyHolders
-from wampha.auth.dynamic import Dynamic, Said
+from wampha.auth.digests import DigestMatcher, stable_digest
+from wampha.auth.dynamic import Dynamic
 from wampha.auth.principals import Principal, Principals, PrincipalSource
 from wampha.auth.scram import Scram, Verifier
-from wampha.auth.standing import Same, standing
 from wampha.auth.steps import AUTHENTICATION_FAILED, LoginRequest, Proved, RandomSource, Steps
 from wampha.auth.ticket import Ticket, TicketHolder
 from wampha.auth.tls import CertificateHolder, PresentedCertificate, Tls
@@ -90,7 +90,7 @@ class ListenerAuth:
         """The URI of ABORT for this refusal."""
         return refused.reason if isinstance(refused, LoginDenied) else self._reasons.get(refused.reason, refused.reason)
 
-    def standing(self, proved: Proved, realm: str, same: Same) -> bytes | None:
+    def matching_digest(self, proved: Proved, realm: str, same: DigestMatcher) -> bytes | None:
         """The standing that is the `same`, if whoever has proved this once would be let in again; else None."""
         method = self._methods.get(proved.method)
         present = () if method is None else method.standings(proved.name, realm)
@@ -144,7 +144,7 @@ def listener_auth(auth: Any, key: bytes) -> ListenerAuth:
         )
     sections = {name: getattr(auth, _SECTIONS.get(name, name)) for name in methods if name != cookie.METHOD}
     authenticators = {
-        name: standing((section.authenticator, section.authenticator_realm))
+        name: stable_digest((section.authenticator, section.authenticator_realm))
         for name, section in sections.items()
         if section.type == dynamic.DYNAMIC
     }
@@ -167,28 +167,28 @@ def _sends(section: Any) -> bool:
 
 def _ticket(given: Any, key: bytes) -> Method:
     holders = {name: _ticket_holder(each) for name, each in given.principals.items()}
-    return Ticket(_source(given, Principals(holders, key, ticket.stranger), dynamic.ticket_holder))
+    return Ticket(_source(given, Principals(holders, key, TicketHolder)))
 
 
 def _wampcra(given: Any, key: bytes) -> Method:
     holders = {name: _secret_holder(each) for name, each in given.users.items()}
-    return WampCra(_source(given, Principals(holders, key, wampcra.stranger), dynamic.secret_holder))
+    return WampCra(_source(given, Principals(holders, key, SecretHolder)))
 
 
 def _scram(given: Any, key: bytes) -> dict[str, Method]:
     verifiers = {name: _verifier(each) for name, each in given.principals.items()}
-    source = _source(given, Principals(verifiers, key, scram.stranger), dynamic.verifier)
+    source = _source(given, Principals(verifiers, key, Verifier))
     return {name: Scram(source, name) for name in scram.METHODS}
 
 
 def _cryptosign(given: Any, key: bytes) -> Method:
     holders = {name: _key_holder(each) for name, each in given.principals.items()}
-    return Cryptosign(_source(given, KeyHolders(holders, key), dynamic.key_holder))
+    return Cryptosign(_source(given, KeyHolders(holders, key)))
 
 
 def _tls(given: Any) -> Method:
     if given.type == dynamic.DYNAMIC:
-        return PresentedCertificate(Dynamic(given.authenticator, given.authenticator_realm, dynamic.ticket_holder))
+        return PresentedCertificate(Dynamic(given.authenticator, given.authenticator_realm, TicketHolder))
     return Tls(
         tuple(
             CertificateHolder(name, each.role, frozenset(each.fingerprints), each.realm)
@@ -197,15 +197,15 @@ def _tls(given: Any) -> Method:
     )
 
 
-def _source(method: Any, static: Principals[P], read: Callable[[Said], P]) -> PrincipalSource[P]:
+def _source(method: Any, static: Principals[P]) -> PrincipalSource[P]:
     if method.type == dynamic.DYNAMIC:
-        return Dynamic(method.authenticator, method.authenticator_realm, read, static.stranger, static.key)
+        return Dynamic(method.authenticator, method.authenticator_realm, static.kind, static.key)
     return static
 
 
 def _anonymous(given: Any) -> Method:
     if given.type == dynamic.DYNAMIC:
-        return Presented(Dynamic(given.authenticator, given.authenticator_realm, dynamic.ticket_holder))
+        return Presented(Dynamic(given.authenticator, given.authenticator_realm, TicketHolder))
     return Anonymous(given.role, given.authid)
 
 

@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from wampha.auth.decoys import Decoys
-from wampha.auth.principals import PrincipalSource
-from wampha.auth.standing import Holder, standing
+from wampha.auth.digests import Holder, stable_digest
+from wampha.auth.principals import AuthenticatorResponse, PrincipalSource
 from wampha.auth.steps import (
     CHANNEL_BINDINGS,
     TLS_SERVER_END_POINT,
@@ -29,9 +29,9 @@ from wampha.auth.steps import (
     RandomSource,
     SendChallenge,
     Steps,
+    authid_missing,
     check_binding,
-    failed,
-    unnamed,
+    login_failed,
 )
 
 _OF_WAMP: Final = "wamp-scram"  # the specification's method; the other is Autobahn's
@@ -66,6 +66,23 @@ class Verifier(Holder, frozen=True):
         """See `decoys.Shaped`; the challenge shows no role."""
         return Verifier("", self.kdf, form, self.iterations, b"", b"", memory=self.memory)
 
+    @classmethod
+    def decoy(cls, authid: str, decoys: Decoys[Verifier]) -> Verifier:
+        shape = decoys.like(authid) or _USUAL
+        salt = decoys.salt(_OF_WAMP, authid, shape.salt)
+        return msgspec.structs.replace(shape, salt=salt, stored_key=decoys.noise("secret", authid, 32))
+
+    @classmethod
+    def from_response(cls, response: AuthenticatorResponse) -> Verifier:
+        stored, server = bytes.fromhex(response.stored_key), bytes.fromhex(response.server_key)
+        kdf = KDFS.get(response.kdf)
+        if len(stored) != 32 or len(server) != 32 or kdf is None or not response.salt:
+            raise ValueError("SCRAM needs `salt`, a known `kdf`, and `stored-key` and `server-key` of 32 bytes each")
+        if kdf == ARGON2ID and response.memory is None:
+            raise ValueError("argon2id needs `memory`")
+        salt, memory = in_base64(response.salt), response.memory if kdf == ARGON2ID else None
+        return cls(response.role, kdf, salt, response.iterations, stored, server, response.realm, memory)
+
 
 # The shape of `wampha hash`, for decoys until an authenticator has shown a real one.
 _USUAL: Final = Verifier("", ARGON2ID, "+/ 16", 2, b"", b"", memory=19 * 1024)
@@ -87,7 +104,7 @@ class _Binding(NamedTuple):
         if not kind:
             return None
         check_binding(kind, BINDINGS)
-        return cls(kind, claim.channel_data(kind))
+        return cls(kind, claim.connection.channel_data(kind))
 
     def sent(self, extra: Mapping[str, Any]) -> bool:
         """Whether AUTHENTICATE shows the same."""
@@ -113,16 +130,16 @@ class Scram:
         """One round: the client's nonce, ours, its proof, ours (with the grant)."""
         first = claim.extra.get("nonce")
         if not claim.authid:
-            raise unnamed()
+            raise authid_missing()
         if not isinstance(first, str) or not 0 < len(first) <= NONCE_LENGTH_MAX:
-            raise failed("no nonce")
+            raise login_failed("no nonce")
         binding = _Binding.of(claim)
         found = yield from self.source.find(claim, self._method)
         nonce = first + base64.b64encode(chance.bytes(24)).decode()
         answer: Authenticate = yield SendChallenge(self._method, self._challenge(claim, found.principal, nonce))
         message = _authenticated(claim.authid, found.principal, (first, nonce), answer, binding)
         if not found.known or message is None:
-            raise failed(found.cause if not found.known else "wrong proof")
+            raise login_failed(found.cause if not found.known else "wrong proof")
         proof = base64.b64encode(hmac.digest(found.principal.server_key, message, hashlib.sha256)).decode()
         grant = Grant(
             found.name,
@@ -130,8 +147,8 @@ class Scram:
             self._method,
             self.source.provider,
             {**found.extra, "verifier": proof, "scram_server_signature": proof},
-            standing(found.principal),
-            Proved(self._method, claim.authid, self.source.mark(found.principal)),
+            stable_digest(found.principal),
+            Proved(self._method, claim.authid, self.source.digest(found.principal)),
         )
         return grant.within(found.principal.realm)
 
@@ -154,13 +171,6 @@ def in_base64(salt: str) -> str:
     if not base64.b64decode(salt, validate=True):
         raise ValueError("there is no salt")
     return salt
-
-
-def stranger(authid: str, decoys: Decoys[Verifier]) -> Verifier:
-    """Return a decoy; no client has its key."""
-    shape = decoys.like(authid) or _USUAL
-    salt = decoys.salt(_OF_WAMP, authid, shape.salt)
-    return msgspec.structs.replace(shape, salt=salt, stored_key=decoys.noise("secret", authid, 32))
 
 
 def _authenticated(

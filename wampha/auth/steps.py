@@ -12,7 +12,7 @@ be driven by a test.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -45,7 +45,7 @@ class BrowserCookie(msgspec.Struct, frozen=True, gc=False):
     lifetime_s: float  # for which browsers are told to keep it
 
 
-def unbound(why: str) -> SessionRefused:
+def binding_unavailable(why: str) -> SessionRefused:
     """The refusal for who wants its proof bound to the TLS channel where that cannot be done."""
     return LoginFailed(AUTHENTICATION_FAILED, f"The channel binding is not available here: {why}.")
 
@@ -53,15 +53,15 @@ def unbound(why: str) -> SessionRefused:
 def check_binding(binding: object, accepted: Sequence[str]) -> None:
     """Raise SessionRefused for a kind of channel binding that is not accepted."""
     if binding not in accepted:
-        raise unbound(f"it may be {' or '.join(accepted)}")
+        raise binding_unavailable(f"it may be {' or '.join(accepted)}")
 
 
 def no_channel(binding: str) -> bytes:
     """The channel of a client that has none; raises SessionRefused."""
-    raise unbound("there is no TLS")
+    raise binding_unavailable("there is no TLS")
 
 
-def bounded(extra: Mapping[str, Any]) -> dict[str, Any]:
+def portable_authextra(extra: Mapping[str, Any]) -> dict[str, Any]:
     """An `authextra` in the form that every other client and node can read; nothing if it is large."""
     if not extra:
         return {}
@@ -70,6 +70,14 @@ def bounded(extra: Mapping[str, Any]) -> dict[str, Any]:
     except Untranscodable:
         return {}
     return load(MSGPACK, data) if len(data) <= RETURNED_BYTES_MAX else {}
+
+
+class LoginConnection(Protocol):
+    """The part of a client's connection that methods use. `routing.ports.Client` documents it."""
+
+    def connection_details(self) -> Mapping[str, Any]: ...
+
+    def channel_data(self, binding: str) -> bytes: ...
 
 
 class LoginRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,9 +90,8 @@ class LoginRequest(msgspec.Struct, frozen=True, kw_only=True):
     says_argon2id_13: bool = False  # and knows no other name of that hash
     session: int  # the id that the session will have
     peer: str  # address, transport and serializer, for people
-    transport: Callable[[], Mapping[str, Any]] = dict  # what authenticators are told of the connection
+    connection: LoginConnection
     certificate: Certificate | None = None
-    channel_data: Callable[[str], bytes] = no_channel  # by the kind of binding; raises SessionRefused
     cookie: BrowserCookie | None = None
     identity: Identity | None = None  # who has proved something with that cookie in this realm
     method: str = ""  # the kind of method by which it is to be proved
@@ -93,7 +100,7 @@ class LoginRequest(msgspec.Struct, frozen=True, kw_only=True):
 
     def returned_extra(self) -> Mapping[str, Any]:
         """The client's `authextra` as the session's, like Crossbar has it for some methods; nothing if it is large."""
-        return bounded(self.extra)
+        return portable_authextra(self.extra)
 
 
 class RandomSource(msgspec.Struct, frozen=True):
@@ -181,7 +188,7 @@ Step = SendChallenge | Compute | CallProcedure
 Steps = Generator[Step, Any, Grant]
 
 
-def failed(cause: str = "") -> SessionRefused:
+def login_failed(cause: str = "") -> SessionRefused:
     """The one refusal for whoever cannot prove who they are: it does not tell whether such a principal exists.
 
     `cause` is for the log, and never for the client.
@@ -189,11 +196,11 @@ def failed(cause: str = "") -> SessionRefused:
     return LoginFailed(AUTHENTICATION_FAILED, "The authid is unknown here, or the proof does not fit it.", cause)
 
 
-def unnamed(cause: str = "no authid") -> SessionRefused:
+def authid_missing(cause: str = "no authid") -> SessionRefused:
     """The refusal for who has not said who they are: that tells nothing of others."""
     return LoginFailed(AUTHENTICATION_FAILED, "This way to log in needs an authid in HELLO.", cause)
 
 
-def postponed(cause: str) -> SessionUnavailable:
+def login_unavailable(cause: str) -> SessionUnavailable:
     """The refusal of whoever may be let in another time, since nobody can say at present who they are."""
     return SessionUnavailable(Unavailable.uri, "Who you are cannot be checked at the moment; try again.", cause)

@@ -99,7 +99,7 @@ class Known:
         return who in self._known
 
 
-def household(address: str) -> str:
+def rate_limit_key(address: str) -> str:
     """What stands for an address: an IPv6 network has more addresses than anybody could count."""
     if ":" not in address:  # for nearly all clients, and to try and fail would take ten times as long
         return address

@@ -10,8 +10,8 @@ from cryptography.exceptions import InvalidKey
 from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 from wampha.auth.decoys import Decoys
-from wampha.auth.principals import STATIC, PrincipalSource
-from wampha.auth.standing import Holder, standing
+from wampha.auth.digests import Holder, stable_digest
+from wampha.auth.principals import STATIC, AuthenticatorResponse, PrincipalSource
 from wampha.auth.steps import (
     Authenticate,
     Compute,
@@ -21,8 +21,8 @@ from wampha.auth.steps import (
     RandomSource,
     SendChallenge,
     Steps,
-    failed,
-    unnamed,
+    authid_missing,
+    login_failed,
 )
 
 METHOD: Final = "ticket"
@@ -45,6 +45,16 @@ class TicketHolder(Holder, frozen=True):
             return TicketHolder("", ticket="")
         return TicketHolder("", hashed=f"{self.hashed.rsplit('$', 2)[0]}${'A' * 22}${'A' * 43}")
 
+    @classmethod
+    def decoy(cls, authid: str, decoys: Decoys[TicketHolder]) -> TicketHolder:
+        """Return a decoy whose ticket takes as long to check as a real one."""
+        return decoys.like(authid) or cls("", ticket="")
+
+    @classmethod
+    def from_response(cls, response: AuthenticatorResponse) -> TicketHolder:
+        """Return a principal without a ticket, because the authenticator has already checked it."""
+        return cls(response.role, response.realm)
+
 
 class Ticket:
     """Lets in who says the ticket of its authid."""
@@ -56,7 +66,7 @@ class Ticket:
         """Ask for the ticket and compare it, unless who was asked for the principal has seen it already."""
         static = self.source.provider == STATIC
         if static and not claim.authid:
-            raise unnamed()
+            raise authid_missing()
         answer: Authenticate = yield SendChallenge(METHOD, {})
         found = yield from self.source.find(claim, METHOD, ticket=answer.signature)
         said = answer.signature.encode(errors="replace")
@@ -67,20 +77,15 @@ class Ticket:
         else:
             right = holder.ticket is None or hmac.compare_digest(said, holder.ticket.encode())
         if not found.known or not right:
-            raise failed("unknown authid" if not found.known else "wrong ticket")
-        proved = Proved(METHOD, claim.authid or found.name, self.source.mark(holder))
+            raise login_failed("unknown authid" if not found.known else "wrong ticket")
+        proved = Proved(METHOD, claim.authid or found.name, self.source.digest(holder))
         extra = claim.returned_extra() if static else found.extra
-        grant = Grant(found.name, holder.role, METHOD, self.source.provider, extra, standing(holder), proved)
+        grant = Grant(found.name, holder.role, METHOD, self.source.provider, extra, stable_digest(holder), proved)
         return grant.within(holder.realm)
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
         """As those of the source."""
         return self.source.standings(name, realm)
-
-
-def stranger(authid: str, decoys: Decoys[TicketHolder]) -> TicketHolder:
-    """Return a decoy whose ticket takes as long to check as a real one."""
-    return decoys.like(authid) or TicketHolder("", ticket="")
 
 
 def hashed(ticket: str, salt: bytes) -> str:

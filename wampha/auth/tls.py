@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
+from wampha.auth.digests import Holder, stable_digest
 from wampha.auth.principals import STATIC, PrincipalSource
-from wampha.auth.standing import Holder, standing
-from wampha.auth.steps import Grant, LoginRequest, Proved, RandomSource, Steps, failed
+from wampha.auth.steps import Grant, LoginRequest, Proved, RandomSource, Steps, login_failed
 
 METHOD: Final = "tls"
 
@@ -22,11 +22,11 @@ class CertificateHolder(Holder, frozen=True):
 
     def standings(self) -> tuple[bytes, ...]:
         """One for each certificate."""
-        return tuple(map(self.standing_by, sorted(self.fingerprints)))
+        return tuple(map(self.digest_for, sorted(self.fingerprints)))
 
-    def standing_by(self, fingerprint: str) -> bytes:
+    def digest_for(self, fingerprint: str) -> bytes:
         """That of a session which came by this certificate."""
-        return standing((self.authid, self.role, fingerprint, self.realm))
+        return stable_digest((self.authid, self.role, fingerprint, self.realm))
 
 
 class Tls:
@@ -39,13 +39,13 @@ class Tls:
     def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
         """Compare fingerprints; they say who it is, whatever authid its HELLO names."""
         if claim.certificate is None:
-            raise failed("no client certificate")
+            raise login_failed("no client certificate")
         for fingerprint in (claim.certificate.sha256, claim.certificate.sha1):
             holder = self._by_fingerprint.get(fingerprint)
             if holder is not None:
-                proved = Proved(METHOD, holder.authid, holder.standing_by(fingerprint))
+                proved = Proved(METHOD, holder.authid, holder.digest_for(fingerprint))
                 return Grant(holder.authid, holder.role, METHOD, STATIC, proved=proved).within(holder.realm)
-        raise failed("unknown certificate")
+        raise login_failed("unknown certificate")
         yield  # a generator, like all methods
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
@@ -64,10 +64,10 @@ class PresentedCertificate:
         """Ask about the certificate; its common name is the client's, unless the authenticator says another one."""
         certificate = claim.certificate
         if certificate is None:
-            raise failed("no client certificate")
+            raise login_failed("no client certificate")
         found = yield from self._source.find(claim, METHOD)
         authid = (None if found.claimed else found.authid) or certificate.common_name or certificate.sha256
-        principal, proved = found.principal, Proved(METHOD, "", self._source.mark(found.principal))
+        principal, proved = found.principal, Proved(METHOD, "", self._source.digest(found.principal))
         grant = Grant(authid, principal.role, METHOD, self._source.provider, found.extra, proved=proved)
         return grant.within(principal.realm)
 

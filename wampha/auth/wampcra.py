@@ -17,8 +17,8 @@ from typing import Final
 import msgspec
 
 from wampha.auth.decoys import Decoys
-from wampha.auth.principals import PrincipalSource
-from wampha.auth.standing import Holder, standing
+from wampha.auth.digests import Holder, stable_digest
+from wampha.auth.principals import AuthenticatorResponse, PrincipalSource
 from wampha.auth.steps import (
     Authenticate,
     Compute,
@@ -28,13 +28,10 @@ from wampha.auth.steps import (
     RandomSource,
     SendChallenge,
     Steps,
-    failed,
+    login_failed,
 )
 
 METHOD: Final = "wampcra"
-# Of PBKDF2, as far as a user may choose them: some seconds, and more than any hash gives.
-ITERATIONS_MAX: Final = 10_000_000
-KEY_BYTES_MAX: Final = 1024
 
 
 class Salt(msgspec.Struct, frozen=True):
@@ -60,6 +57,21 @@ class SecretHolder(Holder, frozen=True):
     def shape(self, form: str) -> SecretHolder:
         """See `decoys.Shaped`."""
         return SecretHolder(self.role, "", salted=self.salted and msgspec.structs.replace(self.salted, salt=form))
+
+    @classmethod
+    def decoy(cls, authid: str, decoys: Decoys[SecretHolder]) -> SecretHolder:
+        shape = decoys.like(authid) or cls("user", "")
+        salted = shape.salted
+        if salted is not None:
+            salted = msgspec.structs.replace(salted, salt=decoys.salt(METHOD, authid, salted.salt))
+        return cls(shape.role, decoys.noise("secret", authid, 32).hex(), salted=salted)
+
+    @classmethod
+    def from_response(cls, response: AuthenticatorResponse) -> SecretHolder:
+        if not response.secret:
+            raise ValueError("`secret` is missing")
+        salted = None if response.salt is None else Salt(response.salt, response.iterations, response.keylen)
+        return cls(response.role, response.secret, response.realm, salted)
 
 
 class WampCra:
@@ -93,21 +105,14 @@ class WampCra:
             key = yield Compute(partial(derived, holder.secret, holder.salted), telltale=True)
             right = hmac.compare_digest(signed, _signature(key, challenge))
         if not found.known or not right:
-            raise failed(found.cause if not found.known else "wrong signature")
-        proved = Proved(METHOD, claim.authid or authid, self.source.mark(holder))
-        grant = Grant(authid, holder.role, METHOD, self.source.provider, found.extra, standing(holder), proved)
+            raise login_failed(found.cause if not found.known else "wrong signature")
+        proved = Proved(METHOD, claim.authid or authid, self.source.digest(holder))
+        grant = Grant(authid, holder.role, METHOD, self.source.provider, found.extra, stable_digest(holder), proved)
         return grant.within(holder.realm)
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
         """As those of the source."""
         return self.source.standings(name, realm)
-
-
-def stranger(authid: str, decoys: Decoys[SecretHolder]) -> SecretHolder:
-    """Return a decoy; no client has its secret."""
-    shape = decoys.like(authid) or SecretHolder("user", "")
-    salted = shape.salted and msgspec.structs.replace(shape.salted, salt=decoys.salt(METHOD, authid, shape.salted.salt))
-    return SecretHolder(shape.role, decoys.noise("secret", authid, 32).hex(), salted=salted)
 
 
 def derived(password: str, salt: Salt) -> str:

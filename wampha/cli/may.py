@@ -25,7 +25,7 @@ from wampha.names.uri import EXACT, MATCHES, UriRules, is_reserved
 from wampha.routing.access.permissions import ACTIONS, Permission, Permissions, verdict_of
 from wampha.routing.realm_rules import rules_of
 
-# Meta API procedures that change state. They need an explicit permission: see `Permissions.require_meant`.
+# Meta API procedures that change state. They need an explicit permission: see `Permissions.require_explicit`.
 CHANGING: Final = frozenset(
     (
         "wamp.registration.remove_callee",
@@ -192,7 +192,7 @@ def _decide(
         ]
     if action == "call" and pattern in CHANGING:
         try:
-            permissions.require_meant(action, pattern)
+            permissions.require_explicit(action, pattern)
         except NotAuthorized as error:
             return False, [*reasons, f"but this procedure changes state: {error}"]
     verdict = verdict_of(deciding, action)

@@ -7,8 +7,8 @@ from typing import Annotated, ClassVar, Final, Literal, Self
 
 from pydantic import AfterValidator, Field, model_validator
 
+from wampha.auth.principals import ITERATIONS_MAX
 from wampha.auth.scram import in_base64
-from wampha.auth.wampcra import ITERATIONS_MAX
 from wampha.config.section import Authid, RealmName, RoleName, Section, Uri
 
 HASH_MEMORY_KIB_MAX: Final = 256 * 1024  # per argon2id hash; two may be computed at once

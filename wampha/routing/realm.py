@@ -8,7 +8,7 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from wampha.errors import Later, NodeBehind, NotAuthorized, ProtocolViolation, WampError
+from wampha.errors import NodeBehind, NotAuthorized, ProtocolViolation, RetryLater, WampError
 from wampha.limits import SessionBounds
 from wampha.messages.model import (
     Call,
@@ -272,7 +272,7 @@ class Realm:
             handler(session, message)
         except WampError as error:
             self._refuse(session, message, error)
-        except Later:
+        except RetryLater:
             if rate_limiter is not None:
                 rate_limiter.give_back()
             raise

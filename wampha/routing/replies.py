@@ -28,7 +28,7 @@ def refusal(code: int, request: int, error: WampError) -> Error:
 
 
 def error_payload(error: WampError) -> Payload:
-    return Payload.of([error.sentence], error.kwargs or None)
+    return Payload.of([error.message], error.kwargs or None)
 
 
 def revocation(kind: str, revoked_id: int, reason: str) -> Options:

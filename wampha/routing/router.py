@@ -217,7 +217,7 @@ class Router:
         self._rows.applied(changes)
         self._session_registry.applied(changes)
         self._meta.applied(changes)
-        self._questions.claim()
+        self._questions.retry()
         self._read_index.applied()
 
     def installed(self) -> None:
@@ -237,7 +237,7 @@ class Router:
         self._rows.claim()
         self._session_updates.notify_safe()
         self._event_store_writer.claim()
-        self._questions.claim()
+        self._questions.retry()
         self._read_index.applied()
 
     def serving_changed(self, serving: bool) -> None:
@@ -248,7 +248,7 @@ class Router:
             self._event_store_writer.claim()
             self._calls.queued.release()
             self.session_manager.open_sessions()
-            self._questions.claim(serving=True)
+            self._questions.retry(serving=True)
 
     def fenced(self, reason: str) -> None:
         """End all sessions and drop their state, since this incarnation is dead (rule 4)."""
@@ -275,7 +275,7 @@ class Router:
         self._event_store_writer.ticked()
         self._pending_requests.ticked()
         self._calls.on_tick()
-        self._questions.ticked()
+        self._questions.on_tick()
         self._read_index.applied()
         self._all_realms.ticked()
         self.configuration_check.ticked()

@@ -90,7 +90,7 @@ class Producer(Protocol):
 
 
 class Backpressure:
-    """The queues of clients whose next message cannot be routed yet (`errors.Later`).
+    """The queues of clients whose next message cannot be routed yet (`errors.RetryLater`).
 
     Such a message waits for a slow node to catch up or be lost, or for a decision such as an authorizer's. Its
     connection keeps it and stops reading, so only the clients that send to a slow node are slowed. That node's queue

@@ -9,7 +9,7 @@ from typing import Any, ClassVar, Final, cast
 from twisted.python.failure import Failure
 
 from wampha.auth.steps import BrowserCookie, Certificate
-from wampha.errors import InvalidArgument, Later, PayloadSizeExceeded, ProtocolViolation, WamphaError
+from wampha.errors import InvalidArgument, PayloadSizeExceeded, ProtocolViolation, RetryLater, WamphaError
 from wampha.logger import Logger
 from wampha.messages.headers import Unwanted, message_type
 from wampha.messages.model import Abort, Challenge, Error, Event, Invocation, Result, Welcome
@@ -213,7 +213,7 @@ class ClientConnection:
         else:
             try:
                 self._client_handler.receive(message)
-            except Later as later:
+            except RetryLater as later:
                 self._wait_with(message, later)
 
     def _malformed(self, body: bytes, violation: ProtocolViolation) -> None:
@@ -253,7 +253,7 @@ class ClientConnection:
         """Keep a parsed message until `_retry_pending`."""
         self._kept = message
 
-    def _wait_with(self, message: Any, later: Later) -> None:
+    def _wait_with(self, message: Any, later: RetryLater) -> None:
         self._set_pending(message)
         self.service.backpressure.wait(self, later.awaited)
 
@@ -264,7 +264,7 @@ class ClientConnection:
             assert self._client_handler is not None
             try:
                 self._client_handler.receive(message)
-            except Later as later:
+            except RetryLater as later:
                 self._wait_with(message, later)
             else:
                 self.service.backpressure.leave(self)

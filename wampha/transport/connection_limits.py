@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from twisted.internet.address import IPv4Address, IPv6Address
 
-from wampha.auth.throttle import SharedCounts, Unshared, household
+from wampha.auth.throttle import SharedCounts, Unshared, rate_limit_key
 from wampha.limits import Limits
 from wampha.logger import Logger
 from wampha.metrics import Counters
@@ -137,7 +137,7 @@ class ConnectionLimit:
 
 def address_of(peer: Any) -> str:
     """Return the key under which a client's address is counted. It is empty for a Unix socket."""
-    return household(peer.host) or peer.host if isinstance(peer, IPv4Address | IPv6Address) else ""
+    return rate_limit_key(peer.host) or peer.host if isinstance(peer, IPv4Address | IPv6Address) else ""
 
 
 def descriptors() -> int:

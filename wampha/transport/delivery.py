@@ -50,7 +50,7 @@ class Delivery:
         self._problem: Exception = WamphaError()  # the latest framing error
 
     def unblock(self, awaited: Hashable) -> None:
-        """Resume the clients that wait for `awaited`, the node or decision that `errors.Later` named."""
+        """Resume the clients that wait for `awaited`, the node or decision that `errors.RetryLater` named."""
         self.backpressure.unblock(awaited, self.write_batcher.resume_later)
 
     def deliver(self, receivers: Sequence[Receiver], event: Any) -> None:

@@ -43,7 +43,7 @@ class ClientHandler(Protocol):
         """Return True while a session is open."""
 
     def receive(self, message: Any) -> None:
-        """Route a message. Raises only Later: retry the message when `Backpressure` resumes the connection."""
+        """Route a message. Raises only RetryLater: retry it when `Backpressure` resumes the connection."""
 
     def violated(self, violation: ProtocolViolation) -> None: ...
 

@@ -19,8 +19,8 @@ from wampha.auth.steps import (
     TLS_SERVER_END_POINT,
     TLS_UNIQUE,
     Certificate,
+    binding_unavailable,
     check_binding,
-    unbound,
 )
 from wampha.logger import Logger, LogRateLimit
 from wampha.metrics import Counters
@@ -138,19 +138,21 @@ def channel_data(transport: Any, binding: str) -> bytes:
     """
     check_binding(binding, (*CHANNEL_BINDINGS, TLS_SERVER_END_POINT))
     if not over_tls(transport):
-        raise unbound("it needs TLS between client and router, without a proxy that terminates it")
+        raise binding_unavailable("it needs TLS between client and router, without a proxy that terminates it")
     connection = transport.getHandle()
     if binding == TLS_SERVER_END_POINT:
         return _digest(connection.get_certificate().to_cryptography())
     version = connection.get_protocol_version_name()
     if binding == TLS_UNIQUE:
         if version == _TLS_1_3:
-            raise unbound(f"{TLS_UNIQUE} is not defined for TLS 1.3; ask for {TLS_EXPORTER}, or connect with TLS 1.2")
+            raise binding_unavailable(
+                f"{TLS_UNIQUE} is not defined for TLS 1.3; ask for {TLS_EXPORTER}, or connect with TLS 1.2"
+            )
         finished: bytes = connection.get_peer_finished()
         return finished
     # Older versions need an extended master secret, which OpenSSL does not reveal (RFC 9266, section 4).
     if version != _TLS_1_3:
-        raise unbound(f"{TLS_EXPORTER} needs TLS 1.3; ask for {TLS_UNIQUE}")
+        raise binding_unavailable(f"{TLS_EXPORTER} needs TLS 1.3; ask for {TLS_UNIQUE}")
     exported: bytes = connection.export_keying_material(_LABEL, _LENGTH)
     return exported
 
@@ -159,6 +161,8 @@ def _digest(presented: x509.Certificate) -> bytes:
     """Hash the router's certificate with the hash function of its signature (RFC 5929, section 4.1)."""
     function = presented.signature_hash_algorithm
     if function is None:
-        raise unbound(f"{TLS_SERVER_END_POINT} is not defined for the signature of this router's certificate")
+        raise binding_unavailable(
+            f"{TLS_SERVER_END_POINT} is not defined for the signature of this router's certificate"
+        )
     name = "sha256" if function.name in _TOO_WEAK else function.name
     return hashlib.new(name, presented.public_bytes(serialization.Encoding.DER)).digest()

@@ -9,7 +9,7 @@ from typing import Any, ClassVar, Final
 import msgspec
 from msgspec import Raw
 
-from wampha.errors import Later, ProtocolViolation
+from wampha.errors import ProtocolViolation, RetryLater
 from wampha.messages.model import Call, Error, Publish, Uncarried
 from wampha.messages.payload import Family, Payload, Transcoder, Untranscodable
 from wampha.messages.serializers import JsonSerializer
@@ -165,7 +165,7 @@ class Exchange:
         self._service.write_batcher.begin()
         try:
             self._bridge.session.receive(self._message, self._complete)
-        except Later as retry:
+        except RetryLater as retry:
             self._service.backpressure.wait(self, retry.awaited)
         else:
             self._sent = True

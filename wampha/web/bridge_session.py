@@ -17,7 +17,7 @@ from autobahn.wamp.role import RoleCallerFeatures, RolePublisherFeatures
 
 from wampha.auth.anonymous import METHOD, Anonymous
 from wampha.auth.listener_methods import ListenerAuth
-from wampha.errors import Later
+from wampha.errors import RetryLater
 from wampha.messages.model import Abort, Call, Cancel, Error, Goodbye, Publish, Published, Result, Uncarried
 from wampha.routing.access.unconnected import Unconnected
 from wampha.routing.ports import Clock
@@ -91,7 +91,7 @@ class BridgeSession(Unconnected):
         if self._client_handler is not None:
             try:
                 self._client_handler.receive(Cancel(request, {"mode": "killnowait"}))
-            except Later:
+            except RetryLater:
                 self._clock.call_later(_RETRY_S, self._cancel, request)
 
     def _join(self) -> ClientHandler | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,6 +17,7 @@ from wampha.auth.steps import (
     RandomSource,
     SendChallenge,
     Steps,
+    no_channel,
 )
 from wampha.errors import SessionRefused
 
@@ -27,9 +29,8 @@ def chance(start: int = 1) -> RandomSource:
 
 
 def claim(authid: str | None = "joe", realm: str = "realm1", **extra: Any) -> LoginRequest:
-    return LoginRequest(
-        realm=realm, authid=authid, extra=extra, session=7, peer="here", transport=lambda: {"peer": "here"}
-    )
+    connection = SimpleNamespace(connection_details=lambda: {"peer": "here"}, channel_data=no_channel)
+    return LoginRequest(realm=realm, authid=authid, extra=extra, session=7, peer="here", connection=connection)
 
 
 class Talk:

@@ -9,13 +9,13 @@ import pytest
 
 from tests.unit.auth.steps import chance, claim
 from wampha.auth.anonymous import Anonymous
-from wampha.auth.cookie import METHOD, Cookie, came_by_cookie
-from wampha.auth.dynamic import Dynamic, ticket_holder
+from wampha.auth.cookie import METHOD, Cookie, is_cookie_login
+from wampha.auth.digests import evidence, stable_digest
+from wampha.auth.dynamic import Dynamic
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.principals import Principals
-from wampha.auth.standing import evidence, standing
 from wampha.auth.steps import BrowserCookie, CallProcedure, Grant, LoginRequest, ProcedureResult, Steps
-from wampha.auth.ticket import Ticket, TicketHolder, stranger
+from wampha.auth.ticket import Ticket, TicketHolder
 from wampha.errors import SessionRefused
 from wampha.state.commands import Identity
 
@@ -24,12 +24,12 @@ JOE = TicketHolder("user", ticket="secret")
 
 
 def ticket(**holders: TicketHolder) -> Ticket:
-    return Ticket(Principals(holders, b"k" * 32, stranger))
+    return Ticket(Principals(holders, b"k" * 32, TicketHolder))
 
 
 def again(name: str = "joe", as_was: TicketHolder = JOE, method: str = "ticket", **more: Any) -> LoginRequest:
     """The claim of a browser that was let in before, when the principal was `as_was`."""
-    identity = Identity("realm1", name, method, evidence(COOKIE.value, standing(as_was)))
+    identity = Identity("realm1", name, method, evidence(COOKIE.value, stable_digest(as_was)))
     return msgspec.structs.replace(claim(None), cookie=COOKIE, identity=identity, **more)
 
 
@@ -48,8 +48,8 @@ def test_a_browser_is_known_again_without_a_challenge() -> None:
     like_crossbar = Cookie({"ticket": ticket(joe=JOE).source}, tells_first=True)
     told = granted(like_crossbar.steps(again(), chance()))
     assert (told.authid, told.authmethod, told.authprovider) == ("joe", "ticket", "cookie")
-    assert came_by_cookie(grant) and came_by_cookie(told)
-    assert not came_by_cookie(Grant("joe", "user", "ticket", "static"))
+    assert is_cookie_login(grant) and is_cookie_login(told)
+    assert not is_cookie_login(Grant("joe", "user", "ticket", "static"))
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_what_was_proved_with_another_cookie_or_by_a_method_that_has_gone_is_wor
 
 def test_an_authenticator_is_asked_again_and_may_say_no() -> None:
     """It gets no ticket, and sees that a cookie stands for it."""
-    by = Cookie({"ticket": Dynamic("com.auth", None, ticket_holder)})
+    by = Cookie({"ticket": Dynamic("com.auth", None, TicketHolder)})
     steps = by.steps(again(as_was=TicketHolder("user")), chance())
     ask = next(steps)
     assert isinstance(ask, CallProcedure)

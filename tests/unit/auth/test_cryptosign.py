@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -92,7 +93,7 @@ def test_the_specification_s_signatures_are_accepted(
 def bound(key: Ed25519PrivateKey, channel: bytes, binding: str = "tls-exporter") -> LoginRequest:
     """The claim of a client that wants its proof bound to this channel."""
     made = claim(pubkey=public(key).hex(), channel_binding=binding)
-    return msgspec.structs.replace(made, channel_data={binding: channel}.__getitem__)
+    return msgspec.structs.replace(made, connection=SimpleNamespace(channel_data={binding: channel}.__getitem__))
 
 
 @pytest.mark.parametrize(("binding", "mine"), [("tls-unique", b"finished" + b"1" * 4), ("tls-exporter", b"1" * 32)])

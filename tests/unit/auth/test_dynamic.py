@@ -12,12 +12,11 @@ from autobahn.wamp.auth import compute_wcs
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from tests.unit.auth.steps import chance, claim
-from wampha.auth import dynamic
 from wampha.auth.anonymous import Presented
-from wampha.auth.cryptosign import Cryptosign
+from wampha.auth.cryptosign import Cryptosign, KeyHolder
+from wampha.auth.digests import DYNAMIC_DIGEST
 from wampha.auth.dynamic import Dynamic
-from wampha.auth.scram import Scram
-from wampha.auth.standing import ASKED
+from wampha.auth.scram import Scram, Verifier
 from wampha.auth.steps import (
     AUTHENTICATION_FAILED,
     Authenticate,
@@ -27,8 +26,8 @@ from wampha.auth.steps import (
     SendChallenge,
     Steps,
 )
-from wampha.auth.ticket import Ticket
-from wampha.auth.wampcra import WampCra
+from wampha.auth.ticket import Ticket, TicketHolder
+from wampha.auth.wampcra import SecretHolder, WampCra
 from wampha.errors import LoginFailed, SessionRefused
 
 
@@ -47,7 +46,7 @@ class Talk:
         with pytest.raises(StopIteration) as end:
             self.steps.send(value)
         granted: Grant = end.value.value
-        assert granted.proved is not None and granted.proved.standing == ASKED
+        assert granted.proved is not None and granted.proved.standing == DYNAMIC_DIGEST
         return msgspec.structs.replace(granted, standing=b"", proved=None)
 
     def denied(self, value: Any) -> tuple[str, str, str]:
@@ -67,7 +66,7 @@ class Talk:
 
 
 def ticket() -> Talk:
-    talk = Talk(Ticket(Dynamic("com.auth", None, dynamic.ticket_holder)).steps(claim(), chance()))
+    talk = Talk(Ticket(Dynamic("com.auth", None, TicketHolder)).steps(claim(), chance()))
     assert isinstance(talk.step, SendChallenge)
     talk.send(Authenticate("geheim", {}))
     return talk
@@ -96,7 +95,7 @@ def test_an_answer_may_rename_the_client_send_it_elsewhere_and_tell_it_more() ->
 
 @pytest.mark.parametrize("confirmed", [True, False])
 def test_a_client_gets_the_authid_of_the_router_only_if_the_authenticator_names_it(confirmed: bool) -> None:
-    talk = Talk(Ticket(Dynamic("com.auth", None, dynamic.ticket_holder)).steps(claim("wampha"), chance()))
+    talk = Talk(Ticket(Dynamic("com.auth", None, TicketHolder)).steps(claim("wampha"), chance()))
     talk.send(Authenticate("token", {}))
     if confirmed:
         assert talk.end(ProcedureResult({"role": "user", "authid": "wampha"})).authid == "wampha"
@@ -114,7 +113,7 @@ def test_what_only_some_serializers_know_reaches_the_client_in_the_form_that_all
 
 
 def test_a_client_without_authid_or_realm_is_who_the_authenticator_says() -> None:
-    by = Ticket(Dynamic("com.auth", "auth.realm", dynamic.ticket_holder))
+    by = Ticket(Dynamic("com.auth", "auth.realm", TicketHolder))
     for more in ({"authid": "tom", "realm": "realm2"}, {}):
         talk = Talk(by.steps(claim(None, realm=""), chance()))
         ask = talk.send(Authenticate("geheim", {}))
@@ -172,7 +171,7 @@ def test_errors_and_nonsense_let_nobody_in(asked: ProcedureResult, cause: str) -
 
 
 def test_an_anonymous_client_is_shown_to_the_authenticator_first() -> None:
-    source = Dynamic("com.auth", "auth.realm", dynamic.ticket_holder)
+    source = Dynamic("com.auth", "auth.realm", TicketHolder)
     talk = Talk(Presented(source).steps(claim(None, peer_wants="this"), chance()))
     assert isinstance(talk.step, CallProcedure)
     assert (talk.step.realm, talk.step.args[1]) == ("auth.realm", "01" * 8)
@@ -181,7 +180,7 @@ def test_an_anonymous_client_is_shown_to_the_authenticator_first() -> None:
 
 
 def test_a_secret_of_the_authenticator_s_is_what_the_challenge_is_signed_by() -> None:
-    talk = Talk(WampCra(Dynamic("com.auth", None, dynamic.secret_holder)).steps(claim(), chance()))
+    talk = Talk(WampCra(Dynamic("com.auth", None, SecretHolder)).steps(claim(), chance()))
     step = talk.send(ProcedureResult({"role": "user", "secret": "abc", "salt": "s", "iterations": 10, "keylen": 16}))
     assert (step.extra["salt"], step.extra["iterations"], step.extra["keylen"]) == ("s", 10, 16)
     signature = compute_wcs(b"abc", step.extra["challenge"].encode()).decode()
@@ -189,9 +188,9 @@ def test_a_secret_of_the_authenticator_s_is_what_the_challenge_is_signed_by() ->
 
 
 METHODS = {
-    "wampcra": (WampCra(Dynamic("com.auth", None, dynamic.secret_holder)), {}),
-    "scram": (Scram(Dynamic("com.auth", None, dynamic.verifier), "scram"), {"nonce": "abc"}),
-    "cryptosign": (Cryptosign(Dynamic("com.auth", None, dynamic.key_holder)), {"pubkey": "00" * 32}),
+    "wampcra": (WampCra(Dynamic("com.auth", None, SecretHolder)), {}),
+    "scram": (Scram(Dynamic("com.auth", None, Verifier), "scram"), {"nonce": "abc"}),
+    "cryptosign": (Cryptosign(Dynamic("com.auth", None, KeyHolder)), {"pubkey": "00" * 32}),
 }
 
 

@@ -8,11 +8,11 @@ from tests.unit.auth.steps import chance, claim
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth, listener_auth
 from wampha.auth.principals import Principals
-from wampha.auth.ticket import Ticket, stranger
+from wampha.auth.ticket import Ticket, TicketHolder
 from wampha.config.authentication import Auth
 from wampha.errors import SessionRefused
 
-ANONYMOUS, TICKET = Anonymous("guest"), Ticket(Principals({}, b"", stranger))
+ANONYMOUS, TICKET = Anonymous("guest"), Ticket(Principals({}, b"", TicketHolder))
 LISTENER_AUTH = ListenerAuth({"anonymous": ANONYMOUS, "ticket": TICKET})
 
 

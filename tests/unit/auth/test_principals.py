@@ -7,7 +7,7 @@ import pytest
 from tests.unit.auth.steps import claim
 from wampha.auth.decoys import Decoys
 from wampha.auth.principals import Principals
-from wampha.auth.wampcra import METHOD, SecretHolder, stranger
+from wampha.auth.wampcra import METHOD, SecretHolder
 
 
 @pytest.mark.parametrize("authid", ["joe", "nobody"])
@@ -15,11 +15,13 @@ def test_a_stranger_is_made_for_those_who_are_known_too(authid: str) -> None:
     """Else the time of a refusal tells who exists: it was 25 us shorter (`python -m bench.logins`)."""
     made: list[str] = []
 
-    def make(name: str, others: Decoys[SecretHolder]) -> SecretHolder:
-        made.append(name)
-        return stranger(name, others)
+    class Recording(SecretHolder, frozen=True):
+        @classmethod
+        def decoy(cls, authid: str, decoys: Decoys[SecretHolder]) -> SecretHolder:
+            made.append(authid)
+            return SecretHolder.decoy(authid, decoys)
 
-    principals = Principals({"joe": SecretHolder("user", "secret")}, b"k" * 32, make)
+    principals = Principals({"joe": SecretHolder("user", "secret")}, b"k" * 32, Recording)
     with pytest.raises(StopIteration) as ended:
         next(principals.find(claim(authid=authid), METHOD))
     assert ended.value.value.known == (authid == "joe")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -14,7 +15,7 @@ from hypothesis import strategies as st
 
 from tests.unit.auth.steps import Talk, all_equal, chance, claim
 from wampha.auth.principals import Principals
-from wampha.auth.scram import ARGON2ID, NONCE_LENGTH_MAX, PBKDF2, Scram, Verifier, stranger
+from wampha.auth.scram import ARGON2ID, NONCE_LENGTH_MAX, PBKDF2, Scram, Verifier
 from wampha.auth.steps import SendChallenge
 from wampha.errors import SessionRefused
 
@@ -31,7 +32,7 @@ def verifier(password: str, role: str = "user") -> Verifier:
     return Verifier(role, PBKDF2, SALT, 4096, hashlib.sha256(client).digest(), server)
 
 
-VERIFIERS = Principals({"joe": verifier("pencil"), "a,b=c": verifier("pen")}, b"k" * 32, stranger)
+VERIFIERS = Principals({"joe": verifier("pencil"), "a,b=c": verifier("pen")}, b"k" * 32, Verifier)
 
 
 CHANNEL = b"\0finished, \xff"
@@ -53,7 +54,9 @@ class Client:
         self.nonce = "abcdEFGH"
         claimed = claim(authid, **{"nonce": self.nonce, "channel_binding": binding, **extra})
         if binding is not None:
-            claimed = msgspec.structs.replace(claimed, channel_data={binding: CHANNEL}.__getitem__)
+            claimed = msgspec.structs.replace(
+                claimed, connection=SimpleNamespace(channel_data={binding: CHANNEL}.__getitem__)
+            )
         self.talk = Talk(Scram(VERIFIERS, "wamp-scram").steps(claimed, chance()))
         self.message = ""
 
@@ -183,7 +186,7 @@ def word(method: str, authid: str = "joe", **known: bool) -> str:
     """How the KDF is called in the challenge of a principal with argon2id, or of a stranger."""
     holder = msgspec.structs.replace(verifier("pencil"), kdf=ARGON2ID, memory=64)
     claimed = msgspec.structs.replace(claim(authid, nonce="abc"), **known)
-    steps = Scram(Principals({"joe": holder}, b"k" * 32, stranger), method).steps(claimed, chance())
+    steps = Scram(Principals({"joe": holder}, b"k" * 32, Verifier), method).steps(claimed, chance())
     kdf: str = Talk(steps).challenge().extra["kdf"]
     return kdf
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wampha.auth.throttle import _BUCKETS_MAX, _KNOWN_MAX, Known, Throttle, household
+from wampha.auth.throttle import _BUCKETS_MAX, _KNOWN_MAX, Known, Throttle, rate_limit_key
 
 
 def test_a_burst_is_free_and_then_one_attempt_per_refill() -> None:
@@ -110,7 +110,7 @@ def test_who_logged_in_longest_ago_is_forgotten() -> None:
     ],
 )
 def test_a_household_has_one_bucket(address: str, home: str) -> None:
-    assert household(address) == home
+    assert rate_limit_key(address) == home
 
 
 @pytest.mark.parametrize(
@@ -122,4 +122,4 @@ def test_a_household_has_one_bucket(address: str, home: str) -> None:
     ],
 )
 def test_a_household_is_a_network_however_its_zeros_are_written(address: str, same: str, other: str) -> None:
-    assert household(address) == household(same) != household(other)
+    assert rate_limit_key(address) == rate_limit_key(same) != rate_limit_key(other)

@@ -6,10 +6,10 @@ import msgspec
 import pytest
 
 from tests.unit.auth.steps import chance, claim
-from wampha.auth import dynamic
+from wampha.auth.digests import DYNAMIC_DIGEST
 from wampha.auth.dynamic import Dynamic
-from wampha.auth.standing import ASKED
 from wampha.auth.steps import CallProcedure, Certificate, Grant, LoginRequest, ProcedureResult, Proved
+from wampha.auth.ticket import TicketHolder
 from wampha.auth.tls import CertificateHolder, PresentedCertificate, Tls
 from wampha.errors import SessionRefused
 
@@ -55,19 +55,19 @@ def test_a_principal_of_one_realm_is_sent_there_whatever_it_asks_for() -> None:
 
 
 def test_an_authenticator_sees_the_certificate() -> None:
-    steps = PresentedCertificate(Dynamic("com.auth", None, dynamic.ticket_holder)).steps(shown(), chance())
+    steps = PresentedCertificate(Dynamic("com.auth", None, TicketHolder)).steps(shown(), chance())
     ask = next(steps)
     assert isinstance(ask, CallProcedure)
     assert ask.args[1:] == (None, {**ask.args[2], "authmethod": "tls", "transport": {"peer": "here"}})
     with pytest.raises(StopIteration) as end:
         steps.send(ProcedureResult("user"))
-    assert end.value.value == Grant("Joe", "user", "tls", "dynamic", proved=Proved("tls", "", ASKED))
+    assert end.value.value == Grant("Joe", "user", "tls", "dynamic", proved=Proved("tls", "", DYNAMIC_DIGEST))
 
 
 @pytest.mark.parametrize("claimed", ["boss", "wampha"])
 @pytest.mark.parametrize(("answer", "authid"), [("user", "Joe"), ({"role": "user", "authid": "boss"}, "boss")])
 def test_only_the_authenticator_can_choose_another_name(claimed: str, answer: object, authid: str) -> None:
-    steps = PresentedCertificate(Dynamic("com.auth", None, dynamic.ticket_holder)).steps(shown(claimed), chance())
+    steps = PresentedCertificate(Dynamic("com.auth", None, TicketHolder)).steps(shown(claimed), chance())
     next(steps)
     with pytest.raises(StopIteration) as end:
         steps.send(ProcedureResult(answer))
@@ -76,4 +76,4 @@ def test_only_the_authenticator_can_choose_another_name(claimed: str, answer: ob
 
 def test_without_a_certificate_nobody_is_asked() -> None:
     with pytest.raises(SessionRefused):
-        next(PresentedCertificate(Dynamic("com.auth", None, dynamic.ticket_holder)).steps(claim(), chance()))
+        next(PresentedCertificate(Dynamic("com.auth", None, TicketHolder)).steps(claim(), chance()))

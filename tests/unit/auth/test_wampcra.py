@@ -9,7 +9,7 @@ from autobahn.wamp.auth import compute_wcs, derive_key
 
 from tests.unit.auth.steps import Talk, all_equal, chance, claim
 from wampha.auth.principals import Principals
-from wampha.auth.wampcra import Salt, SecretHolder, WampCra, stranger
+from wampha.auth.wampcra import Salt, SecretHolder, WampCra
 from wampha.errors import SessionRefused
 
 SALT = Salt("salt123", 100, 32)
@@ -21,7 +21,7 @@ HOLDERS = Principals(
         "paul": SecretHolder("user", "password", salted=SALT),  # and has it since
     },
     b"k" * 32,
-    stranger,
+    SecretHolder,
 )
 
 

@@ -59,7 +59,7 @@ class Known:
         yield from ()
         return SimpleNamespace(known=True, name=claim.authid, principal=self._verifier, extra={})
 
-    def mark(self, _: Verifier) -> bytes:
+    def digest(self, _: Verifier) -> bytes:
         return b""
 
 
@@ -77,7 +77,9 @@ def test_both_sides_of_scram_prove_that_they_know_the_password(kdf: str, name: s
     memory = None if kdf == "pbkdf2" else 64
     verifier = Verifier("role", kdf, SALT, 4, hashlib.sha256(client).digest(), server, memory=memory)
     login = Login(Credentials("wamp-scram", name, secret="pencil"))
-    claim = LoginRequest(realm="realm1", authid=name, extra=login.offer()["authextra"], session=1, peer="somewhere")
+    claim = LoginRequest(
+        realm="realm1", authid=name, extra=login.offer()["authextra"], session=1, peer="somewhere", connection=None
+    )
     steps = Scram(Known(verifier), "wamp-scram").steps(claim, RandomSource(lambda length: b"n" * length, str))
     challenge = next(steps)
     signature, extra = login.answer("wamp-scram", {**challenge.extra, **({"kdf": kdf} if older else {})})

@@ -103,7 +103,7 @@ def test_a_role_that_may_call_everything_may_use_the_whole_meta_api() -> None:
         converted = convert_permissions(stated)
         assert converted.permissions == [*stated, *more]
         if more:
-            here(converted).require_meant("call", "wamp.session.kill")
+            here(converted).require_explicit("call", "wamp.session.kill")
         else:
             with_meta = stated[-1]["uri"] == "wamp.*" and stated[-1]["allow"]
             assert _may_kill(here(converted)) is bool(with_meta)
@@ -111,7 +111,7 @@ def test_a_role_that_may_call_everything_may_use_the_whole_meta_api() -> None:
 
 def _may_kill(permissions: Permissions) -> bool:
     try:
-        permissions.require_meant("call", "wamp.session.kill")
+        permissions.require_explicit("call", "wamp.session.kill")
     except NotAuthorized:
         return False
     return True

@@ -8,22 +8,26 @@ from autobahn.wamp import message as autobahn
 
 from tests.support.core import ALL, MEANT, Node, RecorderClient, SentBack, hello
 from wampha.auth.anonymous import Anonymous
-from wampha.auth.dynamic import Dynamic, ticket_holder
+from wampha.auth.dynamic import Dynamic
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.principals import Principals
-from wampha.auth.ticket import Ticket, TicketHolder, stranger
+from wampha.auth.ticket import Ticket, TicketHolder
 from wampha.limits import Limits
 from wampha.messages.model import Abort, Challenge, Welcome
 from wampha.messages.payload import Payload
 from wampha.routing.access.permissions import Permission
 
 HOLDERS = Principals(
-    {"joe": TicketHolder("user", ticket="right"), "eva": TicketHolder("ghost", "realm2", "right")}, b"k" * 32, stranger
+    {"joe": TicketHolder("user", ticket="right"), "eva": TicketHolder("ghost", "realm2", "right")},
+    b"k" * 32,
+    TicketHolder,
 )
 BOTH = ListenerAuth(
     {
         "ticket": Ticket(
-            Principals({name: TicketHolder("user", ticket="right") for name in ("joe", "mallory")}, b"k" * 32, stranger)
+            Principals(
+                {name: TicketHolder("user", ticket="right") for name in ("joe", "mallory")}, b"k" * 32, TicketHolder
+            )
         )
     }
 )
@@ -82,7 +86,7 @@ def test_who_guesses_cannot_begin_anew_in_another_realm() -> None:
 
 
 def test_a_principal_of_one_realm_is_sent_there_whatever_it_asks_for() -> None:
-    holders = Principals({"tom": TicketHolder("user", "realm1", "right")}, b"k" * 32, stranger)
+    holders = Principals({"tom": TicketHolder("user", "realm1", "right")}, b"k" * 32, TicketHolder)
     listener_auth = ListenerAuth({"ticket": Ticket(holders), "anonymous": Anonymous("user")}, sending=["ticket"])
     node = Node()
     for realm in ("realm1", "nowhere", None):
@@ -145,7 +149,7 @@ def test_to_come_in_without_a_proof_makes_no_name_known() -> None:
 
 def test_visitors_whom_an_authenticator_sends_to_the_login_page_keep_nobody_out() -> None:
     asked = ListenerAuth(
-        {"ticket": Ticket(Dynamic("com.example.authenticate", None, ticket_holder))}, authenticators={"ticket": b"1"}
+        {"ticket": Ticket(Dynamic("com.example.authenticate", None, TicketHolder))}, authenticators={"ticket": b"1"}
     )
     node = Node(limits=Limits(address_failures_max=2))
     authenticator = node.join()

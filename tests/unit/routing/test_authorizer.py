@@ -24,7 +24,7 @@ from wampha.errors import AuthorizationFailed, AwaitingAuthorization, NotAuthori
 from wampha.messages.model import Error, Invocation, Registered, Result, Subscribed
 from wampha.messages.payload import Payload
 from wampha.metrics import Counters
-from wampha.routing.access.authority_questions import AuthorityQuestion
+from wampha.routing.access.auth_calls import AuthCall
 from wampha.routing.access.authorizer import _VERDICTS_MAX, Authorization
 from wampha.routing.access.permissions import PLAIN, Authorizer, Permission
 
@@ -37,7 +37,7 @@ class Bench:
     def __init__(self, cache_s: float = 60.0) -> None:
         self.clock, self.counters, self.outbox = FakeClock(), Counters(), RecorderOutbox()
         self.audit = RecordedAudit()
-        self.asked: list[AuthorityQuestion] = []
+        self.asked: list[AuthCall] = []
         self.authorization = Authorization(
             authorizer=Authorizer(AUTHORIZE, cache_s),
             realm="realm1",
@@ -169,14 +169,14 @@ def test_if_nobody_can_say_the_message_is_refused_as_such_and_the_next_ones_do_n
     bench = Bench()
     for patient in (True, False):
         bench.awaits()
-        assert bench.asked[0].is_patient == patient
+        assert bench.asked[0].may_wait == patient
         bench.answer(error="wamp.error.no_such_procedure", final=False)
         with pytest.raises(AuthorizationFailed, match="try again"):
             bench.authorization.require("call", "a.b")
     bench.awaits()
     bench.answer(True)
     bench.awaits("call", "c.d")
-    assert bench.asked[0].is_patient, "it is there again"
+    assert bench.asked[0].may_wait, "it is there again"
 
 
 def test_an_answer_that_nobody_fetches_is_worth_nothing_later() -> None:

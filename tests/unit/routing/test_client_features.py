@@ -13,7 +13,7 @@ from tests.support.core import ALL, MEANT, Cluster, Node, Peer, RecorderClient, 
 from tests.support.wire import Wire
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.principals import Principals
-from wampha.auth.scram import ARGON2ID, Scram, Verifier, stranger
+from wampha.auth.scram import ARGON2ID, Scram, Verifier
 from wampha.messages.model import Abort, Error, Interrupt, Invocation, Result, SubscriptionRevoked
 from wampha.messages.payload import Family
 from wampha.routing.sessions.client_features import ClientFeatures, Undeclared
@@ -94,7 +94,7 @@ STRANGERS = {
     "a Python with another name": {**AUTOBAHN_PYTHON, "agent": "another"},
 }
 VERIFIER = Verifier("user", ARGON2ID, "YQ==", 2, b"s" * 32, b"k" * 32, memory=64)
-SCRAM = ListenerAuth({"wamp-scram": Scram(Principals({"joe": VERIFIER}, b"k" * 32, stranger), "wamp-scram")})
+SCRAM = ListenerAuth({"wamp-scram": Scram(Principals({"joe": VERIFIER}, b"k" * 32, Verifier), "wamp-scram")})
 
 
 class Library(Peer):

@@ -11,11 +11,11 @@ from tests.support.core import ALL, MEANT, Cluster, Node, RecorderClient, SentBa
 from tests.unit.routing.test_resumption import RULES
 from tests.unit.routing.test_takeover import run
 from wampha.auth.cookie import LOGOUT, METHOD, Cookie, digest_of
+from wampha.auth.digests import evidence, stable_digest
 from wampha.auth.listener_methods import ListenerAuth, listener_auth
 from wampha.auth.principals import Principals
-from wampha.auth.standing import evidence, standing
 from wampha.auth.steps import BrowserCookie, ProcedureResult
-from wampha.auth.ticket import Ticket, TicketHolder, stranger
+from wampha.auth.ticket import Ticket, TicketHolder
 from wampha.config.authentication import Auth
 from wampha.limits import Limits
 from wampha.messages.model import Abort, Challenge, Goodbye, Welcome
@@ -23,7 +23,7 @@ from wampha.state.commands import EndPeriod, ForgetCookie, Identity, Outcome, Re
 from wampha.state.cookie_table import PERIOD_S
 
 TICKETS = Ticket(
-    Principals({name: TicketHolder("user", ticket="right") for name in ("joe", "eva")}, b"k" * 32, stranger)
+    Principals({name: TicketHolder("user", ticket="right") for name in ("joe", "eva")}, b"k" * 32, TicketHolder)
 )
 LISTENER_AUTH = ListenerAuth({"ticket": TICKETS, METHOD: Cookie({"ticket": TICKETS.source})})
 FIRST, SECOND = (BrowserCookie(letter * 24, 25.0) for letter in "ab")
@@ -80,7 +80,7 @@ def test_who_was_let_in_once_is_known_again_on_every_node() -> None:
 
 
 def test_who_is_sent_to_a_realm_is_known_again_if_it_asks_as_before() -> None:
-    tickets = Ticket(Principals({"tom": TicketHolder("user", "realm1", "right")}, b"k" * 32, stranger))
+    tickets = Ticket(Principals({"tom": TicketHolder("user", "realm1", "right")}, b"k" * 32, TicketHolder))
     by = ListenerAuth({"ticket": tickets, METHOD: Cookie({"ticket": tickets.source})}, sending=["ticket", METHOD])
     for cookie, realm in ((FIRST, "nowhere"), (SECOND, None)):
         node = Node()
@@ -103,11 +103,11 @@ def approve_everybody(*nodes: Node) -> None:
     """Let every authenticator answer with the role `user`."""
     for node in nodes:
         questions: Any = node.router.session_manager.authentication.questions
-        questions.ask = lambda question: question._told(ProcedureResult("user"))
+        questions.ask = lambda question: question._on_result(ProcedureResult("user"))
 
 
 # The row that every release writes for joe's cookie, and the only row that older releases read.
-JOE = Identity("realm1", "joe", "ticket", evidence(FIRST.value, standing(TicketHolder("user"))))
+JOE = Identity("realm1", "joe", "ticket", evidence(FIRST.value, stable_digest(TicketHolder("user"))))
 
 
 @pytest.mark.parametrize("other", [path("staff"), path("customers", "realm2")], ids=["procedure", "realm"])
@@ -264,7 +264,7 @@ def test_another_user_on_the_same_cookie_ends_it() -> None:
 def test_a_cookie_whose_principal_has_changed_is_followed_by_the_next_method_and_ends() -> None:
     node = Node()
     Browser(node, authid="joe")
-    changed = Ticket(Principals({"joe": TicketHolder("user", ticket="new")}, b"k" * 32, stranger))
+    changed = Ticket(Principals({"joe": TicketHolder("user", ticket="new")}, b"k" * 32, TicketHolder))
     by = ListenerAuth({"ticket": changed, METHOD: Cookie({"ticket": changed.source})})
     client = RecorderClient()
     client.brought = FIRST

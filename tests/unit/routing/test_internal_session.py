@@ -8,11 +8,10 @@ import pytest
 from autobahn.wamp import message as autobahn
 
 from tests.support.core import Cluster, Node, Peer, RecorderClient, SentBack, hello
-from wampha.auth import dynamic
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.dynamic import Dynamic
 from wampha.auth.listener_methods import ListenerAuth
-from wampha.auth.ticket import Ticket
+from wampha.auth.ticket import Ticket, TicketHolder
 from wampha.messages.model import Abort, Challenge, Invocation, Welcome
 from wampha.messages.payload import Payload
 from wampha.state.commands import Owner
@@ -21,7 +20,7 @@ AUTHENTICATOR = "com.example.authenticate"
 
 
 def listener_auth(realm: str | None = None) -> ListenerAuth:
-    method = Ticket(Dynamic(AUTHENTICATOR, realm, dynamic.ticket_holder))
+    method = Ticket(Dynamic(AUTHENTICATOR, realm, TicketHolder))
     return ListenerAuth({"anonymous": Anonymous("user"), "ticket": method})
 
 

@@ -13,9 +13,8 @@ from tests.unit.auth.test_scram import verifier
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.principals import Principals
-from wampha.auth.scram import Scram
-from wampha.auth.scram import stranger as unknown_verifier
-from wampha.auth.ticket import Ticket, TicketHolder, hashed, stranger
+from wampha.auth.scram import Scram, Verifier
+from wampha.auth.ticket import Ticket, TicketHolder, hashed
 from wampha.messages.model import Abort, Challenge, Welcome
 from wampha.routing.sessions.end_reasons import STOPPING
 
@@ -26,13 +25,13 @@ HOLDERS = Principals(
         "ghost": TicketHolder("nobody", ticket="boo"),
     },
     b"k" * 32,
-    stranger,
+    TicketHolder,
 )
 LISTENER_AUTH = ListenerAuth({"anonymous": Anonymous("user"), "ticket": Ticket(HOLDERS)})
 
 
 def test_a_client_has_time_to_hash_its_password() -> None:
-    scram = Scram(Principals({"joe": verifier("pencil")}, b"k" * 32, unknown_verifier), "scram")
+    scram = Scram(Principals({"joe": verifier("pencil")}, b"k" * 32, Verifier), "scram")
     node, client = Node(), RecorderClient()
     client_handler = node.router.connected(client, ListenerAuth({"scram": scram}))
     client_handler.receive(hello(authmethods=["scram"], authid="joe", authextra={"nonce": "abc"}))
@@ -42,7 +41,7 @@ def test_a_client_has_time_to_hash_its_password() -> None:
     assert client.sent[-1].reason == "wamp.error.timeout"
 
 
-class Later:
+class RetryLater:
     """Workers that work when the test says so."""
 
     def __init__(self, room: bool = True) -> None:
@@ -107,7 +106,7 @@ def test_a_wrong_answer_ends_in_abort(node: Node) -> None:
 
 
 def test_an_answer_nobody_awaits_is_a_violation(node: Node) -> None:
-    later = node.router.session_manager.authentication.workers = Later()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")
@@ -145,7 +144,7 @@ def test_who_takes_too_long_is_cut(node: Node) -> None:
 
 @pytest.mark.parametrize("ends", ["lost", "dismissed"])
 def test_who_goes_while_the_proof_is_checked_gets_no_session(node: Node, ends: str) -> None:
-    later = node.router.session_manager.authentication.workers = Later()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")
@@ -162,7 +161,7 @@ def test_who_goes_while_the_proof_is_checked_gets_no_session(node: Node, ends: s
 
 @pytest.mark.parametrize("step", ["HELLO", "HELLO to resume", "AUTHENTICATE", "hash"])
 def test_nothing_is_done_for_who_has_closed_the_connection_before_it_was_read(node: Node, step: str) -> None:
-    later = node.router.session_manager.authentication.workers = Later()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
     client = RecorderClient()
     client_handler = node.router.connected(client, LISTENER_AUTH)
     client.left = step.startswith("HELLO")
@@ -180,7 +179,7 @@ def test_nothing_is_done_for_who_has_closed_the_connection_before_it_was_read(no
 
 
 def test_no_hash_is_calculated_for_who_has_gone_while_others_were_checked(node: Node) -> None:
-    later = node.router.session_manager.authentication.workers = Later()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.say("geheim")
     guest.client_handler.lost()
@@ -189,7 +188,7 @@ def test_no_hash_is_calculated_for_who_has_gone_while_others_were_checked(node: 
 
 
 def test_when_too_many_are_being_checked_others_may_try_again(node: Node) -> None:
-    node.router.session_manager.authentication.workers = Later(room=False)  # type: ignore[misc]
+    node.router.session_manager.authentication.workers = RetryLater(room=False)  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")
@@ -197,7 +196,7 @@ def test_when_too_many_are_being_checked_others_may_try_again(node: Node) -> Non
 
 
 def test_who_loses_time_by_others_may_try_again(node: Node) -> None:
-    node.router.session_manager.authentication.workers = Later()  # type: ignore[misc]
+    node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")

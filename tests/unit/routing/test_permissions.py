@@ -100,12 +100,12 @@ def test_where_neither_permission_covers_the_other_less_is_said_of_the_session()
 def test_procedures_that_change_something_need_one_of_those_that_decide_to_be_meant_for_them() -> None:
     everything, ours = ("prefix", "", "call"), ("prefix", "wamp.", "call")
     kill = "wamp.session.kill"
-    permissions(everything, ours, ("wildcard", ".session.kill", "call")).require_meant("call", kill)
+    permissions(everything, ours, ("wildcard", ".session.kill", "call")).require_explicit("call", kill)
     with pytest.raises(NotAuthorized, match=r"as for 'wampha\.\*'"):
-        permissions(everything, ours).require_meant("call", "wampha.retained.clear")
+        permissions(everything, ours).require_explicit("call", "wampha.retained.clear")
     for stated in ((everything,), (everything, ("wildcard", ".session.kill", "call")), (ours, ("wildcard", "..", ""))):
         with pytest.raises(NotAuthorized):
-            permissions(*stated).require_meant("call", kill)
+            permissions(*stated).require_explicit("call", kill)
 
 
 def test_who_is_refused_reads_which_role_it_has() -> None:

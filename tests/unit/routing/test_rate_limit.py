@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import Node, Peer
-from wampha.errors import Later, TooFast
+from wampha.errors import RetryLater, TooFast
 from wampha.limits import Limits, RoleLimits
 from wampha.messages.model import Goodbye, Publish
 from wampha.messages.payload import NOTHING
@@ -51,7 +51,7 @@ def test_who_waits_is_let_go_on_when_its_time_has_come_and_no_sooner() -> None:
     router = node()
     peer, other = router.join(), router.join()
     sent(peer)
-    with pytest.raises(Later) as later:
+    with pytest.raises(RetryLater) as later:
         peer.publish("a.topic")
     assert router.clock.pending() == 1
     router.clock.advance(0.09)
@@ -81,7 +81,7 @@ def test_a_message_that_waits_for_something_else_counts_once() -> None:
     router.join(role="user").registered("a.authorizer")
     peer = router.join(role="asked")
     for _ in range(10):
-        with pytest.raises(Later) as later:
+        with pytest.raises(RetryLater) as later:
             peer.receive(Publish(1, {}, "a.topic", NOTHING))
         assert not isinstance(later.value, TooFast)
 
@@ -142,7 +142,7 @@ def test_other_limits_hold_at_once_and_who_waits_goes_on() -> None:
     router = node()
     peer = router.join()
     sent(peer)
-    with pytest.raises(Later) as later:
+    with pytest.raises(RetryLater) as later:
         peer.publish("a.topic")
     reconfigure(router, {"user": RoleLimits(session_messages_per_s=1000, session_messages_burst=7)})
     assert router.outbox.reliefs == [later.value.awaited]

@@ -14,7 +14,7 @@ from wampha.config.authentication import Auth
 from wampha.limits import Limits
 from wampha.messages.model import Abort, Event, Goodbye, Invocation, Registered, Result, Subscribed, Welcome
 from wampha.messages.payload import Payload
-from wampha.routing.access.authority_questions import AuthorityQuestion
+from wampha.routing.access.auth_calls import AuthCall
 from wampha.routing.access.permissions import Permission, Permissions
 from wampha.routing.realm_rules import RealmRules, RealmTemplate, ResumptionRules
 
@@ -191,7 +191,7 @@ def test_a_session_resumes_on_a_node_that_did_not_know_its_realm() -> None:
 
 def asks(node: Node, realm: str, told: list[ProcedureResult]) -> None:
     """Somebody at this node is asked about."""
-    question = AuthorityQuestion(CallProcedure(realm, "com.authenticate", ()), told.append, is_patient=False)
+    question = AuthCall(CallProcedure(realm, "com.authenticate", ()), told.append, may_wait=False)
     node.router.session_manager.authentication.questions.ask(question)
 
 

@@ -61,10 +61,10 @@ def test_no_option_of_autobahn_is_copied_into_each_connection() -> None:
 
 
 def test_an_unknown_option_of_a_newer_autobahn_is_still_copied(monkeypatch: pytest.MonkeyPatch) -> None:
-    class Later(WebSocketConnection):
+    class RetryLater(WebSocketConnection):
         CONFIG_ATTRS = (*WampWebSocketServerProtocol.CONFIG_ATTRS, "ofTomorrow")
 
-    monkeypatch.setattr(WebSocketConnection, "CONFIG_ATTRS", unset_options(Later))
+    monkeypatch.setattr(WebSocketConnection, "CONFIG_ATTRS", unset_options(RetryLater))
     bench = Bench()
     bench.websocket.ofTomorrow = 7
     protocol: Any = bench.open_websocket().protocol

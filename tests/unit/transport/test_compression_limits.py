@@ -14,7 +14,7 @@ from tests.support.rawclients import BINARY, TEXT, raw_frame, ws_frame
 from tests.support.transports import Bench, RecordingTransport
 from tests.unit.transport.test_compressed_websocket import KIB, MIB, OFFER, close_frame, compressing
 from tests.unit.transport.test_outbox import event, subscribers
-from wampha.errors import Later
+from wampha.errors import RetryLater
 from wampha.transport import compression_limits
 from wampha.transport.deflate import COMPRESSED
 
@@ -135,7 +135,7 @@ class Authorizing:
     def _receive(self, conversation: FakeConversation, message: Any) -> None:
         conversation.received.clear()
         if not self.allowed:
-            raise Later(self)
+            raise RetryLater(self)
         self.accepted.append(message)
 
     def connect(self, subprotocol: str, frame: bytes) -> RecordingTransport:

@@ -14,7 +14,7 @@ from twisted.python.failure import Failure
 from tests.support.fakerouter import FakeConversation
 from tests.support.transports import Bench
 from tests.support.website import Connection, HttpAnswer, Website
-from wampha.errors import Later
+from wampha.errors import RetryLater
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.transport.liveness import TcpStatus
 
@@ -229,7 +229,7 @@ def test_queued_messages_are_answered_once_they_are_handled() -> None:
     def handle(_: FakeConversation, message: Any) -> None:
         if len(came) == 0:
             came.append(message)
-            raise Later("a node that is behind")
+            raise RetryLater("a node that is behind")
 
     website.bench.router.on_message = handle
     requests = [client.begin("send", b"[%d]" % number) for number in (1, 2)]

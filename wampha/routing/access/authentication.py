@@ -9,14 +9,14 @@ from typing import Any, Final
 from wampha.auth.anonymous import METHOD as ANONYMOUS
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.cookie import METHOD as COOKIE
-from wampha.auth.cookie import CookieFirst, came_by_cookie
+from wampha.auth.cookie import CookieFirst, is_cookie_login
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Grant, LoginRequest, RandomSource, Steps
-from wampha.auth.throttle import household
+from wampha.auth.throttle import rate_limit_key
 from wampha.auth.tls import METHOD as TLS
 from wampha.errors import LoginFailed, SessionRefused
 from wampha.messages.model import NO_OPTIONS
-from wampha.routing.access.authority_questions import AuthorityQuestions
+from wampha.routing.access.auth_calls import AuthCalls
 from wampha.routing.access.authorizer import Authorization
 from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.internal_session import InternalSessions
@@ -44,7 +44,7 @@ class Authentication:
     ) -> None:
         self.workers: Final = workers
         self._chance: Final = chance
-        self.questions: Final = AuthorityQuestions(ports, internal_sessions)
+        self.questions: Final = AuthCalls(ports, internal_sessions)
         self._cookies: Final = cookies
         self._outbox: Final = ports.outbox
         self._waiting_s: Final = ports.limits.authenticator_timeout_s
@@ -82,11 +82,10 @@ class Authentication:
             says_argon2id_13=proves and is_first_command_line(hello.roles),
             session=self._ids.session(),  # if it is somebody's, the log will say so (`SessionIdTaken`)
             peer=client.describe(),
-            transport=client.connection_details,
+            connection=client,
             certificate=client.certificate() if proves else None,
             edition=listener_auth.edition,
             method=_kind(method),
-            channel_data=client.channel_data,
             cookie=cookie,
             identity=identity,
             account=_account(hello, realm, listener_auth) if proves else "",
@@ -131,7 +130,7 @@ class Authentication:
             self.limits.know(identity, address)
             self.limits.tell_proved(identity, address)
         fields = {"realm": session.realm, "session": claim.session, "authid": grant.authid, "authrole": grant.authrole}
-        method = COOKIE if came_by_cookie(grant) else grant.authmethod
+        method = COOKIE if is_cookie_login(grant) else grant.authmethod
         self._audit.record("authenticated", {**_who(claim), **fields, "authmethod": method})
 
     def refused(self, claim: LoginRequest, refused: SessionRefused) -> None:
@@ -172,4 +171,4 @@ def _identity(claim: LoginRequest) -> bytes:
 def _address(claim: LoginRequest) -> str:
     """`claim.peer` is like `tcp4:192.0.2.1:50000 websocket json`."""
     place = claim.peer.partition(" ")[0]
-    return household(place.partition(":")[2].rpartition(":")[0].strip("[]"))
+    return rate_limit_key(place.partition(":")[2].rpartition(":")[0].strip("[]"))

@@ -5,7 +5,7 @@
 `session` has `realm`, `session`, `authid`, `authrole`, `authmethod`, `authprovider`, `authextra` and `transport`;
 `options` are those of the message, with `match` for a pattern. A dict may have `allow`, `disclose` and `cache`. While
 it is asked, the client's message waits and nothing behind it is read (`errors.AwaitingAuthorization`): so nothing is
-overtaken. If nobody is there to answer, the message waits for a while (`authority_questions.py`). Then it is refused
+overtaken. If nobody is there to answer, the message waits for a while (`auth_calls.py`). Then it is refused
 as one of which nobody could say, and so it is after an error or nonsense (`wamp.error.authorization_failed`).
 """
 
@@ -22,7 +22,7 @@ from wampha.errors import AuthorizationFailed, AwaitingAuthorization, NotAuthori
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.metrics import Counters
 from wampha.names.uri import EXACT
-from wampha.routing.access.authority_questions import AuthorityQuestion, AuthorityQuestions
+from wampha.routing.access.auth_calls import AuthCall, AuthCalls
 from wampha.routing.access.permissions import PLAIN, Authorizer, Verdict
 from wampha.routing.ports import Audit, Client, Clock, Outbox
 
@@ -85,7 +85,7 @@ class Authorization:
         session: int,
         grant: Grant,
         client: Client,
-        questions: AuthorityQuestions,
+        questions: AuthCalls,
         outbox: Outbox,
         waiting_s: float,
         clock: Clock,
@@ -119,7 +119,7 @@ class Authorization:
         """As `Permissions.require`; raises AwaitingAuthorization while the authorizer is asked."""
         return self._require(_Key(action, EXACT, uri), options)
 
-    def hears(self, _: str) -> bool:
+    def may_receive(self, _: str) -> bool:
         """Whether the session may get events on a topic: the authorizer was asked about the whole subscription."""
         return True
 
@@ -127,8 +127,8 @@ class Authorization:
         """As `Permissions.require_pattern`, likewise."""
         self._require(_Key(action, match, pattern), options)
 
-    def require_meant(self, action: str, uri: str) -> None:
-        """As `Permissions.require_meant`: the authorizer knows what it allows."""
+    def require_explicit(self, action: str, uri: str) -> None:
+        """As `Permissions.require_explicit`: the authorizer knows what it allows."""
         self._require(_Key(action, EXACT, uri))
 
     def purge(self) -> None:
@@ -163,7 +163,7 @@ class Authorization:
             args = (subject, key.uri, key.action, told)
             asking = CallProcedure(self._realm, self._authorizer.procedure, args)
             answered = partial(self._told, key, decision)
-            self._questions.ask(AuthorityQuestion(asking, answered, is_patient=not self._in_vain))
+            self._questions.ask(AuthCall(asking, answered, may_wait=not self._in_vain))
         if not decision.made:
             raise AwaitingAuthorization(decision)
 

@@ -18,9 +18,9 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from wampha.auth.cookie import came_by_cookie, digest_of
+from wampha.auth.cookie import digest_of, is_cookie_login
+from wampha.auth.digests import evidence, stable_digest
 from wampha.auth.listener_methods import ListenerAuth
-from wampha.auth.standing import evidence, standing
 from wampha.auth.steps import BrowserCookie, Grant, LoginRequest
 from wampha.auth.ticket import METHOD as TICKET
 from wampha.routing.ports import Ports
@@ -75,17 +75,17 @@ class KnownCookies:
             return True
         return len({each.authenticators[method] for each in self._listener_auths if method in each.authenticators}) <= 1
 
-    def knows(self, cookie: str) -> bool:
+    def is_logged_in(self, cookie: str) -> bool:
         """Whether somebody has proved something with this cookie; else a browser is given another one.
 
         So nobody can make somebody else prove something with a cookie of his own.
         """
         return self._ledger.tables.cookies.identity(digest_of(cookie)) is not None
 
-    def came_in(self, session: Session, claim: LoginRequest, grant: Grant, listener_auth: ListenerAuth) -> None:
+    def on_login(self, session: Session, claim: LoginRequest, grant: Grant, listener_auth: ListenerAuth) -> None:
         """Link a new session to its cookie, and remember the cookie if the user gave credentials."""
         assert claim.cookie is not None, "the client has a cookie"
-        if came_by_cookie(grant):
+        if is_cookie_login(grant):
             assert claim.identity is not None, "who comes by a cookie is known"
             self._hold(session, _held(claim.cookie, claim.identity))
         elif grant.standing:
@@ -145,7 +145,7 @@ class KnownCookies:
         """Return the digests of cookies that are logged out and still have sessions here."""
         return list(filter(self.is_logged_out, self._sessions))
 
-    def arrived(self, session: Session, digest: bytes) -> None:
+    def on_migration(self, session: Session, digest: bytes) -> None:
         """Link a session from another node to the cookie that its token names."""
         cookies = self._ledger.tables.cookies
         known = cookies.get(digest)
@@ -154,7 +154,7 @@ class KnownCookies:
         elif digest:  # the cookie has expired, but a logout still ends its sessions
             self._hold(session, _Held(digest, Identity(session.realm, session.authid, "", b""), 2))
 
-    def came_back(self, session: Session, cookie: BrowserCookie | None) -> None:
+    def on_resume(self, session: Session, cookie: BrowserCookie | None) -> None:
         """Link a resumed session that has no cookie yet to the cookie of its new connection."""
         if cookie is None or session.id in self._held:
             return
@@ -166,7 +166,7 @@ class KnownCookies:
         ):
             self._hold(session, _held(cookie, identity))
 
-    def left(self, session: Session) -> None:
+    def on_leave(self, session: Session) -> None:
         """A session is over, or goes on at another node; its cookie stays."""
         held = self._held.pop(session.id, None)
         if held is None:
@@ -191,7 +191,7 @@ class KnownCookies:
             if not cookie.void and identity.realm in (realm, "") and (identity.authmethod, identity.name) in users:
                 self._forget(_Held(cookie.digest, identity, cookie.ends - cookies.period + 1))
 
-    def let_in_by(self, digest: bytes) -> list[Session]:
+    def sessions_of(self, digest: bytes) -> list[Session]:
         """The sessions of this node that came with a cookie, to be ended."""
         return list(self._sessions.get(digest, {}).values())
 
@@ -226,7 +226,7 @@ class KnownCookies:
 
     # ---- time
 
-    def ticked(self) -> None:
+    def on_tick(self) -> None:
         """State again what may be lost, and end the period when its time has come."""
         ledger = self._ledger
         if not ledger.serving():
@@ -247,7 +247,7 @@ def _held(cookie: BrowserCookie, identity: Identity) -> _Held:
 
 
 def _binding_digest(digest: bytes, identity: Identity) -> bytes:
-    return standing((digest, identity))
+    return stable_digest((digest, identity))
 
 
 def _whatever(outcome: Outcome) -> None:

@@ -69,10 +69,10 @@ class Rights(Protocol):
     def require_pattern(self, action: str, match: str, pattern: str, options: Options = NO_OPTIONS) -> None:
         """Raise NotAuthorized unless it may do `action` with everything that the pattern matches."""
 
-    def require_meant(self, action: str, uri: str) -> None:
+    def require_explicit(self, action: str, uri: str) -> None:
         """Raise NotAuthorized unless a permission names this procedure of the router's own."""
 
-    def hears(self, topic: str) -> bool:
+    def may_receive(self, topic: str) -> bool:
         """Whether it may get events on a concrete topic."""
 
 
@@ -85,7 +85,7 @@ class Permissions:
         """If a pattern is stated twice, the later statement holds. `role`: its name, for who is refused something.
 
         `filtered`: a pattern may be subscribed to though some topics that match may not; whoever delivers events asks
-        `hears` then.
+        `may_receive` then.
         """
         self._index: Final[PatternIndex[Permission]] = PatternIndex()
         self._stated: Final = {(each.match, each.uri): each for each in permissions}
@@ -118,7 +118,7 @@ class Permissions:
             raise NotAuthorized(f"{self._who} may not {_DOING.get(action, action)} {uri!r}.")
         return verdict
 
-    def hears(self, topic: str) -> bool:
+    def may_receive(self, topic: str) -> bool:
         """Whether the role may get events on a concrete topic."""
         return (self._verdicts["subscribe"].get(topic) or self._decide("subscribe", topic)) is not _REFUSED
 
@@ -156,7 +156,7 @@ class Permissions:
                     return False, inside
         return True, deciding
 
-    def require_meant(self, action: str, uri: str) -> None:
+    def require_explicit(self, action: str, uri: str) -> None:
         """Raise NotAuthorized unless a permission that was meant for the router's own procedures allows `action`.
 
         Its pattern begins below a reserved name: who may call everything may not yet end other sessions.

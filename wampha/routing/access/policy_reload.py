@@ -102,7 +102,7 @@ class PolicyReload:
 
     def _judge_principal(self, session: Session) -> Ending | None:
         """Return why the session must end if its principal has changed."""
-        if self._revalidation.stands(session):
+        if self._revalidation.is_valid(session):
             return None
         session.permissions = _NOTHING
         return _ended(NO_SUCH_PRINCIPAL, GONE)

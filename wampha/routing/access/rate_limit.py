@@ -1,6 +1,6 @@
 """The rate limit of a session: so many messages at once, and so many per second in the long run.
 
-A message that finds it empty waits at its connection, and what stands behind it is not read (`errors.Later`): the
+A message that finds it empty waits at its connection, and what stands behind it is not read (`errors.RetryLater`): the
 client's own system makes it slower, and nothing is lost or overtaken.
 """
 

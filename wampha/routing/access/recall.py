@@ -30,7 +30,7 @@ def recall(session: Session, callees: Callees, *, unregistered: bool) -> int:
         examined += 1
         if not header.request:
             subscribed = session.subscriptions.get(header.id)
-            return subscribed is None or not session.permissions.hears(header.uri or subscribed)
+            return subscribed is None or not session.permissions.may_receive(header.uri or subscribed)
         if forbidden_call(header.id, header.uri):
             recalled.add((header.request, header.id))
             return True

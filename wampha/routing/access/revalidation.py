@@ -11,8 +11,8 @@ from typing import Final
 
 import msgspec
 
+from wampha.auth.digests import evidence, matches_digest, matches_evidence
 from wampha.auth.listener_methods import ListenerAuth
-from wampha.auth.standing import evidence, evident_by, same_as
 from wampha.auth.steps import Grant, Proved
 from wampha.errors import SessionRefused
 from wampha.routing.resume.tokens import authenticator_of
@@ -45,9 +45,9 @@ class Revalidation:
         return changed
 
     @staticmethod
-    def stands(session: Session) -> bool:
+    def is_valid(session: Session) -> bool:
         """Whether the principal of a session is as it was."""
-        return session.listener_auth is None or holds(session.grant, session.realm, session.listener_auth)
+        return session.listener_auth is None or is_grant_valid(session.grant, session.realm, session.listener_auth)
 
 
 def check_resume(session: Session, listener_auth: ListenerAuth) -> None:
@@ -56,7 +56,7 @@ def check_resume(session: Session, listener_auth: ListenerAuth) -> None:
     if proved is None or session.listener_auth in (None, listener_auth):
         return
     same_authenticator = authenticator_digest(session) == listener_auth.authenticators.get(proved.method, b"")
-    if not same_authenticator or not holds(session.grant, session.realm, listener_auth):
+    if not same_authenticator or not is_grant_valid(session.grant, session.realm, listener_auth):
         raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
 
 
@@ -70,7 +70,7 @@ def readmit(
     if shown is None:
         return grant, None
     proved = Proved(shown.method, shown.name, b"")
-    standing = listener_auth.standing(proved, realm, evident_by(token, shown.proof))
+    standing = listener_auth.matching_digest(proved, realm, matches_evidence(token, shown.proof))
     if standing is None or authenticator_of(token) not in (b"", listener_auth.authenticators.get(shown.method)):
         raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
     proved = msgspec.structs.replace(proved, standing=standing)
@@ -83,10 +83,10 @@ def authenticator_digest(session: Session) -> bytes:
     return b"" if proved is None or listener_auth is None else listener_auth.authenticators.get(proved.method, b"")
 
 
-def holds(grant: Grant, realm: str, listener_auth: ListenerAuth) -> bool:
+def is_grant_valid(grant: Grant, realm: str, listener_auth: ListenerAuth) -> bool:
     """Whether this would be granted again."""
     proved = grant.proved
-    return proved is None or listener_auth.standing(proved, realm, same_as(proved.standing)) is not None
+    return proved is None or listener_auth.matching_digest(proved, realm, matches_digest(proved.standing)) is not None
 
 
 def evidence_of(grant: Grant, token: str) -> Evidence | None:

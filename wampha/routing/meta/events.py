@@ -195,7 +195,7 @@ def _may_see(session: Session, stored: StoredEvent) -> bool:
 
     The lists hold only authids and roles: an event with session ids in its lists never enters a history.
     """
-    if not session.permissions.hears(stored.event.topic):
+    if not session.permissions.may_receive(stored.event.topic):
         return False
     lists = lists_of(stored.event)
     return lists is None or bool(ReceiverFilter(lists).select((session,)))

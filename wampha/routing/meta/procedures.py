@@ -199,7 +199,7 @@ class Procedures:
         name = pending.call.procedure
         try:
             if procedure.changes:
-                pending.caller.permissions.require_meant("call", name)
+                pending.caller.permissions.require_explicit("call", name)
                 self._audit.record("changed", {**audit_fields(pending.caller), "procedure": name})
             call = MetaCall(self._calls, self._counters, self._read_index, pending)
         except WampError as error:

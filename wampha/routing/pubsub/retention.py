@@ -129,7 +129,7 @@ class Retention:
     @staticmethod
     def _newest_visible(session: Session, match: str, events: tuple[StoredEvent, ...]) -> StoredEvent | None:
         """Return the newest of a topic's retained events that the session would have received, or None."""
-        if match != EXACT and not session.permissions.hears(events[-1].event.topic):
+        if match != EXACT and not session.permissions.may_receive(events[-1].event.topic):
             return None
         return next((kept for kept in reversed(events) if would_have_got(session, kept.event)), None)
 

@@ -94,7 +94,7 @@ class Subscription:
         """Return the members that may receive an event on the topic. Cache the result if it holds for all topics."""
         members = tuple(self.members)
         if self.key.match != EXACT and self._subscriptions.filtered:
-            allowed = {each for each in {session.permissions for session in members} if each.hears(topic)}
+            allowed = {each for each in {session.permissions for session in members} if each.may_receive(topic)}
             return tuple(session for session in members if session.permissions in allowed)
         self.receivers = members
         return members

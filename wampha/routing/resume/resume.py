@@ -213,7 +213,7 @@ class ResumeCoordinator:
 
     def _admit_arrival(self, session: Session, hello: Any, connection: Connection) -> bool:
         """Link an arriving session to its cookie. If it was killed or logged out meanwhile, end it and return False."""
-        self._cookies.arrived(session, cookie_of(hello.resume_token))
+        self._cookies.on_migration(session, cookie_of(hello.resume_token))
         ending = self._ending(hello)
         if ending is not None:
             self._counters.add("resumptions_refused")
@@ -242,7 +242,7 @@ class ResumeCoordinator:
     ) -> None:
         realm = self._realms[session.realm]
         session.connection = connection
-        self._cookies.came_back(session, connection.client.cookie())
+        self._cookies.on_resume(session, connection.client.cookie())
         if realm.rules.sessions_like_crossbar:
             headers = connection_details(connection.client.connection_details())
             self._session_registry.session_updates.report(Modify(realm.name, session.id, headers))
@@ -285,7 +285,7 @@ class ResumeCoordinator:
         session.open = False
         del self._sessions[session.id]
         self._session_registry.migrated_out(session)
-        self._cookies.left(session)
+        self._cookies.on_leave(session)
         self._calls.caller_dismissed(session)
         unsent = self._resumptions.by_session[session].session_outbox.unsent_invocations()
         self._realms[session.realm].migrate_out(session, sorted(unsent))

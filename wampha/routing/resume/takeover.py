@@ -109,7 +109,7 @@ class Takeovers:
             self._look_for(takeover)
         except Unavailable as error:
             del self._takeovers[hello.resume_session]
-            raise SessionUnavailable(error.uri, error.sentence) from None
+            raise SessionUnavailable(error.uri, error.message) from None
 
     def clear(self) -> None:
         """Abort all takeovers and refuse their clients, because this incarnation ends."""
@@ -149,7 +149,7 @@ class Takeovers:
             try:
                 self._look_for(takeover)
             except Unavailable as error:
-                self._refuse(takeover, SessionUnavailable(error.uri, error.sentence))
+                self._refuse(takeover, SessionUnavailable(error.uri, error.message))
 
     def _ask(self, takeover: Takeover, question: Question, then: Callable[[Takeover, Any], None]) -> None:
         """Ask the old node until it answers, because it may be paused. Fail the takeover if that node dies."""

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final
 
-from wampha.auth.steps import Grant, LoginRequest, bounded
+from wampha.auth.steps import Grant, LoginRequest, portable_authextra
 from wampha.messages.model import Options, TextMap
 from wampha.names.workers import node_of, number_of
 from wampha.state.commands import Owner
@@ -41,7 +41,10 @@ def _router(owner: Owner) -> Options:
 
 def added_details(grant: Grant, request: LoginRequest) -> dict[str, Any]:
     """Return the extra details to replicate for a new session: its `authextra` and HTTP headers, if any."""
-    added = {_AUTHEXTRA: bounded(grant.authextra), **connection_details(request.transport())}
+    added = {
+        _AUTHEXTRA: portable_authextra(grant.authextra),
+        **connection_details(request.connection.connection_details()),
+    }
     return {name: value for name, value in added.items() if value}
 
 
@@ -52,7 +55,7 @@ def connection_details(transport: Mapping[str, Any]) -> dict[str, Any]:
         for name, value in (transport.get(_HEADERS) or {}).items()
         if not _SECRET_HEADERS.search(name) and not name.startswith(_HANDSHAKE_HEADERS)
     }
-    return {_HEADERS: bounded(headers) or None}
+    return {_HEADERS: portable_authextra(headers) or None}
 
 
 def told(member: SessionRow) -> dict[str, Any]:

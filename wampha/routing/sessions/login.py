@@ -16,10 +16,10 @@ from wampha.auth.steps import (
     SendChallenge,
     Step,
     Steps,
-    postponed,
+    login_unavailable,
 )
 from wampha.errors import LoginDenied, LoginFailed, ProtocolViolation, SessionRefused, SessionUnavailable, Unavailable
-from wampha.routing.access.authority_questions import AuthorityQuestion
+from wampha.routing.access.auth_calls import AuthCall
 from wampha.routing.access.login_limits import Attempt
 from wampha.routing.sessions.session import Connection
 from wampha.routing.sessions.session_manager import SessionManager
@@ -51,7 +51,7 @@ class Login:
         self._request: LoginRequest | None = None  # once a method was chosen
         self._steps: Final = self._log_in()
         self._awaits_answer = False
-        self._question: AuthorityQuestion | None = None  # the pending call to an authenticator
+        self._question: AuthCall | None = None  # the pending call to an authenticator
         self._attempt: Attempt | None = None  # while credentials are checked
         self._awaited_place: AwaitPlace | None = None
         self._finished = False
@@ -138,7 +138,7 @@ class Login:
     def expire(self) -> None:
         """Refuse a login that has timed out. The refusal is temporary unless the client caused the delay."""
         if self._question is not None and self._question.open:
-            refused: SessionRefused = postponed(self._question.cause)
+            refused: SessionRefused = login_unavailable(self._question.cause)
         else:
             refusal = SessionRefused if self._awaits_answer else SessionUnavailable
             refused = refusal("wamp.error.timeout", "The authentication did not finish in time.")
@@ -153,8 +153,8 @@ class Login:
         """
         self._finished = True
         question, attempt = self._question, self._attempt
-        if question is not None and attempt is not None and attempt.places and not question.among:
-            question.is_patient = False
+        if question is not None and attempt is not None and attempt.places and not question.queues:
+            question.may_wait = False
             return
         self._steps.close()
         self._question = None
@@ -195,7 +195,7 @@ class Login:
             if step.early:
                 self._limits.start_early(self._attempt, partial(self._resume, step))
         elif isinstance(step, CallProcedure):
-            self._question = AuthorityQuestion(step, self._advance, is_login=True)
+            self._question = AuthCall(step, self._advance, is_login=True)
             self._authentication.questions.ask(self._question)
         elif not self._authentication.workers.run(lambda: None if self._finished else step.run(), self._advance):
             self.stop()

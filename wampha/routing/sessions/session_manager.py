@@ -6,16 +6,16 @@ from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
-from wampha.auth.cookie import came_by_cookie
+from wampha.auth.cookie import is_cookie_login
 from wampha.auth.listener_methods import ListenerAuth
-from wampha.auth.steps import Grant, LoginRequest, RandomSource, RealmGrant, postponed
+from wampha.auth.steps import Grant, LoginRequest, RandomSource, RealmGrant, login_unavailable
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Options, TextMap
 from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.internal_session import InternalSessions
 from wampha.routing.access.policy_reload import PolicyReload
-from wampha.routing.access.revalidation import Revalidation, holds
+from wampha.routing.access.revalidation import Revalidation, is_grant_valid
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Cancellable, Client, Ports, Workers
 from wampha.routing.realm import Realm
@@ -199,13 +199,13 @@ class SessionManager:
         name = grant.realm if isinstance(grant, RealmGrant) else request.realm
         self.check_open()
         listener_auth = connection.listener_auth
-        if request.edition != listener_auth.edition and not holds(grant, name, listener_auth):
-            raise postponed("the configuration changed during the login")
+        if request.edition != listener_auth.edition and not is_grant_valid(grant, name, listener_auth):
+            raise login_unavailable("the configuration changed during the login")
         if (
-            came_by_cookie(grant)
+            is_cookie_login(grant)
             and self._cookies.identity(request.cookie, request.realm, listener_auth) != request.identity
         ):
-            raise postponed("the cookie's user logged out during the login")
+            raise login_unavailable("the cookie's user logged out during the login")
         realm = self._realms.get_or_open(name, grant.authrole)
         if request.session in self.sessions:
             raise SessionUnavailable(Unavailable.uri, "Another session has this id; try again.")
@@ -228,7 +228,7 @@ class SessionManager:
         realm.enter(session)
         session.connection = connection
         if request.cookie is not None:
-            self._cookies.came_in(session, request, grant, listener_auth)
+            self._cookies.on_login(session, request, grant, listener_auth)
         details = self.welcome_details(realm, session, request.peer)
         if resumption is not None:
             details |= self.resumes.opened(session, resumption)
@@ -267,7 +267,7 @@ class SessionManager:
 
     def knows_cookie(self, cookie: str) -> bool:
         """Return True if a client has logged in with this cookie."""
-        return self._cookies.knows(cookie)
+        return self._cookies.is_logged_in(cookie)
 
     def announce_slow(self, realm: str, session: int, topic: str, details: Mapping[str, Any]) -> None:
         """Publish an event about a slow session to the realm on all nodes. `slow_policy.py` lists the topics."""
@@ -304,7 +304,7 @@ class SessionManager:
         del self.sessions[session.id]
         self.counters.values["sessions_closed"] += 1
         session.connection = None
-        self._cookies.left(session)
+        self._cookies.on_leave(session)
         self.resumes.ended(session)
         self._realms.by_name[session.realm].leave(session)
         self.session_registry.ended(session)
@@ -367,7 +367,7 @@ class SessionManager:
 
     def logged_out(self, digest: bytes) -> None:
         """End all local sessions that logged in with this cookie, such as other windows of the same browser."""
-        for session in self._cookies.let_in_by(digest):
+        for session in self._cookies.sessions_of(digest):
             if session.connection is not None:
                 session.connection.dismiss(LOGGED_OUT)
             elif session.open:
@@ -386,7 +386,7 @@ class SessionManager:
 
     def on_tick(self) -> None:
         """Expire cookies, finish logins if the lease has returned, and time out clients that opened no session."""
-        self._cookies.ticked()
+        self._cookies.on_tick()
         self.open_sessions()
         # Compare with the previous tick's time, so that after a pause the node first reads what has arrived.
         while self._newcomers and next(iter(self._newcomers.values())) <= self._run_s:

@@ -60,18 +60,18 @@ _LOSSES_MAX: Final = 2  # callees that one question may outlive; after one more 
 _Procedure = tuple[str, str]  # realm, URI
 
 
-class AuthorityQuestion:
+class AuthCall:
     """One question; `told` is called once, unless it is withdrawn before."""
 
     __slots__ = (
-        "_told",
-        "among",
+        "_on_result",
         "ask",
         "error",
         "is_login",
-        "is_patient",
         "losses",
+        "may_wait",
         "open",
+        "queues",
         "seen",
         "stall_tolerant_timer",
     )
@@ -82,19 +82,19 @@ class AuthorityQuestion:
         told: Callable[[ProcedureResult], None],
         *,
         is_login: bool = False,
-        is_patient: bool = True,
+        may_wait: bool = True,
     ) -> None:
-        """`is_login`: of a client without a session, who withdraws it in time; `is_patient`: it may wait."""
+        """`is_login`: of a client without a session, who withdraws it in time; `may_wait`: it may wait."""
         self.ask: Final = ask
         self.is_login: Final = is_login
-        self.is_patient = is_patient
+        self.may_wait = may_wait
         self.open = True
         self.error = ""  # for which it waits, or has waited
         self.losses = 0  # callees that were lost with it
         self.seen = 0  # the newest callee when it was asked for the last time: index of its entry
         self.stall_tolerant_timer: StallTolerantTimer | None = None  # of its waiting, once it has waited
-        self.among: Sequence[dict[AuthorityQuestion, None]] = ()  # those that wait, while it is one of them
-        self._told = told
+        self.queues: Sequence[dict[AuthCall, None]] = ()  # those that wait, while it is one of them
+        self._on_result = told
 
     @property
     def cause(self) -> str:
@@ -104,22 +104,22 @@ class AuthorityQuestion:
     def withdraw(self) -> None:
         """Nobody wants to know any more; harmless if it was answered."""
         self.open = False
-        self._told = _nobody  # who asks often keeps the question, and both would stay in memory
+        self._on_result = _nobody  # who asks often keeps the question, and both would stay in memory
         self.leave()
         if self.stall_tolerant_timer is not None:
             self.stall_tolerant_timer.cancel()
 
     def answer(self, asked: ProcedureResult) -> None:
         """This is the answer."""
-        told = self._told
+        told = self._on_result
         self.withdraw()
         told(asked)
 
     def leave(self) -> None:
         """It does not wait for its procedure any more."""
-        for waiting in self.among:
+        for waiting in self.queues:
             del waiting[self]
-        self.among = ()
+        self.queues = ()
 
 
 def _nobody(_: ProcedureResult) -> None:
@@ -133,10 +133,10 @@ class _Sought:
 
     def __init__(self, tried: int) -> None:
         self.tried = tried  # the newest callee that was of no use: index of its entry
-        self.waiting: Final[dict[AuthorityQuestion, None]] = {}  # oldest first
+        self.waiting: Final[dict[AuthCall, None]] = {}  # oldest first
 
 
-class AuthorityQuestions:
+class AuthCalls:
     """Those of one node."""
 
     def __init__(self, ports: Ports, internal_sessions: InternalSessions) -> None:
@@ -146,31 +146,31 @@ class AuthorityQuestions:
         self._waiting_s: Final = ports.limits.authenticator_timeout_s
         self._counters: Final = ports.counters
         self._internal_sessions: Final = internal_sessions
-        self._sought: Final[dict[_Procedure, _Sought]] = {}
-        self._logins: Final[dict[AuthorityQuestion, None]] = {}  # those of all procedures that wait
+        self._by_procedure: Final[dict[_Procedure, _Sought]] = {}
+        self._logins: Final[dict[AuthCall, None]] = {}  # those of all procedures that wait
         self._ends = False  # whatever fails now has failed for good
         self._again_at = 0.0  # when one of each procedure is asked again
 
-    def ask(self, question: AuthorityQuestion) -> None:
+    def ask(self, question: AuthCall) -> None:
         """Call the procedure; the question may be answered before this returns."""
         question.seen = self._newest(_procedure(question))
         self._internal_sessions.ask(question.ask, partial(self._answered, question))
 
-    def claim(self, serving: bool = False) -> None:
+    def retry(self, serving: bool = False) -> None:
         """More of the log is safe, or (`serving`) this node serves again: ask anew where that may help."""
-        for procedure, sought in list(self._sought.items()) if self._sought else ():
+        for procedure, sought in list(self._by_procedure.items()) if self._by_procedure else ():
             newest = self._newest(procedure)
             if newest > sought.tried or (serving and newest):
                 sought.tried = newest
                 self._ask_anew(list(sought.waiting))
             if not sought.waiting:
-                self._sought.pop(procedure, None)
+                self._by_procedure.pop(procedure, None)
 
-    def ticked(self) -> None:
+    def on_tick(self) -> None:
         """Ask again about one who waits for a procedure that somebody offers."""
-        if self._sought and (now := self._clock.now()) >= self._again_at:
+        if self._by_procedure and (now := self._clock.now()) >= self._again_at:
             self._again_at = now + _AGAIN_S
-            for procedure in list(self._sought):
+            for procedure in list(self._by_procedure):
                 if self._newest(procedure):
                     self._ask_next(procedure)
 
@@ -178,10 +178,10 @@ class AuthorityQuestions:
         """This node's incarnation has ended: nobody can say what was asked."""
         self._ends = True
         self._internal_sessions.reset()
-        for sought in self._sought.values():
+        for sought in self._by_procedure.values():
             for question in list(sought.waiting):
                 question.answer(ProcedureResult(error=Unavailable.uri, final=False))
-        self._sought.clear()
+        self._by_procedure.clear()
         self._ends = False
 
     def _newest(self, procedure: _Procedure) -> int:
@@ -193,8 +193,8 @@ class AuthorityQuestions:
         safe = self._ledger.safe
         return next((callee.index for callee in reversed(registration.callees) if callee.index <= safe), 0)
 
-    def _answered(self, question: AuthorityQuestion, asked: ProcedureResult) -> None:
-        if _says_something(asked) and _procedure(question) in self._sought:
+    def _answered(self, question: AuthCall, asked: ProcedureResult) -> None:
+        if _says_something(asked) and _procedure(question) in self._by_procedure:
             self._clock.call_later(0, self._ask_next, _procedure(question))  # its callee has a free place by then
         if not question.open:
             return
@@ -202,30 +202,30 @@ class AuthorityQuestions:
             question.losses += 1
         if _says_something(asked) or question.losses > _LOSSES_MAX:
             question.answer(asked)
-        elif asked.error == TimedOut.uri or self._ends or not question.is_patient:
+        elif asked.error == TimedOut.uri or self._ends or not question.may_wait:
             question.answer(msgspec.structs.replace(asked, final=False))
         elif self._may_go_on(question, asked):
             self.ask(question)
         else:
             self._wait(question, asked)
 
-    def _may_go_on(self, question: AuthorityQuestion, asked: ProcedureResult) -> bool:
+    def _may_go_on(self, question: AuthCall, asked: ProcedureResult) -> bool:
         """Whether somebody may take the question at once."""
         return self._newest(_procedure(question)) > (0 if asked.error == Canceled.uri else question.seen)
 
-    def _wait(self, question: AuthorityQuestion, asked: ProcedureResult) -> None:
+    def _wait(self, question: AuthCall, asked: ProcedureResult) -> None:
         if question.is_login and len(self._logins) >= self._limits.logins_waiting_max:
             self._counters.add("logins_crowded_out")
             question.answer(msgspec.structs.replace(asked, final=False))
             return
         procedure = _procedure(question)
-        sought = self._sought.get(procedure)
-        if not self._sought:
+        sought = self._by_procedure.get(procedure)
+        if not self._by_procedure:
             self._again_at = self._clock.now() + _AGAIN_S
         if sought is None:
-            sought = self._sought[procedure] = _Sought(question.seen)
-        question.among = (sought.waiting, self._logins) if question.is_login else (sought.waiting,)
-        for waiting in question.among:
+            sought = self._by_procedure[procedure] = _Sought(question.seen)
+        question.queues = (sought.waiting, self._logins) if question.is_login else (sought.waiting,)
+        for waiting in question.queues:
             waiting[question] = None
         if not question.error:
             self._counters.add("questions_waited")
@@ -234,20 +234,20 @@ class AuthorityQuestions:
         if question.stall_tolerant_timer is None and waiting_s is not None:
             question.stall_tolerant_timer = StallTolerantTimer(self._clock, waiting_s, self._give_up, question, asked)
 
-    def _give_up(self, question: AuthorityQuestion, asked: ProcedureResult) -> None:
-        question.is_patient = False  # if it is being asked, that was the last time
-        if question.among:
+    def _give_up(self, question: AuthCall, asked: ProcedureResult) -> None:
+        question.may_wait = False  # if it is being asked, that was the last time
+        if question.queues:
             question.answer(msgspec.structs.replace(asked, final=False))
 
     def _ask_next(self, procedure: _Procedure) -> None:
         """The procedure has answered: whoever has waited for it longest may have its turn."""
-        sought = self._sought.get(procedure)
+        sought = self._by_procedure.get(procedure)
         if sought is not None and sought.waiting and self._ledger.serving():
             self._ask_anew([next(iter(sought.waiting))])
 
-    def _ask_anew(self, questions: Iterable[AuthorityQuestion]) -> None:
+    def _ask_anew(self, questions: Iterable[AuthCall]) -> None:
         for question in questions:
-            if question.among:
+            if question.queues:
                 question.leave()
                 self.ask(question)
 
@@ -257,5 +257,5 @@ def _says_something(asked: ProcedureResult) -> bool:
     return asked.error not in _NOBODY_CAN_SAY or (asked.error == NO_SUCH_REALM and asked.text is not None)
 
 
-def _procedure(question: AuthorityQuestion) -> _Procedure:
+def _procedure(question: AuthCall) -> _Procedure:
     return question.ask.realm, question.ask.procedure

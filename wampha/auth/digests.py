@@ -17,9 +17,9 @@ import msgspec
 
 _BYTES: Final = 16
 # Of all whom an authenticator lets in: what it would say now is not known.
-ASKED: Final = b"asked"
+DYNAMIC_DIGEST: Final = b"asked"
 
-Same = Callable[[bytes], bool]  # whether this is the standing of that time
+DigestMatcher = Callable[[bytes], bool]  # whether this is the standing of that time
 
 
 class Holder(msgspec.Struct, frozen=True):
@@ -27,10 +27,10 @@ class Holder(msgspec.Struct, frozen=True):
 
     def standings(self) -> tuple[bytes, ...]:
         """Its standing, or those of all that would do alone."""
-        return (standing(self),)
+        return (stable_digest(self),)
 
 
-def standing(principal: Any) -> bytes:
+def stable_digest(principal: Any) -> bytes:
     """16 bytes that change when anything of the principal does."""
     return hashlib.sha256(msgspec.msgpack.encode(principal)).digest()[:_BYTES]
 
@@ -40,11 +40,11 @@ def evidence(secret: str, standing: bytes) -> bytes:
     return hmac.digest(secret.encode(errors="replace"), standing, hashlib.sha256)[:_BYTES]
 
 
-def same_as(standing: bytes) -> Same:
+def matches_digest(standing: bytes) -> DigestMatcher:
     """Compares with a standing."""
     return lambda other: hmac.compare_digest(other, standing)
 
 
-def evident_by(secret: str, proof: bytes) -> Same:
+def matches_evidence(secret: str, proof: bytes) -> DigestMatcher:
     """Compares with the standing that, with this secret, makes the evidence `proof`."""
     return lambda other: hmac.compare_digest(evidence(secret, other), proof)

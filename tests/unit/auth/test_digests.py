@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from tests.unit.auth.steps import chance, claim
+from wampha.auth.digests import DYNAMIC_DIGEST, evidence, matches_digest, matches_evidence
 from wampha.auth.listener_methods import ListenerAuth, listener_auth
-from wampha.auth.standing import ASKED, evidence, evident_by, same_as
 from wampha.auth.steps import Authenticate, CallProcedure, Certificate, Compute, ProcedureResult, Proved
 from wampha.config.authentication import Auth
 
@@ -46,7 +46,7 @@ def proved(by: ListenerAuth, method: str) -> Proved:
 
 
 def stands(proof: Proved, by: ListenerAuth, realm: str = "realm1") -> bool:
-    return by.standing(proof, realm, same_as(proof.standing)) == proof.standing
+    return by.matching_digest(proof, realm, matches_digest(proof.standing)) == proof.standing
 
 
 @pytest.mark.parametrize(("method", "joe"), STATIC)
@@ -103,7 +103,7 @@ def test_whom_an_authenticator_let_in_stands_as_long_as_there_is_one(method: str
     with pytest.raises(StopIteration) as end:
         steps.send(ProcedureResult("user"))
     before = end.value.value.proved
-    assert before.standing == ASKED
+    assert before.standing == DYNAMIC_DIGEST
     assert stands(before, listener(method, type="dynamic", authenticator="com.another"))
     static = listener("anonymous", role="user") if method == "anonymous" else listener(method, dict(STATIC)[method])
     assert not stands(before, static)
@@ -111,7 +111,7 @@ def test_whom_an_authenticator_let_in_stands_as_long_as_there_is_one(method: str
 
 def test_evidence_fits_one_secret_and_one_standing() -> None:
     proof = evidence("token", b"standing")
-    assert evident_by("token", proof)(b"standing")
-    assert not evident_by("token", proof)(b"another")
-    assert not evident_by("other", proof)(b"standing")
-    assert not evident_by("\ud800", proof)(b"standing"), "text of a stranger"
+    assert matches_evidence("token", proof)(b"standing")
+    assert not matches_evidence("token", proof)(b"another")
+    assert not matches_evidence("other", proof)(b"standing")
+    assert not matches_evidence("\ud800", proof)(b"standing"), "text of a stranger"

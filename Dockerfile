@@ -36,9 +36,11 @@ RUN python3 assemble.py --router /image/router --configuration config.yaml
 #   docker run --rm -p 8080:8080 -v "$PWD:/node" wampha-node
 FROM ${PYTHON} AS crossbar
 COPY --from=build /build/wheels /tmp/wheels
-COPY --from=build /build/dist /tmp/wheels
 RUN python3 -m venv /opt/wampha \
  && /opt/wampha/bin/pip install --quiet --no-index --no-deps /tmp/wheels/*.whl \
+ && rm -r /tmp/wheels
+COPY --from=build /build/dist /tmp/wheels
+RUN /opt/wampha/bin/pip install --quiet --no-index --no-deps /tmp/wheels/*.whl \
  && rm -r /tmp/wheels \
  && ln -s /opt/wampha/bin/wampha /usr/local/bin/crossbar \
  && groupadd --system --gid 242 crossbar \

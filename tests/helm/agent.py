@@ -59,6 +59,7 @@ class Pod(threading.Thread):
         self._uid: Final[str] = given["metadata"]["uid"]
         self._volumes: Final = Volumes(agent.store, given, folder)
         self._refreshed = 0.0
+        self._pid = 0  # of the container's first process, when podman was last asked
 
     def run(self) -> None:
         """Live."""
@@ -140,7 +141,7 @@ class Pod(threading.Thread):
         began = time.monotonic()
         probes = dict(self._probes(self.container))
         while not self._deleted():
-            if self._agent.states.get(self.container.name) == "exited" and not self.container.state()["Running"]:
+            if not self._is_running(self.container):
                 if not self._ended():
                     return self._wait_until_deleted()
                 probes = dict(self._probes(self.container))
@@ -157,6 +158,14 @@ class Pod(threading.Thread):
                 self._refreshed = time.monotonic()
                 self._volumes.refresh()
             time.sleep(LOOK_S)
+
+    def _is_running(self, container: Container) -> bool:
+        """Ask podman, which is slow, only when the known process is gone."""
+        if Path(f"/proc/{self._pid}").exists():
+            return True
+        state = container.state()
+        self._pid = state["Pid"]
+        return bool(state["Running"])
 
     def _probes(self, container: Container) -> Iterator[tuple[str, Probe]]:
         ports = {port["name"]: port["containerPort"] for port in self._main.get("ports", []) if "name" in port}
@@ -193,7 +202,6 @@ class Pod(threading.Thread):
         assert self.container is not None
         self.restarts += 1
         self.container.start()
-        self._agent.states.pop(self.container.name, None)
 
     def _wait_until_deleted(self) -> None:
         while not self._deleted():
@@ -296,23 +304,20 @@ class Agent:
         self.network: Final = network
         self.pods: Final[dict[str, Pod]] = {}  # by uid
         self.stopped: Final[list[Stopped]] = []
-        self.states: Final[dict[str, str]] = {}  # of containers, as podman told last
         self._logs: Final[list[tuple[str, str]]] = []  # (pod, log) of those that are no more
         self._addresses: Final = itertools.count(_FIRST_ADDRESS)
         self._folder: Final = tempfile.TemporaryDirectory()
         self._ending: Final = threading.Event()
-        self._threads: Final = [threading.Thread(target=work, daemon=True) for work in (self._run, self._look)]
+        self._thread: Final = threading.Thread(target=self._run, daemon=True)
 
     def __enter__(self) -> Agent:
         Path(self._folder.name).chmod(0o755)
-        for thread in self._threads:
-            thread.start()
+        self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
         self._ending.set()
-        for thread in self._threads:
-            thread.join()
+        self._thread.join()
         self._folder.cleanup()
 
     def pod(self, name: str) -> Pod:
@@ -342,9 +347,3 @@ class Agent:
                     folder = Path(self._folder.name) / uid
                     self.pods[uid] = Pod(self, given, self.network.address(next(self._addresses)), folder)
                     self.pods[uid].start()
-
-    def _look(self) -> None:
-        """Which containers run: one question for all of them."""
-        while not self._ending.wait(0.5):
-            told = json.loads(self.network.podman("ps", "--all", "--format", "json", check=False) or "[]")
-            self.states.update({name: each["State"] for each in told for name in each["Names"]})

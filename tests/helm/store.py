@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import copy
 import itertools
+import pickle
 import queue
 import threading
 import time
@@ -55,13 +55,13 @@ class Store:
     def get(self, key: Key) -> Object | None:
         """An object, or None."""
         with self._lock:
-            return copy.deepcopy(self._objects.get(key))
+            return _copy(self._objects.get(key))
 
     def list(self, group: str, plural: str, matches: Callable[[Key, Object], bool] = lambda *_: True) -> list[Object]:
         """The objects of a kind that match, by name."""
         with self._lock:
             found = [
-                (key.namespace, key.name, copy.deepcopy(found))
+                (key.namespace, key.name, _copy(found))
                 for key, found in self._objects.items()
                 if (key.group, key.plural) == (group, plural) and matches(key, found)
             ]
@@ -77,7 +77,7 @@ class Store:
             if initial is not None:
                 for key, found in self._objects.items():
                     if matches(key, found):
-                        watch.events.put({"type": "ADDED", "object": copy.deepcopy(found)})
+                        watch.events.put({"type": "ADDED", "object": _copy(found)})
                 watch.events.put({"type": "BOOKMARK", "object": initial({"resourceVersion": str(self.version)})})
             self._watches.append(watch)
         try:
@@ -106,13 +106,13 @@ class Store:
         """
         with self._lock:
             old, last = self._objects.get(key), self._applied.get(key, {})
-            self._applied[key] = copy.deepcopy(given)
+            self._applied[key] = _copy(given)
             return self._put(key, given if old is None else _merged(old, last, given)), old is None
 
     def update(self, key: Key, change: Callable[[Object], None]) -> Object | None:
         """Let `change` alter an object in place; None if it is not there."""
         with self._lock:
-            found = copy.deepcopy(self._objects.get(key))
+            found = _copy(self._objects.get(key))
             if found is None:
                 return None
             change(found)
@@ -131,10 +131,10 @@ class Store:
             self.version = next(self._versions)
             found["metadata"]["resourceVersion"] = str(self.version)
             self._tell(key, found, "DELETED")
-            return copy.deepcopy(found)
+            return _copy(found)
 
     def _put(self, key: Key, given: Object) -> Object:
-        new, old = copy.deepcopy(given), self._objects.get(key)
+        new, old = _copy(given), self._objects.get(key)
         kept = old["metadata"] if old else {}
         meta = new.setdefault("metadata", {})
         self.version = next(self._versions)
@@ -150,12 +150,17 @@ class Store:
             meta["namespace"] = key.namespace
         self._objects[key] = new
         self._tell(key, new, "MODIFIED" if old else "ADDED")
-        return copy.deepcopy(new)
+        return _copy(new)
 
     def _tell(self, key: Key, about: Object, event: str) -> None:
         for watch in self._watches:
             if watch.matches(key, about):
-                watch.events.put({"type": event, "object": copy.deepcopy(about)})
+                watch.events.put({"type": event, "object": _copy(about)})
+
+
+def _copy(value: Any) -> Any:
+    """Copy deeply, and much faster than `copy.deepcopy`: the controllers read every pod ten times a second."""
+    return pickle.loads(pickle.dumps(value))
 
 
 def _merged(old: Object, last: Object, new: Object) -> Object:
@@ -167,7 +172,7 @@ def _merged(old: Object, last: Object, new: Object) -> Object:
             given_last = last.get(name)
             result[name] = _merged(before, given_last if isinstance(given_last, dict) else {}, value)
         else:
-            result[name] = copy.deepcopy(value)
+            result[name] = _copy(value)
     return result
 
 

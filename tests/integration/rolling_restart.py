@@ -45,7 +45,8 @@ from tests.support.wampclient import (
 )
 
 TOPIC: Final = "test.shared"
-LOOK_S: Final = 0.01  # longest wait for a message
+LOOK_S: Final = 0.01  # shortest wait for a message, and the pause between attempts to connect
+STOP_LOOK_S: Final = 0.05  # a client notices within this time that it must stop
 READY_S: Final = 30.0
 LONG_S: Final = 1.0  # an attempt that failed after more than this left its client waiting
 SETTLE_S: Final = 1.0  # load before the first restart and behind the last
@@ -162,8 +163,9 @@ class Client:
                 due += self._period_s
                 count += 1
                 self._send(session, life, count)
+            wait_s = min(max(due - time.monotonic(), LOOK_S), STOP_LOOK_S)
             try:
-                message = session.inbox.popleft() if session.inbox else session.connection.receive(LOOK_S)
+                message = session.inbox.popleft() if session.inbox else session.connection.receive(wait_s)
             except TimeoutError:
                 continue
             if message[0] == GOODBYE:  # of a node of an older release

@@ -41,7 +41,6 @@ _NODE: Final = "wampha.node.node"  # the first release does not have it
 _CLIENTS: Final = ("autobahn.twisted.component", "twisted.internet.epollreactor", "xconn.async_client")
 _COMMANDS: Final = (
     "twisted.internet.epollreactor",
-    "wampha.config.load",
     *(f"wampha.cli.{name}" for name in ("call", "pub", "register", "sub")),
 )
 
@@ -207,8 +206,7 @@ def _serve(requests: socket.socket) -> list[str]:
     while True:
         message, descriptors, _, _ = socket.recv_fds(requests, _REQUEST_BYTES_MAX, 4)
         if not message:
-            requests.close()
-            sys.exit()
+            os._exit(0)  # an orderly exit would take a fifth of the time of the imports
         reading, writing = os.pipe()
         between = os.fork()
         if between == 0:

@@ -51,7 +51,7 @@ others: lint docs js tools
 	@rm -rf $(FAILED)
 	@$(RUN_OTHERS) -m alone $(OTHERS); alone=$$?; \
 	$(RUN_OTHERS) --numprocesses 6 --dist loadfile --no-loadscope-reorder \
-		-m "not alone" $(OTHERS); \
+		-m "not alone and not benchmark" $(OTHERS); \
 	$(BIN)/python -m tests.again $(FAILED) $$alone $$?
 
 quick: lint ## what one runs before each commit: lint, types, the quick tests and one real cluster (two minutes)
@@ -83,7 +83,10 @@ format: $(READY) ## lay the code out anew
 bench: $(READY) ## measure against Crossbar in the same run (see bench/README.md)
 	$(BIN)/python -m bench
 
-.PHONY: scenarios scenario-tools
+.PHONY: test-bench scenarios scenario-tools
+test-bench: $(READY) .venv-scenarios/.ready chaos-tools ## run the short form of all five scenarios to check that they work (as root)
+	$(BIN)/python -m pytest -m benchmark tests/integration/test_scenarios.py
+
 scenarios: $(READY) .venv-scenarios/.ready scenario-tools ## judge wampha and others by five scenarios and write docs/development/evaluation.md (an hour; make scenarios ONLY=ram)
 	$(BIN)/python -m bench.scenarios $(ONLY)
 
@@ -181,7 +184,7 @@ $(READY): $(ROUTER)
 	@touch $@
 
 .PHONY: tools debian-tools
-tools: $(READY) .venv-scenarios/.ready .venv-websocket/.ready debian-tools
+tools: $(READY) .venv-websocket/.ready debian-tools
 	@$(MAKE) --no-print-directory promtool
 
 debian-tools: # one after the other: apt-get lets nobody in beside it

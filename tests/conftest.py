@@ -53,7 +53,6 @@ settings.load_profile("here")
 # They take a minute or more, and so begin first: else one of them runs on when all others have ended.
 LONGEST: Final = (
     "test_faults.py",
-    "test_scenarios.py",
     "test_image.py",
     "test_examples.py",
     "test_releases.py",

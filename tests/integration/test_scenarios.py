@@ -24,7 +24,7 @@ from tests.support.nodes import eventually
 COMMAND = [sys.executable, "-m", "bench.scenarios", "--short", "--runs"]
 
 
-@pytest.mark.slow
+@pytest.mark.benchmark
 def test_every_scenario_works(tmp_path: Path) -> None:
     if why := why_impossible():
         assert not os.environ.get("CI"), why

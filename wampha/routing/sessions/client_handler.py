@@ -68,10 +68,10 @@ class ClientHandler:
         "_listener_auth",
         "_login",
         "_realm",
+        "_roles",
         "_session",
         "_session_manager",
         "_state",
-        "_wants_abort",
         "client",
     )
 
@@ -80,7 +80,7 @@ class ClientHandler:
         self._session_manager: Final = session_manager
         self._listener_auth: Final = listener_auth
         self._login: Login | None = None  # while AUTHENTICATING
-        self._wants_abort = False  # see `client_features.py`
+        self._roles: Mapping[str, Any] = NO_OPTIONS  # of a HELLO that has no WELCOME yet
         self._state = State.AWAITING_HELLO
         self._realm: Realm | None = None
         self._session: Session | None = None
@@ -191,7 +191,7 @@ class ClientHandler:
         self._end(ending)
         if left:
             return self.client.finish
-        if ending.cause.is_temporary and (welcomed or not self._wants_abort):
+        if ending.cause.is_temporary and (welcomed or not wants_abort(self._roles)):
             return partial(self.client.close_for_reconnect, ending.message or "", clean=clean)
         return partial(self._send_abort, ending)
 
@@ -231,7 +231,7 @@ class ClientHandler:
         self._hello(hello)
 
     def _hello(self, hello: Any) -> None:
-        self._wants_abort = wants_abort(hello.roles)
+        self._roles = hello.roles
         if hello.resume_session is not None:
             self._resume(hello)
             return
@@ -254,6 +254,7 @@ class ClientHandler:
         self._login = None
         self._realm, self._session = self._session_manager.realm_of(session), session
         self._state = State.OPEN
+        self._roles = NO_OPTIONS
         self.client.send(Welcome(session.id, details))
         self._cancel_deadline()
 
@@ -275,6 +276,7 @@ class ClientHandler:
             return False
         self._realm, self._session = self._session_manager.realm_of(session), session
         self._state = State.RESUMED
+        self._roles = NO_OPTIONS
         self.client.send(Welcome(session.id, details))
         return True
 

@@ -147,7 +147,7 @@ class SessionManager:
     def connected(self, connection: Connection) -> None:
         """Track a new connection and start its HELLO timeout."""
         self._connections[connection] = None
-        self.await_session(connection)
+        self._newcomers[connection] = self._run_s + self._limits.hello_timeout_s
 
     def await_session(self, connection: Connection) -> None:
         """Start or restart the time in which the client must open a session (`hello_timeout_s`)."""

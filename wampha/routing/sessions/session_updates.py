@@ -23,6 +23,7 @@ INTERVAL_S: Final = 0.02  # between reports; during a burst of logins each has a
 _FACTS_MAX: Final = 500  # per report; applying that many takes 2 ms
 _BYTES_MAX: Final = 128 * 1024  # per report; more than the largest single fact
 
+_MATCHING: Final = (Kill, Modify, Revive)  # facts whose result is the sessions that they matched
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 OnMatched = Callable[[tuple[int, ...] | None], None]  # gets the ids of the matched sessions, or None if unknown
@@ -38,7 +39,7 @@ class _Entry:
         self.callback = callback
         self.deadline: Final = deadline
         self.index = 0  # of its log entry, once applied
-        self.met: tuple[int, ...] | None = None if isinstance(fact, Kill | Modify | Revive) else ()
+        self.met: tuple[int, ...] | None = None if isinstance(fact, _MATCHING) else ()
 
     def finish(self, met: tuple[int, ...] | None) -> None:
         callback, self.callback = self.callback, None

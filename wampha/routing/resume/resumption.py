@@ -13,6 +13,8 @@ import hmac
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
+import attrs
+
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Options
 from wampha.routing.access.cookies import KnownCookies
@@ -42,35 +44,24 @@ class Key(NamedTuple):
     evidence: Evidence | None = None  # identifies the credentials that admitted the session
 
 
+_NO_KEY: Final = Key(b"", 0, 0)
+
+
+@attrs.define(eq=False, repr=False)
 class Resumption:
-    """The additional state of a resumable session."""
+    """The additional state of a resumable session. Set `session_outbox` and `session` before using it."""
 
-    __slots__ = (
-        "_resumptions",
-        "accounted_bytes",
-        "dropped",
-        "former",
-        "key",
-        "rules",
-        "session",
-        "session_outbox",
-        "timer",
-    )
-
-    session_outbox: SessionOutbox
-    session: Session
-
-    def __init__(self, resumptions: Resumptions, rules: ResumptionRules) -> None:
-        """The caller must set `session_outbox` and `session` before using this object."""
-        self._resumptions: Final = resumptions
-        self.rules: Final = rules
-        self.key = Key(b"", 0, 0)
-        # The previous key stays valid until the client proves that it has the new one. If the new connection is lost
-        # before that, WELCOME may not have arrived.
-        self.former: Key | None = None
-        self.timer: Cancellable | None = None  # for the grace period
-        self.accounted_bytes = 0  # this session's share of the node's queued bytes
-        self.dropped = 0  # dropped events that the node's counter already includes
+    _resumptions: Resumptions
+    rules: ResumptionRules
+    session_outbox: SessionOutbox = attrs.field(init=False)
+    session: Session = attrs.field(init=False)
+    key: Key = _NO_KEY
+    # The previous key stays valid until the client proves that it has the new one. If the new connection is lost before
+    # that, WELCOME may not have arrived.
+    former: Key | None = None
+    timer: Cancellable | None = None  # for the grace period
+    accounted_bytes: int = 0  # this session's share of the node's queued bytes
+    dropped: int = 0  # dropped events that the node's counter already includes
 
     def opened_by(self, digest: bytes) -> Key | None:
         """Return the valid key with this digest, or None. The caller must still check for a migration in progress."""

@@ -11,6 +11,7 @@ Once the old node has cut the session, it belongs to this node, even if the clie
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -124,9 +125,7 @@ class Takeovers:
     def _look_for(self, takeover: Takeover) -> None:
         hello = takeover.hello
         take = TakeSession(hello.realm, hello.resume_session, digest_of(hello.resume_token), self._ledger.owner)
-        self._cluster_queries.ask(
-            take, lambda query_result: self._found(takeover, query_result), nodes=(takeover.owner,)
-        )
+        self._cluster_queries.ask(take, partial(self._found, takeover), nodes=(takeover.owner,))
 
     def _found(self, takeover: Takeover, query_result: QueryResult) -> None:
         answer: TakeSessionAnswer | None = query_result.answers.get(takeover.owner)
@@ -273,12 +272,9 @@ class Takeovers:
         self._ask_no_more(takeover)
 
     def _ask_no_more(self, takeover: Takeover) -> None:
-        try:
-            self._cluster_queries.ask(
-                LeaveSession(takeover.hello.resume_session), lambda _: None, nodes=(takeover.owner,)
-            )
-        except Unavailable:
-            return  # the old node times out instead
+        with suppress(Unavailable):  # the old node times out instead
+            leave = LeaveSession(takeover.hello.resume_session)
+            self._cluster_queries.ask(leave, lambda _: None, nodes=(takeover.owner,))
 
     def _drop(self, takeover: Takeover) -> None:
         self._forget(takeover)

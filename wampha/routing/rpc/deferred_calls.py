@@ -7,7 +7,7 @@ A leader that was paused for half a second has lost its lease when it wakes up, 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -23,6 +23,12 @@ Deliver = Callable[[Owner, Invoke], None]
 CALL_OVERHEAD_BYTES: Final = 700  # approximate memory of a queued call without its strings and payload
 
 
+class QueuedCall(NamedTuple):
+    invoke: Invoke
+    deliver: Deliver
+    size: int  # in bytes
+
+
 class QueuedCalls:
     """Calls from clients of other nodes to callees of this node, in order of arrival."""
 
@@ -32,8 +38,7 @@ class QueuedCalls:
         self._clock: Final = ports.clock
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        # (caller's node, the call's number there) -> call, function that delivers it, size in bytes
-        self._calls: dict[tuple[Owner, int], tuple[Invoke, Deliver, int]] = {}
+        self._calls: dict[tuple[Owner, int], QueuedCall] = {}  # key: the caller's node, the call's number there
         self._free_slots: dict[ConcurrencySlots, None] = {}  # slots to hand out as soon as this node serves again
         self._bytes = 0
         self._resume_reading: list[Callable[[], None]] = []  # one for each node that was paused by backpressure
@@ -59,7 +64,7 @@ class QueuedCalls:
             return
         self._counters.add("calls_held")
         self._bytes += size
-        self._calls[source, invoke.call] = (invoke, deliver, size)
+        self._calls[source, invoke.call] = QueuedCall(invoke, deliver, size)
         if self._bytes > self._limits.calls_held_bytes_max:
             self._resume_reading.append(self._outbox.pause_source())
 
@@ -80,7 +85,7 @@ class QueuedCalls:
         """Remove a call whose caller has canceled it or left. Return False if it is not queued."""
         entry = self._calls.pop((source, number), None)
         if entry is not None:
-            self._bytes -= entry[2]
+            self._bytes -= entry.size
         return entry is not None
 
     def discard_from(self, owner: Owner) -> None:
@@ -112,7 +117,7 @@ class QueuedCalls:
         self._free_slots = {}
         self._deadline = None
 
-    def _take_all(self) -> dict[tuple[Owner, int], tuple[Invoke, Deliver, int]]:
+    def _take_all(self) -> dict[tuple[Owner, int], QueuedCall]:
         calls, self._calls, self._bytes = self._calls, {}, 0
         paused, self._resume_reading = self._resume_reading, []
         for resume in paused:

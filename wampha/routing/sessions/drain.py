@@ -14,6 +14,8 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
+import attrs
+
 from wampha.routing.ports import Cancellable, Clock
 from wampha.routing.resume.resume import ResumeCoordinator
 from wampha.routing.sessions.end_reasons import STOPPING
@@ -27,33 +29,25 @@ LINGER_S: Final = 5.0  # time for resumable sessions to migrate; libraries recon
 _TURN_MAX: Final = 500  # sessions per event-loop iteration, about 15 ms; overrides a shorter drain period
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class SessionDrain:
-    """Closes the given connections in batches, then calls `done` once unless it was stopped."""
+    """Closes connections in batches, then calls `done` once unless it was stopped."""
 
-    def __init__(
-        self,
-        *,
-        connections: Iterable[Connection],
-        clock: Clock,
-        spread_s: float,
-        answer_s: float,
-        resumes: ResumeCoordinator,
-        done: Callable[[], None],
-    ) -> None:
-        """Spread the sessions over `spread_s`, or less if they are few. Each gets `answer_s` to finish its calls."""
-        self._clock: Final = clock
-        self._answer_s: Final = answer_s
-        self._resumes: Final = resumes
-        self._linger_until = 0.0
-        self._done: Final = done
-        self._waiting: Final = deque(connections)
-        self._leaving: dict[Connection, float] = {}  # connections being drained -> deadline for their calls
+    _clock: Clock
+    _answer_s: float  # time for each session's pending calls to finish
+    _resumes: ResumeCoordinator
+    _done: Callable[[], None]
+    _waiting: deque[Connection] = attrs.Factory(deque)
+    _leaving: dict[Connection, float] = attrs.Factory(dict)  # being drained -> deadline for their calls
+    _per_step: int = 0
+    _linger_until: float = 0.0
+    _timer: Cancellable | None = None
+
+    def start(self, connections: Iterable[Connection], spread_s: float) -> None:
+        """Drain the connections within `spread_s`, or faster if they are few. The first batch starts at once."""
+        self._waiting.extend(connections)
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))
-        self._per_step: Final = min(_TURN_MAX, math.ceil(rate * BEAT_S))
-        self._timer: Cancellable | None = None
-
-    def start(self) -> None:
-        """Start draining. The first batch begins before this returns."""
+        self._per_step = min(_TURN_MAX, math.ceil(rate * BEAT_S))
         self._linger_until = self._clock.now() + LINGER_S
         self._step()
 

@@ -7,19 +7,19 @@ These records refer to each other, so they share a module. `session_manager.py`,
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from wampha.auth.listener_methods import ListenerAuth
-from wampha.auth.steps import Grant, SendChallenge, no_channel
+from wampha.auth.steps import Grant, SendChallenge
 from wampha.errors import SessionRefused, WampError
 from wampha.limits import Limits, SessionBounds
-from wampha.messages.headers import Unwanted
 from wampha.messages.model import NO_OPTIONS, Call, Options
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Originator
 from wampha.routing.access.permissions import Rights
 from wampha.routing.access.rate_limit import RateLimiter
+from wampha.routing.access.unconnected import Unconnected
 from wampha.routing.ports import Client
 from wampha.routing.replies import refusal
 from wampha.routing.rpc.rerouting import FailedAttempts
@@ -71,41 +71,10 @@ class Connection(Protocol):
     def superseded(self, reason: str, message: str) -> None: ...
 
 
-class NullConnection:
+class NullConnection(Unconnected):
     """The `ports.Client` of a session that has ended. It discards all messages."""
 
-    group = None
-    slow = False
-    kind = ("", "")
-
-    def send_frames(self, frames: list[bytes]) -> None:
-        pass
-
     def send(self, message: Any) -> None:
-        pass
-
-    def recall(self, unwanted: Unwanted) -> int:
-        return 0
-
-    def failed(self) -> None:
-        pass
-
-    def finish(self) -> None:
-        pass
-
-    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
-        pass
-
-    def certificate(self) -> None:
-        pass
-
-    def channel_data(self, binding: str) -> bytes:
-        return no_channel(binding)
-
-    def connection_details(self) -> Mapping[str, Any]:
-        return {}
-
-    def cookie(self) -> None:
         pass
 
     def probe(self, callback: Callable[[bool], None]) -> None:

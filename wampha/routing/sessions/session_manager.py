@@ -104,8 +104,7 @@ class SessionManager:
         self._newcomers: Final[dict[Connection, float]] = {}  # without a session -> deadline, in `_run_s` time
         self._run_s = 0.0  # running time of this process at the last tick, without pauses
         self._ticked_at = ports.clock.now()
-        # logged in, waiting for this node to serve
-        self._admitted: Final[dict[Connection, Callable[[None], None]]] = {}
+        self._admitted: Final[dict[Connection, Callable[[None], None]]] = {}  # logins that wait for the lease
         self.sessions: Final[dict[int, Session]] = {}  # by session id
         self._session_drain: SessionDrain | None = None  # set when the node stops
         self._session_killer: Final = SessionKiller(ports.clock, self)
@@ -194,27 +193,27 @@ class SessionManager:
             if finish_login is not None:
                 finish_login(None)
 
-    def join(self, hello: Any, request: LoginRequest, grant: Grant, connection: Connection) -> tuple[Session, Options]:
+    def join(self, hello: Any, login: LoginRequest, grant: Grant, connection: Connection) -> tuple[Session, Options]:
         """Open a session for an authenticated client. Return it with WELCOME.Details, or raise SessionRefused."""
-        name = grant.realm if isinstance(grant, RealmGrant) else request.realm
+        name = grant.realm if isinstance(grant, RealmGrant) else login.realm
         self.check_open()
         listener_auth = connection.listener_auth
-        if request.edition != listener_auth.edition and not is_grant_valid(grant, name, listener_auth):
+        if login.edition != listener_auth.edition and not is_grant_valid(grant, name, listener_auth):
             raise login_unavailable("the configuration changed during the login")
         if (
             is_cookie_login(grant)
-            and self._cookies.identity(request.cookie, request.realm, listener_auth) != request.identity
+            and self._cookies.identity(login.cookie, login.realm, listener_auth) != login.identity
         ):
             raise login_unavailable("the cookie's user logged out during the login")
         realm = self._realms.get_or_open(name, grant.authrole)
-        if request.session in self.sessions:
+        if login.session in self.sessions:
             raise SessionUnavailable(Unavailable.uri, "Another session has this id; try again.")
         resumes = hello.resumable and realm.resumption and listener_auth.resumes
         resumption = self.resumes.open(connection, realm) if resumes else None
         client = resumption.session_outbox if resumption else connection.client
-        permissions = self.authentication.permissions(realm, request.session, grant, client)
+        permissions = self.authentication.permissions(realm, login.session, grant, client)
         session = Session(
-            session_id=request.session,
+            session_id=login.session,
             realm=realm.name,
             grant=grant.kept(),
             permissions=permissions,
@@ -227,9 +226,9 @@ class SessionManager:
         self._newcomers.pop(connection, None)
         realm.enter(session)
         session.connection = connection
-        if request.cookie is not None:
-            self._cookies.on_login(session, request, grant, listener_auth)
-        details = self.welcome_details(realm, session, request.peer)
+        if login.cookie is not None:
+            self._cookies.on_login(session, login, grant, listener_auth)
+        details = self.welcome_details(realm, session, login.peer)
         if resumption is not None:
             details |= self.resumes.opened(session, resumption)
         return session, details
@@ -330,15 +329,8 @@ class SessionManager:
         `done` is called when all have ended, possibly before this returns. It is not called after `close`.
         """
         self.refuse_newcomers(STOPPING)
-        self._session_drain = SessionDrain(
-            connections=self._connections,
-            clock=self._clock,
-            spread_s=spread_s,
-            answer_s=answer_s,
-            resumes=self.resumes,
-            done=done,
-        )
-        self._session_drain.start()
+        self._session_drain = SessionDrain(clock=self._clock, answer_s=answer_s, resumes=self.resumes, done=done)
+        self._session_drain.start(self._connections, spread_s)
 
     def close(self) -> None:
         """Stop draining, and end all remaining connections and sessions at once."""

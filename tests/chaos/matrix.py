@@ -181,9 +181,8 @@ ROWS: Final = (
         "CANCEL, INTERRUPT and progressive results between nodes that lose their link",
         (
             "tests/model/test_calls.py::test_every_call_ends_once_and_leaves_no_state",
-            "tests/unit/routing/test_call_options.py"
-            "::test_a_progressive_call_of_which_parts_were_lost_is_not_tried_elsewhere",
-            "tests/unit/routing/test_call_options.py::test_the_callee_learns_that_the_caller_s_node_is_lost",
+            "tests/unit/routing/test_call_options.py::test_a_progressive_call_that_lost_parts_is_not_rerouted",
+            "tests/unit/routing/test_call_options.py::test_the_callee_is_interrupted_when_the_calling_node_is_lost",
         ),
     ),
     Row(
@@ -194,8 +193,7 @@ ROWS: Final = (
             "::test_every_call_ends_once_and_is_delivered_again_only_where_that_is_allowed",
             "tests/simulation/test_nodes_shared.py::test_with_faults_only_registered_callees_are_called_and_only_once",
             "tests/simulation/test_nodes_shared.py::test_without_faults_calls_follow_the_invocation_policy",
-            "tests/unit/routing/test_invocation_policy.py"
-            "::test_round_robin_is_a_cycle_in_the_order_of_the_log_whatever_comes_and_goes",
+            "tests/unit/routing/test_invocation_policy.py::test_round_robin_stays_fair_while_callees_join_and_leave",
         ),
     ),
     Row(

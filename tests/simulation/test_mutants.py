@@ -129,18 +129,18 @@ NOTICED: dict[str, Scene] = {
     "33-applied": lambda: rows.test_rule_33_an_own_row_that_nobody_wants_is_removed(rows.Bench()),
     "33-tick": seed(1),
     "34-single": seed(0),
-    "35-order": lambda: shared.test_first_and_last_are_exact_and_the_next_stands_by(
+    "35-order": lambda: shared.test_first_and_last_pick_one_callee_and_fail_over_to_the_next(
         shared.Place("bca"), "first", [0, 0, 1, 1]
     ),
     "35-policy": lambda: shared.test_conflicting_policies_are_refused_and_change_nothing(
         shared.Place("bca"), "roundrobin", "random", CONFLICT
     ),
-    "36-once": shared.test_who_took_it_by_force_does_not_take_it_again_when_its_row_is_said_again,
-    "37-renewal": shared.test_a_renewal_in_flight_does_not_bring_back_who_is_put_out_before_it,
-    "37-revoked": shared.test_who_was_put_out_while_its_node_slept_does_not_come_back_by_a_snapshot,
-    "38-cycle": lambda: shared.test_round_robin_goes_through_all_in_the_order_of_the_log(shared.Place("bca")),
-    "38-once": lambda: shared.test_random_gives_it_to_each_of_the_others_before_it_gives_up(shared.Place("bca")),
-    "38-lost": lambda: shared.test_else_it_ends_and_nobody_knows_how_far_it_came(shared.Place("bca")),
+    "36-once": shared.test_a_repeated_proposal_does_not_force_the_registration_again,
+    "37-renewal": shared.test_a_renewal_in_flight_does_not_restore_a_revoked_callee,
+    "37-revoked": shared.test_a_snapshot_does_not_restore_a_callee_revoked_while_its_node_was_paused,
+    "38-cycle": lambda: shared.test_round_robin_cycles_in_log_order(shared.Place("bca")),
+    "38-once": lambda: shared.test_random_tries_every_other_callee_before_it_gives_up(shared.Place("bca")),
+    "38-lost": lambda: shared.test_a_call_that_is_not_repeatable_ends_with_outcome_unknown(shared.Place("bca")),
     "40-votes": seed(8),
     "40-match": seed(0),
     "41-answers": lambda: restarts.TestOpening().test_h1_answers_of_a_recovering_voter_let_an_old_leader_commit_nothing(

@@ -1,4 +1,4 @@
-"""What calls can do beyond the basic profile, on one node and between two (advanced profile, "RPC")."""
+"""Advanced call features on one node and between two (advanced profile, "RPC")."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NONE: dict[str, tuple[str, ...]] = {}
 
 
 def only(*names: str) -> dict[str, tuple[str, ...]]:
-    """A client that announces these features in each role."""
+    """Build the features of a client that announces these names in each role."""
     return dict.fromkeys(EVERYTHING, names)
 
 
@@ -27,7 +27,7 @@ def part(number: int) -> Payload:
 
 
 class Place:
-    """A caller on node a, its callee on a or on b."""
+    """A caller on node a, with its callee on node a or b."""
 
     def __init__(self, callee_on: str, **options: Any) -> None:
         self.cluster = Cluster("a", "b", **options)
@@ -43,13 +43,13 @@ class Place:
         assert isinstance(self.callee.one(), Registered)
 
     def call(self, procedure: str = "p", payload: Payload = NOTHING, **options: Any) -> int:
-        """CALL; its INVOCATION, if there is one, waits at the callee."""
+        """Send CALL, and leave its INVOCATION, if any, unread at the callee."""
         request = self.caller.call(procedure, payload, **options)
         self.cluster.settle()
         return request
 
     def invoked(self, **options: Any) -> Invocation:
-        """CALL, and the INVOCATION that comes of it."""
+        """Send CALL and return the resulting INVOCATION."""
         self.call(**options)
         message = self.callee.one()
         assert isinstance(message, Invocation)
@@ -90,7 +90,7 @@ def violated(peer: Peer) -> bool:
 # ---- caller identification and trust levels
 
 
-def test_a_caller_is_known_if_it_asks_for_it(place: Place) -> None:
+def test_a_caller_can_disclose_itself(place: Place) -> None:
     place.register()
     assert place.invoked().details == {}
     assert place.invoked(disclose_me=False).details == {}
@@ -102,13 +102,13 @@ def test_a_caller_is_known_if_it_asks_for_it(place: Place) -> None:
     }
 
 
-def test_a_callee_may_ask_to_know_every_caller(place: Place) -> None:
+def test_a_callee_can_request_the_identity_of_every_caller(place: Place) -> None:
     place.register(disclose_caller=True)
     assert place.invoked().details["caller"] == place.caller.session
 
 
 @pytest.mark.parametrize("home", ["a", "b"])
-def test_a_permission_may_disclose_every_caller_and_say_how_far_it_is_trusted(home: str) -> None:
+def test_a_permission_can_disclose_callers_and_set_their_trust_level(home: str) -> None:
     permission = Permission("", "prefix", frozenset(ACTIONS), disclose=frozenset({"call"}), trustlevel=7)
     place = Place(home, permissions=[permission])
     place.register()
@@ -122,7 +122,9 @@ SEALED = Payload(Family.JSON, 1, b'"\\u0000AQID"')
 
 
 @pytest.mark.parametrize(("known", "shown"), [(True, b"\1\2\3"), (False, [b"\1\2\3"])])
-def test_a_binary_payload_is_the_only_argument_for_whom_it_is_new(place: Place, known: bool, shown: Any) -> None:
+def test_a_binary_payload_becomes_one_argument_for_a_client_without_the_feature(
+    place: Place, known: bool, shown: Any
+) -> None:
     features = only(*EVERYTHING["caller"], *(("payload_transparency",) if known else ()))
     place.caller, place.callee = place.a.join(features=features), place.home.join(features=features)
     place.register()
@@ -151,7 +153,7 @@ def test_a_binary_payload_is_the_only_argument_for_whom_it_is_new(place: Place, 
 PASSTHRU = {"ppt_scheme": "x_mine", "ppt_serializer": "cbor", "ppt_cipher": "aes256gcm", "ppt_keyid": "k"}
 
 
-def test_passthru_attributes_go_both_ways_as_they_are(place: Place) -> None:
+def test_passthru_attributes_travel_both_ways_unchanged(place: Place) -> None:
     place.register()
     invocation = place.invoked(**PASSTHRU)
     assert invocation.details == PASSTHRU
@@ -160,7 +162,7 @@ def test_passthru_attributes_go_both_ways_as_they_are(place: Place) -> None:
     assert place.caller.one().details == PASSTHRU
 
 
-def test_passthru_to_a_callee_without_it_is_refused(place: Place) -> None:
+def test_passthru_to_a_callee_without_the_feature_is_refused(place: Place) -> None:
     place.callee = place.home.join(features=NONE)
     place.register()
     request = place.call(**PASSTHRU)
@@ -169,7 +171,7 @@ def test_passthru_to_a_callee_without_it_is_refused(place: Place) -> None:
     place.check_nothing_is_left()
 
 
-def test_passthru_without_its_announcement_is_a_violation(place: Place) -> None:
+def test_unannounced_passthru_is_a_violation(place: Place) -> None:
     place.register()
     caller = place.a.join(features=NONE)
     caller.call("p", **PASSTHRU)
@@ -187,7 +189,7 @@ def test_passthru_without_its_announcement_is_a_violation(place: Place) -> None:
 
 
 @pytest.mark.parametrize("progress", [False, True])
-def test_a_passthru_answer_to_a_caller_without_it_ends_the_call(place: Place, progress: bool) -> None:
+def test_a_passthru_answer_to_a_caller_without_the_feature_ends_the_call(place: Place, progress: bool) -> None:
     place.register()
     place.caller = place.a.join(features=only("progressive_call_results"))
     invocation = place.invoked(receive_progress=True)
@@ -201,7 +203,7 @@ def test_a_passthru_answer_to_a_caller_without_it_ends_the_call(place: Place, pr
 
 
 @pytest.mark.parametrize("mode", ["skip", "killnowait", None])
-def test_cancel_ends_the_call_at_once_and_what_the_callee_says_is_dropped(place: Place, mode: str | None) -> None:
+def test_cancel_ends_the_call_at_once_and_drops_later_answers(place: Place, mode: str | None) -> None:
     place.register()
     request = place.call()
     invocation = place.callee.one().request
@@ -240,7 +242,7 @@ def test_kill_leaves_the_answer_to_the_callee(place: Place, answer: str) -> None
 
 
 @pytest.mark.parametrize("mode", ["kill", "killnowait", "skip"])
-def test_a_callee_that_did_not_announce_it_gets_no_interrupt(place: Place, mode: str) -> None:
+def test_a_callee_without_call_canceling_gets_no_interrupt(place: Place, mode: str) -> None:
     place.callee = place.home.join(features=only("progressive_call_results"))
     place.register()
     request = place.call()
@@ -265,7 +267,7 @@ def test_both_spellings_of_the_feature_count(place: Place) -> None:
         assert isinstance(callee.take()[-1], Interrupt)
 
 
-def test_impatience_after_kill_ends_the_call(place: Place) -> None:
+def test_a_second_cancel_after_kill_ends_the_call(place: Place) -> None:
     place.register()
     request = place.call()
     place.caller.cancel(request, mode="kill")
@@ -293,7 +295,7 @@ def test_cancel_of_an_ended_or_foreign_call_does_nothing(place: Place) -> None:
     place.check_nothing_is_left()
 
 
-def test_a_result_that_meets_cancel_on_its_way_is_dropped() -> None:
+def test_a_result_that_crosses_cancel_is_dropped() -> None:
     place = Place("b")
     place.register()
     request = place.call()
@@ -306,7 +308,7 @@ def test_a_result_that_meets_cancel_on_its_way_is_dropped() -> None:
     place.check_nothing_is_left()
 
 
-def test_a_result_that_meets_kill_on_its_way_is_the_answer() -> None:
+def test_a_result_that_crosses_kill_is_delivered() -> None:
     place = Place("b")
     place.register()
     request = place.call()
@@ -318,7 +320,7 @@ def test_a_result_that_meets_kill_on_its_way_is_the_answer() -> None:
     place.check_nothing_is_left()
 
 
-def test_kill_of_a_call_that_was_not_delivered_is_not_tried_elsewhere() -> None:
+def test_a_killed_undelivered_call_is_not_rerouted() -> None:
     place = Place("b")
     place.register()
     place.b.ledger.serve(False)
@@ -338,7 +340,7 @@ def test_the_callee_learns_that_the_caller_left(place: Place) -> None:
     place.check_nothing_is_left()
 
 
-def test_the_callee_learns_that_the_caller_s_node_is_lost() -> None:
+def test_the_callee_is_interrupted_when_the_calling_node_is_lost() -> None:
     place = Place("b")
     place.register()
     place.call()
@@ -351,7 +353,7 @@ def test_the_callee_learns_that_the_caller_s_node_is_lost() -> None:
 # ---- call timeout
 
 
-def test_a_call_ends_when_its_milliseconds_are_over(place: Place) -> None:
+def test_a_call_times_out_after_its_milliseconds(place: Place) -> None:
     place.register()
     request = place.call(timeout=250)
     invocation = place.callee.one()
@@ -370,7 +372,7 @@ def test_a_call_ends_when_its_milliseconds_are_over(place: Place) -> None:
     assert place.caller.take() == []
 
 
-def test_the_caller_s_home_keeps_the_time_though_the_callee_s_node_hangs() -> None:
+def test_a_call_times_out_although_the_node_of_its_callee_hangs() -> None:
     place = Place("b")
     place.register()
     request = place.caller.call("p", timeout=100)
@@ -379,7 +381,7 @@ def test_the_caller_s_home_keeps_the_time_though_the_callee_s_node_hangs() -> No
     place.check_nothing_is_left()
 
 
-def test_a_timeout_without_interrupt_for_a_callee_that_does_not_know_it(place: Place) -> None:
+def test_a_timeout_sends_no_interrupt_to_a_callee_without_the_feature(place: Place) -> None:
     place.callee = place.home.join(features=NONE)
     place.register()
     request = place.call(timeout=1)
@@ -390,7 +392,7 @@ def test_a_timeout_without_interrupt_for_a_callee_that_does_not_know_it(place: P
     assert place.callee.take() == []
 
 
-def test_zero_means_no_timeout_and_a_huge_one_is_taken(place: Place) -> None:
+def test_zero_means_no_timeout_and_a_huge_timeout_is_accepted(place: Place) -> None:
     place.register()
     place.call(timeout=0)
     assert place.a.clock.pending() == 0
@@ -412,7 +414,7 @@ def test_a_realm_may_count_seconds_as_crossbar_does() -> None:
     assert refused(place.caller.one(), request) == "wamp.error.timeout"
 
 
-def test_each_progressive_result_gives_the_call_its_whole_time_again(place: Place) -> None:
+def test_each_progressive_result_restarts_the_timeout(place: Place) -> None:
     place.register()
     request = place.call(timeout=100, receive_progress=True)
     invocation = place.callee.one().request
@@ -438,7 +440,7 @@ def test_the_shorter_of_two_timeouts_ends_first(place: Place) -> None:
     assert refused(place.caller.one(), 1) == "wamp.error.timeout"
 
 
-def test_many_timeouts_have_one_timer_and_leave_no_heap(place: Place) -> None:
+def test_many_timeouts_share_one_timer_and_leave_the_heap_empty(place: Place) -> None:
     place.register()
     chance = random.Random(1)
     for _ in range(3000):
@@ -459,7 +461,7 @@ def test_many_timeouts_have_one_timer_and_leave_no_heap(place: Place) -> None:
 # ---- progressive call results
 
 
-def test_results_on_the_way_come_in_order_and_before_the_last(place: Place) -> None:
+def test_progressive_results_arrive_in_order_before_the_final_one(place: Place) -> None:
     place.register()
     request = place.call(receive_progress=True)
     invocation = place.callee.one()
@@ -475,7 +477,7 @@ def test_results_on_the_way_come_in_order_and_before_the_last(place: Place) -> N
     place.check_nothing_is_left()
 
 
-def test_an_error_may_follow_results_on_the_way(place: Place) -> None:
+def test_an_error_may_follow_progressive_results(place: Place) -> None:
     place.register()
     request = place.call(receive_progress=True)
     invocation = place.callee.one().request
@@ -538,7 +540,7 @@ def test_progress_after_cancel_is_dropped(place: Place) -> None:
     place.check_nothing_is_left()
 
 
-def test_progress_after_kill_still_comes_before_the_answer(place: Place) -> None:
+def test_progress_after_kill_still_arrives_before_the_answer(place: Place) -> None:
     place.register()
     request = place.call(receive_progress=True)
     invocation = place.callee.one().request
@@ -550,7 +552,7 @@ def test_progress_after_kill_still_comes_before_the_answer(place: Place) -> None
     place.check_nothing_is_left()
 
 
-def test_the_callee_that_leaves_ends_a_call_with_progress(place: Place) -> None:
+def test_a_progressive_call_ends_when_its_callee_leaves(place: Place) -> None:
     place.register()
     request = place.call(receive_progress=True)
     place.callee.result(place.callee.one().request, progress=True)
@@ -562,7 +564,7 @@ def test_the_callee_that_leaves_ends_a_call_with_progress(place: Place) -> None:
     place.check_nothing_is_left()
 
 
-def test_a_progressive_result_that_fits_no_frame_between_nodes_ends_the_call() -> None:
+def test_a_progressive_result_too_large_to_forward_ends_the_call() -> None:
     place = Place("b")
     place.register()
     request = place.call(receive_progress=True)
@@ -581,7 +583,7 @@ def test_a_progressive_result_that_fits_no_frame_between_nodes_ends_the_call() -
     place.check_nothing_is_left()
 
 
-def test_a_progressive_result_that_the_caller_cannot_be_sent_ends_the_call(place: Place) -> None:
+def test_an_undeliverable_progressive_result_ends_the_call(place: Place) -> None:
     place.register()
     request = place.call(receive_progress=True)
     invocation = place.callee.one().request
@@ -599,7 +601,7 @@ def test_a_progressive_result_that_the_caller_cannot_be_sent_ends_the_call(place
 # ---- progressive call invocations
 
 
-def test_a_part_that_the_callee_cannot_be_sent_ends_the_call(place: Place) -> None:
+def test_an_undeliverable_part_ends_the_call(place: Place) -> None:
     place.register()
     request = place.call(progress=True)
     invocation = place.callee.one().request
@@ -614,7 +616,7 @@ def test_a_part_that_the_callee_cannot_be_sent_ends_the_call(place: Place) -> No
 
 
 @pytest.mark.parametrize("progress", [False, True])
-def test_a_first_invocation_that_the_callee_cannot_be_sent_is_not_interrupted(place: Place, progress: bool) -> None:
+def test_an_undeliverable_first_invocation_causes_no_interrupt(place: Place, progress: bool) -> None:
     place.register()
     request = place.call(progress=progress)
     invocation = place.callee.one().request
@@ -668,7 +670,7 @@ def test_a_progressive_call_to_a_callee_without_the_feature_is_refused(place: Pl
     place.check_nothing_is_left()
 
 
-def test_a_progressive_call_without_its_announcement_is_a_violation(place: Place) -> None:
+def test_an_unannounced_progressive_call_is_a_violation(place: Place) -> None:
     place.register()
     caller = place.a.join(features=only("call_canceling"))
     caller.call("p", progress=True)
@@ -703,7 +705,7 @@ def test_a_part_for_another_procedure_is_ignored(place: Place) -> None:
     assert place.caller.client_handler.established
 
 
-def test_a_call_that_was_refused_has_one_error_however_many_parts_follow() -> None:
+def test_a_refused_progressive_call_gets_only_one_error() -> None:
     place = Place("a", permissions=[Permission("p", "exact", frozenset(ACTIONS))])
     place.register()
     request = place.call("q", progress=True)
@@ -714,7 +716,7 @@ def test_a_call_that_was_refused_has_one_error_however_many_parts_follow() -> No
     assert not place.a.router._sessions[place.caller.session].unfinished
 
 
-def test_a_stream_that_found_no_room_does_not_begin_in_its_middle() -> None:
+def test_later_parts_of_a_call_refused_at_the_limit_start_no_new_call() -> None:
     place = Place("a", limits=Limits(session_calls_max=1))
     place.register()
     first = place.call()
@@ -726,7 +728,7 @@ def test_a_stream_that_found_no_room_does_not_begin_in_its_middle() -> None:
     assert place.caller.take() == place.callee.take() == []
 
 
-def test_a_part_behind_the_last_one_is_a_violation(place: Place) -> None:
+def test_a_part_after_the_last_one_is_a_violation(place: Place) -> None:
     place.register()
     request = place.call(progress=True)
     place.caller.call_on(request, "p")
@@ -735,7 +737,7 @@ def test_a_part_behind_the_last_one_is_a_violation(place: Place) -> None:
     place.check_nothing_is_left()
 
 
-def test_memory_of_calls_that_ended_before_their_last_part_is_bounded() -> None:
+def test_the_number_of_remembered_unfinished_calls_is_limited() -> None:
     place = Place("a", limits=Limits(session_calls_max=3))
     place.register()
     for _ in range(10):
@@ -745,7 +747,7 @@ def test_memory_of_calls_that_ended_before_their_last_part_is_bounded() -> None:
 
 
 @pytest.mark.parametrize("parts", [1, 2])
-def test_a_progressive_call_of_which_parts_were_lost_is_not_tried_elsewhere(parts: int) -> None:
+def test_a_progressive_call_that_lost_parts_is_not_rerouted(parts: int) -> None:
     place = Place("b")
     place.register()
     request = place.caller.call("p", part(0), progress=True)
@@ -779,7 +781,7 @@ def test_rule_2_a_suspended_node_delivers_no_later_part_and_the_call_ends() -> N
     place.check_nothing_is_left()
 
 
-def test_a_part_that_cannot_be_sent_to_the_callee_s_node_ends_the_call() -> None:
+def test_a_part_that_cannot_be_forwarded_ends_the_call() -> None:
     place = Place("b")
     place.register()
     request = place.call(payload=part(0), progress=True)
@@ -794,7 +796,7 @@ def test_a_part_that_cannot_be_sent_to_the_callee_s_node_ends_the_call() -> None
     place.check_nothing_is_left()
 
 
-def test_the_caller_that_leaves_interrupts_its_progressive_call(place: Place) -> None:
+def test_a_progressive_call_is_interrupted_when_its_caller_leaves(place: Place) -> None:
     place.register()
     place.call(progress=True)
     place.callee.take()
@@ -828,7 +830,7 @@ CALLS = {
 }
 
 
-def test_a_call_goes_to_the_most_specific_registration_and_is_told_its_procedure(place: Place) -> None:
+def test_a_call_goes_to_the_most_specific_registration_with_its_procedure_name(place: Place) -> None:
     ids = {}
     for number, (procedure, match) in enumerate(REGISTERED, 1):
         place.callee.register(procedure, match=match)
@@ -847,7 +849,7 @@ def test_a_call_goes_to_the_most_specific_registration_and_is_told_its_procedure
     place.check_nothing_is_left()
 
 
-def test_a_pattern_gives_way_while_something_more_specific_is_registered(place: Place) -> None:
+def test_a_more_specific_registration_takes_precedence_while_it_exists(place: Place) -> None:
     place.register("p", match="prefix")
     other = place.a.join(features=EVERYTHING)
     other.register("p.x")
@@ -876,7 +878,7 @@ def test_the_same_name_under_another_match_is_another_registration(place: Place)
 
 
 @pytest.mark.parametrize(("pattern", "match"), [("", "prefix"), ("wam", "prefix"), ("..", "wildcard")])
-def test_a_pattern_does_not_catch_what_belongs_to_the_router(place: Place, pattern: str, match: str) -> None:
+def test_a_pattern_does_not_match_router_procedures(place: Place, pattern: str, match: str) -> None:
     place.register(pattern, match=match)
     for procedure in ("wamp.session.nothing", "wampha.cluster.nobody"):
         request = place.call(procedure)
@@ -894,11 +896,11 @@ def test_a_pattern_needs_a_permission_that_covers_it() -> None:
         assert place.callee.one().error == "wamp.error.not_authorized"
 
 
-# ---- what was not announced
+# ---- unannounced features
 
 
 @pytest.mark.parametrize("home", ["a", "b"])
-def test_a_realm_may_accept_all_that_was_not_announced(home: str) -> None:
+def test_a_realm_can_accept_all_unannounced_features(home: str) -> None:
     place = Place(home, undeclared=Undeclared.ACCEPTED)
     place.caller = place.a.join(features=NONE)
     place.callee = place.home.join(features=NONE)
@@ -914,11 +916,13 @@ def test_a_realm_may_accept_all_that_was_not_announced(home: str) -> None:
     request = place.call()
     place.caller.cancel(request)
     place.cluster.settle()
-    assert [type(message) for message in place.callee.take()] == [Invocation], "nobody is sent what he may not know"
+    assert [type(message) for message in place.callee.take()] == [Invocation], (
+        "a callee never gets an unannounced message type"
+    )
 
 
 @pytest.mark.parametrize("undeclared", [Undeclared.TOLERATED, Undeclared.ACCEPTED])
-def test_an_unannounced_caller_may_stream_to_who_can(undeclared: Undeclared) -> None:
+def test_a_caller_can_stream_unannounced_to_a_callee_with_the_feature(undeclared: Undeclared) -> None:
     place = Place("b", undeclared=undeclared)
     place.caller = place.a.join(features=NONE)
     place.callee = place.home.join(features=only("progressive_call_invocations"))
@@ -930,7 +934,7 @@ def test_an_unannounced_caller_may_stream_to_who_can(undeclared: Undeclared) -> 
 
 
 @pytest.mark.parametrize("home", ["a", "b"])
-def test_a_realm_may_tolerate_use_and_send_nothing_that_was_not_announced(home: str) -> None:
+def test_a_tolerant_realm_accepts_unannounced_features_but_sends_none(home: str) -> None:
     place = Place(home, undeclared=Undeclared.TOLERATED)
     announced = place.callee
     place.caller = place.a.join(features=NONE)
@@ -944,21 +948,21 @@ def test_a_realm_may_tolerate_use_and_send_nothing_that_was_not_announced(home: 
     place.call()
     place.callee.error(place.callee.one().request, "wamp.error.unavailable")
     place.cluster.settle()
-    assert place.caller.one().error == "wamp.error.unavailable", "the callee's own"
+    assert place.caller.one().error == "wamp.error.unavailable", "the callee's own error"
     place.callee = announced
     place.register("q")
     place.call("q", **PASSTHRU)
     place.callee.result(place.callee.one().request, **PASSTHRU)
     place.cluster.settle()
-    assert place.caller.one().details == PASSTHRU, "who calls in this mode can read it"
+    assert place.caller.one().details == PASSTHRU, "a caller that uses passthru can read it"
     place.check_nothing_is_left()
 
 
-# ---- all at once
+# ---- random operations
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_whatever_happens_each_call_ends_once_and_nothing_is_left(seed: int) -> None:
+def test_random_operations_end_each_call_once_and_leave_no_state(seed: int) -> None:
     chance = random.Random(seed)
     place = Place("ab"[seed % 2])
     place.register()

@@ -1,4 +1,4 @@
-"""What the router does otherwise for some client libraries, and that nobody else is taken for one of them."""
+"""The router works around the quirks of known client libraries, and only of those."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from wampha.messages.payload import Family
 from wampha.routing.sessions.client_features import ClientFeatures, Undeclared
 from wampha.routing.sessions.end_reasons import STOPPING
 
-# As the libraries write it.
+# Exactly as the libraries send it.
 AUTOBAHN_JS: dict[str, Any] = {
     "roles": {
         "caller": {
@@ -78,7 +78,7 @@ XCONN = {"roles": {role: {"features": {}} for role in ("caller", "callee", "publ
 
 
 def with_feature(role: str, name: str, value: bool) -> dict[str, Any]:
-    """HELLO of Autobahn|JS, but for one feature."""
+    """Build the HELLO of Autobahn|JS with one feature changed."""
     roles = AUTOBAHN_JS["roles"]
     return {"roles": {**roles, role: {"features": {**roles[role]["features"], name: value}}}}
 
@@ -98,7 +98,7 @@ SCRAM = ListenerAuth({"wamp-scram": Scram(Principals({"joe": VERIFIER}, b"k" * 3
 
 
 class Library(Peer):
-    """A client that says HELLO with these details."""
+    """A client that sends HELLO with these details."""
 
     def __init__(self, node: Node, details: Mapping[str, Any]) -> None:
         self._hello = Wire().parse(Family.JSON, [1, "realm1", details])
@@ -112,7 +112,7 @@ def features_of(details: Mapping[str, Any]) -> ClientFeatures:
     return ClientFeatures.of(Wire().parse(Family.JSON, [1, "realm1", details]).roles)
 
 
-def test_each_library_is_known_and_nobody_is_taken_for_it() -> None:
+def test_each_library_is_recognized_without_false_matches() -> None:
     def known(details: Mapping[str, Any]) -> tuple[bool, bool]:
         features = features_of(details)
         return features.caller_forgets, features.caller_counts_seconds
@@ -122,7 +122,7 @@ def test_each_library_is_known_and_nobody_is_taken_for_it() -> None:
     assert {name: known(details) for name, details in STRANGERS.items()} == dict.fromkeys(STRANGERS, (False, False))
 
 
-def test_the_first_command_line_hears_the_name_of_argon2id_that_it_knows() -> None:
+def test_the_first_command_line_gets_its_own_name_for_argon2id() -> None:
     def name_of_kdf(details: Mapping[str, Any]) -> str:
         client = RecorderClient()
         client_handler = Node().router.connected(client, SCRAM)
@@ -140,7 +140,7 @@ def test_the_first_command_line_hears_the_name_of_argon2id_that_it_knows() -> No
 @pytest.mark.parametrize("options", [{}, {"mode": "skip"}, {"mode": "killnowait"}, {"mode": "kill"}])
 @pytest.mark.parametrize("interruptible", [False, True])
 @pytest.mark.parametrize("details", [AUTOBAHN_JS, AUTOBAHN_PYTHON, WAMPY])
-def test_only_who_has_forgotten_the_canceled_call_is_not_answered(
+def test_only_a_library_that_forgets_canceled_calls_gets_no_error(
     details: Mapping[str, Any], interruptible: bool, options: dict[str, str], home: str
 ) -> None:
     cluster = Cluster("a", "b")
@@ -162,7 +162,7 @@ def test_only_who_has_forgotten_the_canceled_call_is_not_answered(
     forgotten = details is AUTOBAHN_JS and options.get("mode") != "kill"
     assert [(type(message), message.request) for message in caller.take()] == [(Error, request)] * (not forgotten)
     assert cluster["a"].counters["calls"] == cluster["a"].counters["calls_ended"] == 1
-    request = caller.call("p")  # both go on
+    request = caller.call("p")  # both sessions stay usable
     cluster.settle()
     callee.result(callee.one().request)
     cluster.settle()
@@ -180,7 +180,7 @@ def test_only_who_has_forgotten_the_canceled_call_is_not_answered(
         (1.0, AUTOBAHN_JS, 2, "within 2 s"),
     ],
 )
-def test_a_timeout_counts_what_the_library_means_unless_the_realm_says_otherwise(
+def test_the_library_sets_the_timeout_unit_unless_the_realm_does(
     unit_s: float | None, details: Mapping[str, Any], seconds: float, sentence: str
 ) -> None:
     node = Node(timeout_unit_s=unit_s)
@@ -195,8 +195,8 @@ def test_a_timeout_counts_what_the_library_means_unless_the_realm_says_otherwise
     assert sentence in error.payload.args()[0]
 
 
-def test_only_who_understands_it_is_told_that_a_subscription_is_taken_away() -> None:
-    """Autobahn|Python says that it does, and would end its session."""
+def test_only_a_library_that_supports_it_is_notified_of_a_revoked_subscription() -> None:
+    """Autobahn|Python announces support, but would end its session."""
     node = Node(permissions=(ALL, MEANT))
     script, python, watcher = Library(node, AUTOBAHN_JS), Library(node, AUTOBAHN_PYTHON), node.join()
     for client in (script, python):
@@ -208,7 +208,7 @@ def test_only_who_understands_it_is_told_that_a_subscription_is_taken_away() -> 
 
 
 @pytest.mark.parametrize("details", [AUTOBAHN_JS, WAMPY, XCONN, AUTOBAHN_PYTHON])
-def test_progressive_results_of_all_of_them_arrive_by_default(details: Mapping[str, Any]) -> None:
+def test_all_libraries_get_progressive_results_by_default(details: Mapping[str, Any]) -> None:
     node = Node(undeclared=Undeclared.TOLERATED)
     caller, callee = Library(node, details), Library(node, details)
     callee.registered("p")
@@ -239,7 +239,7 @@ def test_a_session_of_a_node_that_stops_ends_in_a_way_that_the_client_notices(
 
 
 @pytest.mark.parametrize(("details", "told"), [(AUTOBAHN_JS, SentBack), (AUTOBAHN_PYTHON, Abort), (WAMPY, Abort)])
-def test_who_gets_no_session_for_now_is_told_only_if_it_hopes_on(details: Mapping[str, Any], told: type) -> None:
+def test_only_some_libraries_get_abort_for_a_temporary_refusal(details: Mapping[str, Any], told: type) -> None:
     node = Node()
     node.router.drain(spread_s=0.0, answer_s=0.0, done=lambda: None)
     assert [type(each) for each in Library(node, details).opening] == [told]

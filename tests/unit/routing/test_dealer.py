@@ -9,6 +9,8 @@ from wampha.limits import Limits
 from wampha.messages.model import NO_OPTIONS, Abort, Error, Invocation, Result
 from wampha.messages.payload import NOTHING, Payload
 from wampha.routing.access.permissions import Permission
+from wampha.routing.sessions.session import IncomingCall
+from wampha.state.commands import Owner
 
 SOMETHING = Payload.of([1, "two"], {"three": 3})
 
@@ -66,7 +68,7 @@ def test_an_error_of_the_callee_reaches_the_caller_with_args_and_kwargs(node: No
     assert caller.one() == Error(48, request, NO_OPTIONS, "com.app.error", SOMETHING)
 
 
-def test_a_callee_s_error_with_a_bad_uri_still_ends_the_call(node: Node) -> None:
+def test_a_callee_error_with_an_invalid_uri_still_ends_the_call(node: Node) -> None:
     callee, caller = node.join(), node.join()
     callee.registered("p")
     request = caller.call("p")
@@ -75,7 +77,7 @@ def test_a_callee_s_error_with_a_bad_uri_still_ends_the_call(node: Node) -> None
     assert callee.client_handler.established
 
 
-def test_strict_realms_are_not_strict_with_errors_of_callees() -> None:
+def test_strict_realms_accept_loose_error_uris_from_callees() -> None:
     node = Node(strict_uris=True)
     callee, caller = node.join(), node.join()
     callee.registered("p")
@@ -96,7 +98,7 @@ def test_passthru_and_custom_options_travel_both_ways(node: Node) -> None:
     assert caller.one().details == {"ppt_scheme": "x_mine"}
 
 
-def test_a_call_of_what_nobody_registered_is_refused(node: Node) -> None:
+def test_a_call_to_an_unregistered_procedure_is_refused(node: Node) -> None:
     caller = node.join()
     request = caller.call("com.procedure")
     assert refusal(caller.one(), 48, request) == "wamp.error.no_such_procedure"
@@ -127,7 +129,7 @@ def test_a_request_id_that_an_earlier_call_still_uses_is_a_violation(node: Node)
     assert violated(caller)
 
 
-def test_calls_of_a_session_are_bounded() -> None:
+def test_pending_calls_per_session_are_limited() -> None:
     node = Node(limits=Limits(session_calls_max=2))
     callee, caller = node.join(), node.join()
     callee.registered("p")
@@ -142,7 +144,7 @@ def test_calls_of_a_session_are_bounded() -> None:
     assert caller.take() == []
 
 
-# ---- answers that fit nothing
+# ---- answers without a call
 
 
 @pytest.mark.parametrize("kind", ["result", "error"])
@@ -179,7 +181,7 @@ def test_a_second_yield_is_ignored_and_counted(node: Node) -> None:
     assert callee.client_handler.established
 
 
-def test_another_session_s_invocation_cannot_be_answered(node: Node) -> None:
+def test_a_session_cannot_answer_the_invocation_of_another(node: Node) -> None:
     callee, caller, thief = node.join(), node.join(), node.join()
     callee.registered("p")
     caller.call("p")
@@ -192,7 +194,7 @@ def test_another_session_s_invocation_cannot_be_answered(node: Node) -> None:
 # ---- leaving
 
 
-def test_callers_of_a_callee_that_leaves_are_told_that_the_outcome_is_unknown(node: Node) -> None:
+def test_callers_get_outcome_unknown_when_their_callee_leaves(node: Node) -> None:
     callee, caller = node.join(), node.join()
     callee.registered("p")
     requests = [caller.call("p"), caller.call("p")]
@@ -229,7 +231,7 @@ def test_a_session_that_calls_itself_may_leave(node: Node) -> None:
     assert node.counters["calls"] == node.counters["calls_ended"] == 1
 
 
-def test_cancel_ends_the_call_at_once_and_the_callee_s_answer_is_dropped(node: Node) -> None:
+def test_cancel_ends_the_call_at_once_and_drops_the_late_answer(node: Node) -> None:
     callee, caller = node.join(), node.join()
     callee.registered("p")
     request = caller.call("p")
@@ -239,3 +241,20 @@ def test_cancel_ends_the_call_at_once_and_the_callee_s_answer_is_dropped(node: N
     caller.cancel(request)
     assert caller.take() == []
     assert node.counters["late_yields"] == 1
+
+
+def test_sessions_and_calls_show_their_state_in_a_debugger(node: Node) -> None:
+    caller, callee = node.join(), node.join()
+    callee.register("p")
+    callee.take()
+    request = caller.call("p", Payload.of(["secret"]))
+    session = caller.client_handler.session
+    assert session is not None
+    pending = session.calls[request]
+    names = f"realm={session.realm!r} authid={session.authid!r} authrole={session.authrole!r}"
+    assert repr(caller.client_handler) == f"<ClientHandler OPEN <Session {session.id} open {names}>>"
+    assert repr(pending) == f"<PendingCall {request} pending procedure='p' caller={session.id}>"
+    caller.client_handler.lost()
+    assert repr(session) == f"<Session {session.id} closed {names}>"
+    assert repr(pending) == f"<PendingCall {request} ended procedure='p' caller={session.id}>"
+    assert repr(IncomingCall(Owner("b", 1), 7)) == "<IncomingCall 7 from='b' callee=None>"

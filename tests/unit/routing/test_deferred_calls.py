@@ -1,4 +1,4 @@
-"""Calls that come while the callee's node does not serve: they wait for it for a moment (protocol rules 2, 3)."""
+"""Calls are queued briefly while the callee's node does not serve (protocol rules 2, 3)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ HELD_S = Limits().call_held_s
 
 @pytest.fixture
 def callee(cluster: Cluster) -> Peer:
-    """At node b, which does not serve any more."""
+    """Join a callee at node b, which then stops serving."""
     callee = cluster["b"].join()
     callee.register("p")
     cluster.commit()
@@ -24,11 +24,11 @@ def callee(cluster: Cluster) -> Peer:
 
 
 def called(callee: Peer) -> list[int]:
-    """The first argument of each call that it has got."""
+    """Return the first argument of each call that the callee has received."""
     return [message.payload.args()[0] for message in callee.take() if type(message) is Invocation]
 
 
-def test_they_are_delivered_in_order_when_it_serves_again(cluster: Cluster, callee: Peer) -> None:
+def test_queued_calls_are_delivered_in_order_when_the_node_serves_again(cluster: Cluster, callee: Peer) -> None:
     caller = cluster["a"].join()
     for number in range(3):
         caller.call("p", Payload.of([number]))
@@ -40,9 +40,7 @@ def test_they_are_delivered_in_order_when_it_serves_again(cluster: Cluster, call
     assert cluster["b"].counters["calls_held"] == 3
 
 
-def test_a_later_one_does_not_overtake_them_before_the_node_is_told_that_it_serves(
-    cluster: Cluster, callee: Peer
-) -> None:
+def test_a_new_call_does_not_overtake_queued_calls(cluster: Cluster, callee: Peer) -> None:
     caller = cluster["a"].join()
     caller.call("p", Payload.of([1]))
     cluster.settle()
@@ -52,7 +50,7 @@ def test_a_later_one_does_not_overtake_them_before_the_node_is_told_that_it_serv
     assert called(callee) == [1, 2]
 
 
-def test_nor_does_a_later_part_of_an_earlier_one(cluster: Cluster) -> None:
+def test_a_later_part_does_not_overtake_queued_calls(cluster: Cluster) -> None:
     callee, caller = cluster["b"].join(features=EVERYTHING), cluster["a"].join(features=EVERYTHING)
     callee.register("p")
     cluster.commit()
@@ -68,8 +66,8 @@ def test_nor_does_a_later_part_of_an_earlier_one(cluster: Cluster) -> None:
     assert called(callee) == [1, 2, 3]
 
 
-def test_they_are_delivered_although_the_ledger_saw_nothing(cluster: Cluster, callee: Peer) -> None:
-    """The lease can end and return between two looks of the ledger, which then tells nobody."""
+def test_queued_calls_are_delivered_after_an_unreported_lease_gap(cluster: Cluster, callee: Peer) -> None:
+    """The ledger does not report a lease that ends and returns between two of its checks."""
     cluster["b"].ledger.serve(True)
     for number in range(2):
         cluster["b"].ledger.is_serving = False
@@ -81,7 +79,7 @@ def test_they_are_delivered_although_the_ledger_saw_nothing(cluster: Cluster, ca
         assert called(callee) == [number]
 
 
-def test_after_a_while_they_are_refused_and_so_is_every_further_one(cluster: Cluster, callee: Peer) -> None:
+def test_queued_and_new_calls_are_refused_after_the_deadline(cluster: Cluster, callee: Peer) -> None:
     caller = cluster["a"].join()
     caller.call("p")
     cluster.settle()
@@ -96,7 +94,7 @@ def test_after_a_while_they_are_refused_and_so_is_every_further_one(cluster: Clu
     assert cluster["b"].counters["calls_held_in_vain"] == 2
 
 
-def test_the_next_time_they_wait_again(cluster: Cluster, callee: Peer) -> None:
+def test_the_next_suspension_queues_calls_again(cluster: Cluster, callee: Peer) -> None:
     caller = cluster["a"].join()
     caller.call("p", Payload.of([1]))
     cluster.settle()
@@ -110,7 +108,7 @@ def test_the_next_time_they_wait_again(cluster: Cluster, callee: Peer) -> None:
 
 
 @pytest.mark.parametrize("serves_again", [True, False])
-def test_who_sends_more_than_may_wait_is_read_no_further_until_they_are_delivered_or_refused(
+def test_a_node_that_overfills_the_queue_is_paused_until_the_queue_empties(
     serves_again: bool,
 ) -> None:
     cluster = Cluster("a", "b", limits=Limits(calls_held_bytes_max=10_000))
@@ -136,7 +134,7 @@ def test_who_sends_more_than_may_wait_is_read_no_further_until_they_are_delivere
     assert outbox.pauses == 0
 
 
-def test_what_they_take_beside_their_payload_counts_until_they_are_canceled() -> None:
+def test_the_overhead_of_queued_calls_counts_until_they_are_canceled() -> None:
     cluster = Cluster("a", "b", limits=Limits(calls_held_bytes_max=10_000))
     callee, caller = cluster["b"].join(), cluster["a"].join()
     callee.register("p")
@@ -156,7 +154,7 @@ def test_what_they_take_beside_their_payload_counts_until_they_are_canceled() ->
 
 
 @pytest.mark.parametrize("mode", ["skip", "killnowait", "kill"])
-def test_one_that_is_canceled_is_not_delivered(cluster: Cluster, callee: Peer, mode: str) -> None:
+def test_a_canceled_call_is_not_delivered(cluster: Cluster, callee: Peer, mode: str) -> None:
     caller = cluster["a"].join()
     request = caller.call("p")
     cluster.settle()
@@ -167,7 +165,7 @@ def test_one_that_is_canceled_is_not_delivered(cluster: Cluster, callee: Peer, m
     assert callee.take() == []
 
 
-def test_nor_is_one_whose_caller_has_gone(cluster: Cluster, callee: Peer) -> None:
+def test_a_call_is_not_delivered_after_its_caller_left(cluster: Cluster, callee: Peer) -> None:
     caller = cluster["a"].join()
     caller.call("p")
     cluster.settle()
@@ -177,7 +175,7 @@ def test_nor_is_one_whose_caller_has_gone(cluster: Cluster, callee: Peer) -> Non
     assert callee.take() == []
 
 
-def test_nor_are_those_of_a_node_that_is_lost(cluster: Cluster, callee: Peer) -> None:
+def test_calls_from_a_lost_node_are_not_delivered(cluster: Cluster, callee: Peer) -> None:
     caller = cluster["a"].join()
     caller.call("p")
     cluster.settle()
@@ -186,7 +184,7 @@ def test_nor_are_those_of_a_node_that_is_lost(cluster: Cluster, callee: Peer) ->
     assert callee.take() == []
 
 
-def test_a_node_that_stops_says_that_they_were_not_delivered(cluster: Cluster, callee: Peer) -> None:
+def test_a_stopping_node_reports_queued_calls_as_not_delivered(cluster: Cluster, callee: Peer) -> None:
     caller = cluster["a"].join()
     caller.call("p")
     cluster.settle()
@@ -196,7 +194,7 @@ def test_a_node_that_stops_says_that_they_were_not_delivered(cluster: Cluster, c
     assert caller.one().error == "wamp.error.unavailable"
 
 
-def test_the_end_of_the_incarnation_is_their_end(cluster: Cluster, callee: Peer) -> None:
+def test_queued_calls_are_dropped_when_the_incarnation_ends(cluster: Cluster, callee: Peer) -> None:
     cluster["a"].join().call("p")
     cluster.settle()
     cluster["b"].router.fenced("this node had no contact to the cluster for too long")
@@ -204,7 +202,7 @@ def test_the_end_of_the_incarnation_is_their_end(cluster: Cluster, callee: Peer)
     assert called(callee) == []
 
 
-def test_what_another_callee_can_take_does_not_wait(cluster: Cluster) -> None:
+def test_a_call_with_another_callee_is_not_queued(cluster: Cluster) -> None:
     callees = [cluster[name].join() for name in "bc"]
     for callee in callees:
         callee.register("p", invoke="first")
@@ -216,7 +214,7 @@ def test_what_another_callee_can_take_does_not_wait(cluster: Cluster) -> None:
     assert [called(callee) for callee in callees] == [[], [1]]
 
 
-def test_nor_does_a_progressive_call_whose_parts_would_have_to_wait(cluster: Cluster) -> None:
+def test_a_progressive_call_is_not_queued(cluster: Cluster) -> None:
     callee, caller = cluster["b"].join(features=EVERYTHING), cluster["a"].join(features=EVERYTHING)
     callee.register("p")
     cluster.commit()

@@ -1,4 +1,4 @@
-"""Sessions of a node that stops: how fast, in which order, with what of theirs still under way."""
+"""Draining a stopping node: the rate, the order, and calls in progress."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ ANSWER_S = 2.0
 
 
 class Drain:
-    """A drain under way."""
+    """A running drain."""
 
     def __init__(self, node: Node, spread_s: float = 10.0) -> None:
         self.node = node
@@ -34,27 +34,27 @@ def gone(peers: list[Peer]) -> int:
     return sum(peer.client.finished for peer in peers)
 
 
-def farewell(messages: list[Any]) -> list[Any]:
-    """All that came before the end, of which no word is said."""
+def last_messages(messages: list[Any]) -> list[Any]:
+    """Return all messages before the close, which comes without GOODBYE."""
     assert messages[-1] == SentBack(STOPPING.message or "", True)
     return messages[:-1]
 
 
-def test_a_few_clients_are_sent_away_at_once() -> None:
+def test_a_few_clients_are_disconnected_at_once() -> None:
     node = Node()
     peers = [node.join() for _ in range(3)]
     drain = Drain(node)
     assert drain.done == 1
-    assert [farewell(peer.take()) for peer in peers] == [[]] * 3
+    assert [last_messages(peer.take()) for peer in peers] == [[]] * 3
     assert node.clock.pending() == 0
 
 
-def test_nobody_is_waited_for_at_an_idle_node() -> None:
+def test_an_idle_node_finishes_draining_at_once() -> None:
     assert Drain(Node()).done == 1
 
 
 @pytest.mark.parametrize(("count", "spread_s", "lasts_s"), [(100, 10.0, 1.0), (2000, 10.0, 10.0), (1200, 0.0, 0.1)])
-def test_many_are_spread_over_the_time_that_is_set_but_not_below_the_least_rate(
+def test_many_clients_are_spread_over_the_drain_period_at_a_minimum_rate(
     count: int, spread_s: float, lasts_s: float
 ) -> None:
     node = Node()
@@ -67,11 +67,11 @@ def test_many_are_spread_over_the_time_that_is_set_but_not_below_the_least_rate(
     assert (len(numbers) - 1) * BEAT_S == pytest.approx(lasts_s, abs=BEAT_S * 1.5)
     steps = [after - before for before, after in zip([0, *numbers], numbers, strict=False)]
     assert max(steps) <= max(RATE_MIN, count / max(spread_s, BEAT_S)) * BEAT_S + 1
-    assert max(steps) <= 500, "no turn lasts long"
+    assert max(steps) <= 500, "each event-loop iteration stays short"
     assert numbers[-1] == count and drain.done == 1
 
 
-def test_who_waits_for_its_turn_is_served() -> None:
+def test_a_session_is_served_until_it_is_drained() -> None:
     node = Node()
     peers = [node.join() for _ in range(50)]
     first, last = peers[0], peers[-1]
@@ -81,10 +81,10 @@ def test_who_waits_for_its_turn_is_served() -> None:
     last.publish("com.topic", exclude_me=False)
     assert isinstance(last.one(), Event)
     drain.wait(1.0)
-    assert farewell(last.take()) == []
+    assert last_messages(last.take()) == []
 
 
-def test_who_has_no_session_is_sent_elsewhere() -> None:
+def test_a_client_without_a_session_is_disconnected() -> None:
     node = Node()
     for _ in range(50):
         node.join()
@@ -98,7 +98,7 @@ def test_who_has_no_session_is_sent_elsewhere() -> None:
     assert drain.done == 1
 
 
-def test_procedures_are_free_before_their_callee_is_sent_away() -> None:
+def test_procedures_are_free_before_their_callee_is_disconnected() -> None:
     cluster = Cluster("a", "b")
     callee, successor = cluster["a"].join(), cluster["b"].join()
     callee.register("p")
@@ -106,16 +106,16 @@ def test_procedures_are_free_before_their_callee_is_sent_away() -> None:
     assert isinstance(callee.one(), Registered)
     drain = Drain(cluster["a"])
     drain.wait()
-    assert callee.take() == [], "its row stands: registered elsewhere now, the procedure would be taken"
+    assert callee.take() == [], "its row still exists, so registering on another node would fail"
     cluster.settle()
     drain.wait()
-    assert farewell(callee.take()) == []
+    assert last_messages(callee.take()) == []
     successor.register("p")
     cluster.settle()
     assert isinstance(successor.one(), Registered)
 
 
-def test_work_in_progress_is_answered_first_and_nothing_new_is_called() -> None:
+def test_pending_calls_finish_first_and_no_new_calls_arrive() -> None:
     node = Node()
     callee, caller = node.join(), node.join()
     callee.registered("p")
@@ -132,11 +132,11 @@ def test_work_in_progress_is_answered_first_and_nothing_new_is_called() -> None:
     result = caller.one()
     assert isinstance(result, Result) and result.request == request
     drain.wait()
-    assert farewell(callee.take()) == [] and farewell(caller.take()) == []
+    assert last_messages(callee.take()) == [] and last_messages(caller.take()) == []
     assert drain.done == 1 and node.counters["calls"] == node.counters["calls_ended"] == 2
 
 
-def test_p6_a_call_that_nobody_answers_in_time_ends_once_before_its_caller_does() -> None:
+def test_p6_an_unanswered_call_ends_once_before_its_caller_is_disconnected() -> None:
     node = Node()
     callee, caller = node.join(), node.join()
     callee.registered("p")
@@ -146,9 +146,9 @@ def test_p6_a_call_that_nobody_answers_in_time_ends_once_before_its_caller_does(
     drain.wait(ANSWER_S - 0.1)
     assert caller.take() == [] and callee.take() == []
     drain.wait(0.2)
-    (error,) = farewell(caller.take())
+    (error,) = last_messages(caller.take())
     assert isinstance(error, Error) and (error.request, error.error) == (request, "wamp.error.canceled")
-    assert farewell(callee.take()) == []
+    assert last_messages(callee.take()) == []
     assert drain.done == 1 and node.counters["calls_ended"] == 1
 
 
@@ -170,7 +170,7 @@ def test_p6_calls_between_nodes_end_once_at_the_caller() -> None:
     assert caller.take() == [] and cluster["b"].counters["calls_ended"] == 1
 
 
-def test_a_caller_that_is_sent_away_leaves_no_work_behind_at_the_callee_s_node() -> None:
+def test_a_drained_caller_leaves_no_calls_at_the_remote_callee() -> None:
     cluster = Cluster("a", "b")
     callee, caller = cluster["a"].join(), cluster["b"].join()
     callee.register("p")
@@ -180,7 +180,7 @@ def test_a_caller_that_is_sent_away_leaves_no_work_behind_at_the_callee_s_node()
     cluster.settle()
     invocation = callee.one()
     Drain(cluster["b"]).wait(ANSWER_S + 0.1)
-    (error,) = farewell(caller.take())
+    (error,) = last_messages(caller.take())
     assert isinstance(error, Error) and error.error == "wamp.error.canceled"
     cluster.settle()
     callee.result(invocation.request)
@@ -188,7 +188,7 @@ def test_a_caller_that_is_sent_away_leaves_no_work_behind_at_the_callee_s_node()
     assert cluster["a"].counters["late_yields"] == 1 and cluster["b"].counters["calls_ended"] == 1
 
 
-def test_without_a_decision_a_callee_goes_when_its_time_is_over() -> None:
+def test_a_callee_is_disconnected_at_its_deadline_without_a_decision() -> None:
     node = Node()
     callee = node.join()
     callee.registered("p")
@@ -197,10 +197,10 @@ def test_without_a_decision_a_callee_goes_when_its_time_is_over() -> None:
     drain.wait(ANSWER_S - 0.1)
     assert callee.take() == []
     drain.wait(0.2)
-    assert farewell(callee.take()) == [] and drain.done == 1
+    assert last_messages(callee.take()) == [] and drain.done == 1
 
 
-def test_sessions_that_end_meanwhile_are_nobody_s_concern() -> None:
+def test_sessions_may_end_during_the_drain() -> None:
     node = Node()
     peers = [node.join() for _ in range(50)]
     drain = Drain(node)
@@ -210,7 +210,7 @@ def test_sessions_that_end_meanwhile_are_nobody_s_concern() -> None:
     assert drain.done == 1 and gone(peers) == 25
 
 
-def test_closed_before_the_end_everybody_goes_and_no_timer_stays() -> None:
+def test_closing_during_a_drain_disconnects_all_and_leaves_no_timer() -> None:
     node = Node()
     peers = [node.join() for _ in range(50)]
     drain = Drain(node)
@@ -219,7 +219,7 @@ def test_closed_before_the_end_everybody_goes_and_no_timer_stays() -> None:
     assert node.clock.pending() == 0 and not drain.done
 
 
-def test_fenced_meanwhile_everybody_goes_and_the_drain_is_done() -> None:
+def test_fencing_during_a_drain_disconnects_all_and_finishes_it() -> None:
     node = Node()
     peers = [node.join() for _ in range(50)]
     drain = Drain(node)

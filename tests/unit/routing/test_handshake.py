@@ -64,7 +64,7 @@ def connect(node: Node, role: str | None = "user") -> tuple[RecorderClient, Any]
 
 
 def refused(client: RecorderClient) -> str:
-    """The reason of the one ABORT that the client got before the close."""
+    """Return the reason of the only ABORT that the client received before the close."""
     (abort,) = client.take()
     assert isinstance(abort, Abort)
     assert abort.details["message"]
@@ -72,7 +72,7 @@ def refused(client: RecorderClient) -> str:
     return abort.reason
 
 
-def test_welcome_says_who_the_client_is_and_announces_only_what_is_there(node: Node) -> None:
+def test_welcome_has_the_identity_and_only_supported_features(node: Node) -> None:
     client, client_handler = connect(node)
     assert not client_handler.established
     client_handler.receive(hello())
@@ -118,7 +118,7 @@ def test_a_client_that_offers_no_accepted_method_is_refused(node: Node) -> None:
     assert refused(client) == "wamp.error.no_matching_auth_method"
 
 
-def test_a_listener_without_anonymous_role_lets_nobody_in(node: Node) -> None:
+def test_a_listener_without_an_anonymous_role_refuses_anonymous_clients(node: Node) -> None:
     client, client_handler = connect(node, None)
     client_handler.receive(hello())
     assert refused(client) == "wamp.error.no_matching_auth_method"
@@ -130,7 +130,7 @@ def test_a_role_that_the_realm_does_not_have_is_refused(node: Node) -> None:
     assert refused(client) == "wamp.error.no_such_role"
 
 
-def test_who_is_refused_only_for_now_gets_no_abort_since_clients_take_that_as_final(node: Node) -> None:
+def test_a_temporary_refusal_sends_no_abort_because_clients_treat_it_as_final(node: Node) -> None:
     client, client_handler = connect(node)
     client_handler.refused(SessionUnavailable(Unavailable.uri, "Not yet."))
     assert client.take() == [SentBack("Not yet.", False)]
@@ -172,7 +172,7 @@ def test_anything_before_hello_is_a_violation(node: Node, message: Any) -> None:
 
 
 @pytest.mark.parametrize("message", [Yield(29, NO_OPTIONS, NOTHING), Error(68, 29, NO_OPTIONS, "a.b")])
-def test_a_late_answer_to_the_last_session_may_come_before_this_one_is_open(node: Node, message: Any) -> None:
+def test_a_late_answer_from_the_previous_session_is_allowed_before_welcome(node: Node, message: Any) -> None:
     client, client_handler = connect(node)
     client_handler.receive(message)
     client_handler.receive(hello())
@@ -181,13 +181,13 @@ def test_a_late_answer_to_the_last_session_may_come_before_this_one_is_open(node
 
 
 @pytest.mark.parametrize("message", [autobahn.Authenticate("x"), Subscribed(1, 1), object()])
-def test_what_no_client_may_send_is_a_violation(node: Node, message: Any) -> None:
+def test_a_message_that_only_routers_send_is_a_violation(node: Node, message: Any) -> None:
     peer = node.join()
     peer.receive(message)
     assert refused(peer.client) == "wamp.error.protocol_violation"
 
 
-def test_what_the_parser_refuses_ends_in_abort_and_close(node: Node) -> None:
+def test_a_parse_error_causes_abort_and_close(node: Node) -> None:
     peer = node.join()
     peer.client_handler.violated(ProtocolViolation("args must be a list"))
     (abort,) = peer.take()
@@ -200,20 +200,20 @@ def test_what_the_parser_refuses_ends_in_abort_and_close(node: Node) -> None:
     [
         ("wamp.close.close_realm", "wamp.close.goodbye_and_out"),
         ("com.myapp.tired", "wamp.close.goodbye_and_out"),
-        ("wamp.close.normal", "wamp.close.normal"),  # what programs for Crossbar wait for in `onLeave`
+        ("wamp.close.normal", "wamp.close.normal"),  # programs written for Crossbar expect this reason in `onLeave`
     ],
 )
-def test_a_client_s_goodbye_is_answered_and_ends_the_session(node: Node, reason: str, answer: str) -> None:
+def test_goodbye_is_answered_and_ends_the_session(node: Node, reason: str, answer: str) -> None:
     peer = node.join()
     peer.receive(autobahn.Goodbye(reason))
     assert peer.take() == [Goodbye(NO_OPTIONS, answer)]
-    assert not peer.client.finished, "it is its turn"
+    assert not peer.client.finished, "the client closes first"
     assert not peer.client_handler.established
     assert node.router.sessions() == 0
     assert node.counters["sessions_closed"] == 1
 
 
-def test_a_client_s_abort_ends_the_session_without_an_answer(node: Node) -> None:
+def test_abort_ends_the_session_without_an_answer(node: Node) -> None:
     peer = node.join()
     peer.receive(autobahn.Abort("wamp.error.whatever"))
     assert peer.take() == []
@@ -221,7 +221,7 @@ def test_a_client_s_abort_ends_the_session_without_an_answer(node: Node) -> None
     assert node.router.sessions() == 0
 
 
-def test_what_arrives_behind_the_end_is_ignored(node: Node) -> None:
+def test_messages_after_the_end_are_ignored(node: Node) -> None:
     peer = node.join()
     peer.receive(autobahn.Goodbye("wamp.close.normal"))
     peer.take()
@@ -236,7 +236,7 @@ def test_what_arrives_behind_the_end_is_ignored(node: Node) -> None:
     assert node.clock.pending() == 0
 
 
-def test_who_has_said_goodbye_and_does_not_close_is_closed_in_time(node: Node) -> None:
+def test_a_connection_that_stays_open_after_goodbye_times_out(node: Node) -> None:
     peer = node.join()
     peer.goodbye()
     node.clock.advance(node.limits.goodbye_timeout_s - 0.1)
@@ -248,7 +248,7 @@ def test_who_has_said_goodbye_and_does_not_close_is_closed_in_time(node: Node) -
     assert node.clock.pending() == 0
 
 
-def test_after_goodbye_hello_opens_another_session_and_nothing_of_the_first_one_comes_there(node: Node) -> None:
+def test_hello_after_goodbye_opens_an_independent_session(node: Node) -> None:
     peer, publisher = node.join(), node.join()
     first = node.router._sessions[peer.session]
     peer.subscribed("com.topic")
@@ -262,7 +262,7 @@ def test_after_goodbye_hello_opens_another_session_and_nothing_of_the_first_one_
     assert node.router.sessions() == 2
     node.ledger.commit()
     publisher.publish("com.topic")
-    first.client.send(Subscribed(1, 1))  # by whoever still holds the session of before
+    first.client.send(Subscribed(1, 1))  # from code that still holds the old session
     assert peer.take() == []
     node.clock.advance(node.limits.goodbye_timeout_s + node.limits.hello_timeout_s)
     assert peer.client_handler.established
@@ -271,7 +271,7 @@ def test_after_goodbye_hello_opens_another_session_and_nothing_of_the_first_one_
     assert peer.one().subscription == subscription
 
 
-def test_hello_after_goodbye_has_its_time_and_may_be_refused(node: Node) -> None:
+def test_hello_after_goodbye_has_its_own_timeout_and_may_be_refused(node: Node) -> None:
     peer = node.join()
     peer.goodbye()
     peer.take()
@@ -280,7 +280,7 @@ def test_hello_after_goodbye_has_its_time_and_may_be_refused(node: Node) -> None
     assert node.clock.pending() == 0
 
 
-def test_who_is_killed_has_its_turn_as_well(node: Node) -> None:
+def test_a_killed_client_may_also_send_a_new_hello(node: Node) -> None:
     peer = node.join()
     peer.client_handler.dismiss(Ending(EndReason.EXPELLED, "com.example.enough", "Enough."))
     assert peer.take() == [Goodbye({"message": "Enough."}, "com.example.enough")]
@@ -291,7 +291,7 @@ def test_who_is_killed_has_its_turn_as_well(node: Node) -> None:
     assert isinstance(peer.one(), Welcome)
 
 
-def test_a_client_that_has_left_and_stays_is_closed_when_the_node_stops(node: Node) -> None:
+def test_a_connection_without_a_session_is_closed_when_the_node_stops(node: Node) -> None:
     peer = node.join()
     peer.goodbye()
     peer.take()
@@ -300,7 +300,7 @@ def test_a_client_that_has_left_and_stays_is_closed_when_the_node_stops(node: No
     assert node.clock.pending() == 0
 
 
-def test_a_lost_connection_ends_the_session_without_a_word(node: Node) -> None:
+def test_a_lost_connection_ends_the_session_silently(node: Node) -> None:
     peer = node.join()
     peer.client_handler.lost()
     peer.client_handler.lost()
@@ -309,7 +309,7 @@ def test_a_lost_connection_ends_the_session_without_a_word(node: Node) -> None:
     assert node.clock.pending() == 0
 
 
-def test_a_client_that_sends_no_hello_is_cut_in_time(node: Node) -> None:
+def test_a_client_that_sends_no_hello_times_out(node: Node) -> None:
     client, client_handler = connect(node)
     node.run(node.limits.hello_timeout_s - 0.1)
     assert client.sent == []
@@ -319,7 +319,7 @@ def test_a_client_that_sends_no_hello_is_cut_in_time(node: Node) -> None:
     client_handler.lost()
 
 
-def test_a_hello_that_came_while_the_node_stood_still_came_in_time(node: Node) -> None:
+def test_a_hello_that_arrived_during_a_pause_is_in_time(node: Node) -> None:
     client, client_handler = connect(node)
     node.run(node.limits.hello_timeout_s - 0.1)
     node.clock.stand_still(node.limits.hello_timeout_s)
@@ -328,7 +328,7 @@ def test_a_hello_that_came_while_the_node_stood_still_came_in_time(node: Node) -
     assert isinstance(client.take()[0], Welcome)
 
 
-def test_a_process_that_is_always_late_still_cuts_who_says_nothing(node: Node) -> None:
+def test_a_process_with_constant_pauses_still_times_out_silent_clients(node: Node) -> None:
     client, _ = connect(node)
     for _ in range(round(node.limits.hello_timeout_s) + 1):
         assert client.sent == []
@@ -337,7 +337,7 @@ def test_a_process_that_is_always_late_still_cuts_who_says_nothing(node: Node) -
     assert refused(client) == "wamp.error.timeout"
 
 
-def test_the_time_for_hello_begins_anew_while_the_node_reads_nothing(node: Node) -> None:
+def test_the_hello_timeout_restarts_while_the_node_does_not_read(node: Node) -> None:
     client, client_handler = connect(node)
     node.ledger.is_serving = False
     node.run(node.limits.hello_timeout_s + 0.1)
@@ -347,7 +347,7 @@ def test_the_time_for_hello_begins_anew_while_the_node_reads_nothing(node: Node)
     assert node.clock.pending() == 0
 
 
-def test_who_has_no_session_when_the_node_is_suspended_for_long_is_sent_elsewhere(node: Node) -> None:
+def test_a_long_suspension_disconnects_clients_without_a_session(node: Node) -> None:
     client, client_handler = connect(node)
     kept = node.join()
     node.ledger.serve(False)
@@ -360,7 +360,7 @@ def test_who_has_no_session_when_the_node_is_suspended_for_long_is_sent_elsewher
     kept.subscribed("com.topic")
 
 
-def test_closing_the_router_sends_all_away_without_a_word(node: Node) -> None:
+def test_closing_the_router_disconnects_all_clients_without_goodbye(node: Node) -> None:
     ours, theirs = node.join(), node.join()
     waiting, _ = connect(node)
     ours.subscribed("com.topic")
@@ -395,7 +395,7 @@ def test_rule_4_a_fenced_node_ends_every_session_and_forgets_what_it_had() -> No
     assert len(node.ledger.proposed) == proposed
 
 
-def test_sessions_of_two_realms_do_not_meet(node: Node) -> None:
+def test_sessions_of_two_realms_are_isolated(node: Node) -> None:
     ours, theirs = node.join(), Peer(node, realm="realm2")
     ours.subscribed("com.topic")
     theirs.subscribed("com.topic")

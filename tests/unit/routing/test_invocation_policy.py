@@ -1,4 +1,4 @@
-"""Whose turn it is: advanced profile, "Shared Registration" and "Call Re-Routing"."""
+"""Choosing a callee (advanced profile, "Shared Registration" and "Call Re-Routing")."""
 
 from __future__ import annotations
 
@@ -44,31 +44,31 @@ NO_IDS: Any = SimpleNamespace(below=never)
 
 
 @pytest.mark.parametrize(("policy", "chosen"), [("single", 3), ("first", 3), ("last", 9)])
-def test_first_and_last_are_those_of_the_log(policy: str, chosen: int) -> None:
+def test_first_and_last_follow_log_order(policy: str, chosen: int) -> None:
     for after in range(12):
         assert choose(policy, callees(3, 5, 9), after=after, draw=never).index == chosen
 
 
 @pytest.mark.parametrize(("after", "chosen"), [(0, 3), (3, 5), (4, 5), (5, 9), (9, 3), (10, 3)])
-def test_round_robin_goes_on_behind_the_last_one_though_that_is_gone(after: int, chosen: int) -> None:
+def test_round_robin_continues_after_a_callee_that_has_left(after: int, chosen: int) -> None:
     assert choose("roundrobin", callees(3, 5, 9), after=after, draw=never).index == chosen
 
 
-def test_random_asks_chance_for_one_of_all() -> None:
+def test_random_draws_from_all_callees() -> None:
     bounds: list[int] = []
     assert choose("random", callees(3, 5, 9), after=0, draw=lambda bound: bounds.append(bound) or 1).index == 5
     assert bounds == [3]
 
 
 @pytest.mark.parametrize("slots", [1, 2, 3, 5, 7])
-def test_nodes_begin_in_places_spread_over_the_cycle(slots: int) -> None:
+def test_nodes_start_at_positions_spread_over_the_cycle(slots: int) -> None:
     five = callees(2, 4, 6, 8, 10)
     starts = [choose("roundrobin", five, after=cycle_start(five, place, slots), draw=never) for place in range(slots)]
     assert starts[0].index == 2
     assert max(Counter(each.index for each in starts).values()) == -(-slots // 5)
 
 
-# ---- turns of a node
+# ---- a node's round-robin position
 
 
 def place() -> tuple[int, int]:
@@ -76,27 +76,27 @@ def place() -> tuple[int, int]:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_round_robin_is_a_cycle_in_the_order_of_the_log_whatever_comes_and_goes(seed: int) -> None:
-    """Against a model that keeps a list and turns it: who was called goes to its end, who is new before the cycle's."""
-    chance = random.Random(seed)
+def test_round_robin_stays_fair_while_callees_join_and_leave(seed: int) -> None:
+    """Between two changes to the callees, their numbers of calls differ by at most one."""
+    rng = random.Random(seed)
     round_robin, registration, newest = RoundRobin(NO_IDS), shared(1), 1
     since: dict[int, int] = {1: 0}  # index -> calls to it since the last change
     for _ in range(300):
-        if chance.random() < 0.1 and len(registration.callees) > 1:
-            gone = chance.choice(registration.callees)
+        if rng.random() < 0.1 and len(registration.callees) > 1:
+            gone = rng.choice(registration.callees)
             left = tuple(each for each in registration.callees if each is not gone)
             registration = Registration(1, "exact", "p1", "roundrobin", left)
             since = {each.index: 0 for each in left}
-        elif chance.random() < 0.1:
+        elif rng.random() < 0.1:
             newest += 1
             registration = Registration(1, "exact", "p1", "roundrobin", (*registration.callees, *callees(newest)))
             since = {each.index: 0 for each in registration.callees}
         chosen = round_robin.choose(registration, registration.callees, rows=index(registration), position=place)
         since[chosen.index] += 1
-        assert max(since.values()) - min(since.values()) <= 1, "nobody has two calls more than another"
+        assert max(since.values()) - min(since.values()) <= 1, "call counts differ by at most one"
 
 
-def test_one_of_those_that_are_left_gets_the_call_and_the_cycle_goes_on() -> None:
+def test_round_robin_continues_its_cycle_when_given_a_subset() -> None:
     round_robin, registration = RoundRobin(NO_IDS), shared(1, 2, 3, 4)
     rows = index(registration)
     first, second, third, fourth = registration.callees
@@ -107,7 +107,7 @@ def test_one_of_those_that_are_left_gets_the_call_and_the_cycle_goes_on() -> Non
     assert chosen == [first, third, first, second]
 
 
-def test_turns_of_registrations_that_are_gone_are_forgotten() -> None:
+def test_positions_of_removed_registrations_are_forgotten() -> None:
     round_robin = RoundRobin(NO_IDS)
     kept = shared(1, 2, id_=1)
     assert round_robin.choose(kept, kept.callees, rows=index(kept), position=place).index == 1
@@ -118,46 +118,46 @@ def test_turns_of_registrations_that_are_gone_are_forgotten() -> None:
     assert round_robin.choose(kept, kept.callees, rows=index(kept), position=place).index == 2
 
 
-# ---- who is left
+# ---- candidates
 
 
-def nobody(_: Callee) -> bool:
+def never_full(_: Callee) -> bool:
     return False
 
 
-def test_who_has_refused_is_not_asked_again() -> None:
+def test_a_callee_that_declined_is_not_tried_again() -> None:
     refusals = FailedAttempts()
     one, two, three = callees(1, 2, 3)
     refusals.add(two, NotTaken.UNAVAILABLE)
-    assert candidates((one, two, three), refusals, full=nobody, queues=False) == ([one, three], False)
+    assert candidates((one, two, three), refusals, full=never_full, queues=False) == ([one, three], False)
 
 
-def test_who_is_full_is_passed_over_as_long_as_another_is_not() -> None:
+def test_a_full_callee_is_skipped_while_another_is_free() -> None:
     one, two, three = callees(1, 2, 3, concurrency=1)
     full = {1, 2}
     assert candidates((one, two, three), None, full=lambda each: each.index in full, queues=False) == ([three], False)
 
 
-def test_without_a_limit_nobody_is_full() -> None:
+def test_a_callee_without_a_limit_is_never_full() -> None:
     one, two = callees(1, 2)
     assert candidates((one, two), None, full=lambda _: True, queues=False)[0] == [one, two]
 
 
-def test_a_call_may_wait_at_the_only_one_that_is_left() -> None:
+def test_a_call_may_queue_at_the_last_candidate() -> None:
     one, two = callees(1, 2, concurrency=1)
-    assert candidates((one, two), None, full=nobody, queues=True) == ([one, two], False)
-    assert candidates((one,), None, full=nobody, queues=True) == ([one], True)
+    assert candidates((one, two), None, full=never_full, queues=True) == ([one, two], False)
+    assert candidates((one,), None, full=never_full, queues=True) == ([one], True)
     assert candidates((one, two), None, full=lambda _: True, queues=True) == ([one, two], True)
     assert candidates((one, two), None, full=lambda _: True, queues=False) == ([], False)
 
 
-def test_who_was_full_may_be_asked_to_let_it_wait_once() -> None:
+def test_a_full_callee_may_be_asked_once_to_queue_the_call() -> None:
     one, two, three = callees(1, 2, 3, concurrency=1)
     refusals = FailedAttempts()
     refusals.add(one, NotTaken.FULL)
     refusals.add(two, NotTaken.QUEUE_FULL)
     refusals.add(three, NotTaken.UNAVAILABLE)
-    assert candidates((one, two, three), refusals, full=nobody, queues=True) == ([one], True)
+    assert candidates((one, two, three), refusals, full=never_full, queues=True) == ([one], True)
 
 
 @pytest.mark.parametrize(
@@ -172,9 +172,9 @@ def test_who_was_full_may_be_asked_to_let_it_wait_once() -> None:
         ([NotTaken.LOST, NotTaken.UNAVAILABLE], "wamp.error.canceled"),
     ],
 )
-def test_the_caller_is_told_what_matters_most(whys: list[NotTaken], error: str) -> None:
+def test_the_caller_gets_the_most_significant_error(reasons: list[NotTaken], error: str) -> None:
     refusals = FailedAttempts()
-    for number, why in enumerate(whys):
-        refusals.add(callees(number)[0], why)
+    for number, reason in enumerate(reasons):
+        refusals.add(callees(number)[0], reason)
     assert refusals.error("p").uri == error
-    assert refusals.invoked is any(why >= NotTaken.UNAVAILABLE for why in whys)
+    assert refusals.invoked is any(reason >= NotTaken.UNAVAILABLE for reason in reasons)

@@ -42,7 +42,7 @@ def test_a_client_has_time_to_hash_its_password() -> None:
 
 
 class RetryLater:
-    """Workers that work when the test says so."""
+    """A thread pool that runs its jobs when the test says so."""
 
     def __init__(self, room: bool = True) -> None:
         self.room = room
@@ -74,7 +74,7 @@ class Guest:
         return message
 
     def sent_back(self) -> bool:
-        """Whether it was told nothing, and comes back by itself."""
+        """Return True if the connection was closed without ABORT, so that the client reconnects."""
         return isinstance(self.one(), SentBack) and self.client.finished
 
     def refused(self) -> str:
@@ -84,7 +84,7 @@ class Guest:
         return abort.reason
 
 
-def test_a_challenge_an_answer_and_welcome(node: Node) -> None:
+def test_a_correct_answer_to_the_challenge_gets_welcome(node: Node) -> None:
     guest = Guest(node)
     assert guest.one() == Challenge("ticket", {})
     assert not guest.client_handler.established
@@ -105,7 +105,7 @@ def test_a_wrong_answer_ends_in_abort(node: Node) -> None:
     assert node.router.sessions() == 0
 
 
-def test_an_answer_nobody_awaits_is_a_violation(node: Node) -> None:
+def test_an_unexpected_authenticate_is_a_violation(node: Node) -> None:
     later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
@@ -132,7 +132,7 @@ def test_a_client_may_give_up(node: Node) -> None:
     assert guest.client.finished
 
 
-def test_who_takes_too_long_is_cut(node: Node) -> None:
+def test_a_slow_login_times_out(node: Node) -> None:
     guest = Guest(node)
     guest.one()
     node.run(10.1)
@@ -143,7 +143,7 @@ def test_who_takes_too_long_is_cut(node: Node) -> None:
 
 
 @pytest.mark.parametrize("ends", ["lost", "dismissed"])
-def test_who_goes_while_the_proof_is_checked_gets_no_session(node: Node, ends: str) -> None:
+def test_a_client_that_leaves_during_the_check_gets_no_session(node: Node, ends: str) -> None:
     later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
@@ -160,7 +160,7 @@ def test_who_goes_while_the_proof_is_checked_gets_no_session(node: Node, ends: s
 
 
 @pytest.mark.parametrize("step", ["HELLO", "HELLO to resume", "AUTHENTICATE", "hash"])
-def test_nothing_is_done_for_who_has_closed_the_connection_before_it_was_read(node: Node, step: str) -> None:
+def test_no_login_runs_for_a_client_that_has_already_closed(node: Node, step: str) -> None:
     later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
     client = RecorderClient()
     client_handler = node.router.connected(client, LISTENER_AUTH)
@@ -178,7 +178,7 @@ def test_nothing_is_done_for_who_has_closed_the_connection_before_it_was_read(no
     assert (node.counters["logins_abandoned"], node.counters["protocol_violations"]) == (1, 0)
 
 
-def test_no_hash_is_calculated_for_who_has_gone_while_others_were_checked(node: Node) -> None:
+def test_no_hash_is_computed_for_a_client_that_left_while_queued(node: Node) -> None:
     later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.say("geheim")
@@ -187,7 +187,7 @@ def test_no_hash_is_calculated_for_who_has_gone_while_others_were_checked(node: 
     assert work() is None
 
 
-def test_when_too_many_are_being_checked_others_may_try_again(node: Node) -> None:
+def test_a_full_work_queue_refuses_logins_temporarily(node: Node) -> None:
     node.router.session_manager.authentication.workers = RetryLater(room=False)  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
@@ -195,7 +195,7 @@ def test_when_too_many_are_being_checked_others_may_try_again(node: Node) -> Non
     assert guest.sent_back()
 
 
-def test_who_loses_time_by_others_may_try_again(node: Node) -> None:
+def test_a_timeout_caused_by_other_logins_is_temporary(node: Node) -> None:
     node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
@@ -206,9 +206,7 @@ def test_who_loses_time_by_others_may_try_again(node: Node) -> None:
 
 
 @pytest.mark.parametrize("noticed", [True, False])
-def test_rule_1_who_is_let_in_while_the_node_does_not_serve_gets_a_session_when_it_does(
-    node: Node, noticed: bool
-) -> None:
+def test_rule_1_a_login_on_a_suspended_node_finishes_when_it_serves_again(node: Node, noticed: bool) -> None:
     guest, gone = Guest(node), Guest(node)
     for each in (guest, gone):
         each.one()
@@ -220,14 +218,14 @@ def test_rule_1_who_is_let_in_while_the_node_does_not_serve_gets_a_session_when_
     assert guest.client.take() == [] and node.router.sessions() == 0
     if noticed:
         node.ledger.serve(True)
-    else:  # the lease was back before the ledger looked
+    else:  # the lease returned before the ledger's next check
         node.ledger.is_serving = True
         node.tick()
     assert isinstance(guest.one(), Welcome)
     assert node.router.sessions() == 1
 
 
-def test_who_waits_for_that_in_vain_is_sent_elsewhere(node: Node) -> None:
+def test_a_login_is_disconnected_if_the_node_stays_suspended(node: Node) -> None:
     guest = Guest(node)
     guest.one()
     node.ledger.serve(False)
@@ -238,7 +236,7 @@ def test_who_waits_for_that_in_vain_is_sent_elsewhere(node: Node) -> None:
     assert guest.client.sent == []
 
 
-def test_a_role_that_the_realm_does_not_have_is_refused_after_the_proof(node: Node) -> None:
+def test_an_unknown_role_is_refused_after_authentication(node: Node) -> None:
     guest = Guest(node, "ghost")
     guest.one()
     guest.say("boo")

@@ -1,4 +1,4 @@
-"""Sessions of dead nodes: who proves by the token who it was goes on as that, with nothing else."""
+"""A valid token recovers the identity of a dead node's session, but none of its other state."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def cluster() -> Cluster:
 
 
 def reported(cluster: Cluster) -> None:
-    """Reports of sessions leave with the ticks of a node."""
+    """Run the ticks that send the nodes' session reports."""
     for _ in range(3):
         for node in cluster.nodes.values():
             node.tick()
@@ -26,7 +26,7 @@ def reported(cluster: Cluster) -> None:
 
 
 def lost(cluster: Cluster) -> Peer:
-    """A session of node a with a subscription and a registration, after the death of that node."""
+    """Open a session with a subscription and a registration at node a, then kill that node."""
     peer = joined(cluster["a"])
     subscribed(cluster, peer, "t")
     registered(cluster, peer, "p")
@@ -42,7 +42,7 @@ def revived(cluster: Cluster, name: str, peer: Peer, **options: str) -> Peer:
     return arrived(cluster, again)
 
 
-def test_a_session_goes_on_as_who_it_was_and_is_told_that_all_else_is_lost(cluster: Cluster) -> None:
+def test_a_recovered_session_keeps_its_identity_and_the_gap_reports_the_loss(cluster: Cluster) -> None:
     peer = lost(cluster)
     again = revived(cluster, "b", peer)
     (welcome,) = again.opening
@@ -68,7 +68,7 @@ def test_a_session_goes_on_as_who_it_was_and_is_told_that_all_else_is_lost(clust
     at_rest(cluster)
 
 
-def test_it_can_be_lost_and_resumed_like_any_other(cluster: Cluster) -> None:
+def test_a_recovered_session_can_detach_and_resume_again(cluster: Cluster) -> None:
     peer = revived(cluster, "b", lost(cluster))
     reported(cluster)
     peer.client_handler.lost()
@@ -82,7 +82,7 @@ def test_it_can_be_lost_and_resumed_like_any_other(cluster: Cluster) -> None:
     assert (last.session, gap_of(last)["node_lost"]) == (peer.session, True)
 
 
-def test_only_the_last_token_opens_it_and_once(cluster: Cluster) -> None:
+def test_only_the_latest_token_recovers_a_session_and_only_once(cluster: Cluster) -> None:
     first = joined(cluster["a"])
     reported(cluster)
     first.client_handler.lost()
@@ -101,7 +101,7 @@ def test_only_the_last_token_opens_it_and_once(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("names", ["bc", "bb"])
-def test_of_two_that_want_it_at_once_exactly_one_gets_it(cluster: Cluster, names: str) -> None:
+def test_exactly_one_of_two_concurrent_recoveries_wins(cluster: Cluster, names: str) -> None:
     peer = lost(cluster)
     tries = [asking(cluster[name], peer) for name in names]
     reported(cluster)
@@ -110,14 +110,14 @@ def test_of_two_that_want_it_at_once_exactly_one_gets_it(cluster: Cluster, names
     assert sum(node.router.sessions() for node in cluster.nodes.values()) == 1
 
 
-def test_it_is_gone_when_the_grace_time_is_over(cluster: Cluster) -> None:
+def test_a_lost_session_expires_after_the_grace_period(cluster: Cluster) -> None:
     peer = lost(cluster)
     for node in cluster.nodes.values():
         node.clock.advance(GRACE_S + 1)
     assert refusal(revived(cluster, "b", peer)) == "wamp.error.no_such_session"
 
 
-def test_a_client_that_goes_meanwhile_finds_it_again(cluster: Cluster) -> None:
+def test_a_client_that_leaves_during_recovery_can_resume_later(cluster: Cluster) -> None:
     peer = lost(cluster)
     gone = asking(cluster["b"], peer)
     gone.client_handler.lost()
@@ -126,18 +126,18 @@ def test_a_client_that_goes_meanwhile_finds_it_again(cluster: Cluster) -> None:
     assert revived(cluster, "b", peer).session == peer.session
 
 
-def test_without_a_decision_the_client_is_told_to_try_again(cluster: Cluster) -> None:
+def test_an_undecided_recovery_is_refused_temporarily(cluster: Cluster) -> None:
     peer = lost(cluster)
     again = asking(cluster["b"], peer)
     for _ in range(3):
         cluster["b"].clock.advance(5.0)
         cluster["b"].router.ticked()
     assert isinstance(again.one(), SentBack)
-    reported(cluster)  # the log has it after all, and nobody is left to have the session
+    reported(cluster)  # the Revive is applied after all, but its client has left
     assert len(cluster["c"].ledger.tables.session_table) == 0
 
 
-def test_one_that_is_killed_while_it_is_decided_is_gone(cluster: Cluster) -> None:
+def test_a_session_killed_during_recovery_stays_ended(cluster: Cluster) -> None:
     peer = lost(cluster)
     again = asking(cluster["b"], peer)
     for node in cluster.nodes.values():
@@ -160,7 +160,7 @@ def test_a_session_that_cannot_be_resumed_dies_with_its_node(cluster: Cluster) -
 
 
 def moved_to_b(cluster: Cluster) -> tuple[Peer, Peer]:
-    """The client of a session that began at node a, and the same one at node b, where it went on."""
+    """Move a session from node a to b, and return its old and its new client."""
     peer = joined(cluster["a"])
     reported(cluster)
     peer.client_handler.lost()
@@ -169,7 +169,7 @@ def moved_to_b(cluster: Cluster) -> tuple[Peer, Peer]:
     return peer, again
 
 
-def test_one_that_moved_dies_with_its_new_node_only(cluster: Cluster) -> None:
+def test_a_moved_session_is_lost_only_with_its_new_node(cluster: Cluster) -> None:
     peer, again = moved_to_b(cluster)
     cluster.die("a")
     assert [member.id for member in cluster["c"].ledger.tables.session_table] == [peer.session]
@@ -179,7 +179,7 @@ def test_one_that_moved_dies_with_its_new_node_only(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("name", ["a", "c"])
-def test_who_comes_too_late_for_it_to_a_former_home_is_not_told_to_try_again(cluster: Cluster, name: str) -> None:
+def test_a_late_resume_at_a_former_node_is_refused_for_good(cluster: Cluster, name: str) -> None:
     peer, again = moved_to_b(cluster)
     cluster.die("b")
     for node in cluster.nodes.values():

@@ -19,7 +19,7 @@ SOMETHING = Payload.of([1, "two"], {"three": 3})
 # ---- REGISTER
 
 
-def test_the_registration_id_is_that_of_the_table(node: Node) -> None:
+def test_the_registration_id_comes_from_the_table(node: Node) -> None:
     registration = node.join().registered("com.procedure")
     assert registration == node.ledger.tables.registration("realm1", "exact", "com.procedure").id
 
@@ -38,7 +38,7 @@ def test_the_registration_id_is_that_of_the_table(node: Node) -> None:
         ("a.b", {"concurrency": 0}, "wamp.error.invalid_argument"),
     ],
 )
-def test_what_cannot_be_registered_is_refused(node: Node, procedure: str, options: Any, error: str) -> None:
+def test_an_invalid_register_is_refused(node: Node, procedure: str, options: Any, error: str) -> None:
     peer = node.join()
     request = peer.register(procedure, **options)
     assert refusal(peer.one(), 64, request) == error
@@ -69,7 +69,7 @@ def test_rule_34_a_procedure_of_another_node_is_taken(node: Node) -> None:
     node.log.append(AddRegistration(other, 1, "realm1", "exact", "p", "single", 77))
     peer = node.join()
     request = peer.register("p")
-    node.clock.advance(3.0)  # nobody at node2 says that the callee is gone
+    node.clock.advance(3.0)  # node2 does not answer the probe
     assert refusal(peer.one(), 64, request) == "wamp.error.procedure_already_exists"
     node.log.append(RemoveRegistration(other, 2, "realm1", "exact", "p", 77))
     assert peer.registered("p")
@@ -101,7 +101,7 @@ def test_rule_22_a_suspended_node_registers_nothing_until_its_lease_returns(node
     assert isinstance(callee.one(), Registered)
 
 
-def test_registrations_of_a_session_are_bounded() -> None:
+def test_registrations_per_session_are_limited() -> None:
     node = Node(limits=Limits(session_registrations_max=1))
     peer = node.join()
     peer.registered("p1")
@@ -110,7 +110,7 @@ def test_registrations_of_a_session_are_bounded() -> None:
     assert node.counters["session_bounds_reached"] == 1
 
 
-def test_what_the_cluster_does_not_decide_in_time_is_refused_and_withdrawn(node: Node) -> None:
+def test_an_undecided_register_times_out_and_is_withdrawn(node: Node) -> None:
     node.ledger.hold = True
     peer, other = node.join(), node.join()
     request = peer.register("p")
@@ -136,7 +136,7 @@ def test_unregistered_comes_when_the_removal_has_been_applied(node: Node) -> Non
     request = callee.unregister(registration)
     assert callee.take() == []
     caller.call("p")
-    assert caller.one().error == "wamp.error.no_such_procedure", "nothing is delivered behind UNREGISTER"
+    assert caller.one().error == "wamp.error.no_such_procedure", "no call is delivered after UNREGISTER"
     node.ledger.commit()
     assert callee.one() == Unregistered(request)
     assert node.ledger.tables.registrations == {}
@@ -168,7 +168,7 @@ def test_a_call_in_progress_outlives_the_registration(node: Node) -> None:
 
 
 @pytest.mark.parametrize("registration", [1, 2**53])
-def test_unregistering_what_one_does_not_have_is_refused(node: Node, registration: int) -> None:
+def test_unregistering_an_unknown_registration_is_refused(node: Node, registration: int) -> None:
     node.join().registered("p")
     peer = node.join()
     request = peer.unregister(registration)

@@ -53,7 +53,7 @@ def token_of(peer: Peer) -> str:
 
 
 def back(node: Node, peer: Peer, token: str | None = None, **options: Any) -> Peer:
-    """The session of `peer`, by a new connection."""
+    """Resume the session of `peer` on a new connection."""
     return node.join(
         resume_session=peer.session,
         resume_token=token_of(peer) if token is None else token,
@@ -73,10 +73,10 @@ def refused(peer: Peer) -> None:
     assert peer.client.finished
 
 
-# ---- who may
+# ---- tokens and permission to resume
 
 
-def test_a_session_is_resumable_if_realm_and_client_want_it(node: Node) -> None:
+def test_a_session_is_resumable_if_realm_and_client_enable_it(node: Node) -> None:
     (welcome,) = joined(node).opening
     assert welcome.details["resumable"] is True
     assert welcome.details["resume_token"].startswith("node1:")
@@ -94,7 +94,7 @@ def test_a_session_that_did_not_ask_ends_with_its_connection(node: Node) -> None
     assert node.router.session_manager.resumes.status() == {"sessions": 0, "bytes": 0}
 
 
-def test_a_session_comes_back_with_the_same_id_and_a_new_token(node: Node) -> None:
+def test_a_session_resumes_with_the_same_id_and_a_new_token(node: Node) -> None:
     peer = joined(node)
     peer.client_handler.lost()
     assert (node.router.sessions(), node.counters["sessions_detached"]) == (1, 1)
@@ -113,7 +113,7 @@ def test_a_session_comes_back_with_the_same_id_and_a_new_token(node: Node) -> No
     [{"token": "node1:" + "0" * 64}, {"token": ""}, {"realm": "realm2"}, {"realm": "nowhere"}],
     ids=["wrong", "empty", "another realm", "no realm"],
 )
-def test_a_wrong_token_or_realm_is_refused_and_the_session_waits_on(node: Node, changes: dict[str, Any]) -> None:
+def test_a_wrong_token_or_realm_is_refused_and_the_session_stays_detached(node: Node, changes: dict[str, Any]) -> None:
     peer = joined(node)
     peer.client_handler.lost()
     token = changes.get("token", token_of(peer))
@@ -122,7 +122,7 @@ def test_a_wrong_token_or_realm_is_refused_and_the_session_waits_on(node: Node, 
     assert back(node, peer).session == peer.session
 
 
-def test_a_session_that_never_was_or_cannot_be_resumed_is_refused(node: Node) -> None:
+def test_an_unknown_or_not_resumable_session_is_refused(node: Node) -> None:
     refused(node.join(resume_session=4711, resume_token="node1:0"))
     plain = node.join()
     refused(node.join(resume_session=plain.session, resume_token=""))
@@ -182,7 +182,7 @@ def test_the_new_connection_wins_over_one_that_seems_alive(node: Node) -> None:
     (goodbye,) = peer.take()
     assert (type(goodbye), goodbye.reason) == (Goodbye, "wampha.close.resumed")
     assert peer.client.finished
-    peer.client_handler.lost()  # of no interest any more
+    peer.client_handler.lost()  # the old connection no longer matters
     assert gap_of(again) == {**NO_GAP, "sent": 1}
     publisher.publish("a", number(1))
     assert again.take()[0].subscription == subscription
@@ -199,10 +199,10 @@ def test_only_the_hash_of_a_token_is_kept(node: Node) -> None:
     assert secret not in repr([getattr(resumption, name, None) for name in resumption.__slots__])
 
 
-# ---- what stays, what is replayed
+# ---- queueing and replay
 
 
-def test_events_wait_and_are_replayed_in_order_before_what_comes_next(node: Node) -> None:
+def test_queued_events_are_replayed_in_order_before_new_ones(node: Node) -> None:
     peer, publisher = joined(node), node.join()
     subscription = peer.subscribed("a")
     publisher.publish("a", number(0))
@@ -219,7 +219,7 @@ def test_events_wait_and_are_replayed_in_order_before_what_comes_next(node: Node
     assert node.router.session_manager.resumes.status() == {"sessions": 0, "bytes": 0}
 
 
-def test_a_long_replay_takes_several_turns_and_live_events_come_behind_it() -> None:
+def test_a_long_replay_takes_several_iterations_and_precedes_live_events() -> None:
     node = Node(resumption=ResumptionRules(GRACE_S, 10 * MIB, 3))
     peer, publisher = joined(node), node.join()
     peer.subscribed("a")
@@ -255,7 +255,7 @@ def test_a_replay_waits_for_a_client_that_does_not_read() -> None:
     assert numbers(again.take()) == list(range(500, 600))
 
 
-def test_what_is_delivered_while_the_connection_closes_waits(node: Node) -> None:
+def test_events_are_queued_while_the_connection_closes(node: Node) -> None:
     peer, publisher = joined(node), node.join()
     peer.subscribed("a")
     peer.client.group = None  # its closing handshake has begun
@@ -267,7 +267,7 @@ def test_what_is_delivered_while_the_connection_closes_waits(node: Node) -> None
     assert gap_of(again) == {**NO_GAP, "sent": 1, "replayed": 2}
 
 
-def test_calls_and_invocations_go_on(node: Node) -> None:
+def test_calls_and_invocations_survive_resuming(node: Node) -> None:
     callee, caller = joined(node), joined(node)
     callee.registered("p")
     first = caller.call("p", number(1))
@@ -289,7 +289,7 @@ def test_calls_and_invocations_go_on(node: Node) -> None:
     ]
 
 
-def test_calls_that_wait_for_their_result_are_told(node: Node) -> None:
+def test_the_gap_lists_pending_calls(node: Node) -> None:
     callee, caller = node.join(), joined(node)
     callee.registered("p")
     request = caller.call("p")
@@ -300,7 +300,7 @@ def test_calls_that_wait_for_their_result_are_told(node: Node) -> None:
     assert caller.one().request == request
 
 
-def test_a_canceled_call_is_interrupted_behind_its_invocation(node: Node) -> None:
+def test_the_interrupt_of_a_canceled_call_follows_its_invocation(node: Node) -> None:
     callee = joined(node, features=EVERYTHING)
     caller = node.join(features=EVERYTHING)
     callee.registered("p")
@@ -311,7 +311,7 @@ def test_a_canceled_call_is_interrupted_behind_its_invocation(node: Node) -> Non
     assert [type(each) for each in callee.opening[1:]] == [Invocation, Interrupt]
 
 
-def test_what_the_cluster_decides_meanwhile_is_answered() -> None:
+def test_requests_decided_while_detached_are_answered() -> None:
     node = Node(resumption=RULES)
     node.ledger.hold = True
     peer = joined(node)
@@ -325,7 +325,7 @@ def test_what_the_cluster_decides_meanwhile_is_answered() -> None:
 # ---- the end
 
 
-def test_who_does_not_come_back_in_time_is_gone(node: Node) -> None:
+def test_a_session_expires_after_the_grace_period(node: Node) -> None:
     peer, caller = joined(node), node.join()
     peer.registered("p")
     request = caller.call("p")
@@ -338,11 +338,13 @@ def test_who_does_not_come_back_in_time_is_gone(node: Node) -> None:
     assert (error.request, error.error) == (request, "wamp.error.canceled")
     refused(back(node, peer))
     assert node.clock.pending() == 0
-    assert node.router.session_manager.resumes._resumptions._of_realm == {}, "realms may come and go for ever"
+    assert node.router.session_manager.resumes._resumptions._of_realm == {}, (
+        "realms from templates must not leak entries"
+    )
     node.join().registered("p")
 
 
-def test_who_came_back_while_the_node_stood_still_came_in_time(node: Node) -> None:
+def test_a_resume_that_arrived_during_a_pause_is_in_time(node: Node) -> None:
     peer = joined(node)
     peer.client_handler.lost()
     node.clock.advance(GRACE_S / 2)
@@ -379,7 +381,7 @@ def test_a_detached_session_can_be_ended(node: Node) -> None:
     assert node.clock.pending() == 0
 
 
-def test_a_fenced_node_keeps_nobody(node: Node) -> None:
+def test_a_fenced_node_keeps_no_detached_sessions(node: Node) -> None:
     peer, other = joined(node), joined(node)
     peer.subscribed("a")
     peer.client_handler.lost()
@@ -389,7 +391,7 @@ def test_a_fenced_node_keeps_nobody(node: Node) -> None:
     refused(back(node, peer))
 
 
-def test_a_node_that_stops_keeps_nobody(node: Node) -> None:
+def test_a_stopping_node_keeps_no_detached_sessions(node: Node) -> None:
     peer, other = joined(node), joined(node)
     peer.client_handler.lost()
     node.router.drain(spread_s=1.0, answer_s=1.0, done=lambda: None)
@@ -399,7 +401,7 @@ def test_a_node_that_stops_keeps_nobody(node: Node) -> None:
     assert node.router.sessions() == 0
 
 
-def test_a_suspended_node_resumes_nobody_and_keeps_all(node: Node) -> None:
+def test_a_suspended_node_keeps_sessions_but_resumes_none(node: Node) -> None:
     peer = joined(node)
     peer.client_handler.lost()
     node.ledger.serve(False)
@@ -408,10 +410,10 @@ def test_a_suspended_node_resumes_nobody_and_keeps_all(node: Node) -> None:
     assert back(node, peer).session == peer.session
 
 
-# ---- bounds
+# ---- limits
 
 
-def test_detached_sessions_of_a_realm_are_bounded(node: Node) -> None:
+def test_detached_sessions_per_realm_are_limited(node: Node) -> None:
     peers = [joined(node) for _ in range(RULES.sessions_max + 1)]
     for peer in peers:
         peer.client_handler.lost()
@@ -423,15 +425,15 @@ def test_detached_sessions_of_a_realm_are_bounded(node: Node) -> None:
     assert node.counters["sessions_not_kept"] == 1
 
 
-def test_detached_sessions_of_a_node_are_bounded() -> None:
+def test_detached_sessions_per_node_are_limited() -> None:
     node = Node(resumption=RULES, limits=Limits(detached_sessions_max=1))
     for _ in range(2):
         joined(node).client_handler.lost()
     assert (node.router.sessions(), node.counters["sessions_not_kept"]) == (1, 1)
 
 
-def overfed(policy: SlowPolicy, events: int = 200) -> tuple[Node, Peer]:
-    """A detached session for which more events came than may wait."""
+def overflowed(policy: SlowPolicy, events: int = 200) -> tuple[Node, Peer]:
+    """Return a detached session that was sent more events than its queue holds."""
     node = Node(resumption=RULES, slow_clients=policy)
     peer, publisher = joined(node), node.join()
     peer.subscribed("a")
@@ -441,8 +443,8 @@ def overfed(policy: SlowPolicy, events: int = 200) -> tuple[Node, Peer]:
     return node, peer
 
 
-def test_by_policy_disconnect_a_session_ends_when_too_much_waits_for_it() -> None:
-    node, peer = overfed(SlowPolicy.DISCONNECT)
+def test_policy_disconnect_ends_a_session_whose_queue_overflows() -> None:
+    node, peer = overflowed(SlowPolicy.DISCONNECT)
     assert node.router.session_manager.resumes.status()["bytes"] == 0
     refused(back(node, peer))
     node.clock.advance(0)
@@ -450,8 +452,8 @@ def test_by_policy_disconnect_a_session_ends_when_too_much_waits_for_it() -> Non
 
 
 @pytest.mark.parametrize("policy", [SlowPolicy.DROP_NEWEST, SlowPolicy.DROP_OLDEST])
-def test_by_the_other_policies_events_are_dropped_and_counted_in_the_gap(policy: SlowPolicy) -> None:
-    node, peer = overfed(policy)
+def test_drop_policies_drop_events_and_count_them_in_the_gap(policy: SlowPolicy) -> None:
+    node, peer = overflowed(policy)
     assert 90_000 < node.router.session_manager.resumes.status()["bytes"] <= RULES.buffer_bytes
     again = back(node, peer)
     got = numbers(again.opening[1:])
@@ -462,7 +464,7 @@ def test_by_the_other_policies_events_are_dropped_and_counted_in_the_gap(policy:
 
 
 @pytest.mark.parametrize("policy", SlowPolicy)
-def test_what_is_owed_ends_the_session_when_it_is_too_much(policy: SlowPolicy) -> None:
+def test_too_many_queued_answers_end_the_session(policy: SlowPolicy) -> None:
     node = Node(resumption=RULES, slow_clients=policy)
     callee, caller = joined(node), node.join()
     callee.registered("p")
@@ -476,7 +478,7 @@ def test_what_is_owed_ends_the_session_when_it_is_too_much(policy: SlowPolicy) -
     assert len(answers) == 100
 
 
-def test_owed_messages_keep_their_place_among_events_that_are_dropped() -> None:
+def test_answers_keep_their_order_when_events_are_dropped() -> None:
     node = Node(resumption=RULES, slow_clients=SlowPolicy.DROP_OLDEST)
     peer, publisher = joined(node), node.join()
     peer.subscribed("a")
@@ -490,7 +492,7 @@ def test_owed_messages_keep_their_place_among_events_that_are_dropped() -> None:
     assert numbers(back(node, peer).opening[1:]) == [1, 2, 3, 4, 5]
 
 
-def test_when_too_much_waits_for_all_those_with_most_end_or_lose_events() -> None:
+def test_at_the_node_limit_the_largest_queues_end_or_lose_events() -> None:
     rules = ResumptionRules(GRACE_S, MIB, 10)
     for policy in SlowPolicy:
         node = Node(resumption=rules, slow_clients=policy, limits=Limits(detached_bytes_max=MIB))
@@ -510,7 +512,7 @@ def test_when_too_much_waits_for_all_those_with_most_end_or_lose_events() -> Non
         assert (node.counters["resumable_events_dropped"] > 0) == (not ended)
 
 
-def test_a_session_that_was_resumed_and_cannot_be_sent_what_waits_is_over() -> None:
+def test_a_resumed_session_ends_if_its_queue_overflows() -> None:
     node = Node(resumption=ResumptionRules(GRACE_S, 10_000, 3))
     peer, publisher = joined(node), node.join()
     peer.subscribed("a")
@@ -526,7 +528,7 @@ def test_a_session_that_was_resumed_and_cannot_be_sent_what_waits_is_over() -> N
     assert not session.open
 
 
-def test_who_resumes_a_session_and_who_may_not_is_in_the_audit_log_and_tokens_are_not(node: Node) -> None:
+def test_resumes_and_refusals_are_audited_without_tokens(node: Node) -> None:
     peer = joined(node)
     peer.client_handler.lost()
     again = back(node, peer)

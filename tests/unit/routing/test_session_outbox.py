@@ -1,4 +1,4 @@
-"""The way out of a session that can be resumed, with connections that take frames (`Client.group`)."""
+"""The outbox of a resumable session, with connections that accept frames (`Client.group`)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from wampha.routing.sessions.slow_policy import SlowPolicy
 SUBSCRIBED = [33, 5, 50]  # as the stand-in serializer writes it
 
 
-class Owner:
+class FixedLimit:
     """Grants a fixed number of bytes."""
 
     room_bytes = 10_000
@@ -32,21 +32,21 @@ class Owner:
 
 
 class Session:
-    """What `Delivery` sees of a session."""
+    """The attributes of a session that `Delivery` uses."""
 
     def __init__(self, client: Any) -> None:
         self.client = client
 
 
 class Fixture:
-    """A line on a real connection without a socket."""
+    """A session outbox on a real connection without a socket."""
 
     def __init__(self) -> None:
         self.serializer = JsonStandIn()
         self.bench = Bench(serializers=[self.serializer])
         self.transports = [self.bench.open_rawsocket(), self.bench.open_rawsocket()]
         self.clients = [client_handler.client for client_handler in self.bench.router.conversations]
-        self.owner = Owner()
+        self.owner = FixedLimit()
         self.clock = FakeClock()
         self.session_outbox = SessionOutbox(
             client=self.clients[0],
@@ -61,7 +61,7 @@ class Fixture:
             self.bench.delivery.deliver([self._session], event(publication=publication))
 
     def publications(self, connection: int) -> list[int]:
-        """What a connection was sent since the last time: the publication, or the request of another message."""
+        """Return the publication id, or else the request id, of each message sent since the last call."""
         self.bench.delivery.flush()
         seen = [message[2] if message[0] == 36 else -message[1] for message in messages(self.transports[connection])]
         self.transports[connection].writes.clear()
@@ -84,7 +84,7 @@ def test_events_are_framed_once_with_those_of_other_sessions_and_written_at_once
     assert attached.session_outbox.sent == 2
 
 
-def test_messages_and_events_of_one_turn_keep_their_order(attached: Fixture) -> None:
+def test_messages_and_events_of_one_iteration_keep_their_order(attached: Fixture) -> None:
     attached.deliver(1)
     attached.session_outbox.send(SUBSCRIBED)
     attached.deliver(2)
@@ -92,7 +92,7 @@ def test_messages_and_events_of_one_turn_keep_their_order(attached: Fixture) -> 
     assert attached.session_outbox.sent == 3
 
 
-def test_what_is_delivered_in_the_turn_of_the_loss_is_gone_or_waits_but_never_both(attached: Fixture) -> None:
+def test_an_event_delivered_during_the_loss_is_sent_or_queued_but_never_both(attached: Fixture) -> None:
     session_outbox = attached.session_outbox
     attached.deliver(1)
     session_outbox.detach()
@@ -104,7 +104,7 @@ def test_what_is_delivered_in_the_turn_of_the_loss_is_gone_or_waits_but_never_bo
     assert session_outbox.sent == 4
 
 
-def test_what_comes_while_the_connection_closes_waits_behind_what_it_was_handed(attached: Fixture) -> None:
+def test_messages_are_queued_while_the_connection_closes(attached: Fixture) -> None:
     session_outbox = attached.session_outbox
     attached.deliver(1)
     attached.clients[0].group = None
@@ -117,18 +117,18 @@ def test_what_comes_while_the_connection_closes_waits_behind_what_it_was_handed(
     assert attached.publications(1) == [2, -5]
 
 
-def test_in_one_turn_nothing_overtakes_what_had_to_wait(attached: Fixture) -> None:
+def test_nothing_overtakes_a_queued_event_within_one_iteration(attached: Fixture) -> None:
     session_outbox = attached.session_outbox
     session_outbox.detach()
     attached.deliver(1)
     session_outbox._client = attached.clients[
         0
-    ]  # as if it could be sent to again before this turn's events were handed on
+    ]  # simulate a connection that recovers before the batched events are flushed
     attached.deliver(2)
     assert attached.publications(0) == [1, 2]
 
 
-def test_what_is_delivered_during_a_replay_comes_behind_it(attached: Fixture) -> None:
+def test_events_delivered_during_a_replay_follow_it(attached: Fixture) -> None:
     session_outbox = attached.session_outbox
     session_outbox.detach()
     attached.owner.room_bytes = 1_000_000
@@ -140,7 +140,7 @@ def test_what_is_delivered_during_a_replay_comes_behind_it(attached: Fixture) ->
     assert attached.publications(1) == list(range(601))
 
 
-def test_after_the_end_everything_goes_nowhere(attached: Fixture) -> None:
+def test_an_ended_outbox_discards_all_messages(attached: Fixture) -> None:
     session_outbox = attached.session_outbox
     session_outbox.detach()
     attached.deliver(1)
@@ -153,7 +153,7 @@ def test_after_the_end_everything_goes_nowhere(attached: Fixture) -> None:
 
 
 @pytest.mark.logs_errors
-def test_a_failure_while_handing_on_ends_the_session(attached: Fixture) -> None:
+def test_a_failed_flush_ends_the_session(attached: Fixture) -> None:
     def fail() -> None:
         try:
             raise ValueError("ours")

@@ -1,4 +1,4 @@
-"""Sessions are reported in batches, exactly once, whatever becomes of a proposal; nobody waits for it."""
+"""Sessions are reported asynchronously, in batches and exactly once, regardless of a proposal's outcome."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def kinds(report: Report) -> list[type]:
     return [type(fact) for fact in report.facts]
 
 
-def test_welcome_does_not_wait_and_the_session_stands_on_every_node_soon_after() -> None:
+def test_welcome_does_not_wait_for_the_session_to_reach_all_nodes() -> None:
     cluster = nodes()
     peer = cluster["a"].join()
     assert peer.session
@@ -39,7 +39,7 @@ def test_welcome_does_not_wait_and_the_session_stands_on_every_node_soon_after()
     assert rows(cluster["a"]) == rows(cluster["b"]) == []
 
 
-def test_a_storm_of_logins_is_few_reports_and_one_at_a_time() -> None:
+def test_a_burst_of_logins_causes_few_reports_one_at_a_time() -> None:
     cluster = nodes()
     a = cluster["a"]
     peers = [a.join() for _ in range(1200)]
@@ -55,7 +55,7 @@ def test_a_storm_of_logins_is_few_reports_and_one_at_a_time() -> None:
     assert a.counters["reports"] == 3
 
 
-def test_reports_are_bounded_in_bytes() -> None:
+def test_reports_are_limited_in_bytes() -> None:
     cluster = nodes()
     a = cluster["a"]
     for _ in range(40):
@@ -70,7 +70,7 @@ def test_reports_are_bounded_in_bytes() -> None:
     assert reporting._BYTES_MAX < 2 * 8 * 15_000
 
 
-def test_a_session_that_comes_and_goes_within_one_report_has_come_and_has_gone() -> None:
+def test_a_session_can_join_and_leave_within_one_report() -> None:
     cluster = nodes()
     a = cluster["a"]
     a.join()
@@ -80,7 +80,7 @@ def test_a_session_that_comes_and_goes_within_one_report_has_come_and_has_gone()
     assert [kinds(report) for report in session_updates(a)] == [[Join, Join, End, Join, End]]
 
 
-def test_a_report_of_unknown_outcome_is_proposed_again_as_it_was_and_takes_effect_once() -> None:
+def test_a_report_of_unknown_outcome_is_repeated_unchanged_and_takes_effect_once() -> None:
     cluster = nodes()
     a, b = cluster["a"], cluster["b"]
     peer = a.join()
@@ -92,14 +92,14 @@ def test_a_report_of_unknown_outcome_is_proposed_again_as_it_was_and_takes_effec
     assert a.counters["reports_repeated"] == 1
     again, _ = a.ledger.queue[0]
     assert again == lost
-    a.log.append(lost)  # the first one surfaces after all, before the second
+    a.log.append(lost)  # the first proposal is committed after all, before the second
     cluster.attend()
     assert rows(a) == rows(b) == []
     assert a.counters["commands_stale"] == b.counters["commands_stale"] == 1
     assert [kinds(report) for report in session_updates(a)] == [[Join], [Join], [End]]
 
 
-def test_an_outcome_that_never_comes_keeps_nothing_back_once_the_table_shows_it() -> None:
+def test_a_missing_outcome_does_not_block_reports_once_the_table_shows_it() -> None:
     cluster = nodes()
     a = cluster["a"]
     a.join()
@@ -111,7 +111,7 @@ def test_an_outcome_that_never_comes_keeps_nothing_back_once_the_table_shows_it(
     assert len(rows(cluster["b"])) == 2
 
 
-def test_a_session_that_comes_from_another_node_is_there_once_and_as_it_was() -> None:
+def test_a_migrated_session_is_listed_once_and_unchanged() -> None:
     cluster = nodes()
     a, b = (cluster[name].router.session_manager for name in "ab")
     session = a.sessions[cluster["a"].join().session]
@@ -123,12 +123,12 @@ def test_a_session_that_comes_from_another_node_is_there_once_and_as_it_was() ->
     assert (member.owner.name, member.more) == ("b", {"colour": "red"})
 
 
-def test_who_draws_the_id_of_a_session_of_the_same_node_gets_none() -> None:
+def test_a_duplicate_id_on_the_same_node_is_refused() -> None:
     a = nodes()["a"]
     draw(a, [77, 77])
     first, second = a.join(), a.join()
     assert first.session == 77
-    assert isinstance(second.opening[0], SentBack), "it comes back, and gets another one"
+    assert isinstance(second.opening[0], SentBack), "the client reconnects and gets another id"
     assert a.router.sessions() == 1
 
 
@@ -139,7 +139,7 @@ def test_of_two_sessions_with_one_id_the_later_is_ended_and_the_first_stays() ->
     first, second = cluster["a"].join(), cluster["b"].join()
     assert first.session == second.session == 77
     cluster.attend()
-    assert second.take() == [SentBack(ID_TAKEN.message or "", True)], "it comes back, and gets another one"
+    assert second.take() == [SentBack(ID_TAKEN.message or "", True)], "the client reconnects and gets another id"
     assert not first.take()
     assert rows(cluster["a"]) == rows(cluster["b"]) == [77]
     assert cluster["a"].ledger.tables.session_table.owned(cluster["a"].owner)
@@ -151,7 +151,7 @@ def draw(node: Node, sessions: list[int]) -> None:
 
 
 class Draws:
-    """Ids that are known."""
+    """An id generator with predetermined ids."""
 
     def __init__(self, sessions: list[int]) -> None:
         self._sessions = sessions
@@ -160,7 +160,7 @@ class Draws:
         return self._sessions.pop(0)
 
 
-def test_a_dead_incarnation_s_sessions_go_and_the_next_one_reports_anew() -> None:
+def test_sessions_of_a_dead_incarnation_are_removed_and_reports_restart() -> None:
     cluster = nodes()
     a = cluster["a"]
     a.join()
@@ -192,7 +192,7 @@ def test_a_node_that_leaves_reports_nothing_more() -> None:
     assert rows(cluster["b"]) == []
 
 
-def test_a_node_that_took_a_snapshot_in_place_of_a_kill_ends_the_session() -> None:
+def test_a_kill_inside_a_snapshot_ends_the_session() -> None:
     cluster = nodes()
     a, b = cluster["a"], cluster["b"]
     killed, killer = a.join(), b.join()
@@ -208,7 +208,7 @@ def test_a_node_that_took_a_snapshot_in_place_of_a_kill_ends_the_session() -> No
     assert not a.ledger.tables.session_table.killed(a.owner)
 
 
-def test_sessions_of_a_node_that_was_declared_dead_were_not_killed_and_wait_for_the_fence() -> None:
+def test_sessions_of_a_node_declared_dead_end_by_fencing_and_not_by_a_kill() -> None:
     for by_snapshot in (False, True):
         cluster = nodes()
         a, b = cluster["a"], cluster["b"]
@@ -227,7 +227,7 @@ def test_sessions_of_a_node_that_was_declared_dead_were_not_killed_and_wait_for_
         assert isinstance(peer.one(), SentBack)
 
 
-def test_who_waits_for_what_a_snapshot_skipped_is_told_that_it_is_not_known() -> None:
+def test_a_fact_inside_a_snapshot_reports_an_unknown_outcome() -> None:
     cluster = nodes()
     a, b = cluster["a"], cluster["b"]
     killed, killer = a.join(), b.join()
@@ -244,7 +244,7 @@ def test_who_waits_for_what_a_snapshot_skipped_is_told_that_it_is_not_known() ->
     assert isinstance(killed.one(), Goodbye)
 
 
-def test_what_is_not_decided_in_time_is_refused_though_it_may_come_about() -> None:
+def test_an_undecided_request_is_refused_although_it_may_take_effect() -> None:
     cluster = nodes()
     a = cluster["a"]
     peer = a.join()

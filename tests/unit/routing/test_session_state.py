@@ -1,4 +1,4 @@
-"""Messages that wait for a session, on their way to its new home."""
+"""Encoding a session's queued messages for its new node."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ MESSAGES: list[Any] = [
 
 
 @pytest.mark.parametrize("size", [1, 7, 100_000])
-def test_every_message_arrives_as_it_was_however_it_is_cut(size: int) -> None:
+def test_every_message_survives_any_split_into_pieces(size: int) -> None:
     data = b"".join(map(write, MESSAGES))
     reader = WaitingReader()
     got = [message for start in range(0, len(data), size) for message in reader.read(data[start : start + size])]
@@ -38,8 +38,8 @@ def test_every_message_arrives_as_it_was_however_it_is_cut(size: int) -> None:
     assert reader.received == len(data)
 
 
-def test_all_that_a_session_can_be_sent_while_it_waits_can_be_written() -> None:
-    """WELCOME, ABORT, GOODBYE and CHALLENGE belong to a connection; all other messages of a router are here."""
+def test_every_message_type_that_can_be_queued_can_be_encoded() -> None:
+    """WELCOME, ABORT, GOODBYE and CHALLENGE belong to a connection, and are never queued."""
     sent = {each for each in vars(model).values() if isinstance(each, type) and issubclass(each, model.Hot)}
     received = {model.Publish, model.Call, model.Yield, model.Subscribe, model.Unsubscribe, model.Register}
     received |= {model.Unregister, model.Cancel, model.Uncarried}
@@ -47,7 +47,7 @@ def test_all_that_a_session_can_be_sent_while_it_waits_can_be_written() -> None:
     assert {type(message) for message in MESSAGES} == sent - received - of_connections - {model.Hot}
 
 
-def test_what_is_no_message_is_noticed() -> None:
+def test_invalid_data_raises_an_error() -> None:
     with pytest.raises(msgspec.MsgspecError):
         list(WaitingReader().read(b"\0\0\0\1\0\xc1"))
     with pytest.raises(IndexError):

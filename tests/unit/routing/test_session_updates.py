@@ -1,4 +1,4 @@
-"""Facts get into the log in their order, and who waits for one is told once it is safe."""
+"""Facts reach the log in order, and their callbacks run once they are safe."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ REALM = "realm1"
 
 
 class Place:
-    """A node that is up, and reports of its own beside those of its sessions, which get nowhere."""
+    """A node with a separate `SessionUpdates`, whose proposals are never applied."""
 
     def __init__(self) -> None:
         self.node = Node(log=Log())
@@ -41,7 +41,7 @@ def place() -> Place:
     return Place()
 
 
-def test_what_is_stated_in_one_turn_or_while_a_report_is_in_flight_is_reported_together(place: Place) -> None:
+def test_facts_of_one_iteration_or_during_a_pending_report_are_batched(place: Place) -> None:
     place.session_updates.report(End(1))
     place.session_updates.report(End(2))
     assert place.proposed() == []
@@ -55,7 +55,7 @@ def test_what_is_stated_in_one_turn_or_while_a_report_is_in_flight_is_reported_t
     assert place.proposed() == [(End(1), End(2)), (End(3), End(4))]
 
 
-def test_who_waits_for_a_fact_waits_for_no_turn_and_takes_along_what_was_stated_before(place: Place) -> None:
+def test_report_now_sends_at_once_and_includes_earlier_facts(place: Place) -> None:
     place.session_updates.report(End(1))
     place.session_updates.report_now(End(2), lambda _: None)
     assert place.proposed() == [(End(1), End(2))]
@@ -63,7 +63,7 @@ def test_who_waits_for_a_fact_waits_for_no_turn_and_takes_along_what_was_stated_
     assert place.proposed() == [(End(1), End(2))]
 
 
-def test_what_follows_from_changes_is_reported_when_they_have_been_looked_at(place: Place) -> None:
+def test_facts_wait_while_reports_are_withheld(place: Place) -> None:
     with place.session_updates.withheld():
         place.session_updates.report(End(1))
         place.session_updates.after(lambda: None)
@@ -72,7 +72,7 @@ def test_what_follows_from_changes_is_reported_when_they_have_been_looked_at(pla
     assert place.proposed() == [(End(1),)]
 
 
-def test_reports_go_on_though_looking_at_changes_fails(place: Place) -> None:
+def test_reports_continue_after_an_error_while_withheld(place: Place) -> None:
     with pytest.raises(ZeroDivisionError), place.session_updates.withheld():
         raise ZeroDivisionError
     place.session_updates.report(End(1))
@@ -80,7 +80,7 @@ def test_reports_go_on_though_looking_at_changes_fails(place: Place) -> None:
     assert place.proposed() == [(End(1),)]
 
 
-def test_after_waits_for_all_that_was_stated_before_and_for_nothing_else(place: Place) -> None:
+def test_after_waits_only_for_earlier_facts(place: Place) -> None:
     done: list[str] = []
     place.session_updates.after(lambda: done.append("at once"))
     assert done == ["at once"]
@@ -92,7 +92,7 @@ def test_after_waits_for_all_that_was_stated_before_and_for_nothing_else(place: 
     assert done == ["at once", "behind 1"]
 
 
-def test_who_asks_is_told_when_it_is_safe_or_that_the_incarnation_has_ended(place: Place) -> None:
+def test_the_callback_runs_when_the_fact_is_safe_or_the_incarnation_ends(place: Place) -> None:
     ledger, told = place.node.ledger, list[tuple[int, ...] | None]()
     ledger.claim_at_once = False
     place.session_updates.report_now(End(1), told.append)

@@ -1,4 +1,4 @@
-"""Procedures with several callees, on one node and on three: advanced profile, "Shared Registration" and the like."""
+"""Procedures with several callees, on one node and on three (advanced profile, "Shared Registration")."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NONE: dict[str, tuple[str, ...]] = {role: () for role in EVERYTHING}
 
 
 class Place:
-    """A caller on node a, callees on a alone or on all nodes."""
+    """A caller on node a, with callees on node a only or on all nodes."""
 
     def __init__(self, nodes: str, **options: Any) -> None:
         self.cluster = Cluster("a", "b", "c", **options)
@@ -34,7 +34,7 @@ class Place:
         self.ids: list[int] = []
 
     def add(self, features: Any = ALL, procedure: str = "p", **options: Any) -> Peer:
-        """One more callee, on the next node."""
+        """Add a callee on the next node."""
         callee = self.nodes[len(self.callees) % len(self.nodes)].join(features=features)
         callee.register(procedure, **options)
         self.cluster.settle()
@@ -49,7 +49,7 @@ class Place:
         return self.cluster[node].ledger.tables.registration("realm1", "exact", "p")
 
     def joins(self) -> list[int]:
-        """The sessions that became callees, as the log tells."""
+        """Return the sessions that became callees, according to the log."""
         machine = Machine(Counters())
         for index, entry in enumerate(self.cluster.log.entries, 1):
             machine.apply(index, entry)
@@ -61,7 +61,7 @@ class Place:
         return request
 
     def called(self) -> int:
-        """CALL; the place of the callee that has got it, who answers."""
+        """Send CALL, let the callee answer, and return that callee's position."""
         request = self.call()
         ((place, invocation),) = [
             (place, message) for place, callee in enumerate(self.callees) for message in callee.take()
@@ -73,7 +73,7 @@ class Place:
         return place
 
     def working(self, callee: Peer) -> Invocation:
-        """The one INVOCATION that it has got."""
+        """Return the callee's only INVOCATION."""
         self.cluster.settle()
         invocation = callee.one()
         assert isinstance(invocation, Invocation)
@@ -128,14 +128,14 @@ def place(nodes: str) -> Place:
 
 
 @pytest.mark.parametrize(("policy", "chosen"), [("first", [0, 0, 1, 1]), ("last", [3, 3, 2, 2])])
-def test_first_and_last_are_exact_and_the_next_stands_by(place: Place, policy: str, chosen: list[int]) -> None:
+def test_first_and_last_pick_one_callee_and_fail_over_to_the_next(place: Place, policy: str, chosen: list[int]) -> None:
     place.fill(4, invoke=policy)
     seen = [place.called(), place.called()]
     place.leave(place.callees[seen[0]])
     assert [*seen, place.called(), place.called()] == chosen
 
 
-def test_round_robin_goes_through_all_in_the_order_of_the_log(place: Place) -> None:
+def test_round_robin_cycles_in_log_order(place: Place) -> None:
     place.fill(3, invoke="roundrobin")
     assert [place.called() for _ in range(7)] == [0, 1, 2, 0, 1, 2, 0]
     place.add(invoke="roundrobin")
@@ -144,7 +144,7 @@ def test_round_robin_goes_through_all_in_the_order_of_the_log(place: Place) -> N
     assert [place.called() for _ in range(4)] == [2, 3, 0, 2]
 
 
-def test_random_calls_everybody_about_as_often(place: Place) -> None:
+def test_random_calls_all_callees_about_equally_often(place: Place) -> None:
     place.fill(3, invoke="random")
     assert min(Counter(place.called() for _ in range(300)).values()) > 70
 
@@ -179,7 +179,7 @@ def test_round_robin_is_fair_to_one_call_per_node_over_10000_calls_from_all() ->
 
 
 @pytest.mark.parametrize("policy", POLICIES)
-def test_the_last_that_leaves_takes_the_registration_along(place: Place, policy: str) -> None:
+def test_the_registration_ends_when_its_last_callee_leaves(place: Place, policy: str) -> None:
     first, second = place.fill(2, invoke=policy)
     request = first.unregister(place.ids[0])
     place.cluster.settle()
@@ -205,7 +205,7 @@ def test_the_callees_of_a_dead_node_are_gone_in_one_entry_and_the_others_stay() 
     assert place.called() == 1
 
 
-def test_the_order_of_callees_outlives_a_snapshot(place: Place) -> None:
+def test_the_order_of_callees_survives_a_snapshot(place: Place) -> None:
     place.fill(4, invoke="first")
     before = place.row()
     for node in place.cluster.nodes.values():
@@ -214,10 +214,10 @@ def test_the_order_of_callees_outlives_a_snapshot(place: Place) -> None:
     place.cluster.settle()
     assert place.row() == before
     assert place.called() == 0
-    assert [callee.take() for callee in place.callees] == [[], [], [], []], "nobody was told of any change"
+    assert [callee.take() for callee in place.callees] == [[], [], [], []], "no callee was notified"
 
 
-# ---- who may join
+# ---- conflicts and limits
 
 
 @pytest.mark.parametrize(
@@ -247,13 +247,13 @@ def test_an_unknown_policy_is_refused(place: Place, policy: str) -> None:
     assert place.caller.one().error == "wamp.error.invalid_argument"
 
 
-def test_a_session_is_one_callee_of_a_procedure_not_two(place: Place) -> None:
+def test_a_session_cannot_register_a_shared_procedure_twice(place: Place) -> None:
     callee = place.add(invoke="roundrobin")
     callee.register("p", invoke="roundrobin")
     assert callee.one().error == "wamp.error.procedure_already_exists"
 
 
-def test_a_procedure_has_a_bounded_number_of_callees(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_callees_per_procedure_are_limited(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wampha.state.apply_registrations.CALLEES_MAX", 2)
     place.fill(2, invoke="roundrobin")
     one_more = place.nodes[-1].join()
@@ -264,7 +264,7 @@ def test_a_procedure_has_a_bounded_number_of_callees(place: Place, monkeypatch: 
     assert [place.called(), place.called(), place.called()] == [0, 1, 0]
 
 
-def test_a_callee_is_invoked_only_behind_its_registered(place: Place) -> None:
+def test_a_callee_is_invoked_only_after_registered(place: Place) -> None:
     place.add(invoke="last")
     late = place.nodes[-1].join()
     late.register("p", invoke="last")
@@ -272,7 +272,7 @@ def test_a_callee_is_invoked_only_behind_its_registered(place: Place) -> None:
         node.ledger.commit()
     for node in place.cluster.nodes.values():
         node.ledger.apply()
-    assert late.take() == [], "it is in all tables, but the leader has not claimed that"
+    assert late.take() == [], "the row is in all tables, but its index is not safe yet"
     place.caller.call("p")
     for _ in range(3):
         for wire in list(place.cluster.wires):
@@ -284,7 +284,7 @@ def test_a_callee_is_invoked_only_behind_its_registered(place: Place) -> None:
 # ---- force_reregister and revocation
 
 
-def test_force_takes_the_procedure_and_who_had_it_is_told(place: Place) -> None:
+def test_force_takes_the_procedure_and_notifies_the_previous_callee(place: Place) -> None:
     old = place.add()
     new = place.add(force_reregister=True)
     assert old.one() == Revoked(0, {"registration": place.ids[0], "reason": FORCED})
@@ -297,7 +297,7 @@ def test_force_takes_the_procedure_and_who_had_it_is_told(place: Place) -> None:
     assert sum(node.counters["registrations_revoked"] for node in place.cluster.nodes.values()) == 1
 
 
-def test_who_did_not_announce_revocation_is_unregistered_without_a_word(place: Place) -> None:
+def test_a_callee_without_revocation_is_unregistered_silently(place: Place) -> None:
     old = place.add(features=NONE | {"callee": ()})
     place.nodes[0].router._sessions[old.session].features  # noqa: B018 - it is there
     place.add(force_reregister=True)
@@ -305,7 +305,7 @@ def test_who_did_not_announce_revocation_is_unregistered_without_a_word(place: P
     assert place.called() == 1
 
 
-def test_force_ends_a_shared_registration_whole_and_may_begin_another_kind(place: Place) -> None:
+def test_force_replaces_a_whole_shared_registration_and_may_change_the_policy(place: Place) -> None:
     old = place.fill(3, invoke="roundrobin")
     place.add(invoke="first", force_reregister=True)
     assert all(isinstance(callee.one(), Revoked) for callee in old)
@@ -314,7 +314,7 @@ def test_force_ends_a_shared_registration_whole_and_may_begin_another_kind(place
     assert place.called() == 3
 
 
-def test_who_forces_what_is_its_own_has_a_new_registration_and_nobody_else_any(place: Place) -> None:
+def test_forcing_an_own_registration_replaces_it_and_removes_other_callees(place: Place) -> None:
     other, callee = place.add(invoke="roundrobin"), place.add(invoke="roundrobin")
     request = callee.register("p", force_reregister=True)
     place.cluster.settle()
@@ -327,7 +327,7 @@ def test_who_forces_what_is_its_own_has_a_new_registration_and_nobody_else_any(p
     assert place.called() == 1
 
 
-def test_of_two_that_force_at_once_both_are_answered_and_the_later_one_has_it(place: Place) -> None:
+def test_two_concurrent_forces_are_both_answered_and_the_later_one_wins(place: Place) -> None:
     first, second = place.nodes[0].join(features=ALL), place.nodes[-1].join(features=ALL)
     first.register("p", force_reregister=True)
     second.register("p", force_reregister=True)
@@ -341,7 +341,7 @@ def test_of_two_that_force_at_once_both_are_answered_and_the_later_one_has_it(pl
         assert isinstance(messages[-1], Registered if callee.session == owner[0].session else Revoked)
 
 
-def test_a_call_in_progress_outlives_that_its_callee_is_put_out(place: Place) -> None:
+def test_a_pending_call_survives_the_revocation_of_its_callee(place: Place) -> None:
     old = place.add()
     request = place.call()
     invocation = place.working(old)
@@ -351,7 +351,7 @@ def test_a_call_in_progress_outlives_that_its_callee_is_put_out(place: Place) ->
     assert place.caller.one().request == request
 
 
-def test_who_was_put_out_while_its_node_slept_does_not_come_back_by_a_snapshot() -> None:
+def test_a_snapshot_does_not_restore_a_callee_revoked_while_its_node_was_paused() -> None:
     place = Place("ba", limits=Limits())
     old = place.add(invoke="roundrobin")
     sleeper = place.cluster["b"].ledger
@@ -375,13 +375,13 @@ def test_who_was_put_out_while_its_node_slept_does_not_come_back_by_a_snapshot()
     assert [callee.session for callee in place.row().callees] == [new.session]
 
 
-def test_a_renewal_in_flight_does_not_bring_back_who_is_put_out_before_it() -> None:
+def test_a_renewal_in_flight_does_not_restore_a_revoked_callee() -> None:
     place = Place("ba")
     old = place.add(invoke="roundrobin")
     b = place.cluster["b"]
     b.ledger.install(b.ledger.machine, b.ledger.applied)
     b.tick()
-    assert b.ledger.queue, "the row is in doubt, and said again"
+    assert b.ledger.queue, "the row's state is unknown, so it is proposed again"
     new = place.cluster["a"].join(features=ALL)
     new.register("p", invoke="roundrobin", force_reregister=True)
     place.cluster["a"].ledger.commit()
@@ -390,7 +390,7 @@ def test_a_renewal_in_flight_does_not_bring_back_who_is_put_out_before_it() -> N
     assert place.joins() == [old.session, new.session], "not even for a moment"
 
 
-def test_who_took_it_by_force_does_not_take_it_again_when_its_row_is_said_again() -> None:
+def test_a_repeated_proposal_does_not_force_the_registration_again() -> None:
     place = Place("ba")
     first = place.add(invoke="roundrobin", force_reregister=True)
     b = place.cluster["b"]
@@ -412,7 +412,7 @@ def limited(nodes: str, queue: int = 0) -> Place:
     return Place(nodes, call_queue_max=queue)
 
 
-def test_a_callee_has_no_more_calls_at_once_than_it_wants(nodes: str) -> None:
+def test_a_callee_gets_no_more_calls_than_its_concurrency(nodes: str) -> None:
     place = limited(nodes)
     callee = place.add(concurrency=2)
     place.call()
@@ -430,7 +430,7 @@ def test_a_callee_has_no_more_calls_at_once_than_it_wants(nodes: str) -> None:
     place.check_nothing_is_left()
 
 
-def test_the_callee_s_home_counts_the_calls_of_all_nodes() -> None:
+def test_the_node_of_the_callee_counts_calls_from_all_nodes() -> None:
     place = limited("b")
     callee = place.add(concurrency=1)
     place.cluster["c"].join().call("p")
@@ -448,7 +448,7 @@ def test_the_callee_s_home_counts_the_calls_of_all_nodes() -> None:
 
 
 @pytest.mark.parametrize("policy", POLICIES)
-def test_a_full_callee_is_passed_over(nodes: str, policy: str) -> None:
+def test_a_full_callee_is_skipped(nodes: str, policy: str) -> None:
     place = limited(nodes)
     place.fill(3, invoke=policy, concurrency=1)
     for _ in range(3):
@@ -462,7 +462,7 @@ def test_a_full_callee_is_passed_over(nodes: str, policy: str) -> None:
     place.check_nothing_is_left()
 
 
-def test_a_call_that_finds_one_full_elsewhere_goes_to_the_next() -> None:
+def test_a_call_declined_by_a_full_remote_callee_is_rerouted() -> None:
     place = limited("bc")
     first, second = place.fill(2, invoke="first", concurrency=1)
     place.cluster["c"].join().call("p")
@@ -476,7 +476,7 @@ def test_a_call_that_finds_one_full_elsewhere_goes_to_the_next() -> None:
     place.check_nothing_is_left()
 
 
-def test_calls_wait_in_order_for_a_place_and_no_more_than_may(nodes: str) -> None:
+def test_calls_queue_in_order_for_a_slot_up_to_the_limit(nodes: str) -> None:
     place = limited(nodes, queue=2)
     callee = place.add(concurrency=1)
     requests = [place.call(payload=Payload.of([number])) for number in range(3)]
@@ -491,7 +491,7 @@ def test_calls_wait_in_order_for_a_place_and_no_more_than_may(nodes: str) -> Non
     place.check_nothing_is_left()
 
 
-def test_calls_that_wait_end_by_cancel_and_timeout_and_are_never_sent(nodes: str) -> None:
+def test_queued_calls_end_by_cancel_or_timeout_and_are_never_sent(nodes: str) -> None:
     place = limited(nodes, queue=10)
     callee = place.add(concurrency=1)
     place.call()
@@ -512,7 +512,7 @@ def test_calls_that_wait_end_by_cancel_and_timeout_and_are_never_sent(nodes: str
     place.check_nothing_is_left()
 
 
-def test_calls_of_a_caller_that_leaves_wait_no_longer(nodes: str) -> None:
+def test_queued_calls_are_dropped_when_their_caller_leaves(nodes: str) -> None:
     place = limited(nodes, queue=10)
     callee = place.add(concurrency=1)
     for _ in range(5):
@@ -525,7 +525,7 @@ def test_calls_of_a_caller_that_leaves_wait_no_longer(nodes: str) -> None:
     place.check_nothing_is_left()
 
 
-def test_calls_of_a_node_that_dies_wait_no_longer() -> None:
+def test_queued_calls_are_dropped_when_their_node_dies() -> None:
     place = limited("b", queue=10)
     callee = place.add(concurrency=1)
     for _ in range(5):
@@ -537,7 +537,7 @@ def test_calls_of_a_node_that_dies_wait_no_longer() -> None:
     assert not any(place.cluster["b"].router._calls._incoming.values())
 
 
-def test_calls_that_wait_go_elsewhere_when_their_callee_leaves(nodes: str) -> None:
+def test_queued_calls_are_rerouted_when_their_callee_leaves(nodes: str) -> None:
     place = limited(nodes, queue=10)
     first, second = place.fill(2, invoke="first", concurrency=1)
     requests = [place.call() for _ in range(4)]
@@ -551,7 +551,7 @@ def test_calls_that_wait_go_elsewhere_when_their_callee_leaves(nodes: str) -> No
     place.check_nothing_is_left()
 
 
-def test_calls_that_wait_have_no_procedure_when_their_callee_unregisters(nodes: str) -> None:
+def test_queued_calls_fail_when_their_callee_unregisters(nodes: str) -> None:
     place = limited(nodes, queue=10)
     callee = place.add(concurrency=1)
     place.call()
@@ -568,7 +568,7 @@ def test_calls_that_wait_have_no_procedure_when_their_callee_unregisters(nodes: 
     place.check_nothing_is_left()
 
 
-def test_a_place_is_free_when_the_callee_was_interrupted_else_when_it_answers(nodes: str) -> None:
+def test_a_slot_is_freed_by_an_interrupt_or_else_by_the_answer(nodes: str) -> None:
     for features, freed in ((ALL, True), (NONE, False)):
         place = limited(nodes)
         callee = place.add(features=features, concurrency=1)
@@ -588,7 +588,7 @@ def test_a_place_is_free_when_the_callee_was_interrupted_else_when_it_answers(no
         place.check_nothing_is_left()
 
 
-def test_a_suspended_node_sends_nothing_that_waits_until_it_serves_again(nodes: str) -> None:
+def test_a_suspended_node_sends_no_queued_calls_until_it_serves_again(nodes: str) -> None:
     place = limited(nodes, queue=10)
     callee = place.add(concurrency=1)
     home = place.nodes[0]
@@ -609,8 +609,8 @@ def test_a_suspended_node_sends_nothing_that_waits_until_it_serves_again(nodes: 
 
 
 @pytest.mark.parametrize("another", ["none", "meanwhile", "later"])
-def test_nor_do_they_wait_for_ever_if_the_ledger_saw_nothing(nodes: str, another: str) -> None:
-    """The lease can end and return between two looks of the ledger, which then tells nobody."""
+def test_queued_calls_continue_after_an_unreported_lease_gap(nodes: str, another: str) -> None:
+    """The ledger does not report a lease that ends and returns between two of its checks."""
     place = limited(nodes, queue=10)
     callee = place.add(concurrency=1)
     home = place.nodes[0]
@@ -639,7 +639,7 @@ def test_nor_do_they_wait_for_ever_if_the_ledger_saw_nothing(nodes: str, another
     place.check_nothing_is_left()
 
 
-def test_a_progressive_call_does_not_wait(nodes: str) -> None:
+def test_a_progressive_call_is_not_queued(nodes: str) -> None:
     place = limited(nodes, queue=10)
     callee = place.add(concurrency=1)
     place.call()
@@ -655,9 +655,7 @@ UNAVAILABLE = "wamp.error.unavailable"
 
 
 @pytest.mark.parametrize(("policy", "order"), [("first", [0, 1, 2]), ("last", [2, 1, 0]), ("roundrobin", [0, 1, 2])])
-def test_who_is_unavailable_is_passed_over_by_the_rules_of_the_policy(
-    place: Place, policy: str, order: list[int]
-) -> None:
+def test_an_unavailable_callee_is_skipped_according_to_the_policy(place: Place, policy: str, order: list[int]) -> None:
     place.fill(3, invoke=policy)
     request = place.call()
     for number in order[:2]:
@@ -672,7 +670,7 @@ def test_who_is_unavailable_is_passed_over_by_the_rules_of_the_policy(
     place.check_nothing_is_left()
 
 
-def test_random_gives_it_to_each_of_the_others_before_it_gives_up(place: Place) -> None:
+def test_random_tries_every_other_callee_before_it_gives_up(place: Place) -> None:
     place.fill(4, invoke="random")
     request = place.call()
     asked: list[int] = []
@@ -687,14 +685,14 @@ def test_random_gives_it_to_each_of_the_others_before_it_gives_up(place: Place) 
     place.check_nothing_is_left()
 
 
-def test_a_single_callee_that_is_unavailable_leaves_nobody(place: Place) -> None:
+def test_a_call_fails_if_its_only_callee_is_unavailable(place: Place) -> None:
     callee = place.add()
     request = place.call()
     place.answer(callee, place.working(callee).request, UNAVAILABLE)
     assert place.refused(request).error == "wamp.error.no_available_callee"
 
 
-def test_of_a_callee_that_did_not_announce_rerouting_it_is_an_error_like_any_other(place: Place) -> None:
+def test_unavailable_is_an_ordinary_error_from_a_callee_without_rerouting(place: Place) -> None:
     place.fill(2, features=EVERYTHING, invoke="first")
     request = place.call()
     callee = place.callees[0]
@@ -705,7 +703,7 @@ def test_of_a_callee_that_did_not_announce_rerouting_it_is_an_error_like_any_oth
     assert place.callees[1].take() == []
 
 
-def test_what_the_caller_has_seen_a_part_of_is_not_given_to_another(place: Place) -> None:
+def test_a_call_is_not_rerouted_after_a_progressive_result(place: Place) -> None:
     place.fill(2, invoke="first")
     callee, other = place.callees
     request = place.call(receive_progress=True)
@@ -718,7 +716,7 @@ def test_what_the_caller_has_seen_a_part_of_is_not_given_to_another(place: Place
     assert other.take() == []
 
 
-def test_what_has_gone_on_behind_its_first_part_is_not_given_to_another(place: Place) -> None:
+def test_a_call_is_not_rerouted_after_its_second_part(place: Place) -> None:
     place.fill(2, invoke="first")
     callee, other = place.callees
     request = place.call(progress=True)
@@ -731,7 +729,7 @@ def test_what_has_gone_on_behind_its_first_part_is_not_given_to_another(place: P
     assert other.take() == []
 
 
-def test_a_call_that_was_canceled_is_not_given_to_another(place: Place) -> None:
+def test_a_canceled_call_is_not_rerouted(place: Place) -> None:
     place.fill(2, invoke="first")
     callee, other = place.callees
     request = place.call()
@@ -744,7 +742,7 @@ def test_a_call_that_was_canceled_is_not_given_to_another(place: Place) -> None:
     assert other.take() == []
 
 
-def test_a_call_is_offered_to_a_bounded_number_of_callees() -> None:
+def test_attempts_per_call_are_limited() -> None:
     place = Place("bca", limits=Limits(call_attempts_max=3))
     place.fill(5, invoke="first")
     request = place.call()
@@ -756,8 +754,8 @@ def test_a_call_is_offered_to_a_bounded_number_of_callees() -> None:
 
 
 @pytest.mark.parametrize("gone", [False, True])
-def test_what_comes_back_is_not_given_to_who_has_had_a_later_call_of_its_caller(place: Place, gone: bool) -> None:
-    """P3, whether the callee refuses the call or is lost with it."""
+def test_a_call_is_not_rerouted_to_a_callee_that_got_a_later_call_of_its_caller(place: Place, gone: bool) -> None:
+    """P3 holds both for a declined call and for a lost one."""
     first = place.add(_repeatable=True)
     earlier = place.call()
     invocation = place.working(first)
@@ -776,10 +774,10 @@ def test_what_comes_back_is_not_given_to_who_has_had_a_later_call_of_its_caller(
     assert place.refused(earlier).error == ("wamp.error.canceled" if gone else "wamp.error.no_available_callee")
 
 
-# ---- callees that are lost
+# ---- lost callees
 
 
-def test_a_call_whose_callee_leaves_is_given_to_the_next_if_it_may_be_repeated(place: Place) -> None:
+def test_a_repeatable_call_is_rerouted_when_its_callee_leaves(place: Place) -> None:
     place.fill(3, invoke="first", _repeatable=True)
     request = place.call()
     for callee in place.callees[:2]:
@@ -792,7 +790,7 @@ def test_a_call_whose_callee_leaves_is_given_to_the_next_if_it_may_be_repeated(p
     place.check_nothing_is_left()
 
 
-def test_else_it_ends_and_nobody_knows_how_far_it_came(place: Place) -> None:
+def test_a_call_that_is_not_repeatable_ends_with_outcome_unknown(place: Place) -> None:
     place.fill(2, invoke="first")
     request = place.call()
     callee, other = place.callees
@@ -804,7 +802,7 @@ def test_else_it_ends_and_nobody_knows_how_far_it_came(place: Place) -> None:
     place.check_nothing_is_left()
 
 
-def test_if_all_are_lost_nobody_knows_how_far_it_came(place: Place) -> None:
+def test_the_outcome_is_unknown_if_all_callees_are_lost(place: Place) -> None:
     place.fill(2, invoke="first", _repeatable=True)
     request = place.call()
     for callee in place.callees:
@@ -817,7 +815,7 @@ def test_if_all_are_lost_nobody_knows_how_far_it_came(place: Place) -> None:
 
 @pytest.mark.parametrize("how", ["link", "down"])
 @pytest.mark.parametrize("repeatable", [True, False])
-def test_a_call_to_a_node_that_is_lost_is_repeated_only_if_it_may_be(how: str, repeatable: bool) -> None:
+def test_a_call_to_a_lost_node_is_repeated_only_if_repeatable(how: str, repeatable: bool) -> None:
     place = Place("bc")
     first, second = place.fill(2, invoke="first", _repeatable=repeatable)
     request = place.call()
@@ -840,7 +838,7 @@ def test_a_call_to_a_node_that_is_lost_is_repeated_only_if_it_may_be(how: str, r
     assert not any(a.router._calls._outgoing.values())
 
 
-def test_what_the_caller_has_seen_a_part_of_is_not_repeated(place: Place) -> None:
+def test_a_call_is_not_repeated_after_a_progressive_result(place: Place) -> None:
     place.fill(2, invoke="first", _repeatable=True)
     callee, other = place.callees
     request = place.call(receive_progress=True)
@@ -852,7 +850,7 @@ def test_what_the_caller_has_seen_a_part_of_is_not_repeated(place: Place) -> Non
     assert other.take() == []
 
 
-def test_a_timeout_holds_over_all_callees(place: Place) -> None:
+def test_one_timeout_covers_all_attempts(place: Place) -> None:
     place.fill(2, invoke="first", _repeatable=True)
     request = place.call(timeout=100)
     place.working(place.callees[0])
@@ -866,7 +864,7 @@ def test_a_timeout_holds_over_all_callees(place: Place) -> None:
     place.check_nothing_is_left()
 
 
-def test_sessions_that_are_sent_away_hand_their_place_to_the_others() -> None:
+def test_calls_go_to_other_callees_when_one_is_drained() -> None:
     node = Node()
     leaving, staying, caller = node.join(), node.join(), node.join()
     for callee in (leaving, staying):

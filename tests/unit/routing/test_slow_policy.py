@@ -1,4 +1,4 @@
-"""What a realm says of its slow clients, and who hears of them."""
+"""A realm's policy for slow clients, and the events that announce them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from wampha.messages.payload import Payload
 from wampha.routing.sessions.slow_policy import ABOUT_SLOW, ON_EVENTS_DROPPED, ON_SLOW, SlowPolicy
 
 
-def test_subscribers_of_the_realm_hear_of_a_slow_session_on_every_node() -> None:
+def test_subscribers_on_every_node_are_notified_of_a_slow_session() -> None:
     cluster = Cluster("a", "b")
     here, there, elsewhere = cluster["a"].join(), cluster["b"].join(), cluster["b"].join(realm="realm2")
     for peer in (here, there, elsewhere):
@@ -32,7 +32,7 @@ def test_subscribers_of_the_realm_hear_of_a_slow_session_on_every_node() -> None
 
 
 @pytest.mark.parametrize("topic", sorted(ABOUT_SLOW))
-def test_a_session_that_is_slow_itself_is_not_told_so_that_telling_causes_no_more_of_it(topic: str) -> None:
+def test_a_slow_session_gets_no_events_about_slow_sessions(topic: str) -> None:
     cluster = Cluster("a", "b")
     peers = [cluster[name].join() for name in ("a", "a", "b", "b")]
     for peer in peers:
@@ -48,7 +48,7 @@ def test_a_session_that_is_slow_itself_is_not_told_so_that_telling_causes_no_mor
     assert [len(peer.take()) for peer in peers] == [1, 2, 1, 2]
 
 
-def test_the_end_of_the_session_does_not_keep_the_realm_from_hearing() -> None:
+def test_a_slow_session_is_announced_even_after_it_ended() -> None:
     node = Node()
     listener, slow = node.join(), node.join()
     listener.subscribed(ON_SLOW)
@@ -60,7 +60,7 @@ def test_the_end_of_the_session_does_not_keep_the_realm_from_hearing() -> None:
     assert slow.client_handler.slow_announcer() is None
 
 
-def test_the_realm_s_policy_is_that_of_its_sessions_and_all_is_owed_to_who_has_none() -> None:
+def test_sessions_use_the_realm_policy_and_connections_without_one_lose_nothing() -> None:
     peer = Node(slow_clients=SlowPolicy.DROP_OLDEST).join()
     assert peer.client_handler.slow_policy() is SlowPolicy.DROP_OLDEST
     peer.client_handler.lost()

@@ -1,4 +1,4 @@
-"""Sessions that go on at another node, because their client came back there (docs/guide/resumable-sessions.md)."""
+"""Sessions migrate to the node to which their client reconnects (docs/guide/resumable-sessions.md)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def cluster() -> Cluster:
 
 
 def run(cluster: Cluster, seconds: float = 0.2) -> None:
-    """Let everything happen."""
+    """Deliver all messages and log entries, and run the timers that are due."""
     for _ in range(round(seconds / 0.01)):
         cluster.settle()
         for node in cluster.nodes.values():
@@ -33,7 +33,7 @@ def run(cluster: Cluster, seconds: float = 0.2) -> None:
 
 
 def asking(node: Node, peer: Peer, token: str | None = None, **options: Any) -> Peer:
-    """The client of `peer` has sent HELLO to this node."""
+    """Send the resuming HELLO of `peer` to this node."""
     return node.join(
         resume_session=peer.session,
         resume_token=token_of(peer) if token is None else token,
@@ -43,7 +43,7 @@ def asking(node: Node, peer: Peer, token: str | None = None, **options: Any) -> 
 
 
 def arrived(cluster: Cluster, peer: Peer) -> Peer:
-    """What has come of it: `opening` has all that the client was sent."""
+    """Run the migration. `opening` then has all messages that the client received."""
     run(cluster)
     peer.opening += peer.take()
     peer.session = peer.opening[0].session if peer.client_handler.established else 0
@@ -55,10 +55,10 @@ def moved(cluster: Cluster, name: str, peer: Peer, **options: Any) -> Peer:
 
 
 def settled(cluster: Cluster) -> None:
-    """The session is on its way from node a to b, and all that it has stands there."""
-    for wire in [("b", "a"), ("a", "b")]:  # what it has
+    """Run a migration from node a to b until the session's rows exist at node b."""
+    for wire in [("b", "a"), ("a", "b")]:  # TakeSession and its answer
         cluster.carry(*wire)
-    for wire in [("b", "a"), ("a", "b"), ("b", "c"), ("c", "b")]:  # what its client has had is through
+    for wire in [("b", "a"), ("a", "b"), ("b", "c"), ("c", "b")]:  # the flush barrier
         cluster.carry(*wire)
     cluster.commit()
 
@@ -85,12 +85,12 @@ def refusal(peer: Peer) -> str:
 
 
 def may_return(peer: Peer) -> bool:
-    """Whether the client was sent away without a word: to ask again may help."""
+    """Return True if the connection was closed without ABORT, so that the client may retry."""
     return type(peer.opening[0]) is SentBack and peer.client.finished
 
 
 def at_rest(cluster: Cluster) -> None:
-    """No node waits for anything, and the tables are those of the sessions that there are."""
+    """Assert that no migration is pending, and that the tables match the open sessions."""
     for node in cluster.nodes.values():
         router = node.router
         assert not router.session_manager.resumes._takeovers._takeovers
@@ -98,10 +98,10 @@ def at_rest(cluster: Cluster) -> None:
         assert not node.outbox.forwarded
 
 
-# ---- all that a session has comes along
+# ---- migrating a session's state
 
 
-def test_a_session_with_very_many_subscriptions_moves_over_several_turns(
+def test_a_session_with_many_subscriptions_moves_over_several_iterations(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("wampha.routing.realm._ADOPTED_MAX", 10)
@@ -131,7 +131,7 @@ def test_a_session_with_very_many_subscriptions_moves_over_several_turns(
     at_rest(cluster)
 
 
-def test_a_session_moves_with_its_id_subscriptions_and_what_waited(cluster: Cluster) -> None:
+def test_a_session_moves_with_its_id_subscriptions_and_queued_messages(cluster: Cluster) -> None:
     peer, publisher = joined(cluster["a"]), cluster["c"].join()
     subscription = subscribed(cluster, peer, "t")
     pattern = subscribed(cluster, peer, "t", match="prefix")
@@ -162,7 +162,7 @@ def test_a_session_moves_with_its_id_subscriptions_and_what_waited(cluster: Clus
     at_rest(cluster)
 
 
-def test_the_old_home_has_no_rows_left(cluster: Cluster) -> None:
+def test_the_old_node_has_no_rows_left(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     subscribed(cluster, peer, "t")
     registered(cluster, peer, "p")
@@ -176,7 +176,7 @@ def test_the_old_home_has_no_rows_left(cluster: Cluster) -> None:
     at_rest(cluster)
 
 
-def test_it_moves_on_and_back(cluster: Cluster) -> None:
+def test_a_session_can_move_on_and_back(cluster: Cluster) -> None:
     peer, publisher = joined(cluster["a"]), cluster["c"].join()
     subscribed(cluster, peer, "t")
     registration = registered(cluster, peer, "p")
@@ -207,12 +207,12 @@ def test_the_old_connection_is_closed_if_it_seems_alive(cluster: Cluster) -> Non
     assert cluster["a"].router.sessions() == 0
 
 
-# ---- nothing lost, twice, or out of order
+# ---- no loss, duplicates or reordering
 
 
 @pytest.mark.parametrize("publisher_at", ["a", "b", "c"])
-def test_whatever_is_published_meanwhile_comes_once_and_in_order(cluster: Cluster, publisher_at: str) -> None:
-    """An event between any two steps of the move, with links and logs as slow as they like."""
+def test_events_published_during_a_move_arrive_once_and_in_order(cluster: Cluster, publisher_at: str) -> None:
+    """Publish an event between any two steps of the move, with arbitrary delays of links and logs."""
     peer, publisher = joined(cluster["a"]), cluster[publisher_at].join()
     subscribed(cluster, peer, "t")
     published = 0
@@ -245,8 +245,8 @@ def test_whatever_is_published_meanwhile_comes_once_and_in_order(cluster: Cluste
     at_rest(cluster)
 
 
-def test_what_was_sent_to_the_old_home_alone_is_waited_for(cluster: Cluster) -> None:
-    """Protocol rule 22 says nothing of events on their way when the row of the new home comes to stand."""
+def test_a_move_waits_for_events_sent_only_to_the_old_node(cluster: Cluster) -> None:
+    """Protocol rule 22 does not cover events that are in flight when the new node's row is added."""
     peer, publisher = joined(cluster["a"]), cluster["c"].join()
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
@@ -265,13 +265,13 @@ def test_what_was_sent_to_the_old_home_alone_is_waited_for(cluster: Cluster) -> 
     assert numbers(arrived(cluster, again).opening[1:]) == [1, 2]
 
 
-def test_copies_of_what_the_old_home_got_are_waited_for(cluster: Cluster) -> None:
-    """Else an event would come once from the old home, and again over a slow link."""
+def test_a_move_waits_for_copies_of_events_that_the_old_node_got(cluster: Cluster) -> None:
+    """Otherwise an event would arrive once from the old node, and again over a slow link."""
     peer, publisher = joined(cluster["a"]), cluster["c"].join()
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
     again = asking(cluster["b"], peer)
-    settled(cluster)  # the row of node b stands: node c sends to both
+    settled(cluster)  # node b has its row, so node c sends to both
     publisher.publish("t", number(1))
     for _ in range(50):
         cluster.commit()
@@ -284,8 +284,8 @@ def test_copies_of_what_the_old_home_got_are_waited_for(cluster: Cluster) -> Non
     assert again.take() == []
 
 
-def test_what_the_client_has_had_does_not_come_again(cluster: Cluster) -> None:
-    """A copy for others at the new home may be on its way there for longer than the client."""
+def test_an_event_that_the_client_already_got_is_not_repeated(cluster: Cluster) -> None:
+    """A copy for other subscribers may reach the new node later than the client does."""
     peer, publisher = joined(cluster["a"]), cluster["c"].join()
     subscribed(cluster, peer, "t")
     cluster.subscribed("b", "t")
@@ -304,7 +304,7 @@ def test_what_the_client_has_had_does_not_come_again(cluster: Cluster) -> None:
     assert numbers(arrived(cluster, again).opening[1:]) == []
 
 
-def test_a_node_that_stands_still_is_waited_for_and_a_dead_one_is_not(cluster: Cluster) -> None:
+def test_a_move_waits_for_a_paused_node_but_not_for_a_dead_one(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
@@ -316,7 +316,7 @@ def test_a_node_that_stands_still_is_waited_for_and_a_dead_one_is_not(cluster: C
     assert type(arrived(cluster, again).opening[0]) is Welcome
 
 
-def test_unsent_calls_go_to_the_new_home_and_sent_ones_end(cluster: Cluster) -> None:
+def test_unsent_calls_go_to_the_new_node_and_sent_ones_end(cluster: Cluster) -> None:
     callee, caller, other = joined(cluster["a"]), cluster["c"].join(), cluster["a"].join()
     registered(cluster, callee, "p")
     sent = caller.call("p", number(1))
@@ -332,7 +332,7 @@ def test_unsent_calls_go_to_the_new_home_and_sent_ones_end(cluster: Cluster) -> 
     assert sorted(numbers(again.opening[1:])) == [2, 3]
     (ended,) = caller.take()
     assert (ended.request, ended.error) == (sent, "wamp.error.canceled")
-    again.result(invocation.request)  # nobody waits for it, and it is no violation
+    again.result(invocation.request)  # a late answer is ignored, and is no violation
     for each in again.opening[1:]:
         assert each.request > invocation.request
         again.result(each.request, each.payload)
@@ -346,7 +346,7 @@ def test_unsent_calls_go_to_the_new_home_and_sent_ones_end(cluster: Cluster) -> 
 
 
 @pytest.mark.parametrize("caller_at", ["a", "b", "c"])
-def test_all_unsent_calls_of_a_caller_go_along_in_their_order(cluster: Cluster, caller_at: str) -> None:
+def test_unsent_calls_of_a_caller_move_in_order(cluster: Cluster, caller_at: str) -> None:
     callee, caller = joined(cluster["a"]), cluster[caller_at].join()
     registered(cluster, callee, "p")
     callee.client_handler.lost()
@@ -358,9 +358,7 @@ def test_all_unsent_calls_of_a_caller_go_along_in_their_order(cluster: Cluster, 
 
 
 @pytest.mark.parametrize("caller_at", ["a", "b", "c"])
-def test_an_unsent_call_does_not_come_to_who_took_the_procedure_behind_a_later_one(
-    cluster: Cluster, caller_at: str
-) -> None:
+def test_an_unsent_call_does_not_follow_a_later_call_to_a_new_callee(cluster: Cluster, caller_at: str) -> None:
     callee, thief, caller = joined(cluster["a"]), cluster["a"].join(), cluster[caller_at].join()
     registered(cluster, callee, "p")
     callee.client_handler.lost()
@@ -374,7 +372,7 @@ def test_an_unsent_call_does_not_come_to_who_took_the_procedure_behind_a_later_o
     assert [error.error for error in caller.take()] == ["wamp.error.unavailable"]
 
 
-def test_a_call_meanwhile_reaches_the_callee_or_is_refused_as_not_sent(cluster: Cluster) -> None:
+def test_a_call_during_a_move_reaches_the_callee_or_is_refused_as_not_sent(cluster: Cluster) -> None:
     callee, caller = joined(cluster["a"]), cluster["c"].join()
     registered(cluster, callee, "p")
     callee.client_handler.lost()
@@ -405,7 +403,7 @@ def test_a_call_meanwhile_reaches_the_callee_or_is_refused_as_not_sent(cluster: 
     assert len(got) > 50
 
 
-def test_open_calls_of_the_session_end_and_it_is_told(cluster: Cluster) -> None:
+def test_pending_calls_of_a_moving_session_end_with_an_error(cluster: Cluster) -> None:
     callee, caller = cluster["c"].join(features=EVERYTHING), joined(cluster["a"])
     registered(cluster, callee, "p")
     request = caller.call("p")
@@ -418,7 +416,7 @@ def test_open_calls_of_the_session_end_and_it_is_told(cluster: Cluster) -> None:
     assert [type(each).__name__ for each in callee.take()] == ["Invocation", "Interrupt"]
 
 
-def test_parts_of_calls_that_ended_at_the_old_home_begin_no_new_ones(cluster: Cluster) -> None:
+def test_parts_of_calls_that_ended_at_the_old_node_start_no_new_calls(cluster: Cluster) -> None:
     callee, caller = cluster["c"].join(features=EVERYTHING), joined(cluster["a"], features=EVERYTHING)
     registered(cluster, callee, "p")
     ended, open_yet = caller.call("p", progress=True), caller.call("p", progress=True)
@@ -463,7 +461,7 @@ def test_a_callee_of_a_shared_procedure_keeps_its_terms(cluster: Cluster) -> Non
     assert mine.registration == others.registration == registration
 
 
-def test_a_procedure_that_was_taken_by_force_meanwhile_is_told(cluster: Cluster) -> None:
+def test_the_gap_lists_a_procedure_lost_to_force_during_the_move(cluster: Cluster) -> None:
     callee, thief = joined(cluster["a"]), cluster["c"].join()
     registration = registered(cluster, callee, "p")
     callee.client_handler.lost()
@@ -477,10 +475,10 @@ def test_a_procedure_that_was_taken_by_force_meanwhile_is_told(cluster: Cluster)
     at_rest(cluster)
 
 
-# ---- who may
+# ---- tokens
 
 
-def test_a_wrong_token_is_refused_and_the_session_waits_on(cluster: Cluster) -> None:
+def test_a_wrong_token_is_refused_and_the_session_stays_detached(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     peer.client_handler.lost()
     for token in ("a:" + "0" * 64, "nobody:1", "b:1", "", ":", "c:" + "0" * 64):
@@ -512,7 +510,7 @@ def test_of_two_that_resume_at_once_exactly_one_wins(cluster: Cluster, names: st
     at_rest(cluster)
 
 
-def test_a_client_that_goes_while_its_session_comes_finds_it_again(cluster: Cluster) -> None:
+def test_a_client_that_leaves_during_the_move_can_resume_later(cluster: Cluster) -> None:
     peer, publisher = joined(cluster["a"]), cluster["c"].join()
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
@@ -532,7 +530,7 @@ def test_a_client_that_goes_while_its_session_comes_finds_it_again(cluster: Clus
     at_rest(cluster)
 
 
-def test_a_welcome_that_may_be_lost_voids_no_token_at_the_new_home(cluster: Cluster) -> None:
+def test_the_old_token_stays_valid_at_the_new_node_if_welcome_may_be_lost(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     peer.client_handler.lost()
     lost = moved(cluster, "b", peer)
@@ -540,11 +538,11 @@ def test_a_welcome_that_may_be_lost_voids_no_token_at_the_new_home(cluster: Clus
     assert moved(cluster, "c", peer).session == peer.session
 
 
-# ---- bounds and ends
+# ---- limits and failures
 
 
 @pytest.mark.parametrize("policy", SlowPolicy)
-def test_too_much_for_both_homes_together_is_handled_by_policy(policy: SlowPolicy) -> None:
+def test_the_policy_applies_if_both_queues_together_overflow(policy: SlowPolicy) -> None:
     cluster = Cluster("a", "b", "c", resumption=RULES, slow_clients=policy)
     peer, publisher = joined(cluster["a"]), cluster["c"].join()
     subscribed(cluster, peer, "t")
@@ -566,7 +564,7 @@ def test_too_much_for_both_homes_together_is_handled_by_policy(policy: SlowPolic
         assert len(got) + gap_of(again)["dropped"] >= 150
 
 
-def test_a_long_wait_is_fetched_in_pieces() -> None:
+def test_a_long_queue_is_fetched_in_pieces() -> None:
     cluster = Cluster("a", "b", "c", resumption=ResumptionRules(GRACE_S, 4_000_000, 3))
     peer, publisher = joined(cluster["a"]), cluster["c"].join()
     subscribed(cluster, peer, "t")
@@ -583,7 +581,7 @@ def test_a_long_wait_is_fetched_in_pieces() -> None:
     at_rest(cluster)
 
 
-def test_arrivals_are_bounded(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_arrivals_are_limited(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wampha.routing.resume.takeover._ARRIVALS_MAX", 1)
     peers = [joined(cluster["a"]) for _ in range(2)]
     for peer in peers:
@@ -595,7 +593,7 @@ def test_arrivals_are_bounded(cluster: Cluster, monkeypatch: pytest.MonkeyPatch)
     assert moved(cluster, "b", peers[1]).session == peers[1].session
 
 
-def test_memory_of_sessions_that_moved_is_bounded(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_remembered_moves_is_limited(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wampha.routing.resume.handing_over._MOVED_MAX", 1)
     first, second = joined(cluster["a"]), joined(cluster["a"])
     for peer in (first, second):
@@ -605,7 +603,7 @@ def test_memory_of_sessions_that_moved_is_bounded(cluster: Cluster, monkeypatch:
     assert moved(cluster, "c", second).session == second.session
 
 
-def test_a_session_is_followed_over_a_bounded_number_of_nodes(
+def test_a_session_is_followed_over_a_limited_number_of_nodes(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("wampha.routing.resume.takeover._HOPS_MAX", 1)
@@ -616,7 +614,7 @@ def test_a_session_is_followed_over_a_bounded_number_of_nodes(
     assert cluster["c"].counters["resumptions_refused"] == 1
 
 
-def test_a_node_that_stands_still_for_too_long_ends_the_attempt(cluster: Cluster) -> None:
+def test_a_node_that_is_paused_too_long_ends_the_attempt(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
@@ -631,7 +629,7 @@ def test_a_node_that_stands_still_for_too_long_ends_the_attempt(cluster: Cluster
 
 
 def cut_off(cluster: Cluster, peer: Peer) -> Peer:
-    """The client comes to node b, and node a has ended its session, but not handed over what waited for it."""
+    """Run a migration to node b until node a has cut the session, but still has its queue."""
     again = asking(cluster["b"], peer)
     while peer.session in cluster["a"].router._sessions:
         run(cluster, 0.0)
@@ -640,7 +638,7 @@ def cut_off(cluster: Cluster, peer: Peer) -> Peer:
     return again
 
 
-def test_what_was_not_fetched_is_forgotten(cluster: Cluster) -> None:
+def test_an_unfetched_queue_is_discarded(cluster: Cluster) -> None:
     peer, publisher = joined(cluster["a"]), cluster["a"].join()
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
@@ -653,7 +651,7 @@ def test_what_was_not_fetched_is_forgotten(cluster: Cluster) -> None:
     at_rest(cluster)
 
 
-def test_a_session_that_dies_with_its_new_home_before_it_arrives_has_left() -> None:
+def test_a_session_is_reported_as_left_if_its_new_node_dies_before_it_arrives() -> None:
     cluster = Cluster("a", "b", "c", resumption=RULES, attends=True)
     peer = joined(cluster["a"])
     run(cluster)
@@ -667,7 +665,7 @@ def test_a_session_that_dies_with_its_new_home_before_it_arrives_has_left() -> N
     at_rest(cluster)
 
 
-def test_a_session_that_is_on_its_way_when_all_nodes_stand_still_arrives(cluster: Cluster) -> None:
+def test_a_move_survives_a_pause_of_all_nodes(cluster: Cluster) -> None:
     peer, publisher = joined(cluster["a"]), cluster["a"].join()
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
@@ -680,7 +678,7 @@ def test_a_session_that_is_on_its_way_when_all_nodes_stand_still_arrives(cluster
     at_rest(cluster)
 
 
-def test_a_session_comes_and_goes_although_its_first_move_was_never_confirmed(
+def test_a_session_moves_back_and_forth_although_its_first_move_was_never_confirmed(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("wampha.routing.resume.takeover.Takeovers._ask_no_more", lambda *_: None)
@@ -699,21 +697,21 @@ def test_a_session_comes_and_goes_although_its_first_move_was_never_confirmed(
     at_rest(cluster)
 
 
-def test_the_old_home_keeps_the_session_if_the_new_one_falls_silent(cluster: Cluster) -> None:
+def test_the_old_node_keeps_the_session_if_the_new_one_stops_asking(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
     asking(cluster["b"], peer)
     cluster.carry("b", "a")
     cluster.die("b")
-    assert may_return(moved(cluster, "c", peer))  # it is still given away
+    assert may_return(moved(cluster, "c", peer))  # the session is still frozen
     run(cluster, 9.0)
     again = moved(cluster, "c", peer)
     assert again.session == peer.session
     at_rest(cluster)
 
 
-def test_if_the_new_home_dies_with_registrations_the_session_ends_and_they_are_free(cluster: Cluster) -> None:
+def test_if_the_new_node_dies_with_the_registrations_the_session_ends_and_frees_them(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     registered(cluster, peer, "p")
     peer.client_handler.lost()
@@ -726,7 +724,7 @@ def test_if_the_new_home_dies_with_registrations_the_session_ends_and_they_are_f
     at_rest(cluster)
 
 
-def test_if_the_old_home_dies_meanwhile_the_client_is_told_to_try_again(cluster: Cluster) -> None:
+def test_the_client_may_retry_if_the_old_node_dies_during_the_move(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
@@ -739,7 +737,7 @@ def test_if_the_old_home_dies_meanwhile_the_client_is_told_to_try_again(cluster:
     at_rest(cluster)
 
 
-def test_a_session_that_is_ended_on_its_way_does_not_arrive(cluster: Cluster) -> None:
+def test_a_session_that_ends_during_the_move_does_not_arrive(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     registered(cluster, peer, "p")
     session = cluster["a"].router._sessions[peer.session]
@@ -753,7 +751,7 @@ def test_a_session_that_is_ended_on_its_way_does_not_arrive(cluster: Cluster) ->
 
 
 @pytest.mark.parametrize("victim", ["a", "b"])
-def test_a_fence_of_the_old_home_ends_the_session_and_of_the_new_one_does_not(cluster: Cluster, victim: str) -> None:
+def test_fencing_the_old_node_ends_the_session_but_fencing_the_new_one_does_not(cluster: Cluster, victim: str) -> None:
     peer = joined(cluster["a"])
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
@@ -769,7 +767,7 @@ def test_a_fence_of_the_old_home_ends_the_session_and_of_the_new_one_does_not(cl
     at_rest(cluster)
 
 
-def test_a_client_that_talks_before_welcome_breaks_the_protocol_and_its_session_lives(cluster: Cluster) -> None:
+def test_a_message_before_welcome_is_a_violation_but_the_session_survives(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     peer.client_handler.lost()
     again = asking(cluster["b"], peer)
@@ -778,7 +776,7 @@ def test_a_client_that_talks_before_welcome_breaks_the_protocol_and_its_session_
     assert moved(cluster, "c", peer).session == peer.session
 
 
-def test_published_and_other_answers_come_along(cluster: Cluster) -> None:
+def test_queued_answers_move_with_the_session(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     peer.client.group = None
     peer.publish("t", acknowledge=True)
@@ -789,7 +787,7 @@ def test_published_and_other_answers_come_along(cluster: Cluster) -> None:
 # ---- a node that stops
 
 
-def test_sessions_of_a_node_that_stops_can_go_on_elsewhere(cluster: Cluster) -> None:
+def test_sessions_of_a_stopping_node_can_resume_elsewhere(cluster: Cluster) -> None:
     peer, plain, publisher = joined(cluster["a"]), cluster["a"].join(), cluster["c"].join()
     subscription = subscribed(cluster, peer, "t")
     registration = registered(cluster, peer, "p")
@@ -815,7 +813,7 @@ def test_sessions_of_a_node_that_stops_can_go_on_elsewhere(cluster: Cluster) -> 
     at_rest(cluster)
 
 
-def test_a_node_does_not_stop_before_what_waited_for_a_session_was_fetched(cluster: Cluster) -> None:
+def test_a_stopping_node_waits_until_a_moving_queue_is_fetched(cluster: Cluster) -> None:
     a, publisher = cluster["a"], cluster["c"].join()
     peer = joined(a)
     subscribed(cluster, peer, "t")
@@ -829,13 +827,13 @@ def test_a_node_does_not_stop_before_what_waited_for_a_session_was_fetched(clust
         cluster.settle()
         for node in cluster.nodes.values():
             node.clock.advance(0.001)
-    a.clock.advance(0.2)  # the new home is slow
+    a.clock.advance(0.2)  # the new node is slow
     assert not over
     assert numbers(arrived(cluster, again).opening[1:]) == [1]
     assert over
 
 
-def test_sessions_that_nobody_fetches_do_not_keep_a_node_from_stopping(cluster: Cluster) -> None:
+def test_unclaimed_sessions_do_not_keep_a_node_from_stopping(cluster: Cluster) -> None:
     for lost in (False, True):
         peer = joined(cluster["a"])
         if lost:

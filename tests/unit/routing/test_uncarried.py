@@ -1,4 +1,4 @@
-"""Payloads that cannot be carried: who waits for an answer gets ERROR, and every session goes on."""
+"""A payload that the router cannot carry causes an ERROR for the waiting client, and all sessions stay open."""
 
 from __future__ import annotations
 
@@ -19,44 +19,44 @@ def send(peer: Peer, message: Any) -> None:
     peer.receive(Uncarried(message, WHY))
 
 
-def goes_on(peer: Peer) -> bool:
-    """Whether the session can still publish."""
+def can_publish(peer: Peer) -> bool:
+    """Return True if the session can still publish."""
     request = peer.publish("a.topic", acknowledge=True)
     answer = peer.take()[-1]
     return isinstance(answer, Published) and answer.request == request
 
 
-def test_an_acknowledged_publication_is_answered_and_told_to_the_log(node: Node) -> None:
+def test_an_acknowledged_publication_gets_an_error_and_is_logged(node: Node) -> None:
     publisher, subscriber = node.join(), node.join()
     subscriber.subscribed("a.topic")
     send(publisher, Publish(7, {"acknowledge": True}, "a.topic", NOTHING))
     assert refusal(publisher.one(), PUBLISH, 7) == WHY.uri
     assert subscriber.take() == []
-    assert goes_on(publisher)
+    assert can_publish(publisher)
     kind, fields = node.audit[-1]
     assert (kind, fields["session"], fields["topic"]) == ("payload_refused", publisher.session, "a.topic")
     assert fields["why"] == str(WHY)
 
 
-def test_of_another_publication_there_is_a_line_in_the_log_and_a_count(node: Node) -> None:
+def test_an_unacknowledged_publication_is_logged_and_counted(node: Node) -> None:
     publisher = node.join()
     send(publisher, Publish(7, {}, "a.topic", NOTHING))
     assert publisher.take() == []
-    assert goes_on(publisher)
+    assert can_publish(publisher)
     assert [kind for kind, _ in node.audit].count("payload_refused") == 1
     assert node.counters["publishes_refused_silently"] == 1
 
 
-def test_a_call_is_refused_and_reaches_nobody(node: Node) -> None:
+def test_a_call_is_refused_and_reaches_no_callee(node: Node) -> None:
     callee, caller = node.join(), node.join()
     callee.registered("p")
     send(caller, Call(7, {}, "p", NOTHING))
     assert refusal(caller.one(), CALL, 7) == WHY.uri
     assert callee.take() == []
-    assert goes_on(caller)
+    assert can_publish(caller)
 
 
-def test_a_stream_whose_first_part_is_refused_does_not_begin_in_its_middle(node: Node) -> None:
+def test_later_parts_of_a_refused_call_start_no_new_call(node: Node) -> None:
     callee, caller = node.join(features=EVERYTHING), node.join(features=EVERYTHING)
     callee.registered("p")
     send(caller, Call(7, {"progress": True}, "p", NOTHING))
@@ -67,7 +67,7 @@ def test_a_stream_whose_first_part_is_refused_does_not_begin_in_its_middle(node:
 
 
 @pytest.mark.parametrize("home", ["a", "b"])
-def test_a_callee_that_answers_so_keeps_its_procedures(cluster: Cluster, home: str) -> None:
+def test_a_callee_keeps_its_procedures_after_such_an_answer(cluster: Cluster, home: str) -> None:
     caller, callee = cluster["a"].join(), cluster[home].join()
     callee.register("p")
     cluster.settle()
@@ -87,7 +87,7 @@ def test_a_callee_that_answers_so_keeps_its_procedures(cluster: Cluster, home: s
     assert caller.one() == Result(request, {}, Payload.of([1]))
 
 
-def test_a_result_on_the_way_ends_the_call_and_its_callee_is_interrupted(node: Node) -> None:
+def test_such_a_progressive_result_ends_the_call_and_interrupts_the_callee(node: Node) -> None:
     callee, caller = node.join(features=EVERYTHING), node.join(features=EVERYTHING)
     callee.registered("p")
     request = caller.call("p", receive_progress=True)
@@ -98,10 +98,10 @@ def test_a_result_on_the_way_ends_the_call_and_its_callee_is_interrupted(node: N
     callee.result(invocation, progress=True)
     callee.result(invocation)
     assert caller.take() == []
-    assert goes_on(callee)
+    assert can_publish(callee)
 
 
-def test_a_part_of_a_call_ends_it(node: Node) -> None:
+def test_such_a_part_ends_its_call(node: Node) -> None:
     callee, caller = node.join(features=EVERYTHING), node.join(features=EVERYTHING)
     callee.registered("p")
     request = caller.call("p", progress=True)
@@ -111,10 +111,10 @@ def test_a_part_of_a_call_ends_it(node: Node) -> None:
     assert isinstance(callee.one(), Interrupt)
     send(caller, Call(request, {}, "p", NOTHING))
     assert caller.take() == []
-    assert goes_on(caller)
+    assert can_publish(caller)
 
 
-def test_a_request_twice_is_a_violation_all_the_same(node: Node) -> None:
+def test_a_duplicate_request_id_is_still_a_violation(node: Node) -> None:
     callee, caller = node.join(), node.join()
     callee.registered("p")
     request = caller.call("p")

@@ -69,16 +69,16 @@ class Calls:
         A call can be rerouted only after it was sent to another node, or to a callee that may decline it
         (`Offer.never_reroutes`). `Session.last_calls` stays None for a caller without such calls.
         """
-        asked = pending.caller.last_calls
-        if asked is None:
-            asked = pending.caller.last_calls = {}
+        last_calls = pending.caller.last_calls
+        if last_calls is None:
+            last_calls = pending.caller.last_calls = {}
         # A call on its first attempt is the caller's latest, so no other call can have overtaken it.
-        elif pending.attempts and _overtaken(pending, callee, asked):
+        elif pending.attempts and _overtaken(pending, callee, last_calls):
             return False
-        elif len(asked) > pending.caller.bounds.calls:
-            asked.clear()
-            asked[_ANY_CALLEE] = (self._opened - 1, None)
-        asked[callee.session] = (pending.order, callee.owner)
+        elif len(last_calls) > pending.caller.bounds.calls:
+            last_calls.clear()
+            last_calls[_ANY_CALLEE] = (self._opened - 1, None)
+        last_calls[callee.session] = (pending.order, callee.owner)
         return True
 
     def retry_later(self, pending: PendingCall, retry: Callable[[PendingCall], None]) -> None:
@@ -378,14 +378,14 @@ class Calls:
         return answers
 
 
-def _overtaken(pending: PendingCall, callee: Callee, asked: Mapping[int, tuple[int, Owner | None]]) -> bool:
+def _overtaken(pending: PendingCall, callee: Callee, last_calls: Mapping[int, tuple[int, Owner | None]]) -> bool:
     """Return True if a later call of the same caller has gone to `callee`, or may have."""
-    latest, home = asked.get(callee.session, _NEVER)
+    latest, home = last_calls.get(callee.session, _NEVER)
     before = pending.target
     moved = before is not None and (before.session, before.owner) == (callee.session, home) and home != callee.owner
     if moved and not pending.failed_attempts().invoked:
         latest = 0  # later calls that went to the callee's previous node will be rerouted too
-    return max(latest, asked.get(_ANY_CALLEE, _NEVER)[0]) > pending.order
+    return max(latest, last_calls.get(_ANY_CALLEE, _NEVER)[0]) > pending.order
 
 
 def _timeout_message(pending: PendingCall) -> str:

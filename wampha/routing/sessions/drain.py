@@ -26,7 +26,7 @@ BEAT_S: Final = 0.05
 # registrations), so this rate takes a fifth of one core and needs no spreading.
 RATE_MIN: Final = 100
 LINGER_S: Final = 5.0  # time for resumable sessions to migrate; libraries reconnect after a second or two
-_TURN_MAX: Final = 500  # sessions per event-loop iteration, about 15 ms; overrides a shorter drain period
+_DRAINED_MAX: Final = 500  # sessions per event-loop iteration, about 15 ms; overrides a shorter drain period
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -47,7 +47,7 @@ class SessionDrain:
         """Drain the connections within `spread_s`, or faster if they are few. The first batch starts at once."""
         self._waiting.extend(connections)
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))
-        self._per_step = min(_TURN_MAX, math.ceil(rate * BEAT_S))
+        self._per_step = min(_DRAINED_MAX, math.ceil(rate * BEAT_S))
         self._linger_until = self._clock.now() + LINGER_S
         self._step()
 

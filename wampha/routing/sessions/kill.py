@@ -13,7 +13,7 @@ from wampha.routing.ports import Clock
 from wampha.routing.sessions.end_reasons import Ending, Notify
 from wampha.routing.sessions.session import Session
 
-_TOLD_MAX: Final = 500  # clients that are notified per event-loop iteration
+_NOTIFIED_MAX: Final = 500  # clients that are notified per event-loop iteration
 _EXPELLED_MAX: Final = 1000  # sessions that end per event-loop iteration, about 30 ms
 
 
@@ -53,7 +53,7 @@ class SessionKiller:
             self._clock.call_later(0, self._expel_some, expelled)
 
     def _notify_some(self, notifications: deque[Notify]) -> None:
-        for _ in range(min(_TOLD_MAX, len(notifications))):
+        for _ in range(min(_NOTIFIED_MAX, len(notifications))):
             notifications.popleft()()
         if notifications:
             self._clock.call_later(0, self._notify_some, notifications)

@@ -161,7 +161,7 @@ def test_a_full_callee_may_be_asked_once_to_queue_the_call() -> None:
 
 
 @pytest.mark.parametrize(
-    ("whys", "error"),
+    ("reasons", "error"),
     [
         ([], "wamp.error.no_such_procedure"),
         ([NotTaken.ABSENT], "wamp.error.no_such_procedure"),

@@ -400,7 +400,7 @@ def overridden(limits: Limits, *overrides: ConnectionLimits | None) -> Limits:
     return limits.model_copy(update=update)
 
 
-class SessionBounds(NamedTuple):
+class SessionLimits(NamedTuple):
     """The effective limits of one session."""
 
     subscriptions: int
@@ -410,7 +410,7 @@ class SessionBounds(NamedTuple):
     messages_burst: int
 
     @classmethod
-    def of(cls, limits: Limits, role: RoleLimits | None = None) -> SessionBounds:
+    def of(cls, limits: Limits, role: RoleLimits | None = None) -> SessionLimits:
         """Return the node's session limits, with the role's overrides applied."""
         own = {} if role is None else role.model_dump(exclude_none=True)
         return cls(*(own.get(name, getattr(limits, name)) for name in RoleLimits.model_fields))

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from wampha.errors import NodeBehind, NotAuthorized, ProtocolViolation, RetryLater, WampError
-from wampha.limits import SessionBounds
+from wampha.limits import SessionLimits
 from wampha.messages.model import (
     Call,
     Cancel,
@@ -235,10 +235,10 @@ class Realm:
         yield from self.subscriptions.entitlements(of)
         yield from self.offers.entitlements(of)
 
-    def _limits_by_role(self, rules: RealmRules) -> dict[str, SessionBounds]:
+    def _limits_by_role(self, rules: RealmRules) -> dict[str, SessionLimits]:
         """Return the session limits by role. The empty name holds the default."""
-        own = {role: SessionBounds.of(self._limits, limits) for role, limits in rules.role_limits.items()}
-        return {"": SessionBounds.of(self._limits), **own}
+        own = {role: SessionLimits.of(self._limits, limits) for role, limits in rules.role_limits.items()}
+        return {"": SessionLimits.of(self._limits), **own}
 
     def _apply_limits(self, session: Session) -> None:
         """Apply the current limits of the session's role, including its rate limit."""

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, Cluster, Node, Peer
-from wampha.limits import Limits, RoleLimits, SessionBounds
+from wampha.limits import Limits, RoleLimits, SessionLimits
 from wampha.messages.model import Error, Registered, Subscribed
 from wampha.routing.access.permissions import Authorizer
 
@@ -49,11 +49,11 @@ def test_a_role_s_bounds_hold_in_the_place_of_the_node_s() -> None:
 
 def test_what_a_role_does_not_say_is_as_the_node_says() -> None:
     limits = Limits(session_calls_max=7, session_messages_per_s=3)
-    assert SessionBounds.of(limits, RoleLimits(session_messages_burst=5)) == SessionBounds.of(
+    assert SessionLimits.of(limits, RoleLimits(session_messages_burst=5)) == SessionLimits.of(
         limits.model_copy(update={"session_messages_burst": 5})
     )
-    assert SessionBounds.of(limits, RoleLimits(session_messages_per_s=0)).messages_per_s == 0
-    assert SessionBounds.of(limits) == (100_000, 10_000, 7, 3, 1000)
+    assert SessionLimits.of(limits, RoleLimits(session_messages_per_s=0)).messages_per_s == 0
+    assert SessionLimits.of(limits) == (100_000, 10_000, 7, 3, 1000)
 
 
 @pytest.mark.parametrize("bounded", [True, False])

@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Grant, SendChallenge
 from wampha.errors import SessionRefused, WampError
-from wampha.limits import Limits, SessionBounds
+from wampha.limits import Limits, SessionLimits
 from wampha.messages.model import NO_OPTIONS, Call, Options
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Originator
@@ -30,7 +30,7 @@ from wampha.state.commands import Owner
 from wampha.state.session_table import Load
 from wampha.state.tables import Callee
 
-_BOUNDS: Final = SessionBounds.of(Limits())
+_BOUNDS: Final = SessionLimits.of(Limits())
 
 
 class Connection(Protocol):

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, Protocol
 
 
-class Measure(NamedTuple):
+class HistogramSpec(NamedTuple):
     """What a distribution is of, and the upper ends of its ranges; greater values have one more."""
 
     text: str
@@ -19,27 +19,27 @@ ROUND_TRIP_S: Final = (0.00005, 0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.0
 
 SMALL: Final = 32
 
-MEASURES: Final[Mapping[str, Measure]] = {
-    "publish_fanout": Measure(
+MEASURES: Final[Mapping[str, HistogramSpec]] = {
+    "publish_fanout": HistogramSpec(
         "subscribers of this node that each publication reached, from any node, the router's own included",
         (0, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000, 20_000, 50_000, 100_000),
     ),
-    "call_duration_seconds": Measure(
+    "call_duration_seconds": HistogramSpec(
         "from each CALL of a session of this node to any end, by when the reactor's turns began",
         (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0),
     ),
-    "raft_commit_seconds": Measure(
+    "raft_commit_seconds": HistogramSpec(
         "from each command that this node proposed to its known outcome",
         (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0),
     ),
-    "raft_applied_everywhere_seconds": Measure(
+    "raft_applied_everywhere_seconds": HistogramSpec(
         "from an entry of the log being applied here until every node that may serve has applied it; one at a time",
         (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0),
     ),
-    "raft_apply_seconds": Measure(
+    "raft_apply_seconds": HistogramSpec(
         "to apply one entry of the log; of those applied in one turn the mean", (0.00003, *_TURN_S[:-2])
     ),
-    "lease_round_trip_seconds": Measure(
+    "lease_round_trip_seconds": HistogramSpec(
         "from a ping of this node to the leader's answer, its lease", (*ROUND_TRIP_S[2:], 2.0)
     ),
 }
@@ -65,7 +65,7 @@ class Distribution:
         self.counts[bisect_left(self.bounds, value)] += 1
         self.sum += value
 
-    def add_alike(self, total: float, count: int) -> None:
+    def add_batch(self, total: float, count: int) -> None:
         """Take so many values at once, of which only the sum is known, as equal ones."""
         self.counts[bisect_left(self.bounds, total / count)] += count
         self.sum += total
@@ -75,7 +75,7 @@ class Distribution:
         return self.counts, self.sum
 
 
-class Sizes(Distribution):
+class IntegerDistribution(Distribution):
     """Of whole numbers from 0, most of them small: those below `SMALL` are counted one by one, without a search."""
 
     __slots__ = ("small",)
@@ -263,7 +263,7 @@ class Counters:
         self.values: Final = dict.fromkeys(
             CATALOGUE, 0
         )  # for the hot path, which adds 1 without a call; read `self[name]`
-        self.fanout: Final = Sizes(MEASURES["publish_fanout"].bounds)
+        self.fanout: Final = IntegerDistribution(MEASURES["publish_fanout"].bounds)
         self.distributions: Final[Mapping[str, Distribution]] = {
             **{name: Distribution(measure.bounds) for name, measure in MEASURES.items()},
             "publish_fanout": self.fanout,

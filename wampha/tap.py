@@ -41,7 +41,7 @@ from wampha.node.twistd_files import pass_to_workers, process_files, try_files
 from wampha.observe import log_file, system_log
 from wampha.observe.admin import Admin
 from wampha.observe.logs import Logs
-from wampha.observe.status import as_line
+from wampha.observe.status import to_json_line
 from wampha.threads import Threads
 from wampha.transport.connection_limits import raise_descriptor_limit
 from wampha.twisted_internals import skip_cancelled_timers, use_boottime, use_fast_polling
@@ -216,7 +216,7 @@ class NodeService(Service):
         from wampha.cluster.resolver import limit_lookups  # noqa: PLC0415 - needs the reactor
         from wampha.node.node import Node  # noqa: PLC0415 - imports protocols, which import the reactor
 
-        self._logs.hold(globalLogPublisher)
+        self._logs.filter_observers(globalLogPublisher)
         for warning in self._warnings:
             self._log.warn("{warning}", warning=warning)
         for remark in self._remarks:
@@ -333,7 +333,7 @@ class NodeService(Service):
             return None
         admin = Admin(
             folder=Path(folder),
-            routes={**self._node.monitor.routes(), **self._node.monitor.operators_routes()},
+            routes={**self._node.monitor.routes(), **self._node.monitor.admin_routes()},
             # Send SIGTERM, so that `wampha drain` and the signal share one code path.
             drain=self._worker.stop_node if self._worker else lambda: os.kill(os.getpid(), signal.SIGTERM),
             reload=self._worker.orders.reload if self._worker else self._reload_with_result,
@@ -346,7 +346,7 @@ class NodeService(Service):
 
     def _log_status(self) -> None:
         self._node.status_report.ask(
-            lambda status: self._log.info("status {status}", status=as_line(status), asked=True)
+            lambda status: self._log.info("status {status}", status=to_json_line(status), asked=True)
         )
 
     def _toggle_debug(self) -> None:

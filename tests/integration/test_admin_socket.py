@@ -34,7 +34,7 @@ class Process:
         self.problem: str | None = None
         publisher = LogPublisher(lambda event: self.shown.append(event["log_level"].name))
         logs = Logs("warn")
-        logs.hold(publisher)
+        logs.filter_observers(publisher)
         self.log = Logger(observer=publisher, namespace="test")
         self.admin = Admin(
             folder=folder,

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.core import FakeClock, Node
 from wampha.ledger.apply_lag import ApplyLag
-from wampha.metrics import MEASURES, Counters, Distribution, Sizes
+from wampha.metrics import MEASURES, Counters, Distribution, IntegerDistribution
 
 
 def test_a_value_belongs_to_the_first_range_that_ends_at_or_above_it() -> None:
@@ -19,13 +19,13 @@ def test_a_value_belongs_to_the_first_range_that_ends_at_or_above_it() -> None:
 
 def test_values_of_which_only_the_sum_is_known_count_as_equal_ones() -> None:
     distribution = Distribution((1, 2, 5))
-    distribution.add_alike(6, 4)
-    distribution.add_alike(6, 1)
+    distribution.add_batch(6, 4)
+    distribution.add_batch(6, 1)
     assert distribution.reading() == ([0, 4, 0, 1], 12)
 
 
 def test_small_numbers_and_large_ones_are_one_distribution() -> None:
-    sizes = Sizes((1, 20, 50, 100))
+    sizes = IntegerDistribution((1, 20, 50, 100))
     for value in (0, 1, 1, 19, 31):
         sizes.small[value] += 1
     for value in (32, 70, 1000):

@@ -17,7 +17,7 @@ from wampha.cli.pid_file import running_node
 from wampha.cli.table import table
 from wampha.cli.values import Printer, escaped, to_json
 from wampha.config.crossbar.file import node_directory
-from wampha.observe.quorum import absent, undecided, waiting
+from wampha.observe.quorum import absent_nodes, joining_nodes, no_quorum_reason
 
 LAG_ENTRIES: Final = 1000  # replication lag, in log entries, above which a node is reported
 
@@ -38,8 +38,8 @@ def lines(status: Status, earlier: Status | None, width: int | None = None) -> l
     """Format the status as lines, dropping columns to fit `width`. Rates need an `earlier` status to compare with."""
     before = {node["name"]: node for node in (earlier or {}).get("nodes", ())}
     rows = [_row(node, before.get(node["name"]), status.get("leader")) for node in status["nodes"]]
-    not_ready = waiting(status)
-    rows += [[name, "", "waiting" if name in not_ready else "missing"] for name in absent(status)]
+    not_ready = joining_nodes(status)
+    rows += [[name, "", "waiting" if name in not_ready else "missing"] for name in absent_nodes(status)]
     messages = problems(status)
     components = _components(status["nodes"])
     return [_head(status), "", *_table(rows, width), "", *components, *(messages or ["All is well."])]
@@ -130,8 +130,8 @@ def problems(status: Status) -> list[str]:
 
 def _cluster_problems(status: Status) -> Iterable[str]:
     refused = {peer for node in status["nodes"] for peer, link in node.get("links", {}).items() if link.get("refusal")}
-    not_ready = waiting(status)
-    for name in absent(status):
+    not_ready = joining_nodes(status)
+    for name in absent_nodes(status):
         if name in status.get("missing", ()):
             yield f"{name}: did not respond in time"
         elif name in not_ready:
@@ -140,7 +140,7 @@ def _cluster_problems(status: Status) -> Iterable[str]:
             yield f"{name}: this voter is running, but its link to the cluster was refused"
         else:
             yield f"{name}: this voter is down or unreachable; start it, or check its log"
-    if message := undecided(status):
+    if message := no_quorum_reason(status):
         yield message
     if len(versions := sorted({node["version"] for node in status["nodes"] if "version" in node})) > 1:
         yield f"nodes have different versions: {', '.join(versions)}"

@@ -298,7 +298,7 @@ class Engine:
 
     def on_batch_applied(self, count: int, size: int, began: float) -> None:
         self._snapshots.on_applied(size)
-        self._apply_times.add_alike(self.seconds() - began, count)
+        self._apply_times.add_batch(self.seconds() - began, count)
 
     def send(self, peer: Peer, body: RaftBody) -> bool:
         return self._transport.is_connected(peer) and self._send(peer.name, body)

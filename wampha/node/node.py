@@ -46,7 +46,7 @@ from wampha.observe.logs import Audit
 from wampha.observe.monitor import Monitor
 from wampha.observe.reactor_lag import ReactorLag
 from wampha.observe.recent_events import RecentEvents
-from wampha.observe.status import StatusReport, of_process, of_tables
+from wampha.observe.status import StatusReport, process_usage, table_sizes
 from wampha.routing.access.decoy_exchange import DecoyExchange
 from wampha.routing.ports import Clock, Differing, Ports
 from wampha.routing.realm_rules import rules_of
@@ -283,7 +283,7 @@ class Node:
             "barrier_lag": max(0, ledger["applied"] - ledger["safe"]),
             "nodes": len(self.ledger.tables.up),
             "links": self.links.status() if self.links else {},
-            **of_tables(self.ledger.tables),
+            **table_sizes(self.ledger.tables),
             "config": self.router.configuration_check.status(),
             "config_refused": self._reloading.refuses,
             "realms": self.router.realms(),
@@ -293,7 +293,7 @@ class Node:
             "components": self.components.status(),
             "sessions": self.router.sessions(),
             "detached": self.router.session_manager.resumes.status(),
-            **of_process(),
+            **process_usage(),
             "log_lines_lost": self._log_lines_lost(),
             "turns": self.reactor_lag.status(),
             "counters": counters,

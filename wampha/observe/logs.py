@@ -184,7 +184,7 @@ class Logs:
     def take_over(self) -> None:
         """Let `twistd` write our lines: it makes its observer by this name of Twisted's when it has got its service.
 
-        With --syslog and --logger it does not; `hold` still sees to the level then.
+        With --syslog and --logger it does not; `filter_observers` still sees to the level then.
         """
         cast(Any, twisted.logger).textFileLogObserver = self.observer
 
@@ -205,7 +205,7 @@ class Logs:
         self._lines.add(lines)
         return True
 
-    def hold(self, publisher: LogPublisher) -> None:
+    def filter_observers(self, publisher: LogPublisher) -> None:
         """Let only what is shown reach the observers that `publisher` has now and that are not ours; once."""
         # The observers that twistd has begun with can only be found here; a test holds this name in place.
         for observer in tuple(publisher._observers):

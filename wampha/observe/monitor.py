@@ -29,7 +29,7 @@ from wampha.observe.http import Handler, HttpRequest, HttpResponse, Respond, Rou
 from wampha.observe.kills import Kills
 from wampha.observe.lists import Lists
 from wampha.observe.prometheus import Exposition, Reading, SessionCounts
-from wampha.observe.quorum import undecided
+from wampha.observe.quorum import no_quorum_reason
 from wampha.observe.reactor_lag import ReactorLag
 from wampha.observe.recent_events import RecentEvents
 from wampha.observe.shared_answers import SharedAnswers
@@ -243,7 +243,7 @@ class Monitor:
         }
         return {**routes(), **self._history.routes(), **{path: {"GET": handler} for path, handler in handlers.items()}}
 
-    def operators_routes(self) -> Routes:
+    def admin_routes(self) -> Routes:
         """What is only for who may open the admin socket: it names people, and ends their sessions."""
         return {**self._lists.routes(), **self._kill.routes()}
 
@@ -307,7 +307,7 @@ class Monitor:
         self._clock.call_later(0, _encode, Exposition(reading), scrapes)  # a turn of its own
 
     def _tell_status(self, asked: HttpRequest, tell: Respond) -> None:
-        self._cluster_status.ask(lambda found: tell(json({**found, "undecided": undecided(found)})))
+        self._cluster_status.ask(lambda found: tell(json({**found, "undecided": no_quorum_reason(found)})))
 
 
 def _encode(exposition: Exposition, scrapes: list[tuple[str, Respond]]) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 
-def absent(status: Mapping[str, Any]) -> list[str]:
+def absent_nodes(status: Mapping[str, Any]) -> list[str]:
     """Voters and other nodes that should be there and are not."""
     there = {node["name"] for node in status["nodes"]}
     return sorted({*status.get("missing", ()), *status.get("voters", ())} - there)
@@ -17,15 +17,15 @@ def _linked(status: Mapping[str, Any]) -> set[str]:
     return {peer for node in status["nodes"] for peer, link in node.get("links", {}).items() if link.get("up")}
 
 
-def waiting(status: Mapping[str, Any]) -> set[str]:
+def joining_nodes(status: Mapping[str, Any]) -> set[str]:
     """Those that are absent and run: they are no members, and so were not asked."""
-    return _linked(status).intersection(absent(status)).difference(status.get("missing", ()))
+    return _linked(status).intersection(absent_nodes(status)).difference(status.get("missing", ()))
 
 
-def undecided(status: Mapping[str, Any]) -> str | None:
+def no_quorum_reason(status: Mapping[str, Any]) -> str | None:
     """A sentence that says why nothing can be decided; None if something can."""
     voters = status.get("voters", ())
-    away = set(absent(status)) - _linked(status)
+    away = set(absent_nodes(status)) - _linked(status)
     missing = [voter for voter in voters if voter in away]
     if voters and len(missing) >= len(voters) - len(voters) // 2:
         return f"{len(missing)} of {len(voters)} voters are missing: nothing can be decided until a majority is back"

@@ -21,7 +21,7 @@ _PROCESS: Final = Path("/proc/self")
 _PIECES_MAX: Final = 10  # of a snapshot that one turn digests: less than 10 ms
 
 
-def of_tables(tables: Tables) -> dict[str, Any]:
+def table_sizes(tables: Tables) -> dict[str, Any]:
     """How many rows there are; costs nothing."""
     return {
         "routes": sum(len(index) for index in tables.routes.values()),
@@ -67,7 +67,7 @@ class StatusReport:
             self._begin()
 
 
-def of_process() -> dict[str, Any]:
+def process_usage() -> dict[str, Any]:
     """Resident memory and open file descriptors, where the system tells them."""
     try:
         pages, files = int((_PROCESS / "statm").read_text().split()[1]), _descriptors()
@@ -82,6 +82,6 @@ def _descriptors() -> int:
     return folder.stat().st_size or len(os.listdir(folder))
 
 
-def as_line(status: dict[str, Any]) -> str:
+def to_json_line(status: dict[str, Any]) -> str:
     """`status` as one line of JSON."""
     return msgspec.json.encode(status).decode()

@@ -203,7 +203,7 @@ def test_observers_of_others_get_only_what_is_shown() -> None:
     seen: list[str] = []
     logs, out = Logs("warn", TEXT), io.StringIO()
     publisher = LogPublisher(lambda event: seen.append(event["log_level"].name), logs.observer(out))
-    logs.hold(publisher)
+    logs.filter_observers(publisher)
     each_level(Logger(observer=publisher, namespace="test"))
     assert seen == ["warn", "error"]
     assert len(out.getvalue().splitlines()) == 2

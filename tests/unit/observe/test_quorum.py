@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from wampha.observe.quorum import absent, undecided, waiting
+from wampha.observe.quorum import absent_nodes, joining_nodes, no_quorum_reason
 
 
 def status(*names: str, **changes: Any) -> dict[str, Any]:
@@ -29,15 +29,15 @@ def status(*names: str, **changes: Any) -> dict[str, Any]:
     ],
 )
 def test_it_is_said_when_nothing_can_be_decided(found: dict[str, Any], words: str | None) -> None:
-    assert undecided(found) == words
+    assert no_quorum_reason(found) == words
 
 
 def test_who_runs_and_is_no_member_yet_is_not_missing() -> None:
     found = status("a", leader="", missing=["c"])
     found["nodes"][0]["links"] = {"b": {"up": True}, "c": {"up": True}}
-    assert waiting(found) == {"b"}
-    assert "nobody leads" in str(undecided(found)), "c runs, though it is another one than was asked"
+    assert joining_nodes(found) == {"b"}
+    assert "nobody leads" in str(no_quorum_reason(found)), "c runs, though it is another one than was asked"
 
 
 def test_who_is_absent_is_named_once() -> None:
-    assert absent(status("a", missing=["c", "d"])) == ["b", "c", "d"]
+    assert absent_nodes(status("a", missing=["c", "d"])) == ["b", "c", "d"]

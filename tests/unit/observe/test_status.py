@@ -10,7 +10,7 @@ from twisted.internet.task import Clock
 
 from wampha.clock import ReactorClock
 from wampha.metrics import Counters
-from wampha.observe.status import StatusReport, as_line, of_process, of_tables
+from wampha.observe.status import StatusReport, process_usage, table_sizes, to_json_line
 from wampha.state.commands import AddRoute, Command, Leave, Owner, RemoveRoute, Up
 from wampha.state.machine import Machine
 
@@ -94,22 +94,22 @@ def test_a_digest_leaves_a_snapshot_that_is_being_made_alone() -> None:
 
 def test_rows_are_counted() -> None:
     asked = Asked(CAME_UP, AddRoute(OWNER, 1, *TOPIC))
-    assert of_tables(asked.machine.tables) == {"routes": 1, "registrations": 0}
+    assert table_sizes(asked.machine.tables) == {"routes": 1, "registrations": 0}
     asked.apply(RemoveRoute(OWNER, 2, *TOPIC))
-    assert of_tables(asked.machine.tables) == {"routes": 0, "registrations": 0}
+    assert table_sizes(asked.machine.tables) == {"routes": 0, "registrations": 0}
 
 
 def test_without_a_descriptor_left_the_rest_is_told() -> None:
-    assert of_process()["resident_bytes"] > 0
+    assert process_usage()["resident_bytes"] > 0
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, before[1]))
     try:
-        assert of_process() == {}
+        assert process_usage() == {}
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)
 
 
 def test_the_status_is_one_line_of_json() -> None:
-    status = {**of_process(), "sentence": "two\nlines"}
-    assert "\n" not in as_line(status)
-    assert json.loads(as_line(status)) == status
+    status = {**process_usage(), "sentence": "two\nlines"}
+    assert "\n" not in to_json_line(status)
+    assert json.loads(to_json_line(status)) == status

@@ -41,7 +41,7 @@ def test_a_client_has_time_to_hash_its_password() -> None:
     assert client.sent[-1].reason == "wamp.error.timeout"
 
 
-class RetryLater:
+class ManualWorkers:
     """A thread pool that runs its jobs when the test says so."""
 
     def __init__(self, room: bool = True) -> None:
@@ -106,7 +106,7 @@ def test_a_wrong_answer_ends_in_abort(node: Node) -> None:
 
 
 def test_an_unexpected_authenticate_is_a_violation(node: Node) -> None:
-    later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")
@@ -144,7 +144,7 @@ def test_a_slow_login_times_out(node: Node) -> None:
 
 @pytest.mark.parametrize("ends", ["lost", "dismissed"])
 def test_a_client_that_leaves_during_the_check_gets_no_session(node: Node, ends: str) -> None:
-    later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")
@@ -161,7 +161,7 @@ def test_a_client_that_leaves_during_the_check_gets_no_session(node: Node, ends:
 
 @pytest.mark.parametrize("step", ["HELLO", "HELLO to resume", "AUTHENTICATE", "hash"])
 def test_no_login_runs_for_a_client_that_has_already_closed(node: Node, step: str) -> None:
-    later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
     client = RecorderClient()
     client_handler = node.router.connected(client, LISTENER_AUTH)
     client.left = step.startswith("HELLO")
@@ -179,7 +179,7 @@ def test_no_login_runs_for_a_client_that_has_already_closed(node: Node, step: st
 
 
 def test_no_hash_is_computed_for_a_client_that_left_while_queued(node: Node) -> None:
-    later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.say("geheim")
     guest.client_handler.lost()
@@ -188,7 +188,7 @@ def test_no_hash_is_computed_for_a_client_that_left_while_queued(node: Node) -> 
 
 
 def test_a_full_work_queue_refuses_logins_temporarily(node: Node) -> None:
-    node.router.session_manager.authentication.workers = RetryLater(room=False)  # type: ignore[misc]
+    node.router.session_manager.authentication.workers = ManualWorkers(room=False)  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")
@@ -196,7 +196,7 @@ def test_a_full_work_queue_refuses_logins_temporarily(node: Node) -> None:
 
 
 def test_a_timeout_caused_by_other_logins_is_temporary(node: Node) -> None:
-    node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
+    node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")

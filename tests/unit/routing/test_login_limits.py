@@ -10,7 +10,7 @@ import pytest
 from autobahn.wamp import message as autobahn
 
 from tests.support.core import Node, Peer, RecorderClient, hello
-from tests.unit.routing.test_login import RetryLater
+from tests.unit.routing.test_login import ManualWorkers
 from wampha.auth.listener_methods import ListenerAuth, listener_auth
 from wampha.config.authentication import Auth
 from wampha.limits import Limits
@@ -66,12 +66,12 @@ def states(devices: Iterable[Device]) -> Counter[str]:
     return Counter(device.state for device in devices)
 
 
-def threads(node: Node) -> RetryLater:
-    later = node.router.session_manager.authentication.workers = RetryLater()  # type: ignore[misc]
+def threads(node: Node) -> ManualWorkers:
+    later = node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
     return later
 
 
-def calculate(node: Node, later: RetryLater) -> None:
+def calculate(node: Node, later: ManualWorkers) -> None:
     """Run the pending hashes."""
     jobs, later.jobs = later.jobs, []
     for work, done in jobs:

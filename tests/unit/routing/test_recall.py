@@ -195,7 +195,7 @@ def test_long_queues_are_checked_in_separate_iterations(monkeypatch: pytest.Monk
         user.subscribed("com.secret")
         user.client_leaves()
     publish(other, "com.secret", "com.secret")
-    waiting = node.router.session_manager.waiting
+    waiting = node.router.session_manager.resumes.status
     before = waiting()["bytes"]
     node.router.reconfigure(rules(OPEN_ONLY))
     assert waiting()["bytes"] == before / 2

@@ -105,7 +105,7 @@ class ClientHandler:
     # ---- called by the transport
 
     def receive(self, message: Any) -> None:
-        """Handle one message from the client. Raises Later, without any effect, if the message has to wait."""
+        """Handle one message from the client. Raises RetryLater, without any effect, if the message has to wait."""
         try:
             if self._state is _IS_OPEN:
                 step = _OPEN.get(type(message))

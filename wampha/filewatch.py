@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final
 
+import attrs
+
 from wampha.routing.ports import Cancellable, Clock, Workers
 
 SETTLE_S: Final = 1.0
@@ -20,32 +22,19 @@ SETTLE_S: Final = 1.0
 Fingerprints = dict[Path, tuple[int, ...] | None]
 
 
+@attrs.define(eq=False, repr=False, slots=False, kw_only=True)
 class FileWatch:
     """A watcher that calls `changed` once for each change of a set of files."""
 
-    def __init__(
-        self,
-        *,
-        files: Callable[[], Iterable[Path]],
-        changed: Callable[[], Any],
-        every_s: float,
-        clock: Clock,
-        workers: Workers,
-        known: Fingerprints | None = None,
-    ) -> None:
-        """`files` returns the paths to watch, which may change.
-
-        `known` holds fingerprints that were taken before the files were first read. It need not cover all files.
-        """
-        self._files: Final = files
-        self._changed: Final = changed
-        self._every_s: Final = every_s
-        self._clock: Final = clock
-        self._workers: Final = workers
-        self._known: Fingerprints = known or {}  # fingerprints when the files were last read
-        self._unconfirmed: Fingerprints | None = None  # result of the previous poll, if it differed from `_known`
-        self._next: Cancellable | None = None
-        self._stopped = False
+    _files: Callable[[], Iterable[Path]]  # returns the paths to watch, which may change
+    _changed: Callable[[], Any]
+    _every_s: float
+    _clock: Clock
+    _workers: Workers
+    _known: Fingerprints = attrs.Factory(dict)  # taken before the files were last read; may lack some files
+    _unconfirmed: Fingerprints | None = None  # result of the previous poll, if it differed from `_known`
+    _next: Cancellable | None = None
+    _stopped: bool = False
 
     def start(self) -> None:
         """Start polling. The first poll reports no change for a file that is missing from `known`."""

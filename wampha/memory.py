@@ -29,10 +29,7 @@ def tune_collector() -> None:
 
 @contextmanager
 def uncollected() -> Iterator[None]:
-    """Pause the garbage collector while the block builds a large structure without cycles.
-
-    Each collection would walk the whole structure and block the process.
-    """
+    """Pause the garbage collector, which would repeatedly walk a large acyclic structure while it is built."""
     was_enabled = gc.isenabled()
     gc.disable()
     try:

@@ -64,11 +64,7 @@ def _has_event(transport: Any, event: int) -> bool:
 
 
 def close_system_socket(transport: Any) -> None:
-    """Close the TCP connection normally, bypassing TLS.
-
-    The kernel retransmits the close until it is acknowledged, on Linux for about two minutes. A reset is sent only
-    once.
-    """
+    """Close the TCP connection normally, bypassing TLS. Unlike a reset, Linux retransmits this for two minutes."""
     while over_tls(transport):
         transport = transport.transport
     transport.loseConnection()

@@ -322,7 +322,7 @@ class NodeService(Service):
             every_s=every_s,
             clock=ReactorClock(reactor),
             workers=self._threads,
-            known=self._before,
+            known=self._before or {},
         )
         reactor.callWhenRunning(self._watch.start)
 

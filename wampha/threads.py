@@ -24,10 +24,7 @@ _Task = tuple[Callable[[], Any], Callable[[Any], None]]
 
 
 class Threads:
-    """A thread pool that implements `routing.ports.Workers`.
-
-    Twisted's and Python's pools don't fit: they keep the process from exiting until their threads have ended.
-    """
+    """A thread pool for `routing.ports.Workers`. Unlike Twisted's and Python's, it cannot block the process's exit."""
 
     def __init__(self, *, reactor: Any, counters: Counters) -> None:
         """`reactor` must provide Twisted's IReactorFromThreads by the first call of `run`."""

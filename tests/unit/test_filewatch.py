@@ -58,7 +58,7 @@ class Bench:
             every_s=EVERY_S,
             clock=self.time,
             workers=self.threads,
-            known=known,
+            known=known or {},
         )
         self.watch.fingerprints = self.stamps  # type: ignore[method-assign]
         self.watch.start()

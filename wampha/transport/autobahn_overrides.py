@@ -133,10 +133,7 @@ OPTIONS: Final[dict[str, Any]] = {
 
 
 def unset_options(protocol: Any) -> list[str]:
-    """Return the options that the class `protocol` does not set.
-
-    Another Autobahn version may have more than OPTIONS.
-    """
+    """Return the options that the class `protocol` lacks. Another Autobahn version may have more than OPTIONS."""
     return [name for name in protocol.CONFIG_ATTRS if not hasattr(protocol, name)]
 
 

@@ -24,10 +24,10 @@ class Reactor(Protocol):
 
 
 class Held(Protocol):
-    """A connection that waits for the lease gate to open."""
+    """A connection whose input is paused."""
 
     def resume(self) -> int:
-        """Handle the held input like new input, which checks the gate again. Return the number of bytes."""
+        """Handle the held input like new input, which checks the lease gate again. Return the number of bytes."""
 
 
 class LeaseGate:
@@ -78,15 +78,17 @@ class LeaseGate:
             self._reactor.callLater(0, self._release)
 
 
-class Producer(Protocol):
-    """A connection whose input can be paused by backpressure (`connection.ClientConnection`)."""
-
-    blocked: bool  # only `Backpressure.unblock` may resume it
+class InputSource(Protocol):
+    """A connection whose input is being handled: a client's, or a link to another node."""
 
     def stop_flow(self) -> None:
-        """Stop reading and handling messages."""
+        """Handle no further message until `resume` is called."""
 
     def resume(self) -> object: ...
+
+
+class Producer(InputSource, Protocol):
+    blocked: bool  # only `Backpressure.unblock` may resume it
 
 
 class Backpressure:

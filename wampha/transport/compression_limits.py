@@ -6,10 +6,10 @@ compressed message can be a thousand times smaller, so these limits replace that
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Final
 
 from wampha.limits import KIB, MIB
-from wampha.transport.backpressure import Reactor
+from wampha.transport.backpressure import Held, Reactor
 
 _HELD_BYTES_MAX: Final = 32 * MIB  # of inflated messages that wait, for all clients
 # Bytes per iteration. Each size has its own queue, so that large messages delay no smaller ones.
@@ -18,13 +18,6 @@ _MEDIUM_BYTES: Final = 512 * KIB
 _LARGE_BYTES: Final = 256 * KIB
 _OUTPUT_BYTES: Final = 1536 * KIB  # two of the longest messages that are compressed: 20 to 80 ms
 _OUTPUT_UNTIMED_BYTES: Final = 128 * KIB  # less than this needs no timer, which would slow down small messages
-
-
-class Paused(Protocol):
-    """A connection that waits with a compressed message."""
-
-    def resume(self) -> object:
-        """Try the message again."""
 
 
 class InflationQueue:
@@ -37,11 +30,11 @@ class InflationQueue:
         self._reactor: Final = reactor
         self._bytes_per_iteration: Final = bytes_per_iteration
         self._spent = 0
-        self._waiting: Final[dict[Paused, None]] = {}
-        self._resumed: Paused | None = None
+        self._waiting: Final[dict[Held, None]] = {}
+        self._resumed: Held | None = None
         self._scheduled = False
 
-    def admit(self, connection: Paused) -> bool:
+    def admit(self, connection: Held) -> bool:
         """Return True if the connection may inflate a message now. Otherwise, resume it later."""
         if self._spent < self._bytes_per_iteration and (connection is self._resumed or not self._waiting):
             self._resumed = None

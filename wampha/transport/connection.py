@@ -70,6 +70,9 @@ class ClientConnection:
     blocked = False  # paused by backpressure, until `Backpressure.unblock`
     _held: tuple[bytes, ...] = ()  # received bytes that are not handled yet, because input is paused
     _kept: Any = None  # a parsed message that routing has not accepted yet; it precedes `_held`
+    _partial: list[bytes] | None = None  # received parts of an incomplete frame
+    _missing = 0  # bytes still needed before `_partial` is parsed again
+    _cookie: BrowserCookie | None = None
     _client_handler: ClientHandler | None = None
     _headers: Mapping[str, str] | None = None  # request headers, if `connection_details` may be needed
     _details: Mapping[str, Any] | None = None  # cache for `connection_details`
@@ -93,16 +96,16 @@ class ClientConnection:
         raise NotImplementedError
 
     def close_normally(self) -> None:
-        """Start a normal close, after the queued data."""
-        raise NotImplementedError
+        """Start a normal close, after the queued data. By default, end the stream."""
+        self.outbox.close()
 
     def close_for_restart(self, reason: str) -> None:
-        """Start a clean close after the queued data, in a way that tells the client to reconnect."""
-        raise NotImplementedError
+        """Close cleanly so that the client reconnects. RawSocket and long-poll clients do that after any close."""
+        self.outbox.close()
 
     def close_uncleanly(self) -> None:
         """Close after the queued data as if the connection broke. Some clients do not reconnect after a clean close."""
-        raise NotImplementedError
+        self.outbox.close()
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
         """Return the first bytes of the message in a frame for this client; empty for a control frame."""
@@ -128,10 +131,7 @@ class ClientConnection:
             self.proxied = True
         self._age = age
         self.outbox = ClientOutbox(
-            connection=self,
-            transport=self.transport,
-            write_batcher=service.write_batcher,
-            slow=service.slow,
+            connection=self, transport=self.transport, write_batcher=service.write_batcher, slow=service.slow
         )
         service.deadlines.add(self)
 
@@ -200,6 +200,10 @@ class ClientConnection:
         if self.phase is Phase.OPEN:
             self._held = (rest, *self._held)
             self.transport.pauseProducing()
+
+    def _keep(self, rest: bytes, missing: int) -> None:
+        self._partial = [rest]
+        self._missing = missing
 
     def route(self, body: bytes) -> None:
         """Parse one message and pass it to the router. A long one is routed later, so that other clients get a turn."""
@@ -508,11 +512,12 @@ class ClientConnection:
 
     def cookie_value(self) -> str | None:
         """Return the value of the browser's cookie, if any, even if it cannot be used to log in."""
-        return None
+        return None if self._cookie is None else self._cookie.value
 
     def cookie(self) -> BrowserCookie | None:
         """Return the browser's cookie if the listener allows logins by cookie."""
-        return None
+        cookies = self.service.cookies
+        return self._cookie if cookies is not None and cookies.allows_login else None
 
     def describe(self) -> str:
         """Return a description such as `tcp4:192.0.2.1:50000 websocket json`."""

@@ -115,11 +115,9 @@ class ConnectionLimit:
 
     def _address_refusal(self, address: str, *, more: int) -> str | None:
         limit = self._limits.address_connections_max
-        if (
-            limit
-            and address
-            and self._by_address.get(address, 0) + self.shared.elsewhere(address.encode()) + more > limit
-        ):
+        if not limit or not address:
+            return None
+        if self._by_address.get(address, 0) + self.shared.elsewhere(address.encode()) + more > limit:
             self._counters.add("connections_refused_address")
             self._audit.record("connection_refused", {"address": address, "limit": "address_connections_max"})
             return CROWDED
@@ -187,10 +185,7 @@ class DescriptorReserve:
         return self.connections + self._others >= self.clients_max
 
     def take(self) -> bool:
-        """Claim a descriptor for a client's request.
-
-        Return False if none is left; otherwise, call `give_back` later.
-        """
+        """Claim a descriptor for a client's request, until `give_back`. Return False if none is left."""
         if self.is_full:
             return False
         self._others += 1
@@ -214,10 +209,7 @@ class DescriptorReserve:
         return self.connections + self._others - self._sessions < self.clients_max
 
     def has_place(self) -> bool:
-        """Return True if another client may connect.
-
-        Otherwise, count the rejection, and warn once until there is room.
-        """
+        """Return True if another client may connect. Otherwise, count that, and warn once until there is room."""
         connections = self.connections + self._others
         if connections < self.clients_max:
             if self._warned and connections < self.clients_max * _RECOVERED:

@@ -56,7 +56,7 @@ _PADDING: Final = (b"", b"\0")  # allowed after a message that has its own final
 
 
 class InvalidDeflate(WamphaError):
-    """A message is not valid DEFLATE data."""
+    """A compressed message is corrupt or incomplete."""
 
 
 class InflatedTooLarge(WamphaError):
@@ -102,10 +102,7 @@ def _accepted(extension: str, *, strict: bool) -> Agreement | None:
 
 
 def inflate(data: bytes, bytes_max: int) -> bytes:
-    """Inflate a message, and stop as soon as it exceeds `bytes_max`.
-
-    Raises `InflatedTooLarge` if it is too large, and `InvalidDeflate` if it is corrupt or incomplete.
-    """
+    """Inflate a message. Raises `InflatedTooLarge` as soon as it exceeds `bytes_max`, or `InvalidDeflate`."""
     inflating = zlib.decompressobj(-_LARGEST_WINDOW_BITS)
     try:
         message = inflating.decompress(data, bytes_max + 1)

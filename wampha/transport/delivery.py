@@ -54,10 +54,7 @@ class Delivery:
         self.backpressure.unblock(awaited, self.write_batcher.resume_later)
 
     def deliver(self, receivers: Sequence[Receiver], event: Any) -> None:
-        """Queue the event for each receiver.
-
-        It is framed once per group, so a receiver costs a lookup and an append.
-        """
+        """Queue the event for each receiver. It is framed once per group, so each costs a lookup and an append."""
         if len(receivers) > _MANY:
             self.write_batcher.reached(len(receivers))
         frames: dict[FrameGroup | None, bytes] = {None: b""}

@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterator
 from struct import pack
 from typing import Any, Final, Protocol
 
+import attrs
+
 from wampha.errors import WamphaError
 
 _FIN: Final = 0x80
@@ -124,18 +126,13 @@ def rawsocket_message(body: bytes) -> bytes:
     return rawsocket_frame(RAWSOCKET_MESSAGE, body)
 
 
+@attrs.define(eq=False, repr=False)
 class FrameGroup:
-    """The format of clients that receive identical bytes: same framing, serializer and size limit.
+    """The format of clients that receive identical bytes. It is compared by identity, so get it from `FrameGroups`."""
 
-    Groups are compared by identity, so get them from `FrameGroups`.
-    """
-
-    __slots__ = ("_bytes_max", "_framing", "serializer")
-
-    def __init__(self, serializer: Serializer, framing: Callable[[bytes], bytes], bytes_max: int) -> None:
-        self.serializer: Final = serializer
-        self._framing: Final = framing
-        self._bytes_max: Final = bytes_max
+    serializer: Serializer
+    _framing: Callable[[bytes], bytes]
+    _bytes_max: int
 
     def frame(self, message: Any) -> bytes:
         """Serialize and frame a message. Raises TooLarge, or WamphaError if the serializer cannot represent it."""

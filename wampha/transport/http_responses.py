@@ -70,10 +70,7 @@ def answer(status: int, text: str, headers: Iterable[tuple[str, str]] = ()) -> b
 
 
 def switching(subprotocol: str | None, key: str, headers: Mapping[str, str]) -> bytes:
-    """Build the 101 response that accepts a WebSocket handshake (RFC 6455, section 4.2.2).
-
-    `subprotocol` is the chosen one, or None if the client offered none.
-    """
+    """Build the 101 response (RFC 6455, section 4.2.2). `subprotocol` is None if the client offered none."""
     accept = b2a_base64(sha1(key.encode("ascii") + _WEBSOCKET_GUID, usedforsecurity=False).digest(), newline=False)
     more = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
     if subprotocol is not None:

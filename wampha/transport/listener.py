@@ -25,7 +25,7 @@ from wampha.sockets import address_of, cannot_listen, has_unread_data, over_tls
 from wampha.transport.connection_limits import ConnectionLimit, DescriptorReserve
 from wampha.transport.frames import Serializer
 from wampha.transport.http_responses import answer
-from wampha.transport.listener_context import Ended, Service
+from wampha.transport.listener_context import Ended, OpeningConnection, Service
 from wampha.transport.rawsocket import MAGIC, RawSocketFactory
 from wampha.transport.timeouts import Watched
 from wampha.transport.tls import Certificates, TlsFactory
@@ -82,7 +82,7 @@ def hand_over(transport: Any, factory: ConnectionFactory, data: bytes, *, age: i
 
 
 @attrs.define(eq=False, repr=False, slots=False)
-class ProtocolDetector(Protocol):
+class ProtocolDetector(OpeningConnection):
     """A protocol that detects a new connection's transport by its first byte (advanced profile, "RawSocket")."""
 
     _log = Logger(namespace="wampha.transport")
@@ -91,10 +91,6 @@ class ProtocolDetector(Protocol):
     _connection_limit: ConnectionLimit
     _factory: _UniversalFactory
     _full: bool  # no room for a new client, but the connection may belong to an open long-poll session
-    refusal: str | None = None
-    spoke = 0
-    opening = True
-    _age = 0
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
         """Count the connection and set TCP_NODELAY. Without it, an EVENT after a reply would wait 40 ms."""
@@ -174,12 +170,6 @@ class ProtocolDetector(Protocol):
         if self._age > self._service.deadlines.opening and not has_unread_data(self.transport):
             self._service.counters.add("opening_timeouts")
             self.cut()
-
-    def finish(self) -> None:
-        self.cut()
-
-    def cut(self) -> None:
-        cast(Any, self.transport).abortConnection()
 
 
 class _Refused(Protocol):
@@ -353,10 +343,7 @@ class Listener:
             cast(Any, connection).cut()
 
     def drain(self) -> defer.Deferred[None]:
-        """Close all connections after their queued data.
-
-        The Deferred fires within `goodbye_timeout_s`, when all are gone.
-        """
+        """Close all connections after their queued data, within `goodbye_timeout_s`. Then fire the Deferred."""
         drained: defer.Deferred[None] = defer.Deferred()
         self._drained.append(drained)
         for connection in self._connections():

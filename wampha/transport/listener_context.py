@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 import attrs
+from twisted.internet.protocol import Protocol as TwistedProtocol
 
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.clock import ReactorClock
@@ -61,6 +62,20 @@ class Ended(Protocol):
 
     transport: Any
     refusal: str | None
+
+
+class OpeningConnection(TwistedProtocol):
+    """The base of protocols that hold a connection only until they know which protocol should get it."""
+
+    refusal: str | None = None
+    spoke = 0
+    opening = True
+    _age = 0
+
+    def cut(self) -> None:
+        cast(Any, self.transport).abortConnection()
+
+    finish = cut
 
 
 class Router(Protocol):

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from twisted.internet import defer
 from twisted.python.failure import Failure
@@ -21,23 +21,12 @@ from wampha.errors import StartError
 from wampha.logger import Logger
 from wampha.transport.backpressure import Reactor
 
+if TYPE_CHECKING:
+    from wampha.transport.listener import Listener
+
 LISTEN_RETRY_S: Final = 1.0
 LINKS_POLL_S: Final = 0.02
 LINKS_POLLS: Final = 150  # three seconds; after that, an unreachable member no longer keeps the ports closed
-
-
-class ListenerPort(Protocol):
-    """A client port. `listener.Listener` documents the methods."""
-
-    def listen(self) -> defer.Deferred[Any]: ...
-
-    def stop(self) -> defer.Deferred[Any]: ...
-
-    def refuse_opening(self) -> None: ...
-
-    def drain(self) -> defer.Deferred[None]: ...
-
-    def cut(self) -> None: ...
 
 
 class ListenersOwner(Protocol):
@@ -61,7 +50,7 @@ class Listeners:
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(self, *, listeners: Sequence[ListenerPort], owner: ListenersOwner, reactor: Reactor) -> None:
+    def __init__(self, *, listeners: Sequence[Listener], owner: ListenersOwner, reactor: Reactor) -> None:
         self._listeners: Final = tuple(listeners)
         self._owner: Final = owner
         self._reactor: Final = reactor
@@ -94,10 +83,7 @@ class Listeners:
             self._wait_for_links(LINKS_POLLS)
 
     def close(self) -> defer.Deferred[Any]:
-        """Stop listening until the next `open`, but keep the connections.
-
-        The Deferred fires when the ports are free.
-        """
+        """Stop listening until `open`, but keep the connections. The Deferred fires when the ports are free."""
         if self._state is not State.SHUT:
             self._state = State.CLOSED
         for timer in self._timers:
@@ -117,10 +103,7 @@ class Listeners:
             port.refuse_opening()
 
     def drain(self) -> defer.Deferred[Any]:
-        """Close all connections after their queued data.
-
-        The Deferred fires within `goodbye_timeout_s`, when all are gone.
-        """
+        """Close all connections after their queued data, within `goodbye_timeout_s`. Then fire the Deferred."""
         return defer.DeferredList([port.drain() for port in self._listeners])
 
     def cut(self) -> None:
@@ -140,10 +123,10 @@ class Listeners:
         else:
             self._later(LINKS_POLL_S, self._wait_for_links, polls_left - 1)
 
-    def _bind(self, port: ListenerPort, first: bool) -> None:
+    def _bind(self, port: Listener, first: bool) -> None:
         port.listen().addCallbacks(self._bound, self._bind_failed, (port,), {}, (port, first))
 
-    def _bound(self, _: object, port: ListenerPort) -> None:
+    def _bound(self, _: object, port: Listener) -> None:
         if self._state is not State.BINDING:  # closed meanwhile
             port.stop()
             return
@@ -155,7 +138,7 @@ class Listeners:
             self._state = State.OPEN
             self._owner.on_listening()
 
-    def _bind_failed(self, failure: Failure, port: ListenerPort, first: bool) -> None:
+    def _bind_failed(self, failure: Failure, port: Listener, first: bool) -> None:
         failure.trap(StartError)  # type: ignore[no-untyped-call]  # of Twisted
         if first:  # log only the first attempt
             self._log.error("{error}; trying again every {delay} s", error=failure.value, delay=LISTEN_RETRY_S)

@@ -14,6 +14,7 @@ from itertools import chain, islice
 from struct import pack
 from typing import Any, Final, NamedTuple, Protocol
 
+import attrs
 from twisted.python.failure import Failure
 
 from wampha.auth.steps import BrowserCookie, Certificate
@@ -66,50 +67,41 @@ class Fetch(Protocol):
         """Respond that the session has ended."""
 
 
+def _nothing() -> None:
+    pass
+
+
 def prefixed(body: bytes) -> bytes:
     """Prefix a message with its length."""
     return pack(">L", len(body)) + body
 
 
+@attrs.define(eq=False, repr=False, slots=False, kw_only=True)
 class Mailbox:
     """A Twisted transport that queues a client's messages. Each request fetches one message or one batch."""
 
-    def __init__(
-        self,
-        *,
-        peer: Any,
-        client: ForwardedClient | None,
-        kind: str,
-        separator: bytes | None,
-        reactor: Any,
-        request_timeout_s: float,
-    ) -> None:
-        """`kind` is the serializer's id.
-
-        `separator` follows each message of a batch. An empty one selects length prefixes, and None disables batching.
-        """
-        self.forwarded_client: Final = client
-        self.reading = True  # the client's next message may be handled
-        self.lost: Callable[[], None] = _nothing  # called once, when the mailbox is closed and empty
-        self.on_resume: Callable[[], None] = _nothing  # called by `resumeProducing`
-        self._peer: Final = peer
-        self._kind: Final = kind
-        self._separator: Final = separator
-        self._reactor: Final = reactor
-        self._request_timeout_s: Final = request_timeout_s
-        self._messages: Final[deque[bytes]] = deque()
-        self._bytes = 0
-        self._sending: list[bytes] | None = None  # messages of the response that is being sent
-        self._last_sent: list[bytes] = []  # messages of the last response, kept until the next request
-        self._again = 0  # how many of the oldest messages are repetitions: the client may have them already
-        self._mark = ""  # `Fetch.mark` of the last answered request
-        self.repeated = 0  # consecutive repetitions of that request
-        self._producer: Any = None
-        self._full = False
-        self._closed = False
-        self._fetch: Fetch | None = None  # the request that waits for messages
-        self._deadline: Any = None  # timer for its empty response
-        self._answering: Any = None  # the scheduled call of `_answer`
+    forwarded_client: ForwardedClient | None = attrs.field(alias="client")
+    _peer: Any
+    _kind: str  # the serializer's id
+    _separator: bytes | None  # follows each message of a batch; empty for length prefixes, None without batching
+    _reactor: Any
+    _request_timeout_s: float
+    reading: bool = True  # the client's next message may be handled
+    lost: Callable[[], None] = attrs.field(init=False, default=_nothing)  # called once, when closed and empty
+    on_resume: Callable[[], None] = attrs.field(init=False, default=_nothing)  # called by `resumeProducing`
+    _messages: deque[bytes] = attrs.Factory(deque)
+    _bytes: int = 0
+    _sending: list[bytes] | None = None  # messages of the response that is being sent
+    _last_sent: list[bytes] = attrs.Factory(list)  # messages of the last response, kept until the next request
+    _again: int = 0  # how many of the oldest messages are repetitions: the client may have them already
+    _mark: str = ""  # `Fetch.mark` of the last answered request
+    repeated: int = 0  # consecutive repetitions of that request
+    _producer: Any = None
+    _full: bool = False
+    _closed: bool = False
+    _fetch: Fetch | None = None  # the request that waits for messages
+    _deadline: Any = None  # timer for its empty response
+    _answering: Any = None  # the scheduled call of `_answer`
 
     # ---- requests
 
@@ -119,10 +111,7 @@ class Mailbox:
         return self._fetch is not None or self._sending is not None
 
     def fetch(self, request: Fetch) -> None:
-        """Answer `request` when messages arrive or it times out.
-
-        A request that was already waiting is answered empty.
-        """
+        """Answer `request` when messages arrive or it times out. An earlier waiting request is answered empty."""
         self.release()
         self._fetch = request
         self._deadline = self._reactor.callLater(self._request_timeout_s, self.release)
@@ -287,37 +276,26 @@ class Mailbox:
         return self._peer
 
 
+@attrs.define(eq=False, repr=False, slots=False)
 class LongPollConnection(ClientConnection):
     """A long-poll client. Call `open` before any other method."""
 
     TRANSPORT = "longpoll"
 
-    def __init__(
-        self,
-        mailbox: Mailbox,
-        name: str,
-        subprotocol: Subprotocol,
-        *,
-        session_timeout_s: float,
-        certificate: Certificate | None = None,
-        cookie: BrowserCookie | None = None,
-        details: Mapping[str, Any] | None = None,
-    ) -> None:
-        """`name` is the subprotocol's name. `certificate`, `cookie` and `details` come from the opening request."""
-        self.transport = mailbox
-        self._name: Final = name
-        self._subprotocol: Final = subprotocol
-        self._session_timeout_s: Final = session_timeout_s
-        self._certificate: Final = certificate
-        self._cookie: Final = cookie
-        self._details = details
-        self._waiting: Final[deque[_Request]] = deque()
-        self._waiting_bytes = 0  # size of all unanswered `send` requests, including abandoned ones
-        self._handled: list[Sent] = []  # handled requests, to be answered once input is no longer paused
-        self._problem: str | None = None  # error message for the current request
-        self._input_call: Any = None
-        self._order: SendOrder | None = None  # JSON only: no client sends binary messages concurrently
-        self.left: Callable[[], None] = _nothing  # called when the connection has closed
+    transport: Any  # a `Mailbox`
+    _name: str  # of the subprotocol
+    _subprotocol: Subprotocol
+    _session_timeout_s: float
+    _certificate: Certificate | None = None  # this and the next two come from the opening request
+    _cookie: BrowserCookie | None = None
+    _details: Mapping[str, Any] | None = None
+    _waiting: deque[_Request] = attrs.Factory(deque)
+    _waiting_bytes: int = 0  # size of all unanswered `send` requests, including abandoned ones
+    _handled: list[Sent] = attrs.field(init=False, factory=list)  # to be answered once input is no longer paused
+    _problem: str | None = None  # error message for the current request
+    _input_call: Any = None
+    _order: SendOrder | None = None  # JSON only: no client sends binary messages concurrently
+    left: Callable[[], None] = attrs.field(init=False, default=_nothing)  # called when the connection has closed
 
     def open(self, service: Service) -> None:
         """Connect the client to the router. Call this when its opening request is accepted."""
@@ -479,17 +457,6 @@ class LongPollConnection(ClientConnection):
             self.ended()
         callback(self.phase is Phase.OPEN)
 
-    def close_normally(self) -> None:
-        """Let the client fetch the queued messages, then tell it that the session has ended."""
-        self.outbox.close()
-
-    def close_for_restart(self, message: str) -> None:
-        """Close as usual. Long-poll libraries take that for a lost connection and reconnect."""
-        self.outbox.close()
-
-    def close_uncleanly(self) -> None:
-        self.outbox.close()
-
     def gone(self, reason: Failure | None = None) -> None:
         """Answer all pending `send` requests with an error, and call `left`."""
         super().gone(reason)
@@ -512,16 +479,9 @@ class LongPollConnection(ClientConnection):
         """Return the client certificate of the connection that opened the session."""
         return self._certificate
 
-    def cookie(self) -> BrowserCookie | None:
-        cookies = self.service.cookies
-        return self._cookie if cookies is not None and cookies.allows_login else None
-
     def connection_details(self) -> Mapping[str, Any]:
         """Return the details with the framing "null", because Autobahn|Python cannot parse "longpoll"."""
         return {**super().connection_details(), "channel_framing": "null"}
-
-    def cookie_value(self) -> str | None:
-        return None if self._cookie is None else self._cookie.value
 
 
 def separator_of(subprotocol: Subprotocol) -> bytes | None:
@@ -533,7 +493,3 @@ def separator_of(subprotocol: Subprotocol) -> bytes | None:
 
 def _first_bytes(message: bytes, count: int) -> bytes:
     return message[:count]
-
-
-def _nothing() -> None:
-    pass

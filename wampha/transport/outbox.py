@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
+import attrs
 from twisted.internet.interfaces import IPushProducer
 from zope.interface import implementer
 
@@ -27,7 +28,6 @@ from wampha.transport.slow_clients import BACKLOGS, Backlog, SlowClients
 from wampha.transport.write_batching import LARGE, WriteBatcher
 from wampha.twisted_internals import buffered_bytes, is_direct, write_direct
 
-_JOIN: Final = b"".join
 _TLS_COST: Final = 4  # a write through TLS costs this many times as much
 
 _log = Logger(namespace="wampha.transport")
@@ -68,42 +68,27 @@ class OutboxConnection(Protocol):
 
 
 @implementer(IPushProducer)
+@attrs.define(eq=False, repr=False, kw_only=True, weakref_slot=False)
 class ClientOutbox:
     """A client's output queue. It implements `routing.ports.Client`, which documents those methods."""
 
-    __slots__ = (
-        "_backlog",
-        "_connection",
-        "_direct",
-        "_open",
-        "_paused",
-        "_shut_when_empty",
-        "_slow",
-        "_transport",
-        "_write_batcher",
-        "group",
-        "join",
-        "kind",
-        "queue",
-    )
+    _connection: OutboxConnection
+    _transport: Any
+    _write_batcher: WriteBatcher
+    _slow: SlowClients
+    group: FrameGroup | None = None  # None before the handshake and while closing
+    kind: tuple[str, str] = ("", "")  # transport and serializer, once both are known
+    queue: list[bytes] | Backlog = attrs.Factory(list)  # or a slow client's backlog, whose `append` is for events only
+    join: Callable[[Sequence[bytes]], bytes] = attrs.field(init=False, default=b"".join)
+    _backlog: Backlog | None = None  # None while the client keeps up
+    _direct: bool = False
+    _open: bool = True
+    _paused: bool = False
+    _shut_when_empty: bool = False
 
-    def __init__(
-        self, *, connection: OutboxConnection, transport: Any, write_batcher: WriteBatcher, slow: SlowClients
-    ) -> None:
-        self.group: FrameGroup | None = None  # None before the handshake and while closing
-        self.kind = ("", "")  # transport and serializer, once both are known
-        self.queue: list[bytes] | Backlog = []  # a slow client's backlog, whose `append` is for events only
-        self.join: Callable[[Sequence[bytes]], bytes] = _JOIN
-        self._connection: Final = connection
-        self._transport: Final = transport
-        self._write_batcher: Final = write_batcher
-        self._slow: Final = slow
-        self._direct: Final = is_direct(transport)
-        self._backlog: Backlog | None = None  # None while the client keeps up
-        self._open = True
-        self._paused = False
-        self._shut_when_empty = False
-        transport.registerProducer(self, True)
+    def __attrs_post_init__(self) -> None:
+        self._direct = is_direct(self._transport)
+        self._transport.registerProducer(self, True)
 
     def __repr__(self) -> str:
         return f"<ClientOutbox {self.describe()} frames={len(self.queue)} backlog_bytes={self.held_bytes}>"
@@ -188,9 +173,7 @@ class ClientOutbox:
     def flush(self, *, at_once: bool = False) -> None:
         """Write the queued frames. A large write may be postponed to a later iteration, unless `at_once` is set."""
         queue = self.queue
-        if not queue:
-            return
-        if self._backlog is not None:  # the backlog waits for `resumeProducing`
+        if not queue or self._backlog is not None:  # a backlog waits for `resumeProducing`
             return
         data = queue[0] if len(queue) == 1 else self.join(queue)
         if len(data) > LARGE and not at_once:
@@ -361,23 +344,12 @@ class _NoOutbox:
 
     __slots__ = ()
 
-    slow = False
-    all_acknowledged = False
+    slow = all_acknowledged = False
 
-    def made_progress(self) -> bool:
+    def _ignore(self, *_: Any, **__: Any) -> bool:
         return False
 
-    def write(self, data: bytes) -> None:
-        pass
-
-    def flush(self, *, at_once: bool = False) -> None:
-        pass
-
-    def close(self) -> None:
-        pass
-
-    def drop(self) -> None:
-        pass
+    made_progress = write = flush = close = drop = _ignore
 
 
 NO_OUTBOX: Final = _NoOutbox()

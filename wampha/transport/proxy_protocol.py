@@ -20,7 +20,7 @@ from twisted.python.failure import Failure
 from wampha.sockets import has_unread_data
 from wampha.transport.connection_limits import ConnectionLimit
 from wampha.transport.forwarded_client import ForwardedClient, ForwardingError, excerpt, introduce, make_peer
-from wampha.transport.listener_context import Ended, Service
+from wampha.transport.listener_context import Ended, OpeningConnection, Service
 from wampha.transport.trusted_proxies import TrustedProxies
 
 _LINE_START: Final = b"PROXY "
@@ -111,18 +111,14 @@ def _uses_tls(tlvs: bytes) -> bool | None:
 
 
 @attrs.define(eq=False, repr=False, slots=False)
-class _HeaderReader(Protocol):
+class _HeaderReader(OpeningConnection):
     """A protocol that reads a proxy's header, then passes the connection to a protocol of the wrapped factory."""
 
     _service: Service
     _proxies: TrustedProxies
     _connection_limit: ConnectionLimit
     _wrapped: Factory
-    refusal: str | None = None
-    spoke = 0
-    opening = True
     _data = b""
-    _age = 0
     _done = False
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
@@ -177,12 +173,6 @@ class _HeaderReader(Protocol):
             self._service.counters.add("opening_timeouts")
             self._proxies.refused(self.transport, ForwardingError("no complete PROXY header within opening_timeout_s"))
             self.cut()
-
-    def finish(self) -> None:
-        self.cut()
-
-    def cut(self) -> None:
-        cast(Any, self.transport).abortConnection()
 
 
 class Admission(typing.Protocol):

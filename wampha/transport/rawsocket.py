@@ -47,8 +47,6 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
 
     TRANSPORT = "rawsocket"
 
-    _partial: list[bytes] | None = None  # received parts of an incomplete handshake or frame
-    _missing = 0  # bytes still needed before `_partial` is parsed again
     _receives_max = 0  # message size limit that we announced
     _accepts_max = 0  # message size limit that the client announced
     _knows_ping = False  # some clients, such as Autobahn|Python, mistake a PING for a message length and hang
@@ -82,10 +80,6 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
             at = self._read_handshake(data)
         if self.phase is OPEN:
             self._read_frames(data, at)
-
-    def _keep(self, rest: bytes, missing: int) -> None:
-        self._partial = [rest]
-        self._missing = missing
 
     def _read_frames(self, data: bytes, at: int) -> None:
         end = len(data)
@@ -172,14 +166,6 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
             self.outbox.write(rawsocket_frame(RAWSOCKET_PING, b""))
         return self._knows_ping
 
-    def close_normally(self) -> None:
-        """End the stream: RawSocket has no closing handshake."""
-        self.outbox.close()
-
-    def close_for_restart(self, _: str) -> None:
-        """End the stream. Clients with a session reconnect after that."""
-        self.outbox.close()
-
     def close_uncleanly(self) -> None:
         """Reset the connection as soon as the client's TCP stack has acknowledged all data."""
         self._resets = True
@@ -203,11 +189,7 @@ class RawSocketFactory(WampRawSocketServerFactory):
 
     def __init__(self, service: Service, serializers: Sequence[Serializer]) -> None:
         make: Any = super().__init__  # untyped in Autobahn
-        make(_no_session, serializers=list(serializers))
+        make(lambda: None, serializers=list(serializers))  # the session factory is never called
         self.service: Final = service
         self.age = 0  # age in ticks of the connection that is being created
         self.by_id: Final = {serializer.RAWSOCKET_SERIALIZER_ID: serializer for serializer in serializers}
-
-
-def _no_session() -> None:
-    """Stand in for Autobahn's session factory, which is never called."""

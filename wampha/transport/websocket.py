@@ -17,17 +17,9 @@ from autobahn.twisted.websocket import WampWebSocketServerProtocol
 from autobahn.util import encode_truncate
 from autobahn.websocket.types import ConnectionDeny, ConnectionRequest
 
-from wampha.auth.steps import BrowserCookie
 from wampha.routing.sessions.end_reasons import Ending, EndReason
-from wampha.transport.autobahn_overrides import (
-    NULL_DEFERRED,
-    OPTIONS,
-    REQUEST_ATTRIBUTES,
-    ErrorsOnlyLogger,
-    disable_log_formatting,
-    initial_attributes,
-    unset_options,
-)
+from wampha.transport import autobahn_overrides as overrides
+from wampha.transport import http_responses
 from wampha.transport.connection import LONG_MESSAGE, OPEN, OPENING, ClientConnection, Phase
 from wampha.transport.forwarded_client import ForwardingError
 from wampha.transport.frames import (
@@ -42,17 +34,7 @@ from wampha.transport.frames import (
     whole_binary,
     whole_text,
 )
-from wampha.transport.http_responses import (
-    HTTP_VERSION_HINT,
-    PATHS,
-    UPGRADE_HINT,
-    answer,
-    denial,
-    greeting,
-    has_doubtful_length,
-    path_of,
-    switching,
-)
+from wampha.transport.http_responses import HTTP_VERSION_HINT, PATHS, UPGRADE_HINT, denial, path_of, switching
 from wampha.transport.liveness import through_proxy
 
 try:
@@ -75,7 +57,7 @@ _CLOSE_REASON_MAX: Final = 123  # bytes (RFC 6455, section 5.5)
 _CONTROL: Final = 0x08  # the bit in the opcode of every control frame (RFC 6455, section 5.5)
 
 
-disable_log_formatting(autobahn.websocket.protocol, autobahn.twisted.websocket)
+overrides.disable_log_formatting(autobahn.websocket.protocol, autobahn.twisted.websocket)
 
 
 class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # type: ignore[misc]  # both bases define transport methods
@@ -84,12 +66,9 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
     TRANSPORT = "websocket"
     batched: ClassVar[type[Any]]  # the class that a connection switches to if it negotiates batching
 
-    log = ErrorsOnlyLogger()
+    log = overrides.ErrorsOnlyLogger()
 
-    _partial: list[bytes] | None = None  # an ordinary frame that is not complete yet
-    _missing = 0  # bytes still needed before `_partial` is parsed again
     _first = 0  # first byte of an ordinary frame on this connection
-    _cookie: BrowserCookie | None = None
     _named_subprotocol = True
     _framings = websocket_text, websocket_binary
     _close_code = WampWebSocketServerProtocol.CLOSE_STATUS_CODE_NORMAL
@@ -99,7 +78,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
 
     def __init__(self) -> None:
         # Skip Autobahn's constructor, which creates two Deferreds and a listener table that are never used.
-        self.is_open = self.is_closed = NULL_DEFERRED
+        self.is_open = self.is_closed = overrides.NULL_DEFERRED
 
     @staticmethod
     def perMessageCompressionAccept(_: Any) -> None:  # noqa: N802 - Autobahn's name
@@ -142,12 +121,12 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         head = _NO_ORIGIN.sub(b"", EXTENSIONS.sub(b"", head)) + end
         request = self.factory.known_requests.find(head)
         if request is None:
-            if has_doubtful_length(head):
+            if http_responses.has_doubtful_length(head):
                 self.failHandshake("Transfer-Encoding must be a single `chunked`, without Content-Length.")
                 return
             self.data = head + rest
             super().processHandshake()
-            for name in REQUEST_ATTRIBUTES:
+            for name in overrides.REQUEST_ATTRIBUTES:
                 vars(self).pop(name, None)
             return
         self.data = rest
@@ -166,10 +145,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         return chosen
 
     def admit(self, request: ConnectionRequest) -> tuple[str, dict[str, str]]:
-        """Check a request, and return the first supported subprotocol that it offers, with the response headers.
-
-        Raises ConnectionDeny.
-        """
+        """Return the request's first supported subprotocol and the response headers, or raise ConnectionDeny."""
         if self.refusal is not None:
             raise denial(HTTPStatus.SERVICE_UNAVAILABLE, self.refusal)
         if not self.factory.has(request.path):
@@ -193,19 +169,13 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         raise self._deny_and_audit(request, HTTPStatus.BAD_REQUEST, message)
 
     def _deny_and_audit(self, request: ConnectionRequest, status: HTTPStatus, message: str) -> Exception:
-        """Return the denial for a misconfigured client.
-
-        Log it too, because client libraries rarely show the message.
-        """
+        """Return the denial for a misconfigured client, and log it: client libraries rarely show the message."""
         asked = {"path": request.path, "subprotocols": ", ".join(request.protocols)}
         self.service.audit.record("handshake_refused", {"peer": self.describe(), **asked, "cause": message})
         return denial(status, message)
 
     def _identify_client(self, headers: Mapping[str, str]) -> None:
-        """Identify the client behind a trusted proxy.
-
-        Raises ConnectionDeny if that fails or it has too many connections.
-        """
+        """Identify the client behind a trusted proxy. Raises ConnectionDeny if it is unnamed or over its limit."""
         proxies = self.service.proxies
         if proxies is None:
             return
@@ -246,13 +216,6 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
     def subprotocol(self) -> str:
         return str(self.websocket_protocol_in_use)
 
-    def cookie(self) -> BrowserCookie | None:
-        cookies = self.service.cookies
-        return self._cookie if cookies is not None and cookies.allows_login else None
-
-    def cookie_value(self) -> str | None:
-        return None if self._cookie is None else self._cookie.value
-
     def succeedHandshake(self, res: tuple[str, dict[str, str]]) -> None:  # noqa: N802 - Autobahn's name
         """Open the connection. Autobahn calls this after `onConnect` has admitted the request."""
         self._open(res, self._wskey)
@@ -288,14 +251,14 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             code, self.http_request_path = HTTPStatus.UPGRADE_REQUIRED, path_of(self.http_status_line)
         if code == HTTPStatus.UPGRADE_REQUIRED:
             here, status = self.factory.has(self.http_request_path), self.service.get_status
-            code, reason = greeting(here, self.factory.by_subprotocol, status)
+            code, reason = http_responses.greeting(here, self.factory.by_subprotocol, status)
             self._audit_stripped_upgrade(UPGRADE_HINT)
         elif code == HTTPStatus.HTTP_VERSION_NOT_SUPPORTED:
             reason = f"{reason}. {HTTP_VERSION_HINT}"
             self._audit_stripped_upgrade(HTTP_VERSION_HINT)
         if code != HTTPStatus.OK:
             self.service.counters.add("handshakes_refused")
-        whole = answer(code, reason, responseHeaders or ())
+        whole = http_responses.answer(code, reason, responseHeaders or ())
         self.sendData(whole[: whole.index(HEADER_END) + len(HEADER_END)] if only_head else whole)
         self.dropConnection(abort=False)
 
@@ -388,10 +351,6 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             self._keep(data[at:], 1)
             return end
         return at
-
-    def _keep(self, rest: bytes, missing: int) -> None:
-        self._partial = [rest]
-        self._missing = missing
 
     def _complete(self, data: bytes) -> bytes | None:
         """Add `data` to the incomplete frame. Return all kept bytes once enough have arrived, or else None."""
@@ -493,10 +452,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         super()._max_message_size_exceeded(msg_size, max_msg_size, reason)
 
     def _fail_connection(self, code: int = 1001, reason: str = "going away") -> None:
-        """Send a close frame with `code`, and end the session.
-
-        Called when the client violates the WebSocket protocol.
-        """
+        """Send a close frame with `code` and end the session, because the client violated the WebSocket protocol."""
         if self.phase is Phase.OPEN:
             self.service.counters.add("protocol_violations")
             self.ending = Ending(EndReason.VIOLATION, message=f"WebSocket: {reason}")
@@ -505,8 +461,8 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         self.ended()
 
 
-for _name, _value in OPTIONS.items():
+for _name, _value in overrides.OPTIONS.items():
     setattr(WebSocketConnection, _name, _value)
-WebSocketConnection.CONFIG_ATTRS = unset_options(WebSocketConnection)
-for _name, _value in initial_attributes(WebSocketConnection).items():
+WebSocketConnection.CONFIG_ATTRS = overrides.unset_options(WebSocketConnection)
+for _name, _value in overrides.initial_attributes(WebSocketConnection).items():
     setattr(WebSocketConnection, _name, _value)

@@ -26,8 +26,8 @@ class WebSocketFactory(WampWebSocketServerFactory):
     def __init__(self, service: Service, serializers: Sequence[Serializer], *, anywhere: bool = False) -> None:
         """With `anywhere`, accept requests for any path. Otherwise, accept only `http_responses.PATHS`."""
         check_library(WampWebSocketServerProtocol)
-        make: Any = super().__init__  # untyped in Autobahn
-        make(_no_session, serializers=list(serializers), reactor=service.reactor, server="wampha")
+        make: Any = super().__init__  # untyped in Autobahn; its session factory is never called
+        make(lambda: None, serializers=list(serializers), reactor=service.reactor, server="wampha")
         self.allowNullOrigin = True  # `Origins` checks this origin like all others
         self.service: Final = service
         self.age = 0  # age in ticks of the connection that is being created
@@ -40,7 +40,3 @@ class WebSocketFactory(WampWebSocketServerFactory):
     def has(self, path: str) -> bool:
         """Return True if this factory serves WAMP at `path`."""
         return self._anywhere or (path.rstrip("/") or "/") in PATHS
-
-
-def _no_session() -> None:
-    """Stand in for Autobahn's session factory, which is never called."""

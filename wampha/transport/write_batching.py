@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from wampha.limits import KIB
-from wampha.transport.backpressure import Reactor
+from wampha.transport.backpressure import InputSource, Reactor
 
 _CLIENTS_MAX: Final = 2000  # clients written per iteration: about 20 ms of system time
 _FRESH_MAX: Final = 1000  # share for newly queued clients, so that a large fan-out does not delay other traffic
@@ -28,15 +28,6 @@ class Queued(Protocol):
 
     def failed(self) -> None:
         """Handle the exception that `flush` has just raised."""
-
-
-class InputSource(Protocol):
-    """A connection whose input is being handled: a client's, or a link to another node."""
-
-    def stop_flow(self) -> None:
-        """Handle no further message until `resume` is called."""
-
-    def resume(self) -> object: ...
 
 
 class Flushable(Protocol):

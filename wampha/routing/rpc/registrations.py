@@ -38,7 +38,7 @@ _WITHDRAWN_MAX: Final = 500  # registrations of a closed session that are remove
 
 
 class Offer:
-    """One session's registration of a procedure, pending or active."""
+    """A session's registration of a procedure, pending or active."""
 
     __slots__ = (
         "_offers",

@@ -40,7 +40,7 @@ _Next = Step | Grant | SessionRefused
 
 
 class Login:
-    """One client's login. It ends with WELCOME, `Connection.refused` or `stop`."""
+    """A client's login. It ends with WELCOME, `Connection.refused` or `stop`."""
 
     def __init__(self, hello: Any, connection: Connection, session_manager: SessionManager) -> None:
         self._hello: Final = hello

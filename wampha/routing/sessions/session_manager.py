@@ -178,7 +178,7 @@ class SessionManager:
     # ---- opening sessions
 
     def check_open(self) -> None:
-        """Raise SessionRefused if the node is stopping and opens no more sessions."""
+        """Raise SessionRefused if the node is stopping."""
         if self._session_drain:
             raise _unavailable(STOPPING)
 

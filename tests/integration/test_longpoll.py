@@ -239,7 +239,7 @@ def test_autobahn_js_publishes_calls_and_logs_in(page: Page, site: Site) -> None
 
 @pytest.mark.parametrize(("path", "transport"), [("/ws", "websocket"), ("/lp/no/websocket", "longpoll")])
 def test_the_example_of_the_manual_takes_the_way_that_there_is(page: Page, path: str, transport: str) -> None:
-    example = MANUAL.partition("## Where no WebSocket")[2].partition("```javascript\n")[2].partition("```")[0]
+    example = MANUAL.partition("## HTTP long-poll")[2].partition("```javascript\n")[2].partition("```")[0]
     assert "/ws`" in example
     example = example.replace("/ws`", f"{path}`")
     opened = "new Promise((done) => connect((session, details) => done(details.transport.type)))"

@@ -159,9 +159,9 @@ def test_the_clients_of_the_page_about_authentication_are_let_in_by_its_configur
     try:
         node.launch().wait_until_serving()
         with running([sys.executable, "client.py"], tmp_path) as said:
-            says(said, "joe is let in by wampcra")
+            says(said, "joe logged in with wampcra")
         with running(["node", "client.js"], tmp_path) as said:
-            says(said, "carol is let in by wampcra")
+            says(said, "carol logged in with wampcra")
         with connect(port) as connection:
             assert prove(connection, "ticket", "joe", {}, ticket("secret"))[0] == WELCOME
         node.check_log()

@@ -20,7 +20,7 @@ from twisted.python import usage
 
 from wampha.node import process_one
 
-process_one.heed_stop()
+process_one.exit_on_sigterm()
 
 from wampha import __version__
 from wampha.clock import ReactorClock
@@ -32,12 +32,12 @@ from wampha.logger import Logger
 from wampha.memory import keep_freed_memory, tune_collector
 from wampha.node import standard_files
 from wampha.node.dead_sockets import remove_dead_sockets
-from wampha.node.orphans import release_orphans
+from wampha.node.orphans import reap_orphans
 from wampha.node.run_dir import make_run_dir
-from wampha.node.signals import let_through, stop, stop_once
-from wampha.node.systemd import Reports, manager
+from wampha.node.signals import stop, stop_once, unblock_control_signals
+from wampha.node.systemd import Notifier, service_manager
 from wampha.node.terminal import Terminal, own_terminal
-from wampha.node.twistd_files import pass_to_workers, process_files, try_files
+from wampha.node.twistd_files import check_files, pass_to_workers, process_files
 from wampha.observe import log_file, system_log
 from wampha.observe.admin import Admin
 from wampha.observe.logs import Logs
@@ -47,7 +47,7 @@ from wampha.transport.connection_limits import raise_descriptor_limit
 from wampha.twisted_internals import skip_cancelled_timers, use_boottime, use_fast_polling
 
 if TYPE_CHECKING:
-    from wampha.node.reload import Reloaded
+    from wampha.node.reload import ReloadResult
     from wampha.node.workers.process import WorkerProcess
 
 
@@ -76,16 +76,16 @@ class Options(usage.Options):
 
 def makeService(options: Options) -> Service:  # noqa: N802 - the name that twistd calls
     """Read the configuration and create the service. On errors, print them to stderr and exit with 1."""
-    standard_files.complete()
-    standard_files.take_all_letters()
-    standard_files.write_at_the_end()
+    standard_files.open_missing()
+    standard_files.escape_unencodable()
+    standard_files.use_append_mode()
     log_file.use()
     system_log.use()
     _check_writable(getattr(options, "parent", {}))
     file = _config_file(options)
     before = stat_fingerprints(file.files) if file else {}
     try:
-        try_files(getattr(options, "parent", None) or {})
+        check_files(getattr(options, "parent", None) or {})
     except StartError as error:
         sys.stderr.write(f"wampha cannot start: {error}\n")
         raise SystemExit(1) from None
@@ -94,7 +94,7 @@ def makeService(options: Options) -> Service:  # noqa: N802 - the name that twis
         file.private |= PrivateFiles.named(own_files)
     worker = _worker()
     if worker and file:
-        loaded = worker.begin(file)
+        loaded = worker.initial_settings(file)
         file.private |= PrivateFiles.of(worker.as_node(loaded.settings))  # the file may have changed since the start
         return NodeService(loaded, worker.file(file), before, worker=worker)
     try:
@@ -105,9 +105,9 @@ def makeService(options: Options) -> Service:  # noqa: N802 - the name that twis
     if file is None:
         _print_development_banner()
     if loaded.settings.node.workers != 1:
-        from wampha.node.workers.service import WorkersService, count_of  # noqa: PLC0415 - most nodes are one process
+        from wampha.node.workers.service import WorkersService, worker_count  # noqa: PLC0415 - most nodes are one process
 
-        if (count := count_of(loaded.settings)) > 1:
+        if (count := worker_count(loaded.settings)) > 1:
             pass_to_workers(own_files)
             return WorkersService(loaded, count, _worker_arguments(options), stop_after_s=options["shutdownafter"])
     return NodeService(loaded, file, before, stop_after_s=options["shutdownafter"])
@@ -197,8 +197,8 @@ class NodeService(Service):
             self._logs.take_by_hand(worker.worker.log_levels)
         self._logs.take_over()
         self._node: Any = None
-        self._manager: Final = manager()
-        self._reports: Reports | None = None
+        self._manager: Final = service_manager()
+        self._notifier: Notifier | None = None
         self._admin: Admin | None = None
         self._terminal: Terminal | None = None
 
@@ -227,7 +227,7 @@ class NodeService(Service):
         tune_collector()
         keep_freed_memory()
         stop_once(reactor)
-        release_orphans(reactor)
+        reap_orphans(reactor)
         if self._worker is not None:
             self._worker.share_ports(reactor, self._settings)
         try:
@@ -238,20 +238,19 @@ class NodeService(Service):
                 endpoints=self._worker.endpoints(reactor) if self._worker else None,
                 fresh_ids=self._worker is not None and self._worker.worker.fresh_ids,
                 compared=self._worker.as_node if self._worker else lambda settings: settings,
-                read=self._config_file.read if self._config_file else None,
-                files=lambda: self._config_file.private if self._config_file else PrivateFiles(),
-                show=self._logs.configure,
+                config_file=self._config_file,
+                logs=self._logs,
                 log_lines_lost=self._log_lines_lost,
             )
             self._node.new_connections.watch(reactor)
             self._node.reactor_lag.watch(reactor)
             limit_lookups(reactor, self._node.counters)
             if self._worker is not None:
-                self._worker.join(self._node, reactor, reload=self._reload_with_result, level=self._logs)
+                self._worker.join(self._node, reactor, reload=self._reload_with_result, logs=self._logs)
             self._admin = self._make_admin(reactor)
             if self._worker is None:  # for workers, the parent process creates the sockets
                 remove_dead_sockets(listener.endpoint for listener in self._settings.listeners)
-            self._node.start(tries_ports=self._worker is None)
+            self._node.start(check_ports=self._worker is None)
             self._watch_files(reactor)
             if self._stop_after_s is not None:
                 ReactorClock(reactor).call_later(self._stop_after_s, stop, reactor)
@@ -259,14 +258,10 @@ class NodeService(Service):
             self._log.critical("wampha cannot start: {error}", error=error)
             raise SystemExit(1) from None
         if self._manager is not None:
-            self._reports = Reports(
-                self._manager,
-                clock=ReactorClock(reactor),
-                ready=lambda: self._node.serving.ready,
-                condition=self._node.serving.condition,
-                facts=self._worker.facts(self._logs) if self._worker else {},
-            )
-            self._reports.start()
+            variables = self._worker.notify_variables(self._logs) if self._worker else {}
+            clock = ReactorClock(reactor)
+            self._notifier = Notifier(self._manager, self._node.lifecycle, clock=clock, variables=variables)
+            self._notifier.start()
 
     def _log_lines_lost(self) -> int:
         """Count lost log lines. For a worker, include those that the parent process could not write."""
@@ -279,11 +274,11 @@ class NodeService(Service):
         signal.signal(signal.SIGUSR2, lambda *_: reactor.callFromThread(self._log_status))
         self._terminal = own_terminal(ReactorClock(reactor))
         signal.signal(signal.SIGHUP, lambda *_: reactor.callFromThread(self._on_sighup))
-        let_through()
+        unblock_control_signals()
 
     def _on_sighup(self) -> None:
         """Handle SIGHUP: stop the node if its terminal has just closed, otherwise reload the configuration."""
-        if self._terminal is None or not self._terminal.has_just_gone():
+        if self._terminal is None or not self._terminal.has_just_closed():
             self._reload()
             return
         self._log.warn("terminal closed; stopping this node. Start it with `nohup` to keep it running")
@@ -291,14 +286,14 @@ class NodeService(Service):
 
     def _reload(self) -> defer.Deferred[Any]:
         reloaded: defer.Deferred[Any] = (
-            self._node.reload() if self._reports is None else self._reports.reload(self._node.reload)
+            self._node.reload() if self._notifier is None else self._notifier.reload(self._node.reload)
         )
         return reloaded
 
     def _on_files_changed(self) -> None:
         """Reload after the watched files changed. If they could not be read, make the watcher report them again."""
 
-        def retry_if_unread(reloaded: Reloaded) -> None:
+        def retry_if_unread(reloaded: ReloadResult) -> None:
             if not reloaded.was_read and self._watch is not None:
                 self._watch.report_again()
 
@@ -336,8 +331,8 @@ class NodeService(Service):
             routes={**self._node.monitor.routes(), **self._node.monitor.admin_routes()},
             # Send SIGTERM, so that `wampha drain` and the signal share one code path.
             drain=self._worker.stop_node if self._worker else lambda: os.kill(os.getpid(), signal.SIGTERM),
-            reload=self._worker.orders.reload if self._worker else self._reload_with_result,
-            level=self._worker.orders if self._worker else self._logs,
+            reload=self._worker.commands.reload if self._worker else self._reload_with_result,
+            level=self._worker.commands if self._worker else self._logs,
             counters=self._node.counters,
             reactor=reactor,
         )
@@ -360,14 +355,14 @@ class NodeService(Service):
             return defer.succeed(None)
         if self._watch is not None:
             self._watch.stop()
-        if self._reports is not None:
-            self._reports.stopping(self._node.settings.node.drain.deadline_s)
+        if self._notifier is not None:
+            self._notifier.stopping(self._node.settings.node.drain.deadline_s)
         stopped: defer.Deferred[None] = self._node.stop()
         return stopped.addCallback(lambda _: self._admin.stop() if self._admin else None).addBoth(self._stopped)
 
     def _stopped(self, result: Any) -> Any:
         if self._threads is not None:
             self._threads.stop()
-        if self._reports is not None:
-            self._reports.stop()
+        if self._notifier is not None:
+            self._notifier.stop()
         return result

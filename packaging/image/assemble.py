@@ -28,7 +28,8 @@ VERSION = f"python{sys.version_info.major}.{sys.version_info.minor}"
 PACKAGES = HOME / "lib" / VERSION / "site-packages"
 COMMANDS = ("python", "python3", VERSION, "twistd", "wampha")
 # What each Python of the image runs first, even before Twisted: see there.
-FIRST = "import wampha.node.process_one; wampha.node.process_one.heed_stop()\n"  # `site` runs lines that begin so
+# `site` runs the lines of a .pth file that begin with `import`.
+FIRST = "import wampha.node.process_one; wampha.node.process_one.exit_on_sigterm()\n"
 
 
 def _words(text: str) -> list[str]:

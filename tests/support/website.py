@@ -12,7 +12,7 @@ from tests.support.core import Node
 from tests.support.transports import Bench, RecordingTransport
 from wampha.config.private_files import PrivateFiles
 from wampha.config.schema import ListenerSettings
-from wampha.node.entries import Entries
+from wampha.node.access_points import AccessPoints
 from wampha.transport.connection_limits import DescriptorReserve
 from wampha.transport.listener import hand_over
 from wampha.web.longpoll_sessions import LongPollSessions
@@ -80,7 +80,7 @@ class Website:
         self.sessions: LongPollSessions | None = None  # created by the first long-poll path
         given = {"endpoint": "tcp:8080", "auth": {"anonymous": {"role": "guest"}}, "paths": paths, **listener}
         settings = ListenerSettings.model_validate(given, strict=True)
-        entries = Entries(bytes(32)).add(settings, self.bench.limits)
+        entries = AccessPoints(bytes(32)).add(settings, self.bench.limits)
         self.services = {path: self.bench.serve(entry) for path, entry in entries.items() if path is not None}
         self.descriptors = DescriptorReserve(descriptors=100, limits=self.bench.limits, counters=self.bench.counters)
         self.private = PrivateFiles()

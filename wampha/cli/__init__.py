@@ -12,7 +12,7 @@ import click
 from wampha import __version__
 from wampha.node import process_one, standard_files
 
-process_one.heed_stop()  # before the slow imports of a subcommand
+process_one.exit_on_sigterm()  # before the slow imports of a subcommand
 
 _HELP: Final = """A highly available WAMP router, and a WAMP client for the command line.
 
@@ -139,7 +139,7 @@ class _Commands(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the subcommand. Exit with 130 on Ctrl-C, because click's default of 1 means failure here."""
-        standard_files.complete()
+        standard_files.open_missing()
         try:
             return super().invoke(ctx)
         except (KeyboardInterrupt, click.Abort):

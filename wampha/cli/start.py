@@ -65,7 +65,7 @@ def start(cbdir: str | None, config: str | None, reactor: str | None, **options:
         "monitoring": options["monitoring"],
         "shutdownafter": options["shutdownafter"],
     }
-    run_twistd(_as_arguments(reactor=reactor, logfile=log), _as_arguments(**node), begun=partial(claim, directory))
+    run_twistd(_as_arguments(reactor=reactor, logfile=log), _as_arguments(**node), on_start=partial(claim, directory))
 
 
 def _as_arguments(**options: Any) -> list[str]:

@@ -1,10 +1,10 @@
-"""Programs that a node runs beside itself: supervised child processes, and the components of its configuration."""
+"""Supervise a node's child processes, including the components in its configuration."""
 
 from typing import Final
 
-# What a component finds in its environment.
+# The environment variables that a component receives.
 NODE: Final = "WAMPHA_NODE"  # name of the node
-COMPONENT: Final = "WAMPHA_COMPONENT"  # its own name
+COMPONENT: Final = "WAMPHA_COMPONENT"  # name of the component
 REALM: Final = "WAMPHA_REALM"  # the realm that it may join
-SOCKET: Final = "WAMPHA_SOCKET"  # path of the Unix socket on which it is let in, by WebSocket and RawSocket
-URL: Final = "WAMPHA_URL"  # the same as Autobahn|Python has it
+SOCKET: Final = "WAMPHA_SOCKET"  # path of the Unix socket that admits it, by WebSocket or RawSocket
+URL: Final = "WAMPHA_URL"  # the router's URL, in the form that Autobahn|Python accepts

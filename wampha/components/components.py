@@ -1,92 +1,70 @@
-"""The components of a node: which of them run here, and when.
+"""Decide which components run on this node, and when.
 
     run: each   from when the node serves until it is fenced or stops
-    run: one    while this node has the component's name in the whole cluster (`routing/singletons.py`)
+    run: one    while this node holds the component's name in the cluster (`routing/singletons.py`)
 
-A component reaches its router through an entrance that is closed as soon as it may not run here any more, and not only
-when its process has ended: so no two components of one name act at a time, though two processes may run for a moment.
+The node closes a component's socket as soon as the component may no longer run here, without waiting for its exit. So
+two instances of a `run: one` component never act at once, although their processes may overlap briefly.
 """
 
 from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
+import attrs
 from twisted.internet import defer
 
 from wampha.clock import ReactorClock
 from wampha.components import COMPONENT, NODE, REALM, SOCKET, URL
-from wampha.components.entrance import Entrance, Identity, Listen, Sockets
-from wampha.components.lives import Variables, kept_back, python
-from wampha.components.processes import STOP_S, ChildProcess, ChildProcesses
+from wampha.components.child_process import Variables, hidden_variables, python_command
+from wampha.components.processes import STOP_S, ChildOwner, ChildProcess, ChildProcesses
+from wampha.components.sockets import ComponentSocket, ComponentSockets, Identity, PrivateListeners
 from wampha.components.watching import watch
 from wampha.config.components import ComponentSettings
 from wampha.errors import StartError
 from wampha.filewatch import FileWatch
 from wampha.logger import Logger
 from wampha.metrics import Counters
-from wampha.routing.ports import Cancellable, Clock, Workers
+from wampha.routing.ports import Cancellable, Workers
 from wampha.routing.singletons import Singletons
 
 ONE: Final = "one"
-LOST_S: Final = 0.5  # between SIGTERM and SIGKILL for one that another node may have started by now
-TRIES: Final = 5  # quick ends in a row after which another node may have better luck; they take some 15 s
-AGAIN_S: Final = 30.0  # after which this node tries again if no other one does
-RUN_CLASS: Final = python("wampha.components.run_class")
+LOST_STOP_S: Final = 0.5  # between SIGTERM and SIGKILL if another node may already run the component
+TRIES: Final = 5  # consecutive quick exits (about 15 s in all) before this node lets another node try
+RETRY_S: Final = 30.0  # until this node competes for the component again
+RUN_CLASS: Final = python_command("wampha.components.run_class")
 
 
-class Component:
-    """One section of the configuration."""
+class Component(ChildOwner):
+    """One configured component and its process on this node."""
 
     _log = Logger(namespace="wampha.components")
 
-    def __init__(
-        self,
-        settings: ComponentSettings,
-        *,
-        node: str,
-        children: ChildProcesses,
-        sockets: Sockets,
-        singletons: Singletons,
-        counters: Counters,
-        stop_s: float,
-        changed: Callable[[], None],
-        clock: Clock,
-        workers: Workers,
-        clustered: bool,
-    ) -> None:
-        """`node` is the name of this node; `changed` is called when `waits` may have."""
-        self._node: Final = node
-        self._children: Final = children
-        self._sockets: Final = sockets
-        self._singletons: Final = singletons
-        self._counters: Final = counters
-        self._stop_s: Final = stop_s
-        self._changed: Final = changed
-        self._clock: Final = clock
-        self._workers: Final = workers
-        self._clustered: Final = clustered
+    def __init__(self, settings: ComponentSettings, group: Components) -> None:
         self.settings = settings
-        self._child = self._make()
-        self._runs = False  # whether it may run here
-        self._wants = False  # whether this node has asked for its name
-        self._again: Cancellable | None = None  # when it will, after it has left it to others
-        self._former = 0  # children by an earlier configuration that have not ended yet
-        self._entrance: Entrance | None = None
+        self._group: Final = group
+        self._singletons: Final = group.singletons
+        self._child = self._make_child()
+        self._may_run = False  # it may run on this node
+        self._wants_name = False  # this node has asked for the component's name
+        self._retry_timer: Cancellable | None = None  # asks for the name again after this node gave it up
+        self._old_processes = 0  # processes with earlier settings that have not exited yet
+        self._socket: ComponentSocket | None = None
         self._watch: FileWatch | None = None
 
-    # ---- what the node tells
+    # ---- events from the node
 
-    def serves(self) -> None:
-        """The node serves, for the first time or again."""
+    def on_serving(self) -> None:
+        """Start the component, or with `run: one` ask for its name. Called whenever the node starts serving."""
         if self.settings.run != ONE:
             self._begin()
-        elif not self._wants and self._again is None:
-            self._wants = True
+        elif not self._wants_name and self._retry_timer is None:
+            self._wants_name = True
             self._singletons.want(self.settings.name, self)
-            self._changed()
+            self._group.update_spare()
 
     def won(self) -> None:
         self._begin()
@@ -94,34 +72,33 @@ class Component:
     def lost(self) -> None:
         self._lose()
 
-    def fenced(self) -> None:
-        """The node's incarnation has ended; of a name that it had `_lose` is told."""
+    def on_fenced(self) -> None:
+        """Stop a `run: each` component because the node was fenced. `Singletons` stops the others through `lost`."""
         if self.settings.run != ONE:
             self._lose()
 
     def change(self, settings: ComponentSettings) -> None:
-        """Begin anew by other settings, which have the same name and `run`; the name stays with this node."""
-        self._watch_nothing()
-        former, self.settings = self._child, settings
-        self._child = self._make()
-        self._former += 1
-        self._children.remove(former).addCallback(lambda _: self._ended_former())
+        """Restart with new settings, which must have the same `name` and `run`. This node keeps holding the name."""
+        self._stop_watching()
+        old, self.settings = self._child, settings
+        self._child = self._make_child()
+        self._old_processes += 1
+        self._group.children.remove(old).addCallback(lambda _: self._on_old_process_exit())
 
     def end(self) -> defer.Deferred[None]:
-        """Stop it, and then let another node have it; fires when it is gone."""
-        self._runs = False
-        self._watch_nothing()
-        return self._children.remove(self._child).addCallback(lambda _: self._give_up())
+        """Stop the component, then release its name to other nodes. The Deferred fires when that is done."""
+        self._may_run = False
+        self._stop_watching()
+        return self._group.children.remove(self._child).addCallback(lambda _: self._give_up())
 
     @property
-    def waits(self) -> bool:
-        """Whether it may have to run here at any moment, and would take long to start."""
-        return self._wants and not self._runs and self.settings.command is None
+    def on_standby(self) -> bool:
+        """Return True if this is a class or function component that may fail over to this node at any time."""
+        return self._wants_name and not self._may_run and self.settings.command is None
 
     def status(self) -> dict[str, Any]:
-        """What an operator asks."""
         child = self._child
-        home = self._singletons.home(self.settings.name) if self.settings.run == ONE else self._node
+        home = self._singletons.home(self.settings.name) if self.settings.run == ONE else self._group.node
         return {
             "run": self.settings.run,
             "state": child.state.value,
@@ -131,111 +108,113 @@ class Component:
             "last_end": child.last_end or None,
         }
 
-    # ---- whether it runs
+    # ---- starting and stopping
 
     def _begin(self) -> None:
-        self._runs = True
+        self._may_run = True
         self._start()
-        self._changed()
+        self._group.update_spare()
 
     def _lose(self) -> None:
-        """It may not act here from now on: another node may have it."""
-        self._runs = False
-        self._watch_nothing()
-        self._close()
-        self._child.stop(LOST_S)
-        self._changed()
+        """Disconnect the component at once and stop it quickly, because another node may take it over."""
+        self._may_run = False
+        self._stop_watching()
+        self._close_socket()
+        self._child.stop(LOST_STOP_S)
+        self._group.update_spare()
 
-    def _ended_former(self) -> None:
-        self._former -= 1
-        if self._runs:
+    def _on_old_process_exit(self) -> None:
+        self._old_processes -= 1
+        if self._may_run:
             self._start()
 
     def _start(self) -> None:
-        if self._former:
+        if self._old_processes:
             return
         self._child.start()
         if self.settings.watch and self._watch is None:
-            self._watch = watch(self.settings.watch, self._renew, clock=self._clock, workers=self._workers)
+            self._watch = watch(
+                self.settings.watch, self._restart, clock=self._group.clock, workers=self._group.workers
+            )
             self._watch.start()
 
-    def _renew(self) -> None:
-        """Its files have changed."""
-        self._log.info("{component} begins anew: its files have changed", component=self.settings.name)
+    def _restart(self) -> None:
+        self._log.info("{component} restarts because its files changed", component=self.settings.name)
         self._child.stop()
         self._child.start()
 
-    def _watch_nothing(self) -> None:
+    def _stop_watching(self) -> None:
         if self._watch is not None:
             self._watch.stop()
             self._watch = None
 
-    def _failed(self) -> None:
-        """It has ended though nobody had told it to; if that goes on, the reason may be this node."""
-        self._counters.add("component_ends")
-        if self._wants and not self._singletons.serving:
+    def on_failure(self) -> None:
+        """Count an unexpected exit. After repeated quick exits, let another node try, in case this one is the cause."""
+        self._group.counters.add("component_ends")
+        if self._wants_name and not self._singletons.serving:
             self._log.warn(
-                "{component} does not run while this node does not serve: another one may have it",
+                "{component} cannot run here while this node does not serve; another node may run it",
                 component=self.settings.name,
             )
-        if self._wants and self._child.quick_ends >= TRIES and not self._singletons.alone:
-            self._log.warn("{component} does not stay up here; another node may have it", component=self.settings.name)
+        if self._wants_name and self._child.quick_exits >= TRIES and not self._singletons.alone:
+            self._log.warn(
+                "{component} keeps exiting on this node; another node may run it", component=self.settings.name
+            )
             self._lose()
             self._give_up()
-            self._again = self._clock.call_later(AGAIN_S, self._try_again)
+            self._retry_timer = self._group.clock.call_later(RETRY_S, self._retry)
 
-    def _try_again(self) -> None:
-        self._again = None
-        self.serves()
+    def _retry(self) -> None:
+        self._retry_timer = None
+        self.on_serving()
 
     def _give_up(self) -> None:
-        if self._again is not None:
-            self._again.cancel()
-            self._again = None
-        if self._wants:
-            self._wants = False
+        if self._retry_timer is not None:
+            self._retry_timer.cancel()
+            self._retry_timer = None
+        if self._wants_name:
+            self._wants_name = False
             self._singletons.give_up(self.settings.name)
 
-    # ---- one life of its process
+    # ---- each run of the process
 
-    def _make(self) -> ChildProcess:
+    def _make_child(self) -> ChildProcess:
         settings = self.settings
-        return self._children.add(
+        return self._group.children.add(
             settings.name,
             settings.command or RUN_CLASS,
-            place=f"components[{settings.name}]",
+            setting=f"components[{settings.name}]",
             directory=settings.directory,
-            environment=self._environment,
-            said=(lambda _: "") if settings.command else self._said,
-            on_end=self._close,
-            on_failure=self._failed,
-            stop_s=self._stop_s,
+            owner=self,
+            stop_s=self._group.stop_s,
             always=settings.restart == "always",
-            exclusive=settings.run == ONE and self._clustered,
+            exclusive=settings.run == ONE and self._group.clustered,
         )
 
-    def _environment(self) -> Variables:
-        """Asked at the start of each life, which gets an entrance of its own."""
+    def environment(self) -> Variables:
+        """Open a new socket for the next run if the component has a role, and return the run's environment."""
         settings = self.settings
         if settings.run == ONE and not self._singletons.serving:
-            raise StartError("this node may not serve at the moment, and another one may have it")
-        given = {NODE: self._node, COMPONENT: settings.name}
+            raise StartError("this node does not serve now, so another node may run the component")
+        given = {NODE: self._group.node, COMPONENT: settings.name}
         if settings.realm and settings.role:
-            self._close()
+            self._close_socket()
             identity = Identity(realm=settings.realm, role=settings.role, authid=settings.authid or settings.name)
-            self._entrance = self._sockets.open(identity)
-            path = self._entrance.path
+            self._socket = self._group.sockets.open(identity)
+            path = self._socket.path
             given |= {REALM: settings.realm, SOCKET: path, URL: f"rs://unix:{path}"}
         elif settings.router and settings.realm:
             given |= {REALM: settings.realm, URL: settings.router.url}
         if settings.command and settings.python_path:
             given["PYTHONPATH"] = self._python_path()
-        return {**kept_back(settings.inherit), "PYTHONUNBUFFERED": "1", **settings.environment, **given}
+        return {**hidden_variables(settings.inherit), "PYTHONUNBUFFERED": "1", **settings.environment, **given}
 
-    def _said(self, environment: Variables) -> str:
-        """What `run_class.py` reads."""
+    def stdin(self, environment: Variables) -> str:
+        """Return the `LaunchConfig` for `run_class.py`, or nothing if the component is a command."""
         settings = self.settings
-        told = {
+        if settings.command:
+            return ""
+        launch = {
             "name": settings.class_,
             "callbacks": settings.callbacks,
             "create": settings.create,
@@ -246,61 +225,47 @@ class Component:
             "directory": settings.directory or ".",
             "python_path": settings.python_path,
         }
-        return json.dumps(told, default=str)
+        return json.dumps(launch, default=str)
 
     def _python_path(self) -> str:
         given = self.settings.environment.get("PYTHONPATH") or os.environ.get("PYTHONPATH", "")
         return os.pathsep.join(filter(None, (*self.settings.python_path, given)))
 
-    def _close(self) -> None:
-        if self._entrance is not None:
-            self._entrance.close()
-            self._entrance = None
+    def on_end(self) -> None:
+        self._close_socket()
+
+    def _close_socket(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
 
 
+@attrs.define(eq=False, repr=False, kw_only=True, slots=False)
 class Components:
-    """Those of one node."""
+    """All components of a node, and the resources that they share."""
 
-    def __init__(
-        self,
-        *,
-        node: str,
-        listen: Listen,
-        singletons: Singletons,
-        counters: Counters,
-        reactor: Any,
-        workers: Workers,
-        clustered: bool = True,
-        place: str | None = None,
-        stop_s: float = STOP_S,
-    ) -> None:
-        """`node` is this node's name, `clustered` whether there may be others.
+    node: str
+    _listeners: PrivateListeners
+    singletons: Singletons
+    counters: Counters
+    _reactor: Any
+    workers: Workers
+    clustered: bool = True
+    _run_dir: str | None = None  # the preferred parent of the sockets' directory
+    stop_s: float = STOP_S  # between SIGTERM and SIGKILL
 
-        `stop_s`: what a component has between SIGTERM and SIGKILL. `place`: where their sockets should be.
-        """
-        self._children: Final = ChildProcesses(reactor, lambda: singletons.serving)
-        self._sockets: Final = Sockets(listen, self._children.clean, place)
-        self._make: Final[Callable[[ComponentSettings], Component]] = lambda settings: Component(
-            settings,
-            node=node,
-            children=self._children,
-            sockets=self._sockets,
-            singletons=singletons,
-            counters=counters,
-            stop_s=stop_s,
-            changed=self._look_for_waiting,
-            clock=ReactorClock(reactor),
-            workers=workers,
-            clustered=clustered,
-        )
-        self._components: Final[dict[str, Component]] = {}
-        self._ending: Final[dict[str, defer.Deferred[None]]] = {}  # those that are wanted no more, or in another way
+    def __attrs_post_init__(self) -> None:
+        self.clock = ReactorClock(self._reactor)
+        self.children = ChildProcesses(self._reactor, self.singletons)
+        self.sockets = ComponentSockets(self._listeners, self.children, self._run_dir)
+        self._components: dict[str, Component] = {}
+        self._ending: dict[str, defer.Deferred[None]] = {}  # stopping, because they were removed or `run` changed
         self._wanted: Sequence[ComponentSettings] = ()
         self._serving = False
         self._stopped = False
 
-    def adapt(self, wanted: Sequence[ComponentSettings]) -> None:
-        """These are the components from now on; what is said of them as before is left alone."""
+    def reconfigure(self, wanted: Sequence[ComponentSettings]) -> None:
+        """Start, stop or restart components to match `wanted`. Components with unchanged settings keep running."""
         self._wanted = wanted
         by_name = {settings.name: settings for settings in wanted}
         for name, component in list(self._components.items()):
@@ -312,40 +277,40 @@ class Components:
                 component.change(settings)
         for name, settings in by_name.items():
             if name not in self._components and name not in self._ending:
-                component = self._components[name] = self._make(settings)
+                component = self._components[name] = Component(settings, self)
                 if self._serving:
-                    component.serves()
+                    component.on_serving()
 
     def _ended(self, _: None, name: str) -> None:
         self._ending.pop(name, None)
         if not self._stopped:
-            self.adapt(self._wanted)
+            self.reconfigure(self._wanted)
 
-    def serves(self) -> None:
-        """The node serves; called each time that it begins to."""
+    def on_serving(self) -> None:
+        """Start the components, or ask for their names if they have `run: one`. Called when the node starts serving."""
         self._serving = True
         for component in self._components.values():
-            component.serves()
+            component.on_serving()
 
-    def fenced(self) -> None:
-        """The node's incarnation has ended."""
+    def on_fenced(self) -> None:
+        """Stop the components with `run: each` because the node was fenced. `Singletons` stops the others."""
         self._serving = False
         for component in self._components.values():
-            component.fenced()
+            component.on_fenced()
 
     def stop(self) -> defer.Deferred[None]:
-        """End all, and let other nodes have those that run once; fires when they are gone."""
+        """Stop all components and release their names to other nodes. The Deferred fires when they have exited."""
         self._stopped = True
         ends = [component.end() for component in self._components.values()]
         gone: defer.Deferred[Any] = defer.DeferredList([*ends, *self._ending.values()])
-        gone.addCallback(lambda _: self._children.stop())
-        return gone.addCallback(lambda _: self._sockets.remove())
+        gone.addCallback(lambda _: self.children.stop())
+        return gone.addCallback(lambda _: self.sockets.remove())
 
-    def _look_for_waiting(self) -> None:
-        """Keep a process ready while a class may have to run here at once, since another node has died."""
-        waits = any(component.waits for component in self._components.values())
-        self._children.keep_spare(RUN_CLASS if waits and not self._stopped else ())
+    def update_spare(self) -> None:
+        """Keep a spare Python process while a class or function component may fail over to this node."""
+        on_standby = any(component.on_standby for component in self._components.values())
+        self.children.keep_spare(RUN_CLASS if on_standby and not self._stopped else ())
 
     def status(self) -> dict[str, Any]:
-        """By name, what an operator asks."""
+        """Return the status of each component, by name."""
         return {name: component.status() for name, component in self._components.items()}

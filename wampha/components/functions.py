@@ -1,4 +1,4 @@
-"""Sessions that are made of functions, as Crossbar.io's type `function` has them."""
+"""Build sessions from plain functions, like Crossbar.io's component type `function`."""
 
 from __future__ import annotations
 
@@ -12,57 +12,57 @@ from autobahn.wamp.exception import ApplicationError
 from autobahn.wamp.types import CallDetails, ComponentConfig, RegisterOptions
 
 Function = Callable[..., Any]
-# Authid and role of the router's own sessions. A realm may have a role of that name for clients, too.
+# The authid and role of the router's own sessions. Check both: a realm may also give that role to clients.
 _ROUTER: Final = ("wampha", "trusted")
-_AMONG_NODES: Final = "roundrobin"  # each node of a cluster may have one, and they take turns
+_INVOCATION_POLICY: Final = "roundrobin"  # every node may run this component, and they share the calls
 
 
-def observed(config: ComponentConfig, callbacks: Mapping[str, Function]) -> Any:
-    """A session whose events go to these functions; what one of them raises is logged, and the session stays."""
+def callback_session(config: ComponentConfig, callbacks: Mapping[str, Function]) -> Any:
+    """Return a session that passes its events to `callbacks`. An error in a callback is logged and ignored."""
     session: Any = cast(Any, ApplicationSession)(config)
     for event, function in callbacks.items():
         session.on(event, function)
     return session
 
 
-class Offer(ApplicationSession):
-    """Makes a function by another one, and offers it to the router alone.
+class FunctionCallee(ApplicationSession):
+    """A session that registers the function returned by `create` as a procedure that only the router may call.
 
-    What it answers may be a secret, and whoever may call `*` could call it otherwise.
+    The function's results may be secret, so clients are refused even if they have permission to call `*`.
     """
 
     def __init__(self, config: ComponentConfig, create: Function, procedure: str) -> None:
-        """`create` gets the component's `extra`, and None where Crossbar has its controller.
+        """`create` receives the component's `extra`, and None in place of Crossbar.io's controller.
 
-        Both functions may return a Deferred or a coroutine. If `create` fails, the component does.
+        Both `create` and the function it returns may be asynchronous. If `create` fails, the component fails.
         """
         super().__init__(config)
         self._create: Final = create
         self._procedure: Final = procedure
 
     async def onJoin(self, details: Any) -> None:  # noqa: N802 - Autobahn's name
-        function = await _called(self._create, self.config.extra, None)
+        function = await _call(self._create, self.config.extra, None)
         if not callable(function):
-            raise TypeError(f"{self._create.__name__} should return a function, and has returned {function!r}")
+            raise TypeError(f"{self._create.__name__} must return a function, but returned {function!r}")
 
         async def answer(*args: Any, call: CallDetails) -> Any:
             if (call.caller_authid, call.caller_authrole) != _ROUTER:
                 raise cast(Any, ApplicationError)(
                     "wamp.error.not_authorized", "Only the router may call this procedure."
                 )
-            return _plain(await _called(function, *args))
+            return _serializable(await _call(function, *args))
 
-        options = cast(Any, RegisterOptions)(invoke=_AMONG_NODES, details_arg="call")
+        options = cast(Any, RegisterOptions)(invoke=_INVOCATION_POLICY, details_arg="call")
         await self.register(answer, self._procedure, options)
 
 
-def _called(function: Function, *args: Any) -> Any:
-    """A Deferred, whatever the function returns or raises."""
+def _call(function: Function, *args: Any) -> Any:
+    """Call `function` and wrap its result or exception in a Deferred."""
     return cast(Any, txaio).as_future(function, *args)
 
 
-def _plain(answer: Any) -> Any:
-    """The answer as it can be sent. Whoever returns a row of a database is not asked to choose its columns."""
-    if not isinstance(answer, str | bool | dict | None):  # nothing is a way to say no
-        raise TypeError(f"the answer is of type {type(answer).__name__}, and should be a text or a dict")
+def _serializable(answer: Any) -> Any:
+    """Make a function's result serializable. Unknown types become strings, so that it can return a database row."""
+    if not isinstance(answer, str | bool | dict | None):  # None denies the request
+        raise TypeError(f"the function must return a str, bool, dict or None, not {type(answer).__name__}")
     return msgspec.to_builtins(answer, enc_hook=str)

@@ -1,13 +1,13 @@
-"""Kills what a node has started when the node is gone: `python -I -S guard.py`, one process beside each such node.
+"""Kill a node's child processes when the node dies. A node with children runs one `python -I -S guard.py`.
 
-The kernel ends a child with its node (`launch.py`), but not what the child has started in its turn, as `npm start` and
-every shell script do; and only Linux does so at all. This process reads from the node which process groups there are,
-and kills them when it can read no more; then it removes the folders that it was told of.
+Linux kills a direct child with its node (`launch.py`), but not the child's descendants, such as those of `npm start` or
+a shell script. Other systems kill neither. The guard reads process groups and directories from stdin. At end of file,
+it kills the groups and deletes the directories.
 
-Some it kills as soon as the node has not said for a while that it serves, since another node may start the same then:
-this one may have lost the others, or stand still and know nothing of it.
+The guard kills exclusive groups earlier, when the node's heartbeats stop. The node may be partitioned or blocked, and
+another node is about to start the same component.
 
-Standard library only: it is run as a file, not as a module of the package.
+This file runs as a script, so it may import only the standard library.
 """
 
 from __future__ import annotations
@@ -18,31 +18,32 @@ import select
 import signal
 import time
 
-# The node says so every half second while it has a lease. Others take it for dead 3.5 s after the end of that at the
-# earliest (docs/development/protocol.md, constants F, S and D).
-SILENCE_S = 2.5
-_LOOK_S = 0.25
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # goes on while the machine sleeps
+# The node sends a heartbeat every 0.5 s while it has a lease. Other nodes declare it dead no sooner than 3.5 s after
+# the lease ends (docs/development/protocol.md, constants F, S and D).
+HEARTBEAT_TIMEOUT_S = 2.5
+_POLL_S = 0.25
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # keeps counting while the machine sleeps
 
 
 class Guard:
-    """What is to be done when the node is gone."""
+    """The process groups and directories to clean up."""
 
     def __init__(self) -> None:
         self.groups: set[int] = set()
-        self.exclusive: set[int] = set()  # of those, what may run on one node only
-        self.folders: list[str] = []
-        self.heard = 0.0  # when the node has last said that it serves
+        self.exclusive: set[int] = set()  # groups that may run on only one node
+        self.directories: list[str] = []
+        self.last_heartbeat = 0.0
 
-    def told(self, line: str) -> None:
-        """A line of the node: `+GROUP` is there, and may run on one node only if `!GROUP` follows; `-GROUP` is gone.
+    def handle_line(self, line: str) -> None:
+        """Handle a line from the node.
 
-        `/FOLDER` is to be removed. An empty one says that the node serves.
+        `+GROUP` adds a process group, `!GROUP` marks it exclusive, and `-GROUP` removes it. `/PATH` adds a directory.
+        An empty line is a heartbeat.
         """
         if line.startswith("/"):
-            self.folders.append(line)
+            self.directories.append(line)
         elif not line:
-            self.heard = time.clock_gettime(_CLOCK)
+            self.last_heartbeat = time.clock_gettime(_CLOCK)
         else:
             group = int(line[1:])
             if line[0] == "-":
@@ -52,21 +53,21 @@ class Guard:
                 self.groups.add(group)
             else:
                 self.exclusive.add(group)
-                self.heard = time.clock_gettime(_CLOCK)
+                self.last_heartbeat = time.clock_gettime(_CLOCK)
 
-    def look(self) -> None:
-        """Kill what may run elsewhere by now."""
-        if time.clock_gettime(_CLOCK) - self.heard > SILENCE_S:
+    def check_heartbeat(self) -> None:
+        """Kill the exclusive groups if the node's heartbeat is overdue."""
+        if time.clock_gettime(_CLOCK) - self.last_heartbeat > HEARTBEAT_TIMEOUT_S:
             _kill(self.exclusive)
 
-    def gone(self) -> None:
-        """The node has ended."""
+    def clean_up(self) -> None:
+        """Kill all groups and delete the directories."""
         _kill(self.groups)
-        for folder in self.folders:
+        for directory in self.directories:
             with contextlib.suppress(OSError):
-                for name in os.listdir(folder):
-                    os.unlink(os.path.join(folder, name))
-                os.rmdir(folder)
+                for name in os.listdir(directory):
+                    os.unlink(os.path.join(directory, name))
+                os.rmdir(directory)
 
 
 def _kill(groups: set[int]) -> None:
@@ -77,21 +78,21 @@ def _kill(groups: set[int]) -> None:
 
 
 def main() -> None:
-    """Listen until the node closes its end, by intent or by its death."""
+    """Read from the node until it closes the pipe or dies, then clean up."""
     os.setsid()
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # a service manager tells all processes to end
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # a service manager signals all processes at once
         signal.signal(number, signal.SIG_IGN)
     guard, rest = Guard(), ""
     while True:
-        if select.select([0], [], [], _LOOK_S)[0]:
+        if select.select([0], [], [], _POLL_S)[0]:
             data = os.read(0, 65536)
             if not data:
                 break
             *lines, rest = (rest + data.decode()).split("\n")
             for line in lines:
-                guard.told(line)
-        guard.look()
-    guard.gone()
+                guard.handle_line(line)
+        guard.check_heartbeat()
+    guard.clean_up()
 
 
 if __name__ == "__main__":

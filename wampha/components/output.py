@@ -1,4 +1,4 @@
-"""What a child process prints, as lines of the node's log: bounded, and harmless to who reads it in a terminal."""
+"""Copy a child process's output into the node's log, with rate limits and with control characters escaped."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from typing import Final, Protocol
 from wampha.logger import Logger
 from wampha.routing.ports import Clock
 
-# A traceback with all its causes has some hundred lines; who prints more than that all the time hides everything else.
-PRINTED_LINES_MAX: Final = 1000  # told in one period
+# A chained traceback has a few hundred lines. Much more output than that would drown the rest of the log.
+PRINTED_LINES_MAX: Final = 1000  # logged per period
 PERIOD_S: Final = 10.0
-LINE_BYTES_MAX: Final = 8192  # what is longer is told in pieces
-PRINTED_BYTES_MAX: Final = 4 * 1024 * 1024  # read in one period: some 10 ms of the node's time a second
+LINE_BYTES_MAX: Final = 8192  # longer lines are split
+PRINTED_BYTES_MAX: Final = 4 * 1024 * 1024  # read per period; costs the node about 10 ms per second
 LAST_LINES: Final = 5  # enough for the exception at the end of a traceback
 
 _COLOURS: Final = re.compile(r"\x1b\[[0-9;]*m")
@@ -22,65 +22,65 @@ _CONTROLS: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029\u202a-\
 
 
 class Output(Protocol):
-    """Where it goes."""
+    """A destination for a child process's output."""
 
     @property
     def last(self) -> deque[str]:
-        """The last lines that were not empty."""
+        """Return the last non-empty lines."""
 
     def add(self, descriptor: int, data: bytes, pause: Callable[[float], None]) -> None:
-        """More has come."""
+        """Handle output from a descriptor of the child. `pause(seconds)` suspends reading."""
 
     def end(self) -> None:
-        """The process prints nothing more."""
+        """Flush incomplete lines after the process has exited."""
 
 
 class OutputLog:
-    """Of one child process, over all its lives: lines of the node's log."""
+    """Logs the output of one child process, across its restarts."""
 
     _log = Logger(namespace="wampha.components")
 
     def __init__(self, name: str, clock: Clock) -> None:
         self._name: Final = name
         self._clock: Final = clock
-        self._unfinished: Final[dict[int, bytes]] = {}  # descriptor of the child -> the line that it has begun
-        self._began = -PERIOD_S  # the present period
-        self._lines = 0  # told in it, and what would have been
+        self._unfinished: Final[dict[int, bytes]] = {}  # the child's descriptor -> incomplete line
+        self._period_start = -PERIOD_S  # start of the current period
+        self._lines = 0  # in this period, including suppressed lines
         self._bytes = 0
-        self.last: Final[deque[str]] = deque(maxlen=LAST_LINES)  # that were not empty
+        self.last: Final[deque[str]] = deque(maxlen=LAST_LINES)
 
     def add(self, descriptor: int, data: bytes, pause: Callable[[float], None]) -> None:
-        """Tell the lines that are complete; `pause` is called with the seconds for which nothing more may be read."""
-        self._renew()
+        """Log the complete lines. Above the byte limit, pause reading for the rest of the period."""
+        self._roll_period()
         self._bytes += len(data)
         *lines, rest = (self._unfinished.pop(descriptor, b"") + data).split(b"\n")
         for line in lines:
-            self._tell(line)
+            self._log_line(line)
         while len(rest) > LINE_BYTES_MAX:
-            self._tell(rest[:LINE_BYTES_MAX])
+            self._log_line(rest[:LINE_BYTES_MAX])
             rest = rest[LINE_BYTES_MAX:]
         if rest:
             self._unfinished[descriptor] = rest
         if self._bytes > PRINTED_BYTES_MAX:
-            pause(max(0.0, self._began + PERIOD_S - self._clock.now()))
+            pause(max(0.0, self._period_start + PERIOD_S - self._clock.now()))
 
     def end(self) -> None:
-        """The process prints nothing more: tell what it has begun, and how much was left out."""
+        """Log incomplete lines and the number of suppressed lines, after the process has exited."""
         for line in self._unfinished.values():
-            self._tell(line)
+            self._log_line(line)
         self._unfinished.clear()
-        self._close()
+        self._end_period()
 
-    def _renew(self) -> None:
-        if self._clock.now() - self._began >= PERIOD_S:
-            self._close()
-            self._began = self._clock.now()
+    def _roll_period(self) -> None:
+        if self._clock.now() - self._period_start >= PERIOD_S:
+            self._end_period()
+            self._period_start = self._clock.now()
             self._bytes = 0
 
-    def _close(self) -> None:
+    def _end_period(self) -> None:
         if self._lines > PRINTED_LINES_MAX:
             self._log.warn(
-                "{component}: {count} more lines were left out: it prints more than {most} in {period:.0f} s",
+                "{component}: {count} lines were not logged, because it printed more than {most} in {period:.0f} s",
                 component=self._name,
                 count=self._lines - PRINTED_LINES_MAX,
                 most=PRINTED_LINES_MAX,
@@ -89,20 +89,20 @@ class OutputLog:
             )
         self._lines = 0
 
-    def _tell(self, line: bytes) -> None:
+    def _log_line(self, line: bytes) -> None:
         for at in range(0, len(line), LINE_BYTES_MAX):
-            text = shown(line[at : at + LINE_BYTES_MAX])
+            text = printable(line[at : at + LINE_BYTES_MAX])
             if not text:
                 continue
-            if text.strip(" \t^~"):  # Python underlines what was wrong
+            if text.strip(" \t^~"):  # skip the markers that Python prints under a faulty expression
                 self.last.append(text.strip())
             self._lines += 1
             if self._lines <= PRINTED_LINES_MAX:
-                # Bounded here, per child: `asked` exempts it from the bound that lines of the same form have.
+                # The limit here is per child, so `asked` bypasses the log's own limit on similar lines.
                 self._log.info("{component}: {line}", component=self._name, line=text, asked=True)
 
 
-def shown(line: bytes) -> str:
-    """The text of a line without colours, and with escapes for what would move a terminal's cursor."""
+def printable(line: bytes) -> str:
+    """Decode a line, remove its colours, and escape control characters that could affect a terminal."""
     text = _COLOURS.sub("", line.decode("utf-8", "backslashreplace").rstrip())
     return _CONTROLS.sub(lambda found: found[0].encode("unicode_escape").decode(), text)

@@ -1,13 +1,13 @@
-"""Child processes of a node: started, started again with growing pauses, and never left behind.
+"""Supervise a node's child processes: start them, restart them with exponential backoff, and stop them.
 
-    children = ChildProcesses(reactor)                        one per node
-    child = children.add("backend", ["python3", "backend.py"], place="components[backend]")
+    children = ChildProcesses(reactor)      # one per node
+    child = children.add("backend", ["python3", "backend.py"], setting="components[backend]")
     child.start()
-    child.stop()                                              a Deferred: fires when it is gone, with all it started
-    children.stop()                                           likewise, for all of them
+    child.stop()                            # fires when the child and its descendants have exited
+    children.stop()                         # the same for all children
 
-A child dies when its node dies, by `kill -9` too. On Linux the kernel sees to the child itself; elsewhere, and for what
-the child has started, the guard does (`guard.py`). Only who leaves its process group (`setsid`) can stay.
+A child dies with its node, even after `kill -9`. Linux kills the child itself. The guard (`guard.py`) kills its
+descendants, and the child on other systems. Only a process that leaves its process group (`setsid`) can survive.
 """
 
 from __future__ import annotations
@@ -15,53 +15,69 @@ from __future__ import annotations
 import contextlib
 import errno
 import signal
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from enum import Enum
 from typing import Any, Final
 
+import attrs
 from twisted.internet import defer
 
 from wampha.clock import ReactorClock
-from wampha.components.lives import WELL, Launcher, Life, Variables
+from wampha.components.child_process import SUCCESS, Launcher, Lease, ProcessRun, Variables
 from wampha.components.output import Output, OutputLog
 from wampha.errors import StartError
 from wampha.logger import Logger
 from wampha.routing.ports import Cancellable, Clock
 
-FIRST_PAUSE_S: Final = 0.5  # before a child is started again; each pause is twice the one before
-PAUSE_MAX_S: Final = 30.0  # who mends what was wrong waits no longer than that
-RAN_WELL_S: Final = 20.0  # the pauses begin anew after a life of that length
+FIRST_PAUSE_S: Final = 0.5  # before the first restart; each further delay doubles
+PAUSE_MAX_S: Final = 30.0  # the longest that an operator waits after fixing the cause
+STABLE_S: Final = 20.0  # a run of this length resets the backoff
 STOP_S: Final = 5.0  # between SIGTERM and SIGKILL
-SPARE_S: Final = 5.0  # before another spare process is made: one that was taken needs the processor now
-
-Environment = Callable[[], Variables]
+SPARE_S: Final = 5.0  # before starting a spare process, since the one just used needs the CPU
 
 
 class State(Enum):
-    """Of a child, as operators see it."""
+    """A child's state, as shown in the node's status."""
 
-    STOPPED = "stopped"  # nobody wants it to run
+    STOPPED = "stopped"  # not meant to run
     RUNNING = "running"
-    PAUSED = "paused"  # it has ended, and will be started again
+    PAUSED = "paused"  # exited; waiting for its restart
     STOPPING = "stopping"
-    FINISHED = "finished"  # it has ended by itself, as it was meant to
+    FINISHED = "finished"  # exited successfully; not restarted
+
+
+class ChildOwner:
+    """Prepares each run of a child process and reacts to its exit. Override the methods that you need."""
+
+    def environment(self) -> Variables:
+        """Return the changes to the node's environment for the next run. May raise OSError or StartError."""
+        return {}
+
+    def stdin(self, environment: Variables) -> str:
+        """Return the complete standard input for the next run."""
+        return ""
+
+    def on_end(self) -> None:
+        """Clean up after any run that has ended or could not start."""
+
+    def on_failure(self) -> None:
+        """React to an unexpected exit or a failed start. The restart is already scheduled."""
 
 
 class ChildProcesses:
-    """Those of one node."""
+    """All child processes of one supervisor, and an optional spare process."""
 
-    def __init__(self, reactor: Any, serves: Callable[[], bool] = lambda: True, files: Sequence[int] = ()) -> None:
-        """`reactor` provides Twisted's IReactorProcess and IReactorTime; all calls are made in its thread.
+    def __init__(self, reactor: Any, lease: Lease | None = None, files: Sequence[int] = ()) -> None:
+        """`reactor` provides IReactorProcess and IReactorTime. Call all methods in its thread.
 
-        `serves`: whether no other node may run what is `exclusive`; `files`: open ones that all children get.
+        Exclusive children are killed soon after `lease` is lost. All children inherit the descriptors in `files`.
         """
-        self._reactor: Final = reactor
         self._clock: Final = ReactorClock(reactor)
-        self._launcher: Final = Launcher(reactor, self._clock, serves, files)
-        self._spare_command: tuple[str, ...] = ()  # of which one process is kept ready
-        self._spare: Life | None = None
+        self._launcher: Final = Launcher(reactor, self._clock, lease, files)
+        self._spare_command: tuple[str, ...] = ()
+        self._spare: ProcessRun | None = None
         self._spare_timer: Cancellable | None = None
-        self._without_spare: Final[list[defer.Deferred[None]]] = []  # that fire when it is gone
+        self._spare_waiters: Final[list[defer.Deferred[None]]] = []  # fire when the spare has exited
         self._children: Final[list[ChildProcess]] = []
 
     def add(
@@ -69,46 +85,36 @@ class ChildProcesses:
         name: str,
         command: Sequence[str],
         *,
-        place: str,
+        setting: str,
         directory: str | None = None,
-        environment: Environment = dict,
-        on_end: Callable[[], None] = lambda: None,
-        on_failure: Callable[[], None] = lambda: None,
-        said: Callable[[Variables], str] = lambda environment: "",
+        owner: ChildOwner | None = None,
         always: bool = True,
         exclusive: bool = False,
         stop_s: float = STOP_S,
         output: Output | None = None,
     ) -> ChildProcess:
-        """A child that is not started yet; `name` stands before its lines, `place` is where it is configured.
+        """Add a child without starting it. See `ChildProcess` for the arguments.
 
-        `directory` is where it runs (default: the node's), `environment` is asked at each start for what it has beside
-        the node's own, and may raise OSError or StartError; `said` makes its input of that. `on_end` is called whenever
-        it has ended, and `on_failure` if nobody had told it to. Without `always` it is not started again after it has
-        ended with status 0. `exclusive`: it may run on one node only, and is killed when this one does not serve.
-        `output` gets what it prints; else the node's log does.
+        By default, the child runs in the node's directory and its output goes to the node's log.
         """
         child = ChildProcess(
             name=name,
-            command=command,
-            place=place,
+            command=tuple(command),
+            setting=setting,
             directory=directory or ".",
-            environment=environment,
-            on_end=on_end,
-            on_failure=on_failure,
-            said=said,
+            owner=owner or ChildOwner(),
             always=always,
             exclusive=exclusive,
             stop_s=stop_s,
             output=output or OutputLog(name, self._clock),
-            launch=self._launch,
+            children=self,
             clock=self._clock,
         )
         self._children.append(child)
         return child
 
     def keep_spare(self, command: Sequence[str]) -> None:
-        """Have one process of this command ready, which waits for its input; nothing: keep none."""
+        """Keep one process of `command` started and waiting for its input. An empty command kills the spare."""
         self._spare_command = tuple(command)
         if not command and self._spare is not None:
             self._spare.signal(signal.SIGKILL)
@@ -117,102 +123,85 @@ class ChildProcesses:
 
     @property
     def spare_pid(self) -> int | None:
-        """Of the process that is kept ready."""
         return self._spare.pid if self._spare else None
 
     def _make_spare(self) -> None:
         self._spare_timer = None
         if self._spare_command and self._spare is None:
-            with contextlib.suppress(OSError):  # then there is none
+            with contextlib.suppress(OSError):  # a spare is optional
                 self._spare = self._launcher.launch(self._spare_command, ".", {"PYTHONUNBUFFERED": "1"})
-                self._spare.unused(self._lost_spare)
+                self._spare.keep_as_spare(self._on_spare_exit)
 
-    def _lost_spare(self) -> None:
+    def _on_spare_exit(self) -> None:
         self._spare = None
-        while self._without_spare:
-            self._without_spare.pop().callback(None)
+        while self._spare_waiters:
+            self._spare_waiters.pop().callback(None)
 
-    def _launch(self, command: Sequence[str], directory: str, environment: Variables) -> Life:
+    def launch(self, command: Sequence[str], directory: str, environment: Variables) -> ProcessRun:
+        """Return the spare process if it fits, otherwise start a new process. Raises OSError."""
         spare = self._spare
-        if spare is None or command != self._spare_command or any(map(_of_interpreter, environment)):
+        if spare is None or command != self._spare_command or any(map(_applies_at_start, environment)):
             return self._launcher.launch(command, directory, environment)
         self._spare = None
         self.keep_spare(command)
         return spare
 
-    def clean(self, folder: str) -> None:
-        """Remove this folder, and the files in it, when this process dies."""
-        self._launcher.guard.clean(folder)
+    def remove_on_exit(self, directory: str) -> None:
+        """Have the guard delete a directory and its files when this process exits."""
+        self._launcher.guard.remove_on_exit(directory)
 
     def remove(self, child: ChildProcess) -> defer.Deferred[None]:
-        """Stop it for good; fires when it is gone."""
+        """Stop a child and forget it. The Deferred fires when it has exited."""
         self._children.remove(child)
         return child.stop()
 
     def stop(self) -> defer.Deferred[None]:
-        """Stop all; fires when they are gone, which takes little more than the longest `stop_s`."""
+        """Stop all children. The Deferred fires when they have exited, shortly after the longest `stop_s` at most."""
         self.keep_spare(())
         ends = [child.stop() for child in self._children]
-        if self._spare is not None:  # who stops the reactor before Twisted has seen its end gets an error in the log
-            self._without_spare.append(defer.Deferred())
-            ends.append(self._without_spare[-1])
+        if self._spare is not None:  # Twisted logs an error if the reactor stops before it has seen the exit
+            self._spare_waiters.append(defer.Deferred())
+            ends.append(self._spare_waiters[-1])
         gone: defer.Deferred[Any] = defer.DeferredList(ends)
         return gone.addCallback(lambda _: self._launcher.guard.stop())
 
 
+@attrs.define(eq=False, repr=False, kw_only=True, slots=False)
 class ChildProcess:
-    """One command, over all its lives."""
+    """A supervised command, across its restarts."""
 
     _log = Logger(namespace="wampha.components")
 
-    def __init__(
-        self,
-        *,
-        name: str,
-        command: Sequence[str],
-        place: str,
-        directory: str,
-        environment: Environment,
-        on_end: Callable[[], None],
-        on_failure: Callable[[], None],
-        said: Callable[[Variables], str],
-        always: bool,
-        exclusive: bool,
-        stop_s: float,
-        output: Output,
-        launch: Callable[[Sequence[str], str, Variables], Life],
-        clock: Clock,
-    ) -> None:
-        """See `ChildProcesses.add`."""
-        self.name: Final = name
-        self._command: Final = tuple(command)
-        self._place: Final = place
-        self._directory: Final = directory
-        self._environment: Final = environment
-        self._on_end: Final = on_end
-        self._on_failure: Final = on_failure
-        self._said: Final = said
-        self._always: Final = always
-        self._exclusive: Final = exclusive
-        self._stop_s: Final = stop_s
-        self._launch: Final = launch
-        self._clock: Final = clock
-        self._output: Final = output
+    name: str  # the prefix of its log lines
+    _command: tuple[str, ...]
+    _setting: str  # what the operator should check if it keeps failing
+    _directory: str
+    _owner: ChildOwner
+    _always: bool  # restart it even after exit status 0
+    _exclusive: bool  # it may run on only one node, so it is killed if this node stops serving
+    _stop_s: float  # between SIGTERM and SIGKILL
+    _output: Output
+    _children: ChildProcesses
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
         self._wanted = False
         self._finished = False
-        self._life: Life | None = None
-        self._began = 0.0  # the present life
-        self._pause_s = FIRST_PAUSE_S  # the next one
-        self._timer: Cancellable | None = None  # that starts it again, or kills it
-        self._stopped: Final[list[defer.Deferred[None]]] = []  # that fire when it is gone
+        self._run: ProcessRun | None = None
+        self._started_at = 0.0
+        self._pause_s = FIRST_PAUSE_S  # before the next restart
+        self._timer: Cancellable | None = None  # restarts or kills the process
+        self._stopped: list[defer.Deferred[None]] = []  # fire when the process has exited
         self.restarts = 0
-        self.quick_ends = 0  # one after the other, each after less than RAN_WELL_S
-        self.last_end = ""  # how its last life ended; nothing while it has not
+        self.quick_exits = 0  # consecutive runs shorter than STABLE_S
+        self.last_end = ""  # how the last run ended, if any has
+
+    def __repr__(self) -> str:
+        return f"<ChildProcess {self.name} {self.state.value} pid={self.pid} restarts={self.restarts}>"
 
     @property
     def state(self) -> State:
-        """What it does."""
-        if self._life is not None:
+        if self._run is not None:
             return State.RUNNING if self._wanted else State.STOPPING
         if self._finished:
             return State.FINISHED
@@ -220,49 +209,49 @@ class ChildProcess:
 
     @property
     def pid(self) -> int | None:
-        """Of the running process, which leads a process group."""
-        return self._life.pid if self._life else None
+        """Return the id of the running process, which is also the id of its process group."""
+        return self._run.pid if self._run else None
 
     def start(self) -> None:
-        """Run it from now on; one that is being stopped begins anew when it is gone."""
+        """Start the child and keep it running. If it is still stopping, restart it once it has exited."""
         if self._wanted:
             return
         self._wanted = True
         self._finished = False
         self._pause_s = FIRST_PAUSE_S
-        self.quick_ends = 0
-        if self._life is None:
-            self._begin()
+        self.quick_exits = 0
+        if self._run is None:
+            self._start_run()
 
     def stop(self, within_s: float | None = None) -> defer.Deferred[None]:
-        """End it, by SIGTERM and, if that does not help in time (`stop_s`), SIGKILL; fires when it is gone."""
+        """Send SIGTERM, and SIGKILL after `within_s` (default: `stop_s`). The Deferred fires on exit."""
         gone: defer.Deferred[None] = defer.Deferred()
         was_wanted, self._wanted = self._wanted, False
         self._finished = False
-        if self._life is None:
-            self._cancel()
+        if self._run is None:
+            self._cancel_timer()
             gone.callback(None)
             return gone
         self._stopped.append(gone)
         if was_wanted:
-            self._cancel()
-            self._life.signal(signal.SIGTERM)
+            self._cancel_timer()
+            self._run.signal(signal.SIGTERM)
             self._timer = self._clock.call_later(self._stop_s if within_s is None else within_s, self._kill)
         return gone
 
-    def let_stop(self, within_s: float) -> None:
-        """It is being stopped, and has so long from now on, whatever was meant before."""
-        if self._life is not None and not self._wanted:
-            self._cancel()
+    def set_stop_deadline(self, within_s: float) -> None:
+        """If the child is stopping, reschedule its SIGKILL to `within_s` from now."""
+        if self._run is not None and not self._wanted:
+            self._cancel_timer()
             self._timer = self._clock.call_later(within_s, self._kill)
 
     def signal(self, number: int) -> None:
-        """Send a signal to its process, if there is one, and to all that it has started."""
-        if self._life is not None:
-            self._life.signal(number)
+        """Send a signal to the child's process group, if the child is running."""
+        if self._run is not None:
+            self._run.signal(number)
 
     def kill(self) -> defer.Deferred[None]:
-        """End it at once, with all that it started; fires when it is gone."""
+        """Kill the child's process group at once, without a restart. The Deferred fires on exit."""
         gone = self.stop()
         self._kill()
         return gone
@@ -270,82 +259,81 @@ class ChildProcess:
     def _kill(self) -> None:
         self.signal(signal.SIGKILL)
 
-    def _cancel(self) -> None:
+    def _cancel_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _begin(self) -> None:
+    def _start_run(self) -> None:
         self._timer = None
-        self._began = self._clock.now()
+        self._started_at = self._clock.now()
         self._output.last.clear()
         try:
-            environment = self._environment()
-            life = self._launch(self._command, self._directory, environment)
-        # No process, descriptor or room is left in the system; or it takes no such variable or argument.
+            environment = self._owner.environment()
+            run = self._children.launch(self._command, self._directory, environment)
+        # The system is out of processes, descriptors or space, or rejects a variable or argument.
         except (OSError, StartError, ValueError, TypeError) as error:
-            self.last_end = f"could not be started ({_why(error)})"
-            self._on_end()
-            self._plan(self.last_end)
+            self.last_end = f"could not be started ({_error_text(error)})"
+            self._owner.on_end()
+            self._schedule_restart(self.last_end)
             return
-        self._life = life
-        life.begin(self._said(environment), self._output, self._ended, exclusive=self._exclusive)
-        self._log.info("{component} was started, pid {pid}", component=self.name, pid=life.pid)
+        self._run = run
+        run.begin(self._owner.stdin(environment), self._output, self._ended, exclusive=self._exclusive)
+        self._log.info("{component} was started, pid {pid}", component=self.name, pid=run.pid)
 
     def _ended(self, how: str) -> None:
-        assert self._life is not None, "it has ended once"
-        self._life = None
-        self._cancel()
+        assert self._run is not None, "a run ends only once"
+        self._run = None
+        self._cancel_timer()
         self.last_end = how
-        self._on_end()
+        self._owner.on_end()
         stopped = list(self._stopped)
         self._stopped.clear()
         if stopped:
             self._log.info("{component} was stopped", component=self.name)
             if self._wanted:
-                self._begin()
-        elif how == WELL and not self._always:
+                self._start_run()
+        elif how == SUCCESS and not self._always:
             self._finished = True
-            self._log.info("{component} has ended by itself, and is not started again", component=self.name)
+            self._log.info("{component} exited successfully and is not restarted", component=self.name)
         else:
-            self._plan(how)
+            self._schedule_restart(how)
         for gone in stopped:
             gone.callback(None)
 
-    def _plan(self, how: str) -> None:
-        """Start it again after a pause, and say why."""
-        ran_s = self._clock.now() - self._began
-        self.quick_ends += 1
-        if ran_s >= RAN_WELL_S:
+    def _schedule_restart(self, how: str) -> None:
+        """Log how the run ended, and schedule a restart with backoff."""
+        ran_s = self._clock.now() - self._started_at
+        self.quick_exits += 1
+        if ran_s >= STABLE_S:
             self._pause_s = FIRST_PAUSE_S
-            self.quick_ends = 0
+            self.quick_exits = 0
         last = " | ".join(self._output.last)
         self._log.error(
-            "{component} {how} after {ran:.1f} s and is started again in {pause:g} s; {told}. If that goes on,"
-            " look at {place}",
+            "{component} {how} after {ran:.1f} s and restarts in {pause:g} s; {told}. If this continues, check {place}",
             component=self.name,
             how=how,
             ran=ran_s,
             pause=self._pause_s,
-            told=f"the last that it printed: {last}" if last else "it printed nothing",
-            place=self._place,
+            told=f"its last output: {last}" if last else "it printed nothing",
+            place=self._setting,
             asked=True,
         )
-        self._timer = self._clock.call_later(self._pause_s, self._again)
+        self._timer = self._clock.call_later(self._pause_s, self._restart)
         self._pause_s = min(PAUSE_MAX_S, 2 * self._pause_s)
-        self._on_failure()
+        self._owner.on_failure()
 
-    def _again(self) -> None:
+    def _restart(self) -> None:
         self.restarts += 1
-        self._begin()
+        self._start_run()
 
 
-def _why(error: Exception) -> object:
+def _error_text(error: Exception) -> object:
     if isinstance(error, OSError) and error.errno == errno.EAGAIN:  # fork(2)
-        return "the system allows no more processes: TasksMax of a service, --pids-limit of a container, ulimit -u"
+        return "process limit reached; raise the service's TasksMax, the container's --pids-limit, or ulimit -u"
     return error
 
 
-def _of_interpreter(variable: str) -> bool:
-    """Whether a variable has its effect when a process starts, so that a spare one would miss it."""
+def _applies_at_start(variable: str) -> bool:
+    """Return True if a variable takes effect at process start, so that a spare process would ignore it."""
     return variable.startswith(("LD_", "MALLOC_")) or (variable.startswith("PYTHON") and variable != "PYTHONUNBUFFERED")

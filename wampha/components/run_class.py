@@ -1,11 +1,11 @@
-"""The process of a component that is a class, or functions: `python -m wampha.components.run_class`, run by its node.
+"""Run a class or function component. The node starts this module as `python -m wampha.components.run_class`.
 
-It first loads what every such class needs, and then reads from its input which one it is to be (`Told`): so a node can
-have one ready that is there at once.
+The process imports its libraries first and then reads a `LaunchConfig` from stdin. So the node can keep a spare process
+that starts a component at once.
 
-The class is an ApplicationSession of Autobahn|Python. As in a container of Crossbar.io it finds Twisted's reactor
-running, gets a `ComponentConfig`, and ends by any exception that leaves its `onConnect` or `onJoin`. This process ends
-with the session, and its node starts another one: so a class need not know how to connect again.
+The class is an ApplicationSession of Autobahn|Python. As in a Crossbar.io container, it gets a running reactor and a
+`ComponentConfig`, and an exception from `onConnect` or `onJoin` ends it. The process exits with the session and the
+node restarts it, so the class needs no reconnect logic.
 """
 
 from __future__ import annotations
@@ -44,38 +44,38 @@ from twisted.logger import (  # noqa: E402
 )
 
 from wampha.components import REALM, SOCKET  # noqa: E402
-from wampha.components.functions import Offer, observed  # noqa: E402
+from wampha.components.functions import FunctionCallee, callback_session  # noqa: E402
 from wampha.names.urls import shown_error, shown_url  # noqa: E402
 
 if TYPE_CHECKING:
-    from wampha.components.reach import Router
+    from wampha.components.router_client import Router
 
 FAILED: Final = 1
-# What Autobahn says of an exception that ends the component. It names handlers of events, too, by a text in which
-# `onJoin` stands if they were defined there: such a one may fail. Of a procedure it tells the error, whose text may
-# have anything in it that a caller has said.
+# Autobahn's messages for the exceptions that end the component. Match them exactly: messages about failed event
+# handlers and procedures are not fatal, but may contain `onJoin` or any text from a caller.
 _FATAL: Final = ("While calling 'onConnect'", "While firing onJoin", "While firing onWelcome")
-_GOODBYE_S: Final = 2.0  # that a stopping component has to take its leave
+_GOODBYE_S: Final = 2.0  # the time that a stopping component has to leave its realm
 
 
-class Told(TypedDict):
-    """What the process is to be, as JSON."""
+class LaunchConfig(TypedDict):
+    """The JSON object on stdin that describes the component to run."""
 
     name: str | None  # package.module.Class
     callbacks: dict[str, str]  # event -> package.module.function
     create: str | None  # package.module.function
-    procedure: str  # the URI of what that makes
-    router: Router | None  # where it connects and logs in by itself; else to its node, which knows it
+    procedure: str  # the URI for the function that `create` returns
+    router: Router | None  # None: connect to the node's private socket, which needs no credentials
     extra: dict[str, Any]
-    environment: dict[str, str | None]  # None: it does not have one that the node has
+    environment: dict[str, str | None]  # None removes a variable
     directory: str
     python_path: list[str]
 
 
 class Protocol(WampRawSocketClientProtocol):
-    """Raises what sessions expect for a value that cannot be sent: else whoever has called waits in vain.
+    """A RawSocket client that uses TCP keepalive, since it sends no pings to detect a dead router.
 
-    And it notices when the machine of another router is gone, though it never pings itself.
+    It also raises SerializationError for a value that it cannot send. The session then returns an error to the caller,
+    which would otherwise wait for ever.
     """
 
     transport: Any
@@ -83,9 +83,9 @@ class Protocol(WampRawSocketClientProtocol):
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
         cast(Any, super()).connectionMade()
         if not isinstance(self.transport.getPeer(), UNIXAddress):
-            from wampha.components.reach import ask_system  # noqa: PLC0415 - see `Runner.start`
+            from wampha.components.router_client import enable_keepalive  # noqa: PLC0415 - see `Runner.start`
 
-            ask_system(self.transport)
+            enable_keepalive(self.transport)
 
     def send(self, msg: Any) -> None:
         try:
@@ -97,51 +97,51 @@ class Protocol(WampRawSocketClientProtocol):
 
 
 class Runner:
-    """One session of the class, from its connection to its end."""
+    """Runs the component's session, and stops the reactor when the session ends."""
 
     def __init__(self, make: Callable[[ComponentConfig], Any], config: ComponentConfig, loop: Any) -> None:
         self._make: Final = make
         self._config: Final = config
-        self._loop: Final = loop
+        self._reactor: Final = loop
         self._session: Any = None
-        self._gone: Final[defer.Deferred[None]] = defer.Deferred()
+        self._disconnected: Final[defer.Deferred[None]] = defer.Deferred()
         self._stopping = False
-        self._failed = False  # by an exception of its own, which was told
-        self.status = FAILED  # with which the process ends
+        self._failed = False  # the component raised a fatal exception, which was already logged
+        self.status = FAILED  # exit status
 
     def start(self, router: Router | None) -> None:
-        """Connect to the node's socket, or to that router."""
-        self._loop.addSystemEventTrigger("before", "shutdown", self._take_leave)
+        """Connect to `router`, or to the node's private socket if it is None."""
+        self._reactor.addSystemEventTrigger("before", "shutdown", self._leave)
         if router is None:
-            endpoint = cast(Any, UNIXClientEndpoint)(self._loop, os.environ[SOCKET])
+            endpoint = cast(Any, UNIXClientEndpoint)(self._reactor, os.environ[SOCKET])
             factory, name = cast(Any, WampRawSocketClientFactory)(self._create), "the node"
         else:
-            from wampha.components import reach  # noqa: PLC0415 - few components need it, and all wait for it
+            from wampha.components import router_client  # noqa: PLC0415 - would slow every component's start
 
             name = shown_url(router["url"])
             try:
-                endpoint, factory = reach.way(self._loop, router, self._create)
-            except Exception as error:  # a file is not there, or no certificate
-                _say(f"cannot connect to {name}: {type(error).__name__}: {shown_error(str(error), router['url'])}")
+                endpoint, factory = router_client.endpoint_and_factory(self._reactor, router, self._create)
+            except Exception as error:  # a certificate file is missing or invalid
+                _print(f"cannot connect to {name}: {type(error).__name__}: {shown_error(str(error), router['url'])}")
                 return self._stop()
         if isinstance(factory, WampRawSocketClientFactory):
             factory.protocol = Protocol
         factory.noisy = False
         connected = endpoint.connect(factory)
-        connected.addCallbacks(self._connected, self._unconnected, callbackArgs=(name,), errbackArgs=(name,))
+        connected.addCallbacks(self._connected, self._connect_failed, callbackArgs=(name,), errbackArgs=(name,))
 
     def _connected(self, protocol: Any, name: str) -> None:
-        """The handshake of TLS or WebSocket may fail yet; nobody else would notice that there is no session."""
+        """Exit if the connection closes before a session exists, for example in the TLS or WebSocket handshake."""
 
         def closed(_: Any) -> None:
             if self._session is None:
-                _say(f"the connection to {name} ended before there was a session")
+                _print(f"the connection to {name} closed before a session was opened")
                 self._stop()
 
         protocol.is_closed.addBoth(closed)
 
-    def _unconnected(self, failure: Any, name: str) -> None:
-        _say(f"cannot connect to {name}: {failure.getErrorMessage()}")
+    def _connect_failed(self, failure: Any, name: str) -> None:
+        _print(f"cannot connect to {name}: {failure.getErrorMessage()}")
         self._stop()
 
     def _create(self) -> Any:
@@ -151,22 +151,22 @@ class Runner:
             traceback.print_exc()
             self._stop()
             raise
-        # What users override is called all the same; only the instance is asked in another way.
-        leave, tell_error = session.leave, session.onUserError
+        # Wrap the instance's methods, so that overrides in the user's class still run.
+        leave, on_user_error = session.leave, session.onUserError
 
         def leaving(*args: Any, **kwargs: Any) -> Any:
-            self.status = 0  # it has done its work
+            self.status = 0  # leaving voluntarily counts as success
             return leave(*args, **kwargs)
 
         def failed(failure: Any, message: str) -> Any:
-            told = tell_error(failure, message)
+            result = on_user_error(failure, message)
             if message in _FATAL:
                 self._failed = True
                 session.disconnect()
-            return told
+            return result
 
         session.leave, session.onUserError = leaving, failed
-        session.on("join", lambda _, details: _say(f"joined {details.realm} as {details.authid}"))
+        session.on("join", lambda _, details: _print(f"joined {details.realm} as {details.authid}"))
         session.on("leave", self._left)
         session.on("disconnect", lambda *_, **__: self._ended())
         return session
@@ -174,65 +174,65 @@ class Runner:
     def _left(self, _: Any, details: Any) -> None:
         if not (self._stopping or self._failed):
             message = f": {details.message}" if details.message else ""
-            _say(f"left its realm, {details.reason}{message}")
+            _print(f"left its realm, {details.reason}{message}")
 
     def _ended(self) -> None:
-        if not self._gone.called:
-            self._gone.callback(None)
+        if not self._disconnected.called:
+            self._disconnected.callback(None)
         self._stop()
 
     def _stop(self) -> None:
         if not self._stopping:
             self._stopping = True
-            self._loop.callLater(0, self._loop.stop)  # the session may have something to say in this turn
+            self._reactor.callLater(0, self._reactor.stop)  # let the session finish this event-loop iteration
 
-    def _take_leave(self) -> defer.Deferred[None] | None:
-        """The process was told to end, or the session has."""
+    def _leave(self) -> defer.Deferred[None] | None:
+        """Leave the realm before the reactor stops, unless the session has already ended."""
         was_stopping, self._stopping = self._stopping, True
         if was_stopping or self._session is None or not self._session.is_attached():
             return None
         self._session.leave()
-        return self._gone.addTimeout(_GOODBYE_S, self._loop).addErrback(lambda _: None)
+        return self._disconnected.addTimeout(_GOODBYE_S, self._reactor).addErrback(lambda _: None)
 
 
 def load(name: str, what: str = "class") -> Callable[..., Any]:
-    """The class or function `package.module.name`; ends the process with a sentence if there is none."""
+    """Import the class or function `package.module.name`. On failure, print the reason and exit."""
     module, _, wanted = name.rpartition(".")
     try:
         found = getattr(importlib.import_module(module), wanted)
         if not callable(found):
-            raise TypeError(f"it is {found!r}")
+            raise TypeError(f"{found!r} is not callable")
         return cast(Callable[..., Any], found)
     except Exception as error:
         traceback.print_exc()
         if isinstance(error, ImportError):
-            _say(f"Python looks for modules in {', '.join(filter(None, sys.path))}")
-        _say(f"cannot load the {what} {name}: {type(error).__name__}: {error}")
+            _print(f"Python looks for modules in {', '.join(filter(None, sys.path))}")
+        _print(f"cannot load the {what} {name}: {type(error).__name__}: {error}")
         sys.exit(FAILED)
 
 
-def maker(told: Told) -> Callable[[ComponentConfig], Any]:
-    """What makes the session; ends the process with a sentence if something of it cannot be loaded."""
-    if told["create"]:
-        return partial(Offer, create=load(told["create"], "function"), procedure=told["procedure"])
-    if told["callbacks"]:
-        functions = {event: load(name, "function") for event, name in told["callbacks"].items()}
-        return partial(observed, callbacks=functions)
-    assert told["name"] is not None
-    return load(told["name"])
+def session_factory(launch: LaunchConfig) -> Callable[[ComponentConfig], Any]:
+    """Load the component's code and return its session factory. On failure, print the reason and exit."""
+    if launch["create"]:
+        return partial(FunctionCallee, create=load(launch["create"], "function"), procedure=launch["procedure"])
+    if launch["callbacks"]:
+        functions = {event: load(name, "function") for event, name in launch["callbacks"].items()}
+        return partial(callback_session, callbacks=functions)
+    assert launch["name"] is not None
+    return load(launch["name"])
 
 
-def _say(sentence: str) -> None:
-    sys.stdout.write(f"{sentence}\n")
+def _print(message: str) -> None:
+    sys.stdout.write(f"{message}\n")
     sys.stdout.flush()
 
 
 def _log_plainly() -> None:
-    """The node's log says when a line came and from whom."""
+    """Log to stdout without timestamps or prefixes, since the node adds its own."""
 
     def line(event: LogEvent) -> str | None:
         if event.get("log_namespace", "").startswith("twisted.internet."):
-            return None  # that the reactor begins and ends
+            return None  # omit the reactor's start and stop messages
         text = eventAsText(event, includeTimestamp=False, includeSystem=False)
         return f"{text}\n" if text else None
 
@@ -243,24 +243,24 @@ def _log_plainly() -> None:
 
 
 def main() -> None:
-    """Run the class until its session ends; the status is 0 if it has left by itself."""
+    """Run the component until its session ends. Exit with 0 if the session left voluntarily."""
     given = sys.stdin.read()
-    if not given:  # nobody needs it
+    if not given:  # this spare process was never used
         return
-    told: Told = json.loads(given)
-    for name, value in told["environment"].items():
+    launch: LaunchConfig = json.loads(given)
+    for name, value in launch["environment"].items():
         if value is None:
             os.environ.pop(name, None)
         else:
             os.environ[name] = value
-    os.chdir(told["directory"])
-    sys.path[:0] = [os.getcwd(), *told["python_path"]]  # as if it had been started here
+    os.chdir(launch["directory"])
+    sys.path[:0] = [os.getcwd(), *launch["python_path"]]  # as if it had been started here
     loop: Any = reactor
     cast(Any, txaio).config.loop = loop
     _log_plainly()
-    config = cast(Any, ComponentConfig)(realm=os.environ[REALM], extra=told["extra"])
-    runner = Runner(maker(told), config, loop)
-    loop.callWhenRunning(runner.start, told["router"])
+    config = cast(Any, ComponentConfig)(realm=os.environ[REALM], extra=launch["extra"])
+    runner = Runner(session_factory(launch), config, loop)
+    loop.callWhenRunning(runner.start, launch["router"])
     loop.run()
     sys.exit(runner.status)
 

@@ -1,6 +1,6 @@
-"""Components that send HTTP requests: `Forwarder` for events, `Callee` for calls.
+"""Built-in components that send HTTP requests: `Forwarder` for events, `Callee` for calls.
 
-They take the place of Crossbar.io's `MessageForwarder` and `RESTCallee`, and find the same keys in their `extra`.
+They replace Crossbar.io's `MessageForwarder` and `RESTCallee`, and accept the same keys in `extra`.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ from twisted.web.http_headers import Headers
 from wampha.logger import reason_of
 from wampha.names.urls import shown_error, shown_url
 
-_TIMEOUT_S: Final = 60.0  # from a request to the end of its answer
-_AT_ONCE: Final = 10  # requests for events; servers refuse more connections of one client
-_WAITING_EVENTS_MAX: Final = 1_000  # for one of those to end; a server that is too slow would fill the memory
-_ANSWER_BYTES_MAX: Final = 8 * 1024 * 1024  # with JSON's escapes it still fits a WAMP message
-_LATIN_1: Final = "iso-8859-1"  # HTTP's encoding for texts of which nothing is said
+_TIMEOUT_S: Final = 60.0  # from sending a request to the end of its response
+_CONCURRENCY: Final = 10  # concurrent requests for events; servers refuse more connections from one client
+_WAITING_EVENTS_MAX: Final = 1_000  # queued events; without a limit, a slow server would exhaust the memory
+_ANSWER_BYTES_MAX: Final = 8 * 1024 * 1024  # still fits into a WAMP message after JSON escaping
+_LATIN_1: Final = "iso-8859-1"  # HTTP's default charset
 
 _log: Final = Logger()
 
 
-class Answer(NamedTuple):
-    """What a server has answered."""
+class Response(NamedTuple):
+    """An HTTP response with its decoded body."""
 
     code: int
     headers: Headers
@@ -45,7 +45,7 @@ class Answer(NamedTuple):
 
 
 class _Body(Protocol):
-    """The body of an answer, as far as there is room for it."""
+    """Reads a response body, and fails if it exceeds the size limit."""
 
     transport: Any
 
@@ -56,7 +56,7 @@ class _Body(Protocol):
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
         self._content += data
         if len(self._content) > _ANSWER_BYTES_MAX and not self.complete.called:
-            self.complete.errback(ValueError(f"its answer is longer than {_ANSWER_BYTES_MAX:,} bytes"))
+            self.complete.errback(ValueError(f"the response is longer than {_ANSWER_BYTES_MAX:,} bytes"))
             self.transport.abortConnection()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
@@ -66,55 +66,54 @@ class _Body(Protocol):
 
 
 class _Client:
-    """Sends requests, each on a connection of its own.
+    """An HTTP client that opens a new connection for each request.
 
-    A server may close one that it has answered on just when the next request goes there, and nobody could tell whether
-    that has had an effect.
+    A server may close a reused connection just as a request arrives. The client could not know if that request took
+    effect.
     """
 
     def __init__(self) -> None:
         pool: Any = HTTPConnectionPool(reactor, persistent=False)
-        pool._factory.noisy = False  # it would write two lines about each connection
+        pool._factory.noisy = False  # it would log two lines per connection
         agent: Any = Agent(reactor, pool=pool)
         self._agent: Final[Any] = RedirectAgent(agent)
 
-    def ask(self, method: str, url: str, body: str, headers: Headers) -> defer.Deferred[Answer]:
-        """Send a request; fails with what kept it from being answered in time."""
-        asked = defer.ensureDeferred(self._ask(method, url, body.encode(), headers))
-        return asked.addTimeout(_TIMEOUT_S, reactor)
+    def request(self, method: str, url: str, body: str, headers: Headers) -> defer.Deferred[Response]:
+        """Send a request. The Deferred fails on a connection error, a timeout or an oversized response."""
+        pending = defer.ensureDeferred(self._request(method, url, body.encode(), headers))
+        return pending.addTimeout(_TIMEOUT_S, reactor)
 
-    async def _ask(self, method: str, url: str, body: bytes, headers: Headers) -> Answer:
+    async def _request(self, method: str, url: str, body: bytes, headers: Headers) -> Response:
         producer = FileBodyProducer(io.BytesIO(body)) if body else None
         response = await self._agent.request(method.encode(), url.encode(), headers, producer)
         reader = _Body()
         response.deliverBody(reader)
-        return Answer(response.code, response.headers, _text(await reader.complete, response.headers))
+        return Response(response.code, response.headers, _text(await reader.complete, response.headers))
 
 
 def _text(body: bytes, headers: Headers) -> str:
-    """The body in the encoding that the server names, or that it seems to have."""
-    about = Message()
-    about["Content-Type"] = (headers.getRawHeaders("Content-Type") or [""])[0]
+    """Decode a body with the charset of its Content-Type, by default UTF-8. Fall back to Latin-1 if that fails."""
+    message = Message()
+    message["Content-Type"] = (headers.getRawHeaders("Content-Type") or [""])[0]
     try:
-        return body.decode(about.get_content_charset() or "utf-8")
+        return body.decode(message.get_content_charset() or "utf-8")
     except (LookupError, UnicodeDecodeError):
         return body.decode(_LATIN_1)
 
 
 class Forwarder(ApplicationSession):
-    """Sends each event of some topics to a URL, as JSON: `{"args": [...], "kwargs": {...}}`.
+    """Sends each event of the configured topics to a URL, as JSON: `{"args": [...], "kwargs": {...}}`.
 
-    `extra` has `subscriptions`, a list of `topic`, `url` and perhaps `match`, and may have `method` (POST) and
-    `expectedcode`, the status without which the log tells of an event.
+    `extra.subscriptions` is a list of objects with `topic`, `url` and optionally `match`. `extra.method` defaults to
+    POST. If `extra.expectedcode` is set, a response with another status is logged as an error.
     """
 
     def __init__(self, config: Any = None) -> None:
         super().__init__(config)
         self._client: Final = _Client()
-        self._turns: Final = defer.DeferredSemaphore(_AT_ONCE)
+        self._slots: Final = defer.DeferredSemaphore(_CONCURRENCY)
 
     async def onJoin(self, details: Any) -> None:  # noqa: N802 - Autobahn's name
-        """Subscribe to the topics."""
         for each in _required(self.config.extra, "subscriptions"):
             topic, url = _required(each, "topic"), _required(each, "url")
             options = SubscribeOptions(match=each.get("match", "exact"))
@@ -122,14 +121,14 @@ class Forwarder(ApplicationSession):
 
     def _forward(self, topic: str, url: str, *args: Any, **kwargs: Any) -> None:
         shown = shown_url(url)
-        if len(self._turns.waiting) >= _WAITING_EVENTS_MAX:
-            _log.error("an event of {topic} is not sent to {url}, which is too slow", topic=topic, url=shown)
+        if len(self._slots.waiting) >= _WAITING_EVENTS_MAX:
+            _log.error("dropped an event of {topic}, because {url} is too slow", topic=topic, url=shown)
             return
         body = json.dumps({"args": args, "kwargs": kwargs}, separators=(",", ":"), ensure_ascii=False)
         headers = Headers({"Content-Type": ["application/json"]})
-        asked = self._turns.run(self._client.ask, self.config.extra.get("method", "POST"), url, body, headers)
-        asked.addCallback(self._check, topic, shown)
-        asked.addErrback(
+        pending = self._slots.run(self._client.request, self.config.extra.get("method", "POST"), url, body, headers)
+        pending.addCallback(self._check, topic, shown)
+        pending.addErrback(
             lambda failure: _log.error(
                 "an event of {topic} did not reach {url}: {why}",
                 topic=topic,
@@ -138,23 +137,23 @@ class Forwarder(ApplicationSession):
             )
         )
 
-    def _check(self, answer: Answer, topic: str, url: str) -> None:
+    def _check(self, response: Response, topic: str, url: str) -> None:
         expected = self.config.extra.get("expectedcode")
-        if expected and answer.code != expected:
+        if expected and response.code != expected:
             _log.error(
-                "an event of {topic} was answered by {url} with {code} and not {expected}",
+                "forwarded an event of {topic}, but {url} returned status {code} instead of {expected}",
                 topic=topic,
                 url=url,
-                code=answer.code,
+                code=response.code,
                 expected=expected,
             )
 
 
 class Callee(ApplicationSession):
-    """Answers calls of a procedure by what a server answers: `{"code": 200, "content": "...", "headers": {...}}`.
+    """Turns each call into an HTTP request, and returns `{"code": 200, "content": "...", "headers": {...}}`.
 
-    `extra` has `procedure` and `baseurl`. Calls have the keywords `method`, `url`, which starts at the base and stays
-    on its server, and perhaps `body`, `headers` and `params`.
+    `extra` needs `procedure` and `baseurl`. A call takes the keyword arguments `method`, `url`, `body`, `headers` and
+    `params`. `url` is relative to `baseurl` and must stay on the same server.
     """
 
     def __init__(self, config: Any = None) -> None:
@@ -162,7 +161,6 @@ class Callee(ApplicationSession):
         self._client: Final = _Client()
 
     async def onJoin(self, details: Any) -> None:  # noqa: N802 - Autobahn's name
-        """Register the procedure."""
         _required(self.config.extra, "baseurl")
         await self.register(self._request, _required(self.config.extra, "procedure"))
 
@@ -177,23 +175,26 @@ class Callee(ApplicationSession):
         base = self.config.extra["baseurl"]
         whole = urljoin(base, url)
         if urlsplit(whole)[:2] != urlsplit(base)[:2]:
-            raise ApplicationError(ApplicationError.INVALID_ARGUMENT, f"url: leads away from {shown_url(base)}")
+            raise ApplicationError(
+                ApplicationError.INVALID_ARGUMENT, f"url: must be on the same server as {shown_url(base)}"
+            )
         if params:
             whole += ("&" if urlsplit(whole).query else "?") + urlencode(params, doseq=True)
         given = {name: [value] if isinstance(value, str) else list(value) for name, value in (headers or {}).items()}
         try:
-            answer = await self._client.ask(method, whole, body, Headers(given))
+            response = await self._client.request(method, whole, body, Headers(given))
         except Exception as error:
             reason = shown_error(reason_of(Failure(error)), whole)
             raise ApplicationError("wamp.error.runtime_error", f"{shown_url(whole)}: {reason}") from None
-        told = {
-            name.decode(): [each.decode(_LATIN_1) for each in all_] for name, all_ in answer.headers.getAllRawHeaders()
+        response_headers = {
+            name.decode(): [each.decode(_LATIN_1) for each in values]
+            for name, values in response.headers.getAllRawHeaders()
         }
-        return {"code": answer.code, "content": answer.text, "headers": told}
+        return {"code": response.code, "content": response.text, "headers": response_headers}
 
 
 def _required(section: Any, key: str) -> Any:
-    """A value of `extra` without which there is nothing to do."""
+    """Return a required value from `extra` or a section of it. Raises ValueError if it is missing."""
     if not isinstance(section, Mapping) or key not in section:
-        raise ValueError(f"extra has no {key}")
+        raise ValueError(f"the component's `extra` lacks the required key {key}")
     return section[key]

@@ -1,4 +1,4 @@
-"""The cluster side of a node: its ledger and links, and which part of the node hears what they bring."""
+"""Create a node's ledger and links, and dispatch their events to the other parts of the node."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+import attrs
+
 from wampha import __version__
 from wampha.cluster.authorities import Admission
 from wampha.cluster.channels import StreamLink
@@ -16,7 +18,7 @@ from wampha.cluster.dialer import TcpEndpoints
 from wampha.cluster.encryption import Encryption
 from wampha.cluster.links import LinkOwner, Links, configuration_hash, configuration_terms
 from wampha.cluster.streams import Gap
-from wampha.config.schema import ClusterSettings, NodeSettings
+from wampha.config.schema import ClusterSettings, Settings
 from wampha.ledger.base import NodeLedger
 from wampha.ledger.incarnation_lock import IncarnationLock
 from wampha.ledger.journal import Journal
@@ -33,60 +35,66 @@ from wampha.routing.router import Router
 from wampha.state.changes import Change, LeaderChanged, NodeGone, NodeUp
 from wampha.state.commands import Owner
 from wampha.state.machine import Machine
-from wampha.state.tables import Tables
 from wampha.transport.delivery import Delivery
 
-_OF_MEMBERS: Final = (NodeUp, NodeGone)
-_TOLD: Final = frozenset((*_OF_MEMBERS, LeaderChanged))
-# Where ids of subscriptions and registrations begin if they are to be fresh. Clients that come back after a restart may
-# know those of the former life: Autobahn's session objects do, and end over a repeated one. autobahn-java before 18.3.1
-# cannot read smaller ids, and wampy.js writes larger ones than 2^32 as floats in CBOR.
-_FIRST_MIN: Final = 1 << 31
-_FIRSTS: Final = 1 << 30  # among which chance decides
+_MEMBER_CHANGES: Final = (NodeUp, NodeGone)
+_LIFECYCLE_CHANGES: Final = frozenset((*_MEMBER_CHANGES, LeaderChanged))
+# The range of random starting points for subscription and registration ids. A client that reconnects after a restart
+# may remember old ids, and Autobahn's sessions fail on a repeated one. autobahn-java before 18.3.1 cannot read smaller
+# ids, and wampy.js encodes ids above 2^32 as floats in CBOR.
+_ID_OFFSET_MIN: Final = 1 << 31
+_ID_OFFSETS: Final = 1 << 30
 
 
 class LedgerListener(Protocol):
-    """What decides whether clients are let in (`lifecycle.py`)."""
+    """The ledger events that `Lifecycle` handles."""
 
     def leader_changed(self, change: LeaderChanged) -> None:
-        """Another node leads."""
+        """Handle the election of a leader."""
 
     def member_changed(self, change: NodeUp | NodeGone) -> None:
-        """A member has come up, or is gone."""
+        """Handle a member that joined or left."""
 
     def serving_changed(self, serving: bool) -> None:
-        """This node may serve, or may not any longer."""
+        """Handle the gain or loss of this node's lease."""
 
-    def fenced(self, sentence: str) -> None:
-        """This incarnation has ended."""
+    def fenced(self, reason: str) -> None:
+        """Handle the end of this incarnation."""
 
 
+class NodeParts(Protocol):
+    """The receivers of events. They are created after the ledger and the links, but before those start."""
+
+    @property
+    def ledger(self) -> NodeLedger: ...
+
+    @property
+    def router(self) -> Router: ...
+
+    @property
+    def delivery(self) -> Delivery: ...
+
+    @property
+    def lifecycle(self) -> LedgerListener: ...
+
+
+@attrs.define(eq=False, repr=False)
 class LedgerEventDispatcher(LedgerEvents):
-    """For the links, the router, and who decides whether clients are let in."""
+    """Passes the ledger's events to the router, the links and the lifecycle."""
 
-    def __init__(
-        self,
-        *,
-        name: str,
-        serving: Callable[[], LedgerListener],
-        router: Callable[[], Router],
-        links: Links | None,
-        tables: Callable[[], Tables],
-    ) -> None:
-        """`name`: of the node; `serving()` and `router()` are there when the ledger starts; `tables()` are its own."""
-        self._name: Final = name
-        self._serving: Final = serving
-        self._router: Final = router
-        self._links: Final = links
-        self._tables: Final = tables
+    _name: str  # of this node
+    _parts: NodeParts
+    _links: Links | None
 
     def applied(self, changes: Sequence[Change]) -> None:
-        self._router().applied(changes)
-        for change in [change for change in changes if type(change) in _TOLD]:  # of others there may be very many
-            if isinstance(change, _OF_MEMBERS):
+        self._parts.router.applied(changes)
+        for change in [
+            change for change in changes if type(change) in _LIFECYCLE_CHANGES
+        ]:  # fast filter for large batches
+            if isinstance(change, _MEMBER_CHANGES):
                 self._member_changed(change)
             elif isinstance(change, LeaderChanged):
-                self._serving().leader_changed(change)
+                self._parts.lifecycle.leader_changed(change)
 
     def _member_changed(self, change: NodeUp | NodeGone) -> None:
         if self._links and isinstance(change, NodeGone):
@@ -94,77 +102,57 @@ class LedgerEventDispatcher(LedgerEvents):
         elif self._links:
             for owner in self._others():
                 self._links.owner_up(owner)
-        self._locate(change.owner.name)
-        self._serving().member_changed(change)
+        self._update_address(change.owner.name)
+        self._parts.lifecycle.member_changed(change)
 
     def installed(self) -> None:
         if self._links:
             self._links.replace_members(self._others())
-        for owner in self._tables().up:
-            self._locate(owner.name)
-        self._router().installed()
+        for owner in self._parts.ledger.tables.up:
+            self._update_address(owner.name)
+        self._parts.router.installed()
 
     def _others(self) -> list[Owner]:
-        """The members beside this node. Messages can be for each of them, whether there is a link to it or not."""
-        return [owner for owner in self._tables().up if owner.name != self._name]
+        """Return all other members, including those without a link: messages can be addressed to any of them."""
+        return [owner for owner in self._parts.ledger.tables.up if owner.name != self._name]
 
-    def _locate(self, name: str) -> None:
-        """Tell the links where the youngest incarnation of a node can be reached."""
-        tables = self._tables()
+    def _update_address(self, name: str) -> None:
+        """Give the links the address of a node's newest incarnation, or None if the node is not a member."""
+        tables = self._parts.ledger.tables
         if self._links and name != self._name:
-            standing = [owner for owner in tables.up if owner.name == name]
-            self._links.set_address(name, tables.nodes[standing[-1]].address if standing else None)
+            incarnations = [owner for owner in tables.up if owner.name == name]
+            self._links.set_address(name, tables.nodes[incarnations[-1]].address if incarnations else None)
 
     def safe_moved(self) -> None:
-        self._router().safe_moved()
+        self._parts.router.safe_moved()
 
     def serving_changed(self, serving: bool) -> None:
-        self._router().serving_changed(serving)
-        self._serving().serving_changed(serving)
+        self._parts.router.serving_changed(serving)
+        self._parts.lifecycle.serving_changed(serving)
 
-    def fenced(self, sentence: str) -> None:
-        self._router().fenced(sentence)
-        self._serving().fenced(sentence)
+    def fenced(self, reason: str) -> None:
+        self._parts.router.fenced(reason)
+        self._parts.lifecycle.fenced(reason)
 
     def ticked(self) -> None:
         try:
-            self._router().ticked()
-        finally:  # the ledger's heartbeats wait for that, whatever becomes of the rest
+            self._parts.router.ticked()
+        finally:  # send the ledger's heartbeats even if the router failed
             if self._links:
                 self._links.on_ledger_tick()
 
 
-# ---- what links bring
-
-
-class Parts(Protocol):
-    """Those of a node that hear something; they are there when the links start."""
-
-    @property
-    def ledger(self) -> NodeLedger:
-        """Hears control frames, and which peers are there."""
-
-    @property
-    def router(self) -> Router:
-        """Hears messages, and what is lost."""
-
-    @property
-    def delivery(self) -> Delivery:
-        """Gathers what the messages of a chunk cause."""
-
-
 class LinkMessageDispatcher(LinkOwner):
-    """For the ledger, the router, and the ways out."""
+    """Passes messages and events from the links to the ledger, the router and `Delivery`."""
 
-    def __init__(self, name: str, parts: Parts) -> None:
-        """`name` is the node's."""
+    def __init__(self, name: str, parts: NodeParts) -> None:
         self._name: Final = name
         self._parts: Final = parts
 
     @cached_property
     def _raft(self) -> RaftLedger:
         ledger = self._parts.ledger
-        assert isinstance(ledger, RaftLedger), "a node alone has no links"
+        assert isinstance(ledger, RaftLedger), "a standalone node has no links"
         return ledger
 
     def identity(self) -> tuple[int, int]:
@@ -194,7 +182,7 @@ class LinkMessageDispatcher(LinkOwner):
         self._parts.delivery.flush()
 
     def on_gap(self, gap: Gap) -> None:
-        """Tell clients of lost frames: those everywhere by the sender, who knows first, its own by the receiver."""
+        """Announce lost frames. The sender, which knows first, does so cluster-wide; the receiver only locally."""
         self._parts.router.announce(
             "wampha.link.on_gap",
             [node_of(gap.source), node_of(gap.target)],
@@ -209,52 +197,39 @@ class LinkMessageDispatcher(LinkOwner):
         self._parts.delivery.unblock(owner)
 
 
-# ---- ledger and links
-
-
-class LinkListener(Parts, Protocol):
-    """The parts of a node that hear something; they are there when it starts."""
-
-    @property
-    def serving(self) -> LedgerListener:
-        """Hears whether it may serve."""
-
-
-class ClusterConnection:
-    """Of one node. One that is alone has a ledger of its own, and no links."""
+class ClusterLayer:
+    """A node's ledger and links. A standalone node has a local ledger and no links."""
 
     def __init__(
         self,
         *,
-        node: NodeSettings,
-        cluster: ClusterSettings | None,
-        parts: LinkListener,
+        settings: Settings,
+        parts: NodeParts,
         reactor: Any,
         clock: Clock,
-        chance: random.Random,
+        rng: random.Random,
         limits: Limits,
         counters: Counters,
         machine: Callable[[Counters], Machine],
         options: Options | None,
-        admission: Admission | None = None,
-        endpoints: TcpEndpoints | None = None,
-        fresh_ids: bool = False,
+        endpoints: TcpEndpoints | None,
+        fresh_ids: bool,
     ) -> None:
-        """`fresh_ids`: see `Node`. `machine` and `options` are for tests.
-
-        Raises CertificateError, and StartError for a folder of `node`.
-        """
+        """See `Node` for the arguments. Raises CertificateError, or StartError for an unusable directory."""
+        node, cluster, admission = settings.node, settings.cluster, Admission.of(settings)
         self._name: Final = node.name
         self._parts: Final = parts
         self._reactor: Final = reactor
         self._clock: Final = clock
-        self._chance: Final = chance
+        self._rng: Final = rng
         self._limits: Final = limits
         self._counters: Final = counters
         self._machine: Final = machine
         self._endpoints: Final = endpoints
         self._fresh_ids: Final = fresh_ids
-        self.certificate: Final = IncarnationLock(Path(node.run_dir), node.name) if cluster and node.run_dir else None
+        self.incarnation_lock: Final = (
+            IncarnationLock(Path(node.run_dir), node.name) if cluster and node.run_dir else None
+        )
         tls = cluster.tls if cluster else None
         self.encryption: Final = Encryption(tls, node.name, reactor, admission) if tls else None
         self._data_dir: Final = node.data_dir
@@ -263,14 +238,14 @@ class ClusterConnection:
 
     @property
     def flush(self) -> Callable[[], None]:
-        """To be called behind each chunk: sends what is for other nodes, or tells a node alone what it has changed."""
+        """Return the function to call after each chunk of input. It flushes the links, or else the local ledger."""
         if isinstance(self.ledger, LocalLedger):
             return self.ledger.flush
-        assert self.links is not None, "who is not alone has links"
+        assert self.links is not None, "a cluster member has links"
         return self.links.flush
 
     def linked(self) -> bool:
-        """Whether there is a link to each other member."""
+        """Return True if this node has a link to every other member."""
         members = {owner.name for owner in self.ledger.tables.up} - {self._name}
         return self.links is None or members.issubset(self.links.connected())
 
@@ -288,7 +263,7 @@ class ClusterConnection:
             counters=self._counters,
             config_hash=configuration_hash(cluster.name, list(voters), _shared_times(cluster)),
             config_terms=configuration_terms(list(voters), cluster.election_timeout_s),
-            rng=self._chance,
+            rng=self._rng,
             encryption=self.encryption,
             endpoints=self._endpoints,
             flush_follows=self._flush_follows,
@@ -296,13 +271,13 @@ class ClusterConnection:
 
     def _local(self) -> LocalLedger:
         machine = self._machine(self._counters)
-        machine.set_id_offset(_FIRST_MIN + self._chance.randrange(_FIRSTS))
+        machine.set_id_offset(_ID_OFFSET_MIN + self._rng.randrange(_ID_OFFSETS))
         journal = Journal(Path(self._data_dir), machine, self._clock.wall_ms) if self._data_dir else None
         return LocalLedger(
             machine=machine,
-            owner=Owner(self._name, self._chance.getrandbits(63)),
+            owner=Owner(self._name, self._rng.getrandbits(63)),
             clock=self._clock,
-            events=self._ledger_event_dispatcher(),
+            events=LedgerEventDispatcher(self._name, self._parts, self.links),
             version=__version__,
             flush_follows=self._flush_follows,
             journal=journal,
@@ -317,36 +292,27 @@ class ClusterConnection:
             name=self._name,
             voters=tuple(voter.name for voter in cluster.voters),
             address=cluster.advertise,
-            machine_factory=self._machine_of,
+            machine_factory=self._make_machine,
             clock=self._clock,
-            random=self._chance,
+            random=self._rng,
             links=links,
-            events=self._ledger_event_dispatcher(),
+            events=LedgerEventDispatcher(self._name, self._parts, self.links),
             counters=self._counters,
             version=__version__,
-            incarnations=self.certificate,
+            incarnations=self.incarnation_lock,
             timing=Timing.of(cluster.election_timeout_s),
             options=options,
         )
 
-    def _machine_of(self, cluster: int | None) -> Machine:
-        """The tables of a member. Fresh ids begin by the random number of the cluster, which all its members know."""
+    def _make_machine(self, cluster: int | None) -> Machine:
+        """Create a member's state machine. Fresh ids start from the cluster's random id, which all members know."""
         machine = self._machine(self._counters)
         if self._fresh_ids and cluster is not None:
-            machine.set_id_offset(_FIRST_MIN + cluster % _FIRSTS)
+            machine.set_id_offset(_ID_OFFSET_MIN + cluster % _ID_OFFSETS)
         return machine
-
-    def _ledger_event_dispatcher(self) -> LedgerEventDispatcher:
-        return LedgerEventDispatcher(
-            name=self._name,
-            serving=lambda: self._parts.serving,
-            router=lambda: self._parts.router,
-            links=self.links,
-            tables=lambda: self.ledger.tables,
-        )
 
 
 def _shared_times(cluster: ClusterSettings) -> dict[str, float]:
-    """The times that all nodes of a cluster must share (protocol section 2)."""
+    """Return the timing values that all nodes of a cluster must share (protocol section 2)."""
     timing = dataclasses.asdict(Timing.of(cluster.election_timeout_s))
     return {name: value for name, value in timing.items() if isinstance(value, float)}

@@ -1,10 +1,11 @@
-"""The components of a node as it sees them: nothing is loaded, and nothing runs, before there are some."""
+"""Pass a node's events to its components. The `components` package is imported only if the node has any."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
+import attrs
 from twisted.internet import defer
 
 from wampha.config.schema import Settings
@@ -14,86 +15,77 @@ from wampha.routing.singletons import Singletons
 
 if TYPE_CHECKING:
     from wampha.components.components import Components
-    from wampha.components.entrance import Listen
+    from wampha.components.sockets import PrivateListeners
 
-# What components have between SIGTERM and SIGKILL, of the time that a node has to stop; it serves until they are gone.
+# The time between SIGTERM and SIGKILL for components, as a share of the node's stop deadline. The node keeps serving
+# until they have exited.
 _STOP_SHARE: Final = 0.2
-_STOP_S: Final = 5.0  # and no longer
+_STOP_S: Final = 5.0  # upper limit
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class ComponentHost:
-    """Hears of the node's life and configuration."""
+    """Creates `Components` once the node serves and has components, and forwards events to it."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        *,
-        listen: Listen,
-        singletons: Singletons,
-        counters: Counters,
-        reactor: Any,
-        workers: Workers,
-    ) -> None:
-        """`listen` makes a port on which an identity is let in, whatever the listeners say."""
-        self._settings = settings
-        self._listen: Final = listen
-        self._singletons: Final = singletons
-        self._counters: Final = counters
-        self._reactor: Final = reactor
-        self._workers: Final = workers
-        self._serving = False
-        self._stopped = False
-        self._components: Components | None = None
+    _settings: Settings
+    _listeners: PrivateListeners
+    _singletons: Singletons
+    _counters: Counters
+    _reactor: Any
+    _workers: Workers
+    _serving: bool = attrs.field(default=False, init=False)
+    _stopped: bool = attrs.field(default=False, init=False)
+    _components: Components | None = attrs.field(default=None, init=False)
 
-    def serves(self) -> None:
-        """The node serves, and clients can connect."""
+    def on_serving(self) -> None:
+        """Start the components. Called whenever the node serves and its ports have opened."""
         if self._stopped:
             return
         self._serving = True
-        self._adapt()
+        self._reconfigure()
         if self._components is not None:
-            self._components.serves()
+            self._components.on_serving()
 
-    def fenced(self) -> None:
-        """The node's incarnation has ended."""
+    def on_fenced(self) -> None:
+        """Stop the `run: each` components, because the node's incarnation has ended."""
         self._serving = False
         if self._components is not None:
-            self._components.fenced()
+            self._components.on_fenced()
 
     def prepare(self, settings: Settings) -> Callable[[], None]:
-        """Start, stop and start again what has changed; a part of `Reloading`."""
+        """Return a function that starts, stops or restarts components to match the reloaded `settings`."""
 
-        def use() -> None:
+        def apply() -> None:
             self._settings = settings
             if not self._stopped:
-                self._adapt()
+                self._reconfigure()
 
-        return use
+        return apply
 
     def stop(self) -> defer.Deferred[None]:
-        """End them; fires when they are gone."""
+        """Stop all components. The Deferred fires when they have exited."""
         self._stopped = True
         return self._components.stop() if self._components is not None else defer.succeed(None)
 
     def status(self) -> dict[str, Any]:
-        """By name, what an operator asks."""
+        """Return the status of each component, by name."""
         return self._components.status() if self._components is not None else {}
 
-    def _adapt(self) -> None:
+    def _reconfigure(self) -> None:
         if self._components is None and self._settings.components and self._serving:
             from wampha.components.components import Components  # noqa: PLC0415 - few nodes have components
 
             self._components = Components(
                 node=self._settings.node.name,
-                listen=self._listen,
+                listeners=self._listeners,
                 singletons=self._singletons,
                 counters=self._counters,
                 reactor=self._reactor,
                 workers=self._workers,
                 clustered=self._settings.cluster is not None,
-                place=self._settings.node.run_dir,
+                run_dir=self._settings.node.run_dir,
                 stop_s=min(_STOP_S, _STOP_SHARE * self._settings.node.drain.deadline_s),
             )
-            self._components.serves()
+            self._components.on_serving()
         if self._components is not None:
-            self._components.adapt(self._settings.components)
+            self._components.reconfigure(self._settings.components)

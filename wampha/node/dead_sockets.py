@@ -1,4 +1,4 @@
-"""Unix sockets that a program has left behind when it was killed: nobody can bind their paths."""
+"""Remove Unix socket files that a killed process left behind, because they block binding to their paths."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from wampha.config.endpoints import bind_address
 
 
 def remove_dead_sockets(endpoints: Iterable[str]) -> None:
-    """Remove the socket at the path of each endpoint if nobody listens there; anything else stays."""
+    """Delete each endpoint's Unix socket file if no process listens on it. Leave other kinds of file alone."""
     for endpoint in endpoints:
-        place = bind_address(endpoint)
-        if place is not None and place.path is not None and _is_dead(place.path):
-            with contextlib.suppress(OSError):  # then binding it says why
-                os.unlink(place.path)
+        address = bind_address(endpoint)
+        if address is not None and address.path is not None and _is_dead(address.path):
+            with contextlib.suppress(OSError):  # the later bind reports the problem
+                os.unlink(address.path)
 
 
 def _is_dead(path: str) -> bool:
@@ -29,6 +29,6 @@ def _is_dead(path: str) -> bool:
             client.connect(path)
     except ConnectionRefusedError:
         return True
-    except OSError:  # such as a queue that is full: somebody is there
+    except OSError:  # for example a full backlog, which means that a process listens
         return False
     return False

@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 from wampha.config.authentication import Auth
 from wampha.config.schema import Settings
 from wampha.logger import Logger
-from wampha.node.entries import terms_of
+from wampha.node.access_points import access_settings
 from wampha.routing.access.decoy_exchange import DecoyExchange
 from wampha.routing.ports import Clock
 
@@ -38,13 +38,13 @@ Exchange = Callable[[bytes, Callable[[bytes], None]], DecoyExchange]
 
 
 class DecoyKey:
-    """One node's key."""
+    """A node's decoy key, with its file and its exchange with other nodes."""
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(self, drawn: bytes, clock: Clock) -> None:
-        """`drawn`: 32 random bytes."""
-        self.value: Final = bytearray(drawn)  # changes in place, so that all listeners follow
+    def __init__(self, initial: bytes, clock: Clock) -> None:
+        """`initial` is 32 random bytes."""
+        self.value: Final = bytearray(initial)  # changes in place, so that all listeners follow
         self._clock: Final = clock
         self._loaded = False
         self._path: Path | None = None
@@ -52,7 +52,7 @@ class DecoyKey:
 
     def load(self, settings: Settings, exchange: Exchange) -> None:
         """Load the key, once, as soon as the settings have a method whose decoys differ from name to name."""
-        auths = [terms.auth for listener in settings.listeners for terms in terms_of(listener).values()]
+        auths = [access.auth for listener in settings.listeners for access in access_settings(listener).values()]
         if self._loaded or not any(map(_needs_key, auths)):
             return
         self._loaded = True

@@ -1,159 +1,142 @@
-"""The lifecycle of a node: whether and why it serves clients, and who is told when that changes."""
+"""Track a node's stage, and open or close it to clients when it gains or loses its lease."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Sequence
 from typing import Final
 
+import attrs
+
+from wampha.cluster.links import Links
 from wampha.ledger.base import NodeLedger
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.node.cluster import LedgerListener
+from wampha.node.components import ComponentHost
 from wampha.observe.recent_events import RecentEvents
 from wampha.routing.ports import Cancellable, Clock
+from wampha.routing.router import Router
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.stages import Event, Stage, after
 from wampha.state.changes import LeaderChanged, NodeGone, NodeUp
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.listeners import Listeners
 
-PATIENCE_S: Final = 10.0  # between lines that say why this node does not serve
-# So long may those who have no session yet wait for a lease that has ended: as long as one lasts. A leader that was not
-# run for half a second has none when it wakes, and has it back one round trip later (rule 16).
-NEWCOMERS_WAIT_S: Final = 1.5
+WARNING_INTERVAL_S: Final = 10.0  # between log lines that say why this node does not serve
+# How long clients without a session wait for an expired lease to return; a lease lasts as long. A leader that was
+# paused for half a second wakes without a lease, and regains it one round trip later (rule 16).
+NEW_CLIENTS_WAIT_S: Final = 1.5
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class Lifecycle(LedgerListener):
-    """Of one node."""
+    """A node's stage, and its effect on the listeners and components."""
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(
-        self,
-        *,
-        name: str,
-        voters: Sequence[str],
-        connected: Callable[[], Collection[str]],
-        refusal: Callable[[], str | None] = lambda: None,
-        ledger: NodeLedger,
-        lease_gate: LeaseGate,
-        listeners: Listeners,
-        sessions: Callable[[], int],
-        turn_away: Callable[[], None],
-        recent_events: RecentEvents,
-        counters: Counters,
-        clock: Clock,
-        dismiss: Callable[[], None] = lambda: None,
-    ) -> None:
-        """`voters`: none, of a node alone; `connected`: to whom there is a link; `sessions`: how many there are.
-        `refusal`: what keeps this node and a voter apart, if one refuses the other.
+    _name: str
+    _voters: Sequence[str]  # empty for a standalone node
+    _links: Links | None
+    _ledger: NodeLedger
+    _lease_gate: LeaseGate
+    _listeners: Listeners
+    _router: Router
+    _components: ComponentHost
+    _recent_events: RecentEvents
+    _counters: Counters
+    _clock: Clock
+    _warning_timer: Cancellable | None = attrs.field(default=None, init=False)
+    _refusal_timer: StallTolerantTimer | None = attrs.field(default=None, init=False)
+    stage: Stage = attrs.field(default=Stage.JOINING, init=False)
 
-        `turn_away` refuses clients that are connected and have no session; `dismiss` ends what runs beside this node
-        and acts through it.
-        """
-        self._name: Final = name
-        self._voters: Final = voters
-        self._connected: Final = connected
-        self._refusal: Final = refusal
-        self._ledger: Final = ledger
-        self._lease_gate: Final = lease_gate
-        self._listeners: Final = listeners
-        self._sessions: Final = sessions
-        self._turn_away: Final = turn_away
-        self._dismiss: Final = dismiss
-        self._recent_events: Final = recent_events
-        self._counters: Final = counters
-        self._clock: Final = clock
-        self._telling: Cancellable | None = None  # the timer that tells why this node does not serve
-        self._hope: StallTolerantTimer | None = None  # while it may serve again in time for newcomers
-        self.stage = Stage.JOINING
+    def __repr__(self) -> str:
+        return f"<Lifecycle {self._name} {self.stage.value}>"
 
     @property
     def ready(self) -> bool:
-        """Whether clients should be sent here, and, in a rolling restart, the next node may be stopped."""
+        """Return True if clients should be sent to this node, and a rolling restart may stop the next node."""
         return self.stage is Stage.SERVING and self._listeners.open_to_clients and not self._ledger.recovering
 
     def condition(self) -> str:
-        """What this node is doing, in a few words for people."""
+        """Return a short status line, such as `serving 7 session(s)`. A worker's parent process parses it."""
         if self.stage in (Stage.JOINING, Stage.SUSPENDED):
             return f"{self.stage.value}: {self.waits_for() or 'it is starting'}"
-        return f"{self.stage.value} {self._sessions()} session(s)"
+        return f"{self.stage.value} {self._router.sessions()} session(s)"
 
     def start(self) -> None:
-        """Say from now on what keeps this node from serving, as long as something does."""
-        self._telling = self._clock.call_later(PATIENCE_S, self._tell_waiting)
+        """Start the timer that periodically logs why this node does not serve, while that is so."""
+        self._warning_timer = self._clock.call_later(WARNING_INTERVAL_S, self._warn_if_waiting)
 
-    def stopped(self) -> None:
-        """The process was told to stop."""
+    def on_stop_requested(self) -> None:
+        """Enter the draining stage and cancel the timers. Called when the node is asked to stop."""
         self._move(Event.STOPPED)
         self._recent_events.add("stage", stage=self.stage.value)
-        self._lose_hope()
-        if self._telling:
-            self._telling.cancel()
+        self._cancel_refusal()
+        if self._warning_timer:
+            self._warning_timer.cancel()
 
-    def emptied(self) -> None:
-        """All clients have gone, or their time is up."""
+    def on_drained(self) -> None:
+        """Enter the leaving stage. Called when all clients have left or the time for draining is over."""
         self._move(Event.EMPTIED)
 
     def waits_for(self) -> str | None:
-        """What a node of a cluster lacks that does not serve."""
-        if not self._voters:
+        """Return the likely reason why this node does not serve, or None if it is standalone."""
+        if self._links is None:
             return None
-        missing = set(self._voters) - {self._name, *self._connected()}
+        missing = set(self._voters) - {self._name, *self._links.connected()}
         if not missing:
             return "the voters have no leader yet"
-        refusal = self._refusal()
+        refusal = self._links.refusal()
         return f"no link to {', '.join(sorted(missing))}" + (f"; it {refusal}" if refusal else "")
 
-    def _tell_waiting(self) -> None:
+    def _warn_if_waiting(self) -> None:
         if not self._ledger.serving() and (reason := self.waits_for()):
             self._log.warn("{name} does not serve: {reason}", name=self._name, reason=reason)
-        self._telling = self._clock.call_later(PATIENCE_S, self._tell_waiting)
+        self._warning_timer = self._clock.call_later(WARNING_INTERVAL_S, self._warn_if_waiting)
 
     def _move(self, event: Event) -> None:
         self.stage = after(self.stage, event)
 
-    # ---- what the ledger tells
+    # ---- events from the ledger
 
     def serving_changed(self, serving: bool) -> None:
-        """Let clients in, or hold what they send (rule 2), and before long refuse new ones."""
+        """Admit clients if the node now serves. Otherwise hold their messages (rule 2), and soon refuse new clients."""
         self._move(Event.LEASED if serving else Event.LAPSED)
         if self.stage is not Stage.LEAVING:
             self._log.info("{name} {verb}", name=self._name, verb="serves" if serving else "is suspended")
             self._recent_events.add("stage", stage=self.stage.value)
-        self._lose_hope()
+        self._cancel_refusal()
         self._lease_gate.changed(serving)
         if self.stage is Stage.SERVING:
             self._lease_gate.rejecting = False
             self._listeners.open()
         elif self.stage is Stage.SUSPENDED:
-            self._hope = StallTolerantTimer(self._clock, NEWCOMERS_WAIT_S, self._refuse_newcomers)
+            self._refusal_timer = StallTolerantTimer(self._clock, NEW_CLIENTS_WAIT_S, self._refuse_new_clients)
 
-    def _refuse_newcomers(self) -> None:
+    def _refuse_new_clients(self) -> None:
         self._lease_gate.rejecting = True
         self._listeners.refuse_opening()
-        self._turn_away()
+        self._router.refuse_new_clients()
 
-    def _lose_hope(self) -> None:
-        if self._hope:
-            self._hope.cancel()
+    def _cancel_refusal(self) -> None:
+        if self._refusal_timer:
+            self._refusal_timer.cancel()
 
-    def fenced(self, sentence: str) -> None:
-        """Nobody listens for clients until this node serves again (rule 4)."""
-        self._lose_hope()
+    def fenced(self, reason: str) -> None:
+        """Close the listeners and stop the `run: each` components until this node serves again (rule 4)."""
+        self._cancel_refusal()
         self._move(Event.FENCED)
-        self._recent_events.add("fenced", reason=sentence)
+        self._recent_events.add("fenced", reason=reason)
         self._listeners.close()
-        self._dismiss()
+        self._components.on_fenced()
 
     def leader_changed(self, change: LeaderChanged) -> None:
-        """Tell in the log who leads."""
         self._log.info("{name} leads the cluster in term {term}", name=change.name, term=change.term)
         self._recent_events.add("leader", name=change.name, term=change.term)
         self._counters.add("raft_leader_changes")
 
     def member_changed(self, change: NodeUp | NodeGone) -> None:
-        """Remember it for who asks what has happened."""
+        """Record a member's arrival or departure in the list of recent events."""
         if isinstance(change, NodeUp):
             self._recent_events.add("up", name=change.owner.name)
         else:

@@ -1,8 +1,9 @@
-"""The listeners of the configuration, wired: what each has of its own, and what all of them share."""
+"""Build a node's client listeners from its configuration."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+import random
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -11,15 +12,17 @@ from twisted.internet import defer
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.clock import ReactorClock
 from wampha.config.authentication import Auth
+from wampha.config.load import ConfigFile
 from wampha.config.private_files import PrivateFiles
-from wampha.config.schema import ListenerSettings
+from wampha.config.schema import ListenerSettings, Settings
 from wampha.limits import Limits
 from wampha.logger import Logger
 from wampha.messages.serializers import serializers
 from wampha.metrics import Counters
 from wampha.names.workers import node_of
-from wampha.node.entries import Entries, Entry
-from wampha.routing.ports import Audit, Ledger
+from wampha.node.access_points import AccessPoint, AccessPoints
+from wampha.node.cluster import ClusterLayer
+from wampha.routing.ports import Audit
 from wampha.routing.router import Router
 from wampha.threads import Threads, stop_all
 from wampha.transport.backpressure import LeaseGate
@@ -41,57 +44,48 @@ if TYPE_CHECKING:
 
 
 class ClientListeners:
-    """Of one node."""
+    """A node's listeners, and the limits, thread pools and programs that they share."""
 
     _log = Logger(namespace="wampha.node")
 
     def __init__(
         self,
         *,
-        name: str,
-        listeners: Sequence[ListenerSettings],
-        entries: Entries,
+        settings: Settings,
+        points: AccessPoints,
         router: Router,
-        ledger: Ledger,
+        cluster: ClusterLayer,
         lease_gate: LeaseGate,
         delivery: Delivery,
-        linked: Callable[[], bool],
-        draw: Callable[[int], bytes],
+        rng: random.Random,
         limits: Limits,
         counters: Counters,
         audit: Audit,
         reactor: Any,
         new_connections: NewConnections,
-        opened: Callable[[], None] = lambda: None,
-        private_files: Callable[[], PrivateFiles] = PrivateFiles,
-        run_dir: str | None = None,
+        opened: Callable[[], None],
+        config_file: ConfigFile | None,
     ) -> None:
-        """`name` is the node's, `linked` is asked before clients are let in (`Listeners`), `draw` gives random bytes.
-
-        `opened` is called whenever clients can connect; `private_files` are never served.
-        `run_dir` is the folder of the node's own files.
-        Raises CertificateError for a listener whose certificate cannot be used.
-        """
-        self._name: Final = name
-        self.linked: Final = linked
+        """`opened` is called each time the ports open. Raises CertificateError for an unusable certificate."""
+        self._settings: Final = settings  # at the start
+        self._cluster: Final = cluster
         self._opened: Final = opened
-        self._listeners: Final = listeners
+        self._limits: Final = limits
+        self._audit: Final = audit
         self._slow: Final = SlowClients(limits=limits, counters=counters, reactor=reactor)
         self._descriptors: Final = DescriptorReserve(descriptors=descriptors(), limits=limits, counters=counters)
         self.connection_limit: Final = ConnectionLimit(limits=limits, counters=counters, audit=audit)
         self._serializers: Final = serializers(limits, counters)
         self._router: Final = router
-        self._private_files: Final = private_files
-        self._run_dir: Final = run_dir
-        self._draw: Final = draw
+        self._config_file: Final = config_file
+        self._rng: Final = rng
         self._reactor: Final = reactor
         self._counters: Final = counters
-        self._programs: Programs | None = None  # behind the paths of all listeners
-        self._ledger: Final = ledger
+        self._programs: Programs | None = None
         self._behind: Final = delivery.behind
-        self._longpoll_sessions: LongPollSessions | None = None  # likewise
-        self._threads: Final[list[Threads]] = []  # those of paths that have some
-        self._compression: Compression | None = None  # of all listeners
+        self._longpoll_sessions: LongPollSessions | None = None
+        self._threads: Final[list[Threads]] = []  # the paths' thread pools
+        self._compression: Compression | None = None
         self._service: Final = partial(
             Service,
             router=router,
@@ -105,40 +99,42 @@ class ClientListeners:
             new_connections=new_connections,
             groups=FrameGroups(),
         )
-        ports = []
-        for listener in listeners:
-            proxies = self._trusted_proxies(listener)
-            entries.proxies.append(proxies)
-            services = self._services(listener, entries.add(listener, limits), proxies)
-            own = services.pop(None)
-            port = Listener(
-                endpoint_string=listener.endpoint,
-                protocols=listener.protocols if listener.lets_in else (),
-                service=own,
-                descriptors=self._descriptors,
-                connection_limit=self.connection_limit,
-                serializers=self._serializers,
-                certificates=entries.certificates(listener),
-                web=self._web(listener, own, services) if listener.paths else None,
-            )
-            ports.append(port)
-
-        def private(endpoint: str, listener_auth: ListenerAuth) -> Listener:
-            """A port of the node's own, which is not one of `listeners`; clients leave it its places."""
-            return Listener(
-                endpoint_string=endpoint,
-                protocols=("websocket", "rawsocket"),
-                service=self._service(listener_auth=listener_auth, limits=limits),
-                descriptors=DescriptorReserve(descriptors=descriptors(), limits=limits, counters=counters),
-                connection_limit=ConnectionLimit(limits=limits, counters=counters, audit=audit),
-                serializers=self._serializers,
-            )
-
-        self.private: Final = private
+        ports = [self._make_listener(listener, points) for listener in settings.listeners]
         self.listeners: Final = Listeners(listeners=ports, owner=self, reactor=reactor)
 
+    def _make_listener(self, listener: ListenerSettings, points: AccessPoints) -> Listener:
+        proxies = self._trusted_proxies(listener)
+        points.proxies.append(proxies)
+        services = self._services(listener, points.add(listener, self._limits), proxies)
+        own = services.pop(None)
+        return Listener(
+            endpoint_string=listener.endpoint,
+            protocols=listener.protocols if listener.lets_in else (),
+            service=own,
+            descriptors=self._descriptors,
+            connection_limit=self.connection_limit,
+            serializers=self._serializers,
+            certificates=points.certificates(listener),
+            web=self._web(listener, own, services) if listener.paths else None,
+        )
+
+    def private(self, endpoint: str, listener_auth: ListenerAuth) -> Listener:
+        """Create a listener for a component. It counts its connections separately, so clients cannot crowd it out."""
+        limits, counters = self._limits, self._counters
+        return Listener(
+            endpoint_string=endpoint,
+            protocols=("websocket", "rawsocket"),
+            service=self._service(listener_auth=listener_auth, limits=limits),
+            descriptors=DescriptorReserve(descriptors=descriptors(), limits=limits, counters=counters),
+            connection_limit=ConnectionLimit(limits=limits, counters=counters, audit=self._audit),
+            serializers=self._serializers,
+        )
+
+    def linked(self) -> bool:
+        return self._cluster.linked()
+
     def status(self) -> dict[str, Any]:
-        """How many clients are connected, what keeps further ones out, and how many read too slowly."""
+        """Return the status of connections, connection limits, slow clients and the paths' programs."""
         return {
             "connections": self._descriptors.connections,
             "descriptors_max": self._descriptors.descriptors,
@@ -160,22 +156,22 @@ class ClientListeners:
         )
 
     def _services(
-        self, listener: ListenerSettings, entries: Mapping[str | None, Entry], proxies: TrustedProxies | None
+        self, listener: ListenerSettings, points: Mapping[str | None, AccessPoint], proxies: TrustedProxies | None
     ) -> dict[str | None, Service]:
-        """What the connections of each entry share."""
+        """Create the `Service` that each access point's connections share."""
         services: dict[str | None, Service] = {}
-        for path, entry in entries.items():
+        for path, point in points.items():
             service = self._service(
-                listener_auth=entry.listener_auth,
-                cookies=self._cookies(listener, entry.auth),
-                origins=entry.origins,
-                limits=entry.limits,
+                listener_auth=point.listener_auth,
+                cookies=self._cookies(listener, point.auth),
+                origins=point.origins,
+                limits=point.limits,
                 proxies=proxies,
-                compression=self._shared_compression() if entry.compression else None,
-                get_status=entry.get_status,
+                compression=self._shared_compression() if point.compression else None,
+                get_status=point.get_status,
                 unnamed_subprotocol=listener.unnamed_subprotocol,
             )
-            entry.changed = service.deadlines.adapt
+            point.changed = service.deadlines.adapt
             services[path] = service
         return services
 
@@ -192,7 +188,7 @@ class ClientListeners:
             return None
         encrypted = listener.tls is not None or listener.endpoint.startswith("ssl:")
         knows = self._router.session_manager.knows_cookie
-        return BrowserCookies(auth.cookie, encrypted=encrypted, knows=knows, draw=self._draw)
+        return BrowserCookies(auth.cookie, encrypted=encrypted, knows=knows, draw=self._rng.randbytes)
 
     def _web(self, listener: ListenerSettings, own: Service, services: Mapping[str | None, Service]) -> WebServer:
         from wampha.web.server import web_server  # noqa: PLC0415 - a node without paths need not load it
@@ -202,21 +198,21 @@ class ClientListeners:
             service=own,
             entrances=services,
             serializers=self._serializers,
-            node=node_of(self._name),
+            node=node_of(self._settings.node.name),
             descriptors=self._descriptors,
             connection_limit=self.connection_limit,
             shared=self,
         )
 
     def private_files(self) -> PrivateFiles:
-        return self._private_files()
+        return self._config_file.private if self._config_file else PrivateFiles()
 
     def longpoll_sessions(self) -> LongPollSessions:
         from wampha.web.longpoll_sessions import LongPollSessions  # noqa: PLC0415 - few nodes have some
 
         if self._longpoll_sessions is None:
             self._longpoll_sessions = LongPollSessions(
-                ledger=self._ledger,
+                ledger=self._cluster.ledger,
                 cluster_queries=self._router.cluster_queries,
                 behind=self._behind,
                 reactor=self._reactor,
@@ -227,7 +223,7 @@ class ClientListeners:
         from wampha.web.child.programs import Programs  # noqa: PLC0415 - few nodes have some
 
         if self._programs is None:
-            self._programs = Programs(self._reactor, self._counters, self._run_dir)
+            self._programs = Programs(self._reactor, self._counters, self._settings.node.run_dir)
         return self._programs
 
     def new_thread_pool(self) -> Threads:
@@ -235,20 +231,20 @@ class ClientListeners:
         return self._threads[-1]
 
     def start_programs(self) -> None:
-        """Start what answers requests in processes of its own, as soon as the reactor runs."""
+        """Start the child processes behind HTTP paths, once the reactor runs."""
         if self._programs is not None:
             self._reactor.callWhenRunning(self._programs.start)
 
     def stop_programs(self) -> defer.Deferred[Any]:
-        """End it; fires when it is gone."""
+        """Stop the paths' thread pools and child processes. The Deferred fires when the processes have exited."""
         stop_all(self._threads)
         return defer.succeed(None) if self._programs is None else self._programs.stop()
 
     def on_listening(self) -> None:
-        for listener in self._listeners:
+        for listener in self._settings.listeners:
             self._log.info(
                 "{name} accepts {protocols} clients at {endpoint}",
-                name=self._name,
+                name=self._settings.node.name,
                 protocols=" and ".join(listener.protocols),
                 endpoint=listener.endpoint,
             )

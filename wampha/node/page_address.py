@@ -1,4 +1,4 @@
-"""The address and the host names of a node's status page."""
+"""Work out the URL and the accepted host names of a node's dashboard."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ def page_hosts(settings: Settings) -> tuple[str, ...]:
     monitoring, cluster = settings.monitoring, settings.cluster
     if monitoring is None:
         return ()
-    place = bind_address(monitoring.endpoint)
-    if not (monitoring.hosts or monitoring.show_clients or (place is not None and is_loopback(place.interface))):
+    address = bind_address(monitoring.endpoint)
+    if not (monitoring.hosts or monitoring.show_clients or (address is not None and is_loopback(address.interface))):
         return ANY_HOST  # the port is open to the network and names no client
     addresses = (cluster.advertise, *(voter.address for voter in cluster.voters)) if cluster else ()
     hosts = [socket.gethostname(), urlsplit(monitoring.url or "").hostname or "", *map(host_of, addresses)]
@@ -31,19 +31,19 @@ def page_hosts(settings: Settings) -> tuple[str, ...]:
 
 
 def page_address(settings: Settings) -> str | None:
-    """The URL; None if there is no page, or where it is must not be told or is not known."""
+    """Return the dashboard's URL, or None if there is no dashboard or its address is unknown or must stay private."""
     monitoring = settings.monitoring
     if monitoring is None:
         return None
     if monitoring.url is not None:
         return f"{monitoring.url}/"
-    place = bind_address(monitoring.endpoint)
-    if place is None or not place.port:
+    address = bind_address(monitoring.endpoint)
+    if address is None or not address.port:
         return None
-    host = place.interface
+    host = address.interface
     if not is_loopback(host):
         if not monitoring.show_clients or settings.cluster is None:
             return None
         host = host_of(settings.cluster.advertise)
     scheme = "https" if monitoring.endpoint.startswith("ssl:") else "http"
-    return f"{scheme}://{f'[{host}]' if ':' in host else host}:{place.port}/"
+    return f"{scheme}://{f'[{host}]' if ':' in host else host}:{address.port}/"

@@ -1,7 +1,7 @@
-"""Process 1 of a container while it starts: Linux keeps from it every signal for which it has no handler.
+"""Let SIGTERM stop a starting node that is process 1 of a container.
 
-SIGTERM would be lost until the node has its own, and who stops the container would wait in vain, and kill it. All that
-a node imports takes a second or more, so this comes first, and imports next to nothing.
+Linux drops signals for which process 1 has no handler, so the container runtime would time out and kill the node. The
+node's imports take a second or more, so this module runs first and imports almost nothing.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ import signal
 from types import FrameType
 
 
-def heed_stop() -> None:
-    """Let SIGTERM end this process as any other, until it heeds that otherwise."""
+def exit_on_sigterm() -> None:
+    """If this is process 1, make SIGTERM exit at once, until the node installs its own handler."""
     if os.getpid() == 1 and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
-        signal.signal(signal.SIGTERM, end)
+        signal.signal(signal.SIGTERM, exit_now)
 
 
-def end(number: int, _: FrameType | None) -> None:
-    """End at once, with the status that containers have when a signal has ended them."""
+def exit_now(number: int, _: FrameType | None) -> None:
+    """Exit at once with the conventional status for a process that a signal killed."""
     os._exit(128 + number)

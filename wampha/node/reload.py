@@ -1,14 +1,16 @@
-"""Reading the configuration again while the node runs: all of it is checked first, then what may change does.
+"""Reload the configuration of a running node: validate all of it first, then apply the settings that can change.
 
-A file that cannot be used changes nothing. What is wrong with it is told as `wampha check` tells it.
+An invalid file changes nothing. Its problems are logged in the same form as `wampha check` prints them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass
-from typing import Any, Final, NamedTuple
+from functools import partial
+from typing import Any, Final, NamedTuple, Protocol
 
+import attrs
 from twisted.internet import defer
 
 from wampha.cluster.authorities import Admission
@@ -16,191 +18,177 @@ from wampha.cluster.encryption import Encryption
 from wampha.cluster.links import Links
 from wampha.config.consistency import missing_roles
 from wampha.config.difference import Difference, differences, merged
-from wampha.config.load import Loaded
+from wampha.config.load import ConfigFile
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
 from wampha.limits import PresentLimits
 from wampha.logger import Logger
 from wampha.metrics import Counters
-from wampha.node.entries import Entries
+from wampha.node.access_points import AccessPoints
+from wampha.node.certificates import NodeCertificates
+from wampha.observe.logs import Logs
 from wampha.routing.ports import Audit, Workers
 from wampha.routing.realm_rules import rules_of
 from wampha.routing.router import Router
 from wampha.tls import CertificateError
 
-_NAMED_MAX: Final = 50  # key paths in one line of the log
-_BUSY: Final = "the configuration was not read: too much else is being calculated, or the node stops; try again"
-_UNTIL_RESTART: Final = (
-    "this section stays as it was until the node starts again: leave what it names in the file until then, or start "
-    "the node again"
-)
-NO_FILE: Final = "this node was started without a configuration file: there is nothing to read"
+_log: Final = Logger(namespace="wampha.node")
+_NAMED_MAX: Final = 50  # setting paths per log line
+_BUSY: Final = "cannot reload the configuration, because the node is too busy or is stopping; try again"
+_UNTIL_RESTART: Final = "this section changes only at a restart, so keep the role until then, or restart the node"
+NO_FILE: Final = "cannot reload: this node was started without a configuration file"
 
-# Gets ready for other settings, and raises CertificateError if it cannot; what it returns makes them hold. They may be
-# large, so the former is called in another thread.
+# Prepares new settings and returns a function that applies them. It runs in another thread, because the settings may be
+# large, and can raise CertificateError.
 Part = Callable[[Settings], Callable[[], None]]
 
 
 @dataclass(frozen=True, slots=True)
-class Reloaded:
-    """What came of it. Paths are those of keys, `realms[realm1].roles[guest]`, and never show a value."""
+class ReloadResult:
+    """The result of a reload. It names settings by path, such as `realms[realm1].roles[guest]`, without values."""
 
-    changed: Sequence[str] = ()  # what holds now
-    restart: Sequence[str] = ()  # what is different in the file and stays as it was until the node starts again
-    problems: Sequence[str] = ()  # why nothing has changed at all, each `file:line:column: path: sentence`
-    warnings: Sequence[str] = ()  # likewise, of what can be used all the same
+    changed: Sequence[str] = ()  # settings that were applied
+    restart: Sequence[str] = ()  # settings that differ in the file, but take effect only after a restart
+    problems: Sequence[str] = ()  # why the file was rejected, each as `file:line:column: path: message`
+    warnings: Sequence[str] = ()  # in the same form; they do not prevent the reload
 
     @property
     def done(self) -> bool:
-        """Whether the file could be used."""
+        """Return True if the file was accepted."""
         return not self.problems
 
     @property
     def was_read(self) -> bool:
-        """Whether the file was read at all; else it is worth while to ask again."""
+        """Return False if the node was too busy to read the file, so that a retry makes sense."""
         return _BUSY not in self.problems
 
     def as_dict(self) -> dict[str, Any]:
-        """For JSON."""
         return {"done": self.done, **asdict(self)}
 
 
-class _Read(NamedTuple):
-    """What a file says, beside what holds."""
+class _Prepared(NamedTuple):
+    """A configuration that was read and prepared, but not yet applied."""
 
     found: Sequence[Difference]
-    uses: Sequence[Callable[[], None]]  # of the parts
-    missing: Sequence[str]  # what these lack, since a part of the file has to wait
+    updates: Sequence[Callable[[], None]]  # one per part
+    missing: Sequence[str]  # roles that the file removes, but that settings awaiting a restart still use
     warnings: Sequence[str]
 
 
-class Reloading:
-    """One per node."""
+class SettingsHolder(Protocol):
+    settings: Settings  # currently in effect
+
+
+@attrs.define(eq=False, repr=False, kw_only=True)
+class Reloader:
+    """Runs a node's reloads, one at a time."""
 
     _log = Logger(namespace="wampha.config")
 
-    def __init__(
-        self,
-        *,
-        read: Callable[[], Loaded] | None,
-        settings: Callable[[], Settings],
-        parts: Sequence[Part],
-        certificates: Callable[[], Mapping[str, bytes]],
-        workers: Workers,
-        counters: Counters,
-        audit: Audit,
-        tells: bool = True,
-    ) -> None:
-        """`read` reads the file and may raise ConfigError; None if there is none. It is called in another thread.
+    _file: ConfigFile | None
+    _node: SettingsHolder
+    _parts: Sequence[Part]  # applied in this order; one of them must update `node.settings`
+    _certificates: NodeCertificates
+    _workers: Workers
+    _counters: Counters
+    _audit: Audit
+    _reports: bool = True  # False if another worker of this node counts reloads and logs their details
+    _waiters: list[defer.Deferred[ReloadResult]] = attrs.field(factory=list, init=False)  # wait for the next read
+    _reading: bool = attrs.field(default=False, init=False)
+    file_rejected: bool = attrs.field(default=False, init=False)  # the last read found the file invalid
 
-        `settings` are those that hold; `parts` are what others are told to, in this order, the holder of them included.
-        `certificates` tells the content of each file that holds from another, by the path of the key that names it.
-        `tells`: whether it counts readings and says what came of them; else another worker of the node does.
+    def reload(self) -> defer.Deferred[ReloadResult]:
+        """Read the file and apply what can change. The Deferred fires with the result and never fails.
+
+        If a read is in progress, the file is read again afterwards, and the caller gets that result.
         """
-        self._read: Final = read
-        self._parts: Final = tuple(parts)
-        self._certificates: Final = certificates
-        self._workers: Final = workers
-        self._counters: Final = counters
-        self._audit: Final = audit
-        self._tells: Final = tells
-        self._settings: Final = settings
-        self._asked: list[defer.Deferred[Reloaded]] = []  # that the next reading answers
-        self._reading = False
-        self.refuses = False  # the file, as that was when it was last read
-
-    def reload(self) -> defer.Deferred[Reloaded]:
-        """Read the file and change what can be changed; fires with what was said in the log. Never fails.
-
-        Who asks while it is being read is told what the next reading brings.
-        """
-        told: defer.Deferred[Reloaded] = defer.Deferred()
-        self._asked.append(told)
+        waiter: defer.Deferred[ReloadResult] = defer.Deferred()
+        self._waiters.append(waiter)
         if not self._reading:
-            self._begin()
-        return told
+            self._start()
+        return waiter
 
-    def _begin(self) -> None:
-        asked, self._asked = self._asked, []
-        if self._read is None:
-            self._tell(asked, self._refused([NO_FILE]))
+    def _start(self) -> None:
+        waiters, self._waiters = self._waiters, []
+        if self._file is None:
+            self._notify(waiters, self._reject([NO_FILE]))
             return
-        self._reading = self._workers.run(self._try, lambda read: self._go_on(asked, read))
+        self._reading = self._workers.run(self._prepare, lambda read: self._finish(waiters, read))
         if not self._reading:
-            self._tell(asked, self._refused([_BUSY], own=True))
+            self._notify(waiters, self._reject([_BUSY], own=True))
 
-    def _try(self) -> _Read | ConfigError:
-        """In another thread: with thousands of users all of this takes its time."""
-        assert self._read is not None, "somebody asked"
+    def _prepare(self) -> _Prepared | ConfigError:
+        """Read the file and prepare all parts. Runs in another thread, since it is slow with thousands of users."""
+        assert self._file is not None, "`_start` checked this"
         try:
-            loaded, before = self._read(), self._settings()
+            loaded, before = self._file.read(), self._node.settings
             settings = merged(before, loaded.settings)
-            # What the file says as a whole was checked when it was read.
+            # `read` validated the file, but not its mix with old settings that await a restart.
             missing = missing_roles(settings) if settings != loaded.settings else ()
-            uses = () if missing else [part(settings) for part in self._parts]
-            return _Read(differences(before, loaded.settings), uses, missing, loaded.warnings)
+            updates = () if missing else [part(settings) for part in self._parts]
+            return _Prepared(differences(before, loaded.settings), updates, missing, loaded.warnings)
         except ConfigError as error:
             return error
         except CertificateError as error:  # a file has changed since it was checked
             return ConfigError([str(error)])
-        except Exception as error:  # else nobody who has asked would be told, now or later
+        except Exception as error:  # otherwise this reload and all later ones would never finish
             return ConfigError([f"the configuration cannot be read: {type(error).__name__}: {error}"])
 
-    def _go_on(self, asked: list[defer.Deferred[Reloaded]], read: _Read | ConfigError) -> None:
+    def _finish(self, waiters: list[defer.Deferred[ReloadResult]], read: _Prepared | ConfigError) -> None:
         self._reading = False
-        reloaded = self._refused(read.problems) if isinstance(read, ConfigError) else self._take(read)
-        self.refuses = not reloaded.done
-        self._tell(asked, reloaded)
-        if self._asked and not self._reading:
-            self._begin()
+        result = self._reject(read.problems) if isinstance(read, ConfigError) else self._apply(read)
+        self.file_rejected = not result.done
+        self._notify(waiters, result)
+        if self._waiters and not self._reading:
+            self._start()
 
     @staticmethod
-    def _tell(asked: list[defer.Deferred[Reloaded]], reloaded: Reloaded) -> None:
-        for told in asked:
-            told.callback(reloaded)
+    def _notify(waiters: list[defer.Deferred[ReloadResult]], result: ReloadResult) -> None:
+        for waiter in waiters:
+            waiter.callback(result)
 
-    def _refused(self, problems: Sequence[str], *, own: bool = False) -> Reloaded:
-        """Change nothing; `own`: this process has a reason that others of its node may not have."""
-        if self._tells or own:
+    def _reject(self, problems: Sequence[str], *, own: bool = False) -> ReloadResult:
+        """Log a failed reload. With `own`, log the details in any worker, since the cause is in this process."""
+        if self._reports or own:
             self._counters.add("config_reload_failures")
             self._audit.record("configuration_refused", {"problems": len(problems)})
-            self._log.error("the configuration stays as it was; problems: {count}", count=len(problems))
+            self._log.error("reload failed, keeping the old configuration; problems: {count}", count=len(problems))
             for problem in problems:
                 self._log.error("{problem}", problem=problem)
         else:
-            self._log.info("the configuration stays as it was")
-        return Reloaded(problems=tuple(problems))
+            self._log.info("reload failed, keeping the old configuration")
+        return ReloadResult(problems=tuple(problems))
 
-    def _take(self, read: _Read) -> Reloaded:
+    def _apply(self, read: _Prepared) -> ReloadResult:
         if read.missing:
-            return self._refused([f"{each}; {_UNTIL_RESTART}" for each in read.missing])
-        certificates = self._certificates()
-        for use in read.uses:
-            use()
-        if self._tells:
+            return self._reject([f"{each}; {_UNTIL_RESTART}" for each in read.missing])
+        certificates = self._certificates.digests()
+        for apply in read.updates:
+            apply()
+        if self._reports:
             self._counters.add("config_reloads")
         changed = [str(each) for each in read.found if each.live]
-        renewed = [path for path, content in self._certificates().items() if certificates.get(path, content) != content]
-        reloaded = Reloaded(
-            changed=(*changed, *(f"{path} (its file)" for path in renewed if path not in changed)),
+        renewed = [path for path, new in self._certificates.digests().items() if certificates.get(path, new) != new]
+        result = ReloadResult(
+            changed=(*changed, *(f"{path} (file content)" for path in renewed if path not in changed)),
             restart=tuple(str(each) for each in read.found if not each.live),
             warnings=read.warnings,
         )
-        self._say(reloaded)
-        return reloaded
+        self._report(result)
+        return result
 
-    def _say(self, reloaded: Reloaded) -> None:
-        if not self._tells:
-            self._log.info("the configuration was read again")
+    def _report(self, result: ReloadResult) -> None:
+        if not self._reports:
+            self._log.info("reloaded the configuration")
             return
-        fields: Mapping[str, Any] = {"changed": _listed(reloaded.changed), "restart": _listed(reloaded.restart)}
+        fields: Mapping[str, Any] = {"changed": _listed(result.changed), "restart": _listed(result.restart)}
         self._audit.record("configuration_changed", fields)
-        for warning in reloaded.warnings:
+        for warning in result.warnings:
             self._log.warn("{warning}", warning=warning)
-        changed = _listed(reloaded.changed) or "nothing"
-        self._log.info("the configuration was read again; changed: {changed}", changed=changed)
-        if reloaded.restart:
-            self._log.warn("changed in the file, stays as it was until this node starts again: {restart}", **fields)
+        changed = _listed(result.changed) or "nothing"
+        self._log.info("reloaded the configuration; changed: {changed}", changed=changed)
+        if result.restart:
+            self._log.warn("these changes take effect only after a restart: {restart}", **fields)
 
 
 def _listed(paths: Sequence[str]) -> str:
@@ -208,73 +196,62 @@ def _listed(paths: Sequence[str]) -> str:
     return ", ".join(paths[:_NAMED_MAX]) + more
 
 
-# ---- the parts that follow the settings: each gets ready first, and may refuse
+# ---- reloadable parts
 
 
-class Level:
-    """What the log shows."""
-
-    def __init__(self, level: str, show: Callable[[str], None]) -> None:
-        self._level = level
-        self._show: Final = show
+@attrs.define(eq=False, repr=False)
+class LogLevelPart:
+    _level: str  # the last value of `log.level`
+    _logs: Logs
 
     def prepare(self, settings: Settings) -> Callable[[], None]:
-        """Show another level, if the file has another one: somebody may have set it by hand meanwhile."""
+        """Prepare to set the log level only if `log.level` changed, so that a level set at runtime is kept."""
 
-        def use() -> None:
+        def apply() -> None:
             if settings.log.level != self._level:
                 self._level = settings.log.level
-                self._show(self._level)
+                self._logs.configure(self._level)
 
-        return use
+        return apply
 
 
-class LinkCertificates:
-    """Encryption between nodes."""
+def _link_certificates(encryption: Encryption, settings: Settings) -> Callable[[], None]:
+    use_certificates = encryption.prepare(Admission.of(settings))
 
-    _log = Logger(namespace="wampha.node")
+    def apply() -> None:
+        use_certificates()
+        _log.info("the links between nodes reloaded their certificates")
 
-    def __init__(self, encryption: Encryption) -> None:
-        self._encryption: Final = encryption
-
-    def prepare(self, settings: Settings) -> Callable[[], None]:
-        """Read the certificates again."""
-        use = self._encryption.prepare(Admission.of(settings))
-
-        def tell() -> None:
-            use()
-            self._log.info("the links between nodes have read their certificates again")
-
-        return tell
+    return apply
 
 
 def live_parts(
     *,
     limits: PresentLimits,
     level: str,
-    show: Callable[[str], None],
-    entries: Entries,
+    logs: Logs | None,
+    access_points: AccessPoints,
     encryption: Encryption | None,
     links: Links | None,
     router: Router,
     as_node: Callable[[Settings], Settings],
 ) -> Sequence[Part]:
-    """All of them, in the order in which they change; `show` sets the level of the log, which begins as `level`.
+    """Return the reloadable parts, in the order in which they are applied.
 
-    `as_node` returns the whole node's settings for those of a worker.
+    `level` is the initial log level. `as_node` returns the whole node's settings, given those of a worker.
     """
     return (
         lambda settings: lambda: limits.become(settings.limits),
-        Level(level, show).prepare,
-        *((LinkCertificates(encryption).prepare,) if encryption else ()),
+        *((LogLevelPart(level, logs).prepare,) if logs else ()),
+        *((partial(_link_certificates, encryption),) if encryption else ()),
         *((lambda settings: _voters(links, settings),) if links else ()),
-        entries.prepare,
+        access_points.prepare,
         lambda settings: _realms(router, settings, as_node(settings)),
     )
 
 
 def _voters(links: Links, settings: Settings) -> Callable[[], None]:
-    assert settings.cluster is not None, "a node with links stays in its cluster until it ends"
+    assert settings.cluster is not None, "a reload cannot remove the cluster section"
     voters = {voter.name: voter.address for voter in settings.cluster.voters}
     return lambda: links.readdress(voters)
 

@@ -1,4 +1,4 @@
-"""The folder of a node's own files, `node.run_dir`."""
+"""Create `node.run_dir`, the directory for a node's sockets and lock file."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from pathlib import Path
 from wampha.errors import StartError
 
 
-def make_run_dir(folder: str | None) -> None:
-    """Make it, for this user only, if it is not there; raises StartError."""
-    if folder is None:
+def make_run_dir(directory: str | None) -> None:
+    """Create the directory, for this user only, if it is configured and missing. Raises StartError."""
+    if directory is None:
         return
     try:
-        Path(folder).mkdir(mode=0o700, exist_ok=True)
+        Path(directory).mkdir(mode=0o700, exist_ok=True)
     except OSError as problem:
         raise StartError(
-            f"node.run_dir: the folder {folder} cannot be made: {problem.strerror}; make it, for the node's user, or "
-            "choose another one"
+            f"node.run_dir: cannot create {directory}: {problem.strerror}; create it for the node's user, or choose "
+            "another directory"
         ) from None

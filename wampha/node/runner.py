@@ -1,4 +1,4 @@
-"""A node in this process, by Twisted's own runner, without looking for other plugins."""
+"""Run a node in this process with `twistd`'s runner."""
 
 from __future__ import annotations
 
@@ -11,41 +11,40 @@ from twisted.scripts._twistd_unix import ServerOptions
 from twisted.scripts.twistd import runApp
 
 from twisted.plugins.wampha_plugin import wampha
-from wampha.node.signals import hold_back
+from wampha.node.signals import block_control_signals
 from wampha.node.terminal import has_terminal
 
 
 class _Options(ServerOptions):
-    """Those of `twistd`, without a look for all plugins: it writes a cache, where this user may not write."""
+    """`twistd`'s options without plugin discovery, which writes a cache where this user may lack permission."""
 
     @property
     def subCommands(self) -> list[Any]:  # noqa: N802 - Twisted's name
-        """The only one."""
         plugin: Any = wampha
-        self.loadedPlugins = {plugin.tapname: plugin}  # where twistd looks for what makes the service
+        self.loadedPlugins = {plugin.tapname: plugin}  # twistd finds the service maker here
         return [(plugin.tapname, None, plugin.options, plugin.description)]
 
 
 def run_twistd(
-    runner: Iterable[str], node: Iterable[str], begun: Callable[[Any], Callable[[], None]] | None = None
+    runner: Iterable[str], node: Iterable[str], on_start: Callable[[Any], Callable[[], None]] | None = None
 ) -> None:
-    """Run a node in this process, by options of `twistd` and of `twistd wampha`.
+    """Run a node in this process. `runner` holds options for `twistd`, and `node` options for `twistd wampha`.
 
-    `begun` is called when it has started, with the reactor, and what that returns when it has stopped: twistd may end
-    the process by a signal then.
+    `on_start(reactor)` is called once the reactor runs. It returns a function that is called after shutdown. Use that
+    for cleanup, because `twistd` may then end the process with a signal.
     """
-    hold_back(hangup=not has_terminal())
+    block_control_signals(hangup=not has_terminal())
     sys.argv = ["twistd", "-n", "--pidfile=", *runner, "wampha", *node]
 
     def run_app(options: Any) -> None:
-        from twisted.internet import reactor  # noqa: PLC0415 - by now the options have chosen which
+        from twisted.internet import reactor  # noqa: PLC0415 - the options select the reactor
 
-        of_node: Any = reactor
-        if begun is not None:
-            of_node.callWhenRunning(lambda: of_node.addSystemEventTrigger("after", "shutdown", begun(of_node)))
+        loop: Any = reactor
+        if on_start is not None:
+            loop.callWhenRunning(lambda: loop.addSystemEventTrigger("after", "shutdown", on_start(loop)))
         runApp(options)  # type: ignore[no-untyped-call]  # of Twisted
 
     try:
         app.run(run_app, _Options)  # type: ignore[no-untyped-call]  # of Twisted
-    except KeyboardInterrupt:  # twistd has stopped in good order, and then ends itself by the signal that it got
+    except KeyboardInterrupt:  # after a clean stop, twistd raises the signal that it received
         raise SystemExit(0) from None

@@ -1,4 +1,4 @@
-"""The signals that end a process, and those that ask something of a node."""
+"""Handle the signals that stop a node, and defer its control signals (SIGHUP, SIGUSR1, SIGUSR2) during the start."""
 
 from __future__ import annotations
 
@@ -13,49 +13,49 @@ from twisted.internet.error import ReactorNotRunning
 
 from wampha.node import process_one
 
-_ASKING: Final = frozenset((signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2))
+_CONTROL_SIGNALS: Final = frozenset((signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2))
 
 
-def hold_back(*, hangup: bool) -> None:
-    """Keep signals that ask something until `let_through`, SIGHUP if told so: they kill a process that only starts."""
-    signal.pthread_sigmask(signal.SIG_BLOCK, _ASKING if hangup else _ASKING - {signal.SIGHUP})
+def block_control_signals(*, hangup: bool) -> None:
+    """Block the control signals, which would kill a process that has no handlers yet. Block SIGHUP only if `hangup`."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, _CONTROL_SIGNALS if hangup else _CONTROL_SIGNALS - {signal.SIGHUP})
 
 
-def let_through() -> None:
-    """The handlers are there."""
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, _ASKING)
+def unblock_control_signals() -> None:
+    """Unblock the control signals. Call this after installing their handlers."""
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _CONTROL_SIGNALS)
 
 
 def stop_once(reactor: Any) -> None:
-    """Let the first SIGINT or SIGTERM stop the reactor, even one that has yet to start, and ignore all others.
+    """Make the first SIGINT or SIGTERM stop the reactor, even before it runs, and ignore later ones.
 
-    Twisted's own handlers come only when it starts, and log an error at the second signal. What is ignored already
-    stays so, as SIGINT is for what a shell runs in the background.
+    Twisted installs its handlers only when the reactor starts, and logs an error for a second signal. A signal that is
+    already ignored stays ignored, such as SIGINT in a shell's background job.
     """
-    first = threading.Lock()  # taken in one step, whatever signal interrupts a handler
+    first = threading.Lock()  # acquiring it is atomic, even if a signal interrupts a handler
 
-    def heed_first(handler: Callable[[int, FrameType | None], None]) -> Callable[[int, FrameType | None], None]:
+    def only_first(handler: Callable[[int, FrameType | None], None]) -> Callable[[int, FrameType | None], None]:
         def stop(number: int, frame: FrameType | None = None) -> None:
             if first.acquire(blocking=False):
                 handler(number, frame)
 
         return stop
 
-    # The reactor installs, when it starts, what it finds under these names.
-    reactor.sigInt, reactor.sigTerm = heed_first(reactor.sigInt), heed_first(reactor.sigTerm)
+    # The reactor installs these attributes as handlers when it starts.
+    reactor.sigInt, reactor.sigTerm = only_first(reactor.sigInt), only_first(reactor.sigTerm)
     for number, handler in ((signal.SIGINT, reactor.sigInt), (signal.SIGTERM, reactor.sigTerm)):
-        if signal.getsignal(number) in (signal.SIG_DFL, signal.default_int_handler, process_one.end):
+        if signal.getsignal(number) in (signal.SIG_DFL, signal.default_int_handler, process_one.exit_now):
             signal.signal(number, handler)
 
 
 def stop(reactor: Any) -> None:
-    """Stop the reactor, unless something has done so already."""
+    """Stop the reactor, unless it is already stopping."""
     with contextlib.suppress(ReactorNotRunning):
         reactor.stop()
 
 
-def stop_never(reactor: Any) -> None:
-    """Ignore SIGINT and SIGTERM: whoever has started this process kills it when it is not needed any more."""
+def ignore_stop_signals(reactor: Any) -> None:
+    """Ignore SIGINT and SIGTERM. The parent kills this process when it is no longer needed."""
     reactor.sigInt = reactor.sigTerm = lambda *_: None
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)

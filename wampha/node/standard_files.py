@@ -1,7 +1,4 @@
-"""Standard input, output and error, as parents of all kinds leave them: closed, or in an encoding without some letters.
-
-`twistd` writes to `sys.__stderr__`, so that is filled in as well.
-"""
+"""Make stdin, stdout and stderr safe to use, however the parent process set them up."""
 
 from __future__ import annotations
 
@@ -17,10 +14,10 @@ _INPUT, _OUTPUT, _ERROR = range(3)
 _ESCAPED: Final = "backslashreplace"
 
 
-def complete() -> None:
-    """Open what this process was started without (`>&-`), leading nowhere; to be called before anything else is opened.
+def open_missing() -> None:
+    """Open /dev/null for each standard stream that is closed (`>&-`). Call this before opening anything else.
 
-    The next connection would else be standard output, to which Python, libraries and child processes write.
+    Otherwise the next connection would get that descriptor, and receive the output of Python, libraries and children.
     """
     for number in (_INPUT, _OUTPUT, _ERROR):
         try:
@@ -31,20 +28,19 @@ def complete() -> None:
         if getattr(sys, name) is None:
             file = open(number, "w", errors=_ESCAPED, closefd=False)  # noqa: SIM115 - it stays open
             setattr(sys, name, file)
-            setattr(sys, f"__{name}__", file)
+            setattr(sys, f"__{name}__", file)  # twistd writes to sys.__stderr__
 
 
-def take_all_letters() -> None:
-    """Write `\\u03a9` where the encoding has no such letter; else a line of the log that has one would be lost."""
+def escape_unencodable() -> None:
+    """Make stdout escape characters that its encoding lacks, as in `\\u03a9`, so that no log line is lost."""
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors=_ESCAPED)
 
 
-def write_at_the_end() -> None:
-    """Add to files, also those that a shell has opened by `>`.
+def use_append_mode() -> None:
+    """Switch stdout and stderr to append mode if they are regular files, for example after the shell's `>`.
 
-    When logrotate cuts one short (`copytruncate`), the next line would else stand behind as many zeros as there were
-    bytes.
+    Otherwise, after logrotate's `copytruncate`, the file would be padded with zero bytes up to its old size.
     """
     for number in (_OUTPUT, _ERROR):
         if stat.S_ISREG(os.fstat(number).st_mode):

@@ -1,11 +1,9 @@
-"""Notifications to systemd: when the node serves, that it turns, and what it is doing (sd_notify(3); `Type=notify`).
+"""Notify systemd of the node's state (sd_notify(3), `Type=notify`), if NOTIFY_SOCKET is set.
 
-It gives a datagram socket in the environment and gets lines such as `READY=1`. Nothing is told without it.
-
-    start     READY=1 when clients are first served; before that STATUS says what is waited for
-    SIGHUP    RELOADING=1, then READY=1; nothing before the first READY=1
-    SIGTERM   STOPPING=1, and for how long that may take
-    always    WATCHDOG=1, from a timer of the reactor: a node whose reactor stands still is restarted
+start     READY=1 when the node first serves; until then, STATUS says what it waits for
+SIGHUP    RELOADING=1, then READY=1; nothing before the first READY=1
+SIGTERM   STOPPING=1, with the time that the stop may take
+always    WATCHDOG=1 from a reactor timer, so that systemd restarts a node whose event loop is blocked
 """
 
 from __future__ import annotations
@@ -15,7 +13,7 @@ import socket
 import time
 from collections.abc import Callable, Mapping, MutableMapping
 from types import MappingProxyType
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from twisted.internet import defer
 
@@ -24,122 +22,126 @@ from wampha.routing.ports import Cancellable, Clock
 
 _Result = TypeVar("_Result")
 
-LOOK_S: Final = 1.0  # between two looks at what there is to tell
-_OPENING_LOOK_S: Final = 0.1  # before clients are served
-_WATCHDOG_SHARE: Final = 1 / 3  # of the time that systemd grants
-_STOP_SPARE_S: Final = 10.0
+POLL_S: Final = 1.0  # between checks for changes
+_STARTING_POLL_S: Final = 0.1  # until the node is ready
+_WATCHDOG_SHARE: Final = 1 / 3  # of the watchdog timeout
+_STOP_MARGIN_S: Final = 10.0
 
 
-class Manager:
-    """The socket of systemd, or of another manager that speaks like it."""
+class ServiceManager:
+    """The notification socket of systemd or a compatible service manager."""
 
     _log = Logger(namespace="wampha.notify")
 
     def __init__(self, address: str, watchdog_s: float | None = None) -> None:
-        """`address`: a path, or a name of the abstract kind behind `@`. `watchdog_s`: the longest silence."""
+        """`address` is a path, or `@` and an abstract socket name. `watchdog_s` is the watchdog timeout."""
         self.watchdog_s: Final = watchdog_s
         self._address: Final = f"\0{address[1:]}" if address.startswith("@") else address
         self._failed = False
 
     @classmethod
-    def of(cls, environment: MutableMapping[str, str], pid: int) -> Manager | None:
-        """The one that has started this process, if it wants to be told; its variables are taken away, as is usual."""
+    def of(cls, environment: MutableMapping[str, str], pid: int) -> ServiceManager | None:
+        """Return the manager that `environment` names, or None. Remove its variables to hide them from children."""
         address = environment.pop("NOTIFY_SOCKET", "")
         watchdog_us, watched = environment.pop("WATCHDOG_USEC", ""), environment.pop("WATCHDOG_PID", str(pid))
         if not address.startswith(("/", "@")):
             return None
         return cls(address, int(watchdog_us) / 1e6 if watchdog_us.isdecimal() and watched == str(pid) else None)
 
-    def tell(self, *lines: str) -> bool:
-        """Send one message; whether it was taken. A manager that does not listen is mentioned once."""
+    def send(self, *lines: str) -> bool:
+        """Send the lines as one message, and return True on success. Log only the first socket error."""
         try:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as to:
-                to.setblocking(False)  # macOS has no SOCK_NONBLOCK
-                to.sendto("\n".join(lines).encode(), self._address)
-        except BlockingIOError:  # it is busy, and has no room for more
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+                sock.setblocking(False)  # macOS has no SOCK_NONBLOCK
+                sock.sendto("\n".join(lines).encode(), self._address)
+        except BlockingIOError:  # the manager's queue is full
             return False
         except OSError as error:
             if not self._failed:
                 self._failed = True
-                self._log.warn("the service manager cannot be told anything: {error}", error=error)
+                self._log.warn("cannot notify the service manager: {error}", error=error)
             return False
         return True
 
 
-class Reports:
-    """What one node tells its manager."""
+class ServiceState(Protocol):
+    @property
+    def ready(self) -> bool:
+        """Return True if the node serves clients."""
+
+    def condition(self) -> str:
+        """Return a short status line."""
+
+
+class Notifier:
+    """Keeps a service manager informed about a node, and feeds its watchdog."""
 
     def __init__(
         self,
-        manager: Manager,
+        manager: ServiceManager,
+        service: ServiceState,
         *,
         clock: Clock,
-        ready: Callable[[], bool],
-        condition: Callable[[], str],
-        facts: Mapping[str, Callable[[], str]] = MappingProxyType({}),
+        variables: Mapping[str, Callable[[], str]] = MappingProxyType({}),
     ) -> None:
-        """`ready`: whether clients are served; `condition`: what the node is doing, in a few words.
-
-        `facts`: what else is told whenever it changes, by its name.
-        """
+        """`variables` holds extra variables by name. Each is polled, and sent whenever its value changes."""
         self._manager: Final = manager
         self._clock: Final = clock
-        self._ready: Final = ready
-        self._facts: Final = {"STATUS": condition, **facts}
+        self._service: Final = service
+        self._variables: Final = {"STATUS": service.condition, **variables}
         watchdog_s = manager.watchdog_s
-        self._look_s: Final = LOOK_S if watchdog_s is None else min(LOOK_S, watchdog_s * _WATCHDOG_SHARE)
-        self._told_ready = False
-        self._told: Final[dict[str, str]] = {}  # of the facts
-        self._owed: Final[dict[str, str]] = {}  # what the manager has not taken yet: told with the next look
+        self._poll_s: Final = POLL_S if watchdog_s is None else min(POLL_S, watchdog_s * _WATCHDOG_SHARE)
+        self._sent_ready = False
+        self._sent: Final[dict[str, str]] = {}  # the last value of each variable
+        self._unsent: Final[dict[str, str]] = {}  # not yet accepted by the manager; retried at the next poll
         self._timer: Cancellable | None = None
 
     def start(self) -> None:
-        """Tell from now on."""
+        """Send the watchdog ping and any changes, now and then periodically."""
         lines = {}
         if self._manager.watchdog_s is not None:
             lines["WATCHDOG"] = "1"
-        if not self._told_ready and self._ready():
-            self._told_ready = True
+        if not self._sent_ready and self._service.ready:
+            self._sent_ready = True
             lines["READY"] = "1"
-        for name, fact in self._facts.items():
-            if (now := fact()) != self._told.get(name, ""):
-                self._told[name] = lines[name] = now
-        self._tell(**lines)
-        look_s = self._look_s if self._told_ready else min(self._look_s, _OPENING_LOOK_S)
-        self._timer = self._clock.call_later(look_s, self.start)
+        for name, read in self._variables.items():
+            if (now := read()) != self._sent.get(name, ""):
+                self._sent[name] = lines[name] = now
+        self._send(**lines)
+        poll_s = self._poll_s if self._sent_ready else min(self._poll_s, _STARTING_POLL_S)
+        self._timer = self._clock.call_later(poll_s, self.start)
 
-    def _tell(self, **lines: str) -> None:
+    def _send(self, **lines: str) -> None:
         for name, value in lines.items():
-            self._owed.pop(name, None)  # the last one wins
-            self._owed[name] = value
-        if self._owed and self._manager.tell(*(f"{name}={value}" for name, value in self._owed.items())):
-            self._owed.clear()
+            self._unsent.pop(name, None)  # the last one wins
+            self._unsent[name] = value
+        if self._unsent and self._manager.send(*(f"{name}={value}" for name, value in self._unsent.items())):
+            self._unsent.clear()
 
     def reload(self, reload: Callable[[], defer.Deferred[_Result]]) -> defer.Deferred[_Result]:
-        """Read the configuration again, and say so before and behind it; fires as `reload` does.
+        """Call `reload` between the notifications RELOADING=1 and READY=1, and return its Deferred.
 
-        Before clients are first served nothing is said: READY=1 would mean that they are.
+        Send neither before the node is first ready, because READY=1 would wrongly report that it serves.
         """
-        if not self._told_ready:
+        if not self._sent_ready:
             return reload()
-        self._tell(RELOADING="1", MONOTONIC_USEC=str(time.monotonic_ns() // 1000))
+        self._send(RELOADING="1", MONOTONIC_USEC=str(time.monotonic_ns() // 1000))
         return reload().addBoth(self._reloaded)
 
     def _reloaded(self, result: Any) -> Any:
-        self._tell(READY="1")
+        self._send(READY="1")
         return result
 
     def stopping(self, within_s: float) -> None:
-        """The node stops. The watchdog is fed to the end."""
-        microseconds = int((within_s + _STOP_SPARE_S) * 1e6)
-        self._tell(STOPPING="1", EXTEND_TIMEOUT_USEC=str(microseconds))
+        """Report that the node is stopping and needs up to `within_s`. Watchdog pings continue."""
+        microseconds = int((within_s + _STOP_MARGIN_S) * 1e6)
+        self._send(STOPPING="1", EXTEND_TIMEOUT_USEC=str(microseconds))
 
     def stop(self) -> None:
-        """Tell nothing any more."""
         if self._timer is not None:
             self._timer.cancel()
 
 
-def manager() -> Manager | None:
-    """The one that has started this process."""
-    return Manager.of(os.environ, os.getpid())
+def service_manager() -> ServiceManager | None:
+    """Return the service manager that started this process, or None."""
+    return ServiceManager.of(os.environ, os.getpid())

@@ -1,7 +1,7 @@
-"""The terminal in which a node was started: when its window is closed, the node ends, as other programs do.
+"""Detect that a node's terminal has closed, so that the node can stop like other programs.
 
-SIGHUP tells of that, and is also how a node is asked to read its configuration again. So what counts is whether the
-terminal has just gone.
+A closing terminal sends SIGHUP, which is also the signal to reload. The node stops only if its terminal has just
+closed.
 """
 
 from __future__ import annotations
@@ -13,34 +13,34 @@ from typing import Final
 
 from wampha.routing.ports import Clock
 
-LOOK_S: Final = 1.0
-# The shell passes SIGHUP on at once; who sends it later, to a node that was left running, means a reload.
-JUST_S: Final = 5.0
+POLL_S: Final = 1.0
+# The shell forwards SIGHUP at once. A later SIGHUP, to a node that outlived its terminal, means a reload.
+RECENT_S: Final = 5.0
 
 
 class Terminal:
-    """One that a node was started in."""
+    """The controlling terminal of this process."""
 
     def __init__(self, file: int, clock: Clock) -> None:
-        """`file`: a descriptor of it, which is kept open."""
+        """`file` is a descriptor of the terminal, and must stay open."""
         self._clock: Final = clock
         self._poll: Final = select.poll()
-        self._poll.register(file, 0)  # hang-ups are always told
+        self._poll.register(file, 0)  # poll always reports hang-ups
         self._seen_at = clock.now()
-        self._look()
+        self._check()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         if not self._poll.poll(0):
             self._seen_at = self._clock.now()
-            self._clock.call_later(LOOK_S, self._look)
+            self._clock.call_later(POLL_S, self._check)
 
-    def has_just_gone(self) -> bool:
-        """Whether it is closed, and was not a moment ago."""
-        return bool(self._poll.poll(0)) and self._clock.now() - self._seen_at < JUST_S
+    def has_just_closed(self) -> bool:
+        """Return True if the terminal closed within the last few seconds."""
+        return bool(self._poll.poll(0)) and self._clock.now() - self._seen_at < RECENT_S
 
 
 def own_terminal(clock: Clock) -> Terminal | None:
-    """That of this process; None without one, as for a service, and for what is to outlive it (`nohup`)."""
+    """Return this process's terminal, or None if it has none or ignores SIGHUP, as under `nohup`."""
     if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         return None
     try:
@@ -50,7 +50,7 @@ def own_terminal(clock: Clock) -> Terminal | None:
 
 
 def has_terminal() -> bool:
-    """Whether this process has one, whose window may be closed."""
+    """Return True if this process has a controlling terminal."""
     try:
         os.close(_open())
     except OSError:

@@ -1,4 +1,4 @@
-"""The files of `twistd` itself, its log and its pid file: it tells by a traceback that one cannot be written."""
+"""Find and check `twistd`'s log file and pid file. `twistd` itself reports an unwritable file with a traceback."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from typing import Any, Final
 
 from wampha.errors import StartError
 
-_LOG: Final = "twistd.log"  # of a daemon that was not told another name
+_LOG: Final = "twistd.log"  # a daemon's default log file
 _VARIABLE: Final = "WAMPHA_PROCESS_FILES"  # passes the files of a parent to its workers
 
 
-def try_files(twistd: Mapping[str, Any]) -> None:
-    """Raise StartError, with a sentence, if `twistd` could not begin with these options."""
+def check_files(twistd: Mapping[str, Any]) -> None:
+    """Raise StartError if `twistd` cannot write the log file or pid file that its options name."""
     if twistd.get("chroot"):
         return
     log = twistd.get("logfile") or (None if twistd.get("nodaemon") else _LOG)
     if log and log != "-" and not (twistd.get("syslog") or twistd.get("logger")):
-        _try("logfile", log, b"")
+        _check("logfile", log, b"")
     if pid_file := twistd.get("pidfile"):
-        _try("pidfile", pid_file, b"%d" % os.getpid())
+        _check("pidfile", pid_file, b"%d" % os.getpid())
 
 
 def process_files(twistd: Mapping[str, Any]) -> list[str]:
@@ -36,21 +36,21 @@ def process_files(twistd: Mapping[str, Any]) -> list[str]:
 
 
 def pass_to_workers(files: list[str]) -> None:
-    """Make `process_files` return these in child processes too."""
+    """Make `process_files` return `files` in child processes too."""
     os.environ[_VARIABLE] = json.dumps(files)
 
 
-def _try(option: str, path: str, content: bytes) -> None:
-    """Write `content`, which may be nothing; a file that was not there is gone again."""
+def _check(option: str, path: str, content: bytes) -> None:
+    """Append `content` to the file, or raise StartError. Delete the file afterwards if it did not exist before."""
     is_new = not os.path.lexists(path)
     try:
-        # To read as well: who opens a named pipe to write only would wait for its reader.
+        # Open for reading too: a write-only open of a named pipe would block until it has a reader.
         with os.fdopen(os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600), "ab", 0) as file:
             file.write(content)
     except OSError as problem:
         raise StartError(
-            f"--{option}: {path} cannot be written: {problem.strerror}; name another place by --{option}, or let this "
-            "user write there"
+            f"--{option}: {path} cannot be written: {problem.strerror}; choose another path with --{option}, or give "
+            "this user write permission"
         ) from None
     finally:
         if is_new:

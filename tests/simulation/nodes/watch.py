@@ -103,7 +103,7 @@ class Watch:
         if len(served) > 1:
             world.violated("state", f"{len(served)} clusters are served at once")
         for host in world.hosts.values():
-            if host.stopping and host.process.alive and host.node.serving.ready:
+            if host.stopping and host.process.alive and host.node.lifecycle.ready:
                 world.violated("P7", f"{host.name} stops, and says that it is ready for clients")
         for host, status in statuses:
             self._look_at_leader(host, status)

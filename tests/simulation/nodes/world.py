@@ -30,7 +30,7 @@ from tests.simulation.nodes.timeline import Process, Timeline
 from tests.simulation.nodes.watch import Watch, WatchedMachine
 from tests.simulation.nodes.wire import SPEECHES
 from wampha.clock import ReactorClock
-from wampha.config.load import Loaded
+from wampha.config.load import ConfigFile, Loaded
 from wampha.config.schema import Settings
 from wampha.ledger.pysyncobj_adapter import Options
 from wampha.ledger.timing import RHO
@@ -72,12 +72,12 @@ class Host:
         self.node = Node(
             settings=settings,
             reactor=self.reactor,
-            chance=random.Random(world.chance.getrandbits(64)),
+            rng=random.Random(world.chance.getrandbits(64)),
             machine=lambda counters: WatchedMachine(counters, world.watch, self),
             options=world.options,
             fresh_ids=world.fresh_ids,
             clock=SimulatedClock(self.reactor, world),
-            read=(lambda: Loaded(world.settings(name, certified))) if world.operated else None,
+            config_file=ConfigFile(name, lambda _: Loaded(world.settings(name, certified))) if world.operated else None,
         )
         self.node._threads.run = self._work
 
@@ -248,9 +248,9 @@ class World:
 
     def _unlock(self, host: Host) -> None:
         """Release a dead process's file lock, as the kernel would."""
-        certificate = host.node.cluster_connection.certificate
-        if certificate is not None:
-            certificate.close()
+        lock = host.node.cluster.incarnation_lock
+        if lock is not None:
+            lock.close()
 
     def client(
         self, name: str = "", node: str = "", speech: Any = None, kind: type[_Kind] = Client, **changes: Any

@@ -1,4 +1,4 @@
-"""Functions that are offered as a procedure: to whom, and what of their answers can be sent."""
+"""Only the router may call a function component, and its results are made serializable."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from autobahn.wamp.exception import ApplicationError
 from autobahn.wamp.types import ComponentConfig
 from twisted.internet import defer
 
-from wampha.components.functions import Offer
+from wampha.components.functions import FunctionCallee
 
 ROUTER = SimpleNamespace(caller_authid="wampha", caller_authrole="trusted")
 
 
-def offered(function: Any, **extra: Any) -> Any:
-    """What is registered, called as by the router: gives a Deferred that has fired."""
+def register_function(function: Any, **extra: Any) -> Any:
+    """Register `function`, and return a function that calls the procedure as the router and returns the result."""
     registered = []
-    session = Offer(ComponentConfig("realm1", extra), lambda config, controller: function, "com.authenticate")
+    session = FunctionCallee(ComponentConfig("realm1", extra), lambda config, controller: function, "com.authenticate")
 
     def register(endpoint: Any, procedure: str, options: Any) -> defer.Deferred[None]:
         assert (procedure, options.invoke) == ("com.authenticate", "roundrobin")
@@ -33,16 +33,16 @@ def offered(function: Any, **extra: Any) -> Any:
 
 
 def result(coroutine: Any) -> Any:
-    """What it returns, or raises, at once."""
-    told: list[Any] = []
-    defer.ensureDeferred(coroutine).addBoth(told.append)
-    if hasattr(told[0], "raiseException"):
-        told[0].raiseException()
-    return told[0]
+    """Return the result of a coroutine that finishes at once, or raise its exception."""
+    results: list[Any] = []
+    defer.ensureDeferred(coroutine).addBoth(results.append)
+    if hasattr(results[0], "raiseException"):
+        results[0].raiseException()
+    return results[0]
 
 
-def test_only_the_router_may_ask() -> None:
-    authenticate = offered(lambda realm, authid, details: authid)
+def test_only_the_router_may_call() -> None:
+    authenticate = register_function(lambda realm, authid, details: authid)
     assert authenticate("realm1", "joe", {}) == "joe"
     for authid, role in (("joe", "anonymous"), ("joe", "trusted"), ("wampha", "anonymous"), (None, None)):
         with pytest.raises(ApplicationError, match="Only the router"):
@@ -50,16 +50,16 @@ def test_only_the_router_may_ask() -> None:
 
 
 @pytest.mark.parametrize("kind", [lambda answer: answer, defer.succeed])
-def test_an_answer_is_made_of_what_can_be_sent(kind: Any) -> None:
+def test_results_are_made_serializable(kind: Any) -> None:
     row = {"role": "user", "since": datetime(2020, 1, 2, tzinfo=UTC), "tags": {"a"}, "row": SimpleNamespace()}
-    assert offered(lambda: kind(row))() == {
+    assert register_function(lambda: kind(row))() == {
         "role": "user", "since": "2020-01-02T00:00:00Z", "tags": ["a"], "row": "namespace()",
     }  # fmt: skip
-    assert offered(lambda: kind(True))() is True  # of an authorizer
-    assert offered(lambda: kind(None))() is None
+    assert register_function(lambda: kind(True))() is True  # as an authorizer returns
+    assert register_function(lambda: kind(None))() is None
 
 
 @pytest.mark.parametrize("answer", [7, ["user"], object()])
-def test_an_answer_that_makes_no_sense_is_an_error(answer: Any) -> None:
-    with pytest.raises(TypeError, match="should be a text or a dict"):
-        offered(lambda: answer)()
+def test_a_result_of_another_type_is_an_error(answer: Any) -> None:
+    with pytest.raises(TypeError, match="must return a str, bool, dict or None"):
+        register_function(lambda: answer)()

@@ -1,4 +1,4 @@
-"""Child processes that are real: their ends, their output, and that none is left."""
+"""Supervision of real child processes: restarts, output and cleanup."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from twisted.internet.task import deferLater
 from twisted.logger import LogEvent, formatEvent, globalLogPublisher
 
 from wampha.components import processes
-from wampha.components.lives import kept_back
-from wampha.components.processes import ChildProcesses, State
+from wampha.components.child_process import Variables, hidden_variables
+from wampha.components.processes import ChildOwner, ChildProcesses, State
 
-PATIENCE_S = 20.0  # of a machine that does something else
+TIMEOUT_S = 20.0  # generous, for a busy machine
 
 
 @pytest.fixture
 def log() -> Iterator[list[str]]:
-    """The lines of the log, as people see them."""
+    """Collect the formatted log lines."""
     lines: list[str] = []
 
     def observe(event: LogEvent) -> None:
@@ -38,6 +38,20 @@ def log() -> Iterator[list[str]]:
     globalLogPublisher.removeObserver(observe)
 
 
+class Owner(ChildOwner):
+    def __init__(self, variables: Variables, stdin: str = "") -> None:
+        self.variables, self.input, self.ends = variables, stdin, 0
+
+    def environment(self) -> Variables:
+        return self.variables
+
+    def stdin(self, environment: Variables) -> str:
+        return self.input
+
+    def on_end(self) -> None:
+        self.ends += 1
+
+
 @pytest.fixture
 def children() -> ChildProcesses:
     return ChildProcesses(reactor)
@@ -45,42 +59,36 @@ def children() -> ChildProcesses:
 
 @defer.inlineCallbacks
 def until(true: Callable[[], object]):
-    end = time.monotonic() + PATIENCE_S
+    end = time.monotonic() + TIMEOUT_S
     while not true():
-        assert time.monotonic() < end, "it did not come"
+        assert time.monotonic() < end, "timed out"
         yield deferLater(reactor, 0.02, lambda: None)
 
 
 def alive(pid: int) -> bool:
-    """Whether there is such a process that is no zombie."""
+    """Return True if the process exists and is not a zombie."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except OSError:
         return False
 
 
-def test_what_no_system_takes_is_told_like_any_failure(children: ChildProcesses, log: list[str]) -> None:
-    ended = list[int]()
+def test_an_invalid_variable_or_argument_is_logged_as_a_failure(children: ChildProcesses, log: list[str]) -> None:
     for name, command, variable in (("one", "true", "A=B"), ("two", "tr\0ue", "A")):
-        child = children.add(
-            name,
-            [command],
-            place=f"components[{name}]",
-            environment=lambda key=variable: {key: "c"},
-            on_end=lambda: ended.append(0),  # what was made for this life is not kept
-        )
+        owner = Owner({variable: "c"})
+        child = children.add(name, [command], setting=f"components[{name}]", owner=owner)
         child.start()
         assert child.last_end.startswith("could not be started (")
-        assert log[-1].startswith(f"{name} could not be started (") and f"look at components[{name}]" in log[-1]
+        assert log[-1].startswith(f"{name} could not be started (") and f"check components[{name}]" in log[-1]
         child.stop()
-    assert ended == [0, 0]
+        assert owner.ends == 1
 
 
 @inlineCallbacks
-def test_what_it_prints_is_in_the_log_line_by_line(children: ChildProcesses, log: list[str], tmp_path: Path):
+def test_output_is_logged_line_by_line(children: ChildProcesses, log: list[str], tmp_path: Path):
     script = r"printf '\033[31mred\033[0m\none\033[2Jtwo\n'; echo $GIVEN >&2; pwd; printf 'no end'; exec sleep 60"
     child = children.add(
-        "it", ["sh", "-c", script], place="here", directory=str(tmp_path), environment=lambda: {"GIVEN": "{x}"}
+        "it", ["sh", "-c", script], setting="here", directory=str(tmp_path), owner=Owner({"GIVEN": "{x}"})
     )
     child.start()
     yield until(lambda: f"it: {tmp_path}" in log)
@@ -92,7 +100,7 @@ def test_what_it_prints_is_in_the_log_line_by_line(children: ChildProcesses, log
 
 
 @inlineCallbacks
-def test_it_has_only_those_variables_of_the_node_that_it_inherits(
+def test_a_child_gets_only_the_inherited_variables(
     children: ChildProcesses, log: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     program = tmp_path / "tell"  # found by the node's PATH, which it does not get
@@ -101,68 +109,66 @@ def test_it_has_only_those_variables_of_the_node_that_it_inherits(
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setenv("SECRET", "1")
     monkeypatch.setenv("KNOWN", "2")
-    for name, inherited, told in (("some", ["KNOWN"], "secret= known=2"), ("all", None, "secret=1 known=2")):
-        variables = {**kept_back(inherited), "GIVEN": "3"}
-        children.add(name, ["tell"], place="here", environment=lambda given=variables: given).start()
-        yield until(lambda name=name, told=told: f"{name}: {told} given=3" in log)
+    for name, inherited, expected in (("some", ["KNOWN"], "secret= known=2"), ("all", None, "secret=1 known=2")):
+        variables = {**hidden_variables(inherited), "GIVEN": "3"}
+        children.add(name, ["tell"], setting="here", owner=Owner(variables)).start()
+        yield until(lambda name=name, expected=expected: f"{name}: {expected} given=3" in log)
 
 
 @inlineCallbacks
-def test_who_dies_at_once_is_started_again_with_growing_pauses(
+def test_a_failing_child_restarts_with_exponential_backoff(
     children: ChildProcesses, log: list[str], monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(processes, "FIRST_PAUSE_S", 0.01)
     monkeypatch.setattr(processes, "PAUSE_MAX_S", 0.02)
-    child = children.add("it", ["sh", "-c", "echo first; echo 'no module x' >&2; exit 3"], place="components[it]")
+    child = children.add("it", ["sh", "-c", "echo first; echo 'no module x' >&2; exit 3"], setting="components[it]")
     child.start()
     yield until(lambda: child.restarts >= 3)
     yield children.stop()
-    told = [line for line in log if "is started again" in line]
-    assert [line.partition("again in ")[2].partition(" s;")[0] for line in told[:3]] == ["0.01", "0.02", "0.02"]
-    assert "it ended with status 3 after" in told[0]
-    assert "no module x" in told[0]
-    assert told[0].endswith("look at components[it]")
+    lines = [line for line in log if "and restarts in" in line]
+    assert [line.partition("restarts in ")[2].partition(" s;")[0] for line in lines[:3]] == ["0.01", "0.02", "0.02"]
+    assert "it ended with status 3 after" in lines[0]
+    assert "no module x" in lines[0]
+    assert lines[0].endswith("check components[it]")
     started = child.restarts
     yield deferLater(reactor, 0.2, lambda: None)
-    assert child.restarts == started, "nobody wants it any more"
+    assert child.restarts == started, "a stopped child does not restart"
 
 
 @inlineCallbacks
-def test_the_pauses_begin_anew_after_a_good_life(
-    children: ChildProcesses, log: list[str], monkeypatch: pytest.MonkeyPatch
-):
+def test_a_long_run_resets_the_backoff(children: ChildProcesses, log: list[str], monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(processes, "FIRST_PAUSE_S", 0.01)
-    monkeypatch.setattr(processes, "RAN_WELL_S", 0.0)
-    child = children.add("it", ["true"], place="here")
+    monkeypatch.setattr(processes, "STABLE_S", 0.0)
+    child = children.add("it", ["true"], setting="here")
     child.start()
     yield until(lambda: child.restarts >= 2)
     yield children.stop()
-    told = [line for line in log if "is started again" in line]
-    assert all("it ended by itself" in line and "again in 0.01 s; it printed nothing" in line for line in told)
+    lines = [line for line in log if "and restarts in" in line]
+    assert all("it exited successfully" in line and "restarts in 0.01 s; it printed nothing" in line for line in lines)
 
 
 @pytest.mark.parametrize(
-    "command, directory, sentence",
+    "command, directory, message",
     [
-        (["no-such-program"], None, "there is no program 'no-such-program'"),
+        (["no-such-program"], None, "cannot find the program 'no-such-program'"),
         (["/"], None, "cannot run '/': Permission denied"),
         (["true"], "/no/such", "cannot enter the directory '/no/such': No such file or directory"),
     ],
 )
 @inlineCallbacks
-def test_what_cannot_be_started_says_why(
-    children: ChildProcesses, log: list[str], command: list[str], directory: str | None, sentence: str
+def test_a_failed_start_logs_the_reason(
+    children: ChildProcesses, log: list[str], command: list[str], directory: str | None, message: str
 ):
-    children.add("it", command, place="here", directory=directory).start()
-    yield until(lambda: any("is started again" in line for line in log))
+    children.add("it", command, setting="here", directory=directory).start()
+    yield until(lambda: any("and restarts in" in line for line in log))
     yield children.stop()
-    assert sentence in next(line for line in log if "is started again" in line)
+    assert message in next(line for line in log if "and restarts in" in line)
 
 
 @inlineCallbacks
-def test_stopped_it_ends_with_all_that_it_started_though_they_do_not_listen(children: ChildProcesses, log: list[str]):
-    deaf = "trap '' TERM; (trap '' TERM; echo pid $$ $(sh -c 'echo $PPID'); while :; do sleep 0.1; done) & wait; wait"
-    child = children.add("it", ["sh", "-c", deaf], place="here", stop_s=0.3)
+def test_stop_kills_descendants_that_ignore_sigterm(children: ChildProcesses, log: list[str]):
+    script = "trap '' TERM; (trap '' TERM; echo pid $$ $(sh -c 'echo $PPID'); while :; do sleep 0.1; done) & wait; wait"
+    child = children.add("it", ["sh", "-c", script], setting="here", stop_s=0.3)
     child.start()
     yield until(lambda: any(line.startswith("it: pid") for line in log))
     pids = [int(pid) for line in log if line.startswith("it: pid") for pid in line.split()[2:]]
@@ -174,22 +180,22 @@ def test_stopped_it_ends_with_all_that_it_started_though_they_do_not_listen(chil
 
 
 @inlineCallbacks
-def test_one_that_needs_longer_to_stop_gets_it(children: ChildProcesses, log: list[str]):
+def test_the_stop_deadline_can_be_extended(children: ChildProcesses, log: list[str]):
     slow = "trap 'sleep 0.6; echo done; exit' TERM; echo there; while :; do sleep 0.02; done"
-    child = children.add("it", ["sh", "-c", slow], place="here", stop_s=0.3)
+    child = children.add("it", ["sh", "-c", slow], setting="here", stop_s=0.3)
     child.start()
     yield until(lambda: "it: there" in log)
-    child.let_stop(0.0)  # nobody stops it yet
+    child.set_stop_deadline(0.0)  # no effect, since it is not stopping yet
     gone = child.stop()
-    child.let_stop(PATIENCE_S)
+    child.set_stop_deadline(TIMEOUT_S)
     yield gone
     assert "it: done" in log
     yield children.stop()
 
 
 @inlineCallbacks
-def test_one_that_is_wanted_again_while_it_stops_begins_anew(children: ChildProcesses, log: list[str]):
-    child = children.add("it", ["sleep", "60"], place="here")
+def test_a_child_started_while_it_stops_restarts(children: ChildProcesses, log: list[str]):
+    child = children.add("it", ["sleep", "60"], setting="here")
     child.start()
     first = child.pid
     gone = child.stop()
@@ -201,46 +207,44 @@ def test_one_that_is_wanted_again_while_it_stops_begins_anew(children: ChildProc
 
 
 @inlineCallbacks
-def test_who_prints_without_end_is_cut_short_and_read_slowly(
+def test_endless_output_is_suppressed_and_throttled(
     children: ChildProcesses, log: list[str], monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr("wampha.components.output.PRINTED_LINES_MAX", 10)
     monkeypatch.setattr("wampha.components.output.PRINTED_BYTES_MAX", 100_000)
-    child = children.add("it", ["yes", "line"], place="here")
+    child = children.add("it", ["yes", "line"], setting="here")
     child.start()
     yield until(lambda: log.count("it: line") == 10)
     yield deferLater(reactor, 0.3, lambda: None)
     yield children.stop()
     assert log.count("it: line") == 10
-    left_out = next(line for line in log if "more lines were left out" in line)
-    assert int(left_out.split()[1]) < 150_000 / len("line\n"), "it has to wait until it is read again"
+    left_out = next(line for line in log if "lines were not logged" in line)
+    assert int(left_out.split()[1]) < 150_000 / len("line\n"), "reading was paused"
 
 
 @inlineCallbacks
-def test_a_spare_process_takes_the_place_of_a_new_one(
-    children: ChildProcesses, log: list[str], monkeypatch: pytest.MonkeyPatch
-):
+def test_a_spare_process_is_used_if_it_fits(children: ChildProcesses, log: list[str], monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(processes, "SPARE_S", 0.01)
     command = ("sh", "-c", "read word; echo $$ $word; exec sleep 60")
     children.keep_spare(command)
     yield until(lambda: children.spare_pid)
     spare = children.spare_pid
-    child = children.add("it", command, place="here", said=lambda environment: "hello\n")
+    child = children.add("it", command, setting="here", owner=Owner({}, "hello\n"))
     child.start()
     yield until(lambda: f"it: {spare} hello" in log)
     assert child.pid == spare
     yield until(lambda: children.spare_pid not in (None, spare))
-    other = children.add("other", command, place="here", environment=lambda: {"LD_DEBUG": ""}, said=lambda _: "you\n")
+    other = children.add("other", command, setting="here", owner=Owner({"LD_DEBUG": ""}, "you\n"))
     other.start()
     yield until(lambda: any(line.endswith(" you") for line in log))
-    assert other.pid != children.spare_pid, "a variable of its start would have had no effect"
+    assert other.pid != children.spare_pid, "the spare would have ignored the variable"
     left = children.spare_pid
     yield children.stop()
     assert not alive(left)
 
 
 @inlineCallbacks
-def test_who_stops_all_waits_for_the_spare_process_too(children: ChildProcesses, monkeypatch: pytest.MonkeyPatch):
+def test_stop_waits_for_the_spare_process(children: ChildProcesses, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(processes, "SPARE_S", 0.01)
     children.keep_spare(("sh", "-c", "setsid sleep 2 & echo; read word"))  # its output stays open for a while
     yield until(lambda: children.spare_pid)
@@ -250,8 +254,8 @@ def test_who_stops_all_waits_for_the_spare_process_too(children: ChildProcesses,
 
 
 @inlineCallbacks
-def test_a_long_line_is_told_in_pieces(children: ChildProcesses, log: list[str]):
-    children.add("it", ["sh", "-c", "printf '%020000d' 7; exec sleep 60"], place="here").start()
+def test_a_long_line_is_split(children: ChildProcesses, log: list[str]):
+    children.add("it", ["sh", "-c", "printf '%020000d' 7; exec sleep 60"], setting="here").start()
     yield until(lambda: len([line for line in log if line.startswith("it: 0")]) >= 2)
     yield children.stop()
     pieces = [line.removeprefix("it: ") for line in log if line.startswith("it: ")]
@@ -262,19 +266,21 @@ def test_a_long_line_is_told_in_pieces(children: ChildProcesses, log: list[str])
 NODE = """
 import sys
 from twisted.internet import reactor
-from wampha.components.processes import ChildProcesses
+from wampha.components.processes import ChildOwner, ChildProcesses
 children = ChildProcesses(reactor)
 script = "echo $$ > {0}/$NAME.child; sleep 61 & echo $! > {0}/$NAME.grandchild; wait"
 for name in ("each", "one"):
-    values = dict(place="here", environment=lambda name=name: dict(NAME=name), exclusive=name == "one")
+    owner = ChildOwner()
+    owner.environment = lambda name=name: dict(NAME=name)
+    values = dict(setting="here", owner=owner, exclusive=name == "one")
     children.add(name, ["sh", "-c", script], **values).start()
 reactor.run()
 """
 
 
 @pytest.mark.slow
-def test_it_dies_with_its_node_and_what_may_run_once_before_it(tmp_path: Path):
-    """By `kill -9` too; and when the node only stands still, as nobody but others would notice."""
+def test_children_die_with_their_node(tmp_path: Path):
+    """All children die after `kill -9`. Exclusive children also die if the node is only paused."""
     names = ["each.child", "each.grandchild", "one.child", "one.grandchild"]
     files = [tmp_path / name for name in names]
     with subprocess.Popen([sys.executable, "-c", NODE.format(tmp_path)]) as node, ExitStack() as stack:
@@ -291,15 +297,15 @@ def test_it_dies_with_its_node_and_what_may_run_once_before_it(tmp_path: Path):
 
 
 def wait_until(true: Callable[[], object]) -> None:
-    end = time.monotonic() + PATIENCE_S
+    end = time.monotonic() + TIMEOUT_S
     while not true():
-        assert time.monotonic() < end, "it did not come"
+        assert time.monotonic() < end, "timed out"
         time.sleep(0.02)
 
 
-def test_who_starts_behind_the_death_of_its_node_ends_before_it_begins(tmp_path: Path):
+def test_the_command_does_not_run_if_the_node_is_already_dead(tmp_path: Path):
     launch = Path(processes.__file__).with_name("launch.py")
-    nobody = "1" if os.getpid() != 1 else "2"
-    command = [sys.executable, "-I", "-S", str(launch), nobody, ".", "touch", str(tmp_path / "it")]
+    wrong_parent = "1" if os.getpid() != 1 else "2"
+    command = [sys.executable, "-I", "-S", str(launch), wrong_parent, ".", "touch", str(tmp_path / "it")]
     assert subprocess.run(command, check=False).returncode == 126
     assert not (tmp_path / "it").exists()

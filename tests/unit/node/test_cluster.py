@@ -1,4 +1,4 @@
-"""What links bring goes to the part of the node that it is for."""
+"""Events from the links and the ledger reach the right part of the node."""
 
 from __future__ import annotations
 
@@ -14,31 +14,31 @@ OTHER = Owner("b", 7)
 
 
 class Recorder:
-    """A part that notes what it is told."""
+    """Records every method call."""
 
-    def __init__(self, told: list[tuple[Any, ...]]) -> None:
-        self._told = told
+    def __init__(self, calls: list[tuple[Any, ...]]) -> None:
+        self._calls = calls
 
     def __getattr__(self, name: str) -> Any:
-        return lambda *args, **kwargs: self._told.append((name, *args, *kwargs.values()))
+        return lambda *args, **kwargs: self._calls.append((name, *args, *kwargs.values()))
 
 
 class Parts:
     def __init__(self) -> None:
-        self.told: list[tuple[Any, ...]] = []
-        self.router = self.delivery = self.ledger = Recorder(self.told)
+        self.calls: list[tuple[Any, ...]] = []
+        self.router = self.delivery = self.ledger = Recorder(self.calls)
 
 
 @pytest.mark.parametrize("noticed_first", ["a", "b"])
-def test_a_gap_is_told_everywhere_by_the_sender_and_by_the_receiver_to_its_own(noticed_first: str) -> None:
+def test_the_sender_announces_a_gap_everywhere_and_the_receiver_locally(noticed_first: str) -> None:
     parts = Parts()
     LinkMessageDispatcher(noticed_first, cast(Any, parts)).on_gap(Gap("a", "b", 3))
     everywhere = noticed_first == "a"
     details = {"frames": 3, "noticed_by": noticed_first}
-    assert parts.told == [("announce", "wampha.link.on_gap", ["a", "b"], details, everywhere)]
+    assert parts.calls == [("announce", "wampha.link.on_gap", ["a", "b"], details, everywhere)]
 
 
-def test_messages_and_losses_go_to_the_router_and_what_they_cause_to_the_ways_out() -> None:
+def test_link_events_reach_the_router_and_delivery() -> None:
     parts = Parts()
     link_message_dispatcher = LinkMessageDispatcher("a", cast(Any, parts))
     message = cast(Any, object())
@@ -46,27 +46,22 @@ def test_messages_and_losses_go_to_the_router_and_what_they_cause_to_the_ways_ou
     link_message_dispatcher.on_chunk_end()
     link_message_dispatcher.on_relieved(OTHER)
     link_message_dispatcher.on_owner_lost(OTHER)
-    assert parts.told == [("relayed", OTHER, message), ("flush",), ("unblock", OTHER), ("node_lost", OTHER)]
+    assert parts.calls == [("relayed", OTHER, message), ("flush",), ("unblock", OTHER), ("node_lost", OTHER)]
 
 
-def test_a_node_alone_has_no_mail() -> None:
+def test_a_standalone_node_expects_no_link_events() -> None:
     with pytest.raises(AssertionError):
         LinkMessageDispatcher("a", cast(Any, Parts())).on_down("b", False)
 
 
-def test_what_the_ledger_has_to_send_leaves_although_the_router_fails() -> None:
+def test_the_links_tick_even_if_the_router_fails() -> None:
     class Failing:
         def ticked(self) -> None:
             raise RuntimeError("a bug in the router")
 
     parts = Parts()
-    ledger_event_dispatcher = LedgerEventDispatcher(
-        name="a",
-        serving=cast(Any, parts),
-        router=lambda: cast(Any, Failing()),
-        links=cast(Any, Recorder(parts.told)),
-        tables=lambda: cast(Any, parts),
-    )
+    parts.router = cast(Any, Failing())
+    ledger_event_dispatcher = LedgerEventDispatcher("a", cast(Any, parts), cast(Any, Recorder(parts.calls)))
     with pytest.raises(RuntimeError):
         ledger_event_dispatcher.ticked()
-    assert parts.told == [("on_ledger_tick",)]
+    assert parts.calls == [("on_ledger_tick",)]

@@ -1,4 +1,4 @@
-"""A path that a killed program has left bound is free again; what lives stays."""
+"""Socket files that a killed process left behind are removed."""
 
 from __future__ import annotations
 

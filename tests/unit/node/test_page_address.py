@@ -1,4 +1,4 @@
-"""Where a node's page is, as the pages of other nodes link to it."""
+"""The dashboard's URL and accepted host names."""
 
 from __future__ import annotations
 
@@ -26,7 +26,9 @@ LISTENER = {"endpoint": "tcp:8080:interface=127.0.0.1", "auth": {"anonymous": {"
         ({"endpoint": "unix:/run/wampha/web.sock", "show_clients": True}, None),
     ],
 )
-def test_a_host_is_told_only_if_it_may_be(monitoring: dict[str, Any] | None, address: str | None) -> None:
+def test_the_url_is_published_only_if_it_is_known_and_not_private(
+    monitoring: dict[str, Any] | None, address: str | None
+) -> None:
     assert page_address(settings_with(monitoring)) == address
 
 

@@ -1,20 +1,21 @@
-"""A node reads its configuration again: what it says, what it changes, and what it leaves alone."""
+"""A reload applies what it can, rejects invalid files, and reports the result."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any, cast
 
 from twisted.internet.testing import MemoryReactorClock
 from twisted.logger import capturedLogs
 
 from tests.support.core import RecordedAudit
-from wampha.config.load import Loaded
+from wampha.config.load import ConfigFile, Loaded
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
 from wampha.metrics import Counters
 from wampha.node.node import Node
-from wampha.node.reload import NO_FILE, Reloaded, Reloading
+from wampha.node.reload import NO_FILE, Reloader, ReloadResult
 from wampha.tls import CertificateError
 
 
@@ -29,8 +30,8 @@ def settings_of(level: str = "info", name: str = "a") -> Settings:
     )
 
 
-class Late:
-    """A thread that works when the test says so."""
+class ManualThreads:
+    """A fake thread pool that runs a job when the test calls `work`."""
 
     def __init__(self) -> None:
         self.waiting: list[tuple[Callable[[], Any], Callable[[Any], None]]] = []
@@ -47,24 +48,24 @@ class Late:
 
 
 class Bench:
-    """A reloading whose file the test writes: settings, or an error."""
+    """A `Reloader` whose file yields the settings or the error that the test chooses."""
 
     def __init__(self, *, file: bool = True) -> None:
         self.settings = settings_of()
         self.file: Loaded | Exception = Loaded(self.settings)
-        self.workers = Late()
+        self.workers = ManualThreads()
         self.counters = Counters()
         self.audit = RecordedAudit()
         self.steps: list[str] = []
         self.certificates = {"cluster.tls.key": b"1", "listeners[tcp:8080].tls.key": b"1"}
         self.renewed: dict[str, bytes] = {}
-        self.unfit: CertificateError | None = None
+        self.error: CertificateError | None = None
         self.prepared = 0
-        self.reloading = Reloading(
-            read=self._read if file else None,
-            settings=lambda: self.settings,
+        self.reloader = Reloader(
+            file=SimpleNamespace(read=self._read) if file else None,
+            node=self,
             parts=(self._first, self._second),
-            certificates=lambda: dict(self.certificates),
+            certificates=SimpleNamespace(digests=self.certificates.copy),
             workers=self.workers,
             counters=self.counters,
             audit=self.audit,
@@ -84,35 +85,35 @@ class Bench:
 
     def _second(self, settings: Settings) -> Callable[[], None]:
         self.prepared += 1
-        if self.unfit is not None:
-            raise self.unfit
+        if self.error is not None:
+            raise self.error
 
         def use() -> None:
             self.settings = settings
 
         return use
 
-    def reload(self) -> tuple[Reloaded, list[str]]:
-        """What came of it, and the lines of the log."""
-        told: list[Reloaded] = []
+    def reload(self) -> tuple[ReloadResult, list[str]]:
+        """Reload, and return the result and the log lines."""
+        results: list[ReloadResult] = []
         with capturedLogs() as events:
-            self.reloading.reload().addCallback(told.append)
+            self.reloader.reload().addCallback(results.append)
             if self.workers.waiting:
                 self.workers.work()
-        (reloaded,) = told
+        (reloaded,) = results
         return reloaded, [event["log_format"].format(**event) for event in events]
 
 
-def test_a_file_that_says_nothing_new_changes_nothing_and_is_told() -> None:
+def test_an_unchanged_file_changes_nothing_and_is_logged() -> None:
     bench = Bench()
-    assert bench.reload() == (Reloaded(), ["the configuration was read again; changed: nothing"])
+    assert bench.reload() == (ReloadResult(), ["reloaded the configuration; changed: nothing"])
     assert bench.counters["config_reloads"] == 1
 
 
-def test_all_gets_ready_in_the_thread_and_the_reactor_only_takes_it() -> None:
+def test_parts_are_prepared_in_a_thread_and_applied_in_the_reactor() -> None:
     bench = Bench()
     bench.file = Loaded(settings_of("debug"))
-    bench.reloading.reload()
+    bench.reloader.reload()
     ((work, done),) = bench.workers.waiting
     read = work()
     assert (bench.prepared, bench.steps) == (1, [])
@@ -120,110 +121,110 @@ def test_all_gets_ready_in_the_thread_and_the_reactor_only_takes_it() -> None:
     assert (bench.prepared, bench.steps) == (1, ["first debug"])
 
 
-def test_a_fault_in_reading_is_told_and_the_next_reading_is_another() -> None:
+def test_an_unexpected_error_does_not_break_later_reloads() -> None:
     bench = Bench()
     bench.file = MemoryError("no room")
     reloaded, _ = bench.reload()
-    assert reloaded == Reloaded(problems=("the configuration cannot be read: MemoryError: no room",))
+    assert reloaded == ReloadResult(problems=("the configuration cannot be read: MemoryError: no room",))
     bench.file = Loaded(bench.settings)
-    assert bench.reload()[0] == Reloaded()
+    assert bench.reload()[0] == ReloadResult()
 
 
-def test_what_has_changed_is_taken_over_as_a_whole_and_named() -> None:
+def test_changes_are_applied_and_listed() -> None:
     bench = Bench()
     bench.file = Loaded(settings_of("debug"), ("a.yaml:1:1: x: warning: hm",))
     reloaded, lines = bench.reload()
-    assert reloaded == Reloaded(changed=("log.level",), warnings=("a.yaml:1:1: x: warning: hm",))
+    assert reloaded == ReloadResult(changed=("log.level",), warnings=("a.yaml:1:1: x: warning: hm",))
     assert bench.settings == settings_of("debug")
     assert bench.steps == ["first debug"]
-    assert lines == ["a.yaml:1:1: x: warning: hm", "the configuration was read again; changed: log.level"]
+    assert lines == ["a.yaml:1:1: x: warning: hm", "reloaded the configuration; changed: log.level"]
     assert bench.audit == [("configuration_changed", {"changed": "log.level", "restart": ""})]
 
 
-def test_a_file_of_certificates_with_other_content_is_named_by_its_key() -> None:
+def test_a_changed_certificate_file_is_listed_by_its_setting() -> None:
     bench = Bench()
     bench.file = Loaded(settings_of("debug"))
     bench.renewed["cluster.tls.key"] = b"2"
     reloaded, _ = bench.reload()
-    assert reloaded == Reloaded(changed=("log.level", "cluster.tls.key (its file)"))
-    assert bench.reload()[0] == Reloaded()
+    assert reloaded == ReloadResult(changed=("log.level", "cluster.tls.key (file content)"))
+    assert bench.reload()[0] == ReloadResult()
 
 
-def test_what_needs_a_restart_stays_and_is_named_each_time() -> None:
+def test_a_change_that_needs_a_restart_is_listed_each_time() -> None:
     bench = Bench()
     bench.file = Loaded(settings_of(name="b"))
     for _ in range(2):
         reloaded, lines = bench.reload()
-        assert reloaded == Reloaded(restart=("node.name",))
+        assert reloaded == ReloadResult(restart=("node.name",))
         assert lines == [
-            "the configuration was read again; changed: nothing",
-            "changed in the file, stays as it was until this node starts again: node.name",
+            "reloaded the configuration; changed: nothing",
+            "these changes take effect only after a restart: node.name",
         ]
         assert bench.settings == settings_of()
 
 
-def let_in_as(role: str, port: int) -> Settings:
-    """A node whose only listener lets everybody in as the only role."""
+def anonymous_as(role: str, port: int) -> Settings:
+    """Return settings with one role, and one listener that gives it to every client."""
     realm = {"name": "realm1", "roles": [{"name": role}]}
     listener = {"endpoint": f"tcp:{port}", "auth": {"anonymous": {"role": role}}}
     return Settings.model_validate({"realms": [realm], "listeners": [listener]})
 
 
 def test_no_listener_is_left_with_a_role_that_is_gone() -> None:
-    """Its port changes at the next start only; until then it would let everybody in as nobody."""
+    """A listener whose port changed keeps its old settings until a restart, so its role must remain too."""
     bench = Bench()
-    before = bench.settings = let_in_as("guest", 8080)
-    bench.file = Loaded(let_in_as("visitor", 8081))
+    before = bench.settings = anonymous_as("guest", 8080)
+    bench.file = Loaded(anonymous_as("visitor", 8081))
     reloaded, lines = bench.reload()
     (problem,) = reloaded.problems
     assert problem.startswith(
         'listeners[tcp:8080].auth.anonymous.role: no realm has a role "guest"; the roles are: visitor'
     )
-    assert "start the node again" in problem
-    assert lines == ["the configuration stays as it was; problems: 1", problem]
+    assert "restart the node" in problem
+    assert lines == ["reload failed, keeping the old configuration; problems: 1", problem]
     assert bench.settings is before
-    bench.file = Loaded(let_in_as("visitor", 8080))
+    bench.file = Loaded(anonymous_as("visitor", 8080))
     assert bench.reload()[0].done
-    assert bench.settings == let_in_as("visitor", 8080)
+    assert bench.settings == anonymous_as("visitor", 8080)
 
 
-def test_a_file_that_cannot_be_used_changes_nothing_and_is_told_with_its_lines() -> None:
+def test_an_invalid_file_changes_nothing_and_its_problems_are_logged() -> None:
     bench = Bench()
     bench.file = ConfigError(["a.yaml:3:1: realms: is missing", "a.yaml:9:2: log.levle: unknown key"])
     reloaded, lines = bench.reload()
-    assert reloaded == Reloaded(problems=("a.yaml:3:1: realms: is missing", "a.yaml:9:2: log.levle: unknown key"))
+    assert reloaded == ReloadResult(problems=("a.yaml:3:1: realms: is missing", "a.yaml:9:2: log.levle: unknown key"))
     assert not reloaded.done
-    assert lines == ["the configuration stays as it was; problems: 2", *reloaded.problems]
+    assert lines == ["reload failed, keeping the old configuration; problems: 2", *reloaded.problems]
     assert bench.steps == []
     assert (bench.counters["config_reloads"], bench.counters["config_reload_failures"]) == (0, 1)
     assert bench.audit == [("configuration_refused", {"problems": 2})]
-    assert bench.reloading.refuses
+    assert bench.reloader.file_rejected
     bench.file = Loaded(bench.settings)
     bench.reload()
-    assert not bench.reloading.refuses
+    assert not bench.reloader.file_rejected
 
 
-def test_nothing_has_changed_if_one_part_cannot() -> None:
+def test_nothing_changes_if_one_part_fails() -> None:
     bench = Bench()
-    bench.file, bench.unfit = Loaded(settings_of("debug")), CertificateError("key", "a.key does not fit")
+    bench.file, bench.error = Loaded(settings_of("debug")), CertificateError("key", "a.key does not fit")
     reloaded, _ = bench.reload()
     assert reloaded.problems == ("a.key does not fit",)
     assert (bench.steps, bench.settings) == ([], settings_of())
 
 
-def test_who_asks_while_the_file_is_read_is_told_what_the_next_reading_brings() -> None:
+def test_a_request_during_a_reload_gets_the_next_result() -> None:
     bench = Bench()
-    told: list[tuple[int, Reloaded]] = []
-    bench.reloading.reload().addCallback(lambda reloaded: told.append((1, reloaded)))
+    results: list[tuple[int, ReloadResult]] = []
+    bench.reloader.reload().addCallback(lambda reloaded: results.append((1, reloaded)))
     for number in (2, 3):
-        bench.reloading.reload().addCallback(lambda reloaded, n=number: told.append((n, reloaded)))
+        bench.reloader.reload().addCallback(lambda reloaded, n=number: results.append((n, reloaded)))
     assert len(bench.workers.waiting) == 1
     bench.workers.work()
-    assert told == [(1, Reloaded())]
+    assert results == [(1, ReloadResult())]
     bench.file = Loaded(settings_of("debug"))
     bench.workers.work()
-    changed = Reloaded(changed=("log.level",))
-    assert told[1:] == [(2, changed), (3, changed)]
+    changed = ReloadResult(changed=("log.level",))
+    assert results[1:] == [(2, changed), (3, changed)]
     assert not bench.workers.waiting
 
 
@@ -232,7 +233,7 @@ def test_without_a_file_there_is_nothing_to_read() -> None:
     assert reloaded.problems == (NO_FILE,)
 
 
-def test_who_is_too_busy_to_read_says_so_and_can_be_asked_again() -> None:
+def test_a_busy_node_refuses_a_reload_and_accepts_a_retry() -> None:
     bench = Bench()
     bench.workers.full = True
     reloaded, _ = bench.reload()
@@ -242,8 +243,8 @@ def test_who_is_too_busy_to_read_says_so_and_can_be_asked_again() -> None:
     assert reloaded.done and reloaded.was_read
 
 
-def test_it_can_be_told_as_json() -> None:
-    assert Reloaded(restart=("node.name",)).as_dict() == {
+def test_the_result_converts_to_a_dict() -> None:
+    assert ReloadResult(restart=("node.name",)).as_dict() == {
         "done": True,
         "changed": (),
         "restart": ("node.name",),
@@ -252,7 +253,7 @@ def test_it_can_be_told_as_json() -> None:
     }
 
 
-def test_many_paths_make_no_endless_line() -> None:
+def test_the_logged_list_of_changes_is_truncated() -> None:
     bench = Bench()
     data = settings_of().model_dump()
     data["realms"] = [{"name": f"realm{number}"} for number in range(60)]
@@ -262,12 +263,17 @@ def test_many_paths_make_no_endless_line() -> None:
     assert lines[-1].endswith("and 9 more")
 
 
-def test_nodes_are_compared_by_what_holds_and_not_by_what_was_read_since() -> None:
-    """A worker knows its node's settings as it has read them last, which may be refused."""
+def test_nodes_compare_the_settings_that_are_in_effect() -> None:
+    """`compared` returns what a worker read last, which may have been rejected."""
     one, two = settings_of(), settings_of()
     two = two.model_copy(update={"realms": ()})
-    read, late = [two], Late()
-    node = Node(settings=one, reactor=MemoryReactorClock(), read=lambda: Loaded(one), compared=lambda _: read[0])
+    read, late = [two], ManualThreads()
+    node = Node(
+        settings=one,
+        reactor=MemoryReactorClock(),
+        config_file=ConfigFile("a.yaml", lambda _: Loaded(one)),
+        compared=lambda _: read[0],
+    )
     cast(Any, node)._threads.run = late.run
     before = node.router.configuration_check.status()
     read[0] = one

@@ -1,4 +1,4 @@
-"""How a process is told to end."""
+"""Stopping the reactor."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from wampha.node.signals import stop
 
 
 def test_a_reactor_that_stops_already_is_not_stopped_again() -> None:
-    """As by `--shutdownafter`, while the node sends its clients away."""
+    """This happens if `--shutdownafter` expires while the node is draining."""
     reactor = EPollReactor()
     with pytest.raises(ReactorNotRunning):
         reactor.stop()

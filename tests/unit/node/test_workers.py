@@ -1,4 +1,4 @@
-"""Several processes that are one node: what each of them is, without starting any."""
+"""The settings, ports and output of workers, tested without starting any."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -26,11 +27,11 @@ from wampha.config.schema import Settings
 from wampha.errors import ConfigError, StartError
 from wampha.node.workers.cores import cores
 from wampha.node.workers.limits import divided
-from wampha.node.workers.output import WorkerOutput
+from wampha.node.workers.output import SharedLogs, WorkerOutput
 from wampha.node.workers.plan import VARIABLE, Worker, processes, settings_of, sockets
 from wampha.node.workers.ports import bind, share
 from wampha.node.workers.process import WorkerProcess
-from wampha.node.workers.service import SharedLogs, WorkersService, check_room, make_folder
+from wampha.node.workers.service import WorkersService, check_open_files, make_socket_directory
 
 CLUSTER = {
     "name": "c",
@@ -41,7 +42,7 @@ CLUSTER = {
 
 
 def read(folder: Path, **changes: Any) -> Settings:
-    """The settings of node `a` with two workers, but for what changes."""
+    """Write and load the configuration of node `a` with two workers, with `changes` applied."""
     document = {
         "node": {"name": "a", "workers": 2},
         "realms": [
@@ -62,19 +63,19 @@ def worker(number: int, count: int = 2) -> Worker:
 # ---- settings
 
 
-def test_a_node_on_its_own_is_a_cluster_of_three_that_vote(tmp_path: Path) -> None:
+def test_a_standalone_node_forms_a_cluster_of_three_voters(tmp_path: Path) -> None:
     node = read(tmp_path)
-    assert [processes(count, alone=True) for count in (2, 3, 5)] == [3, 3, 5]
-    all_of = [settings_of(worker(number), node) for number in (1, 2, 3)]
-    assert [each.node.name for each in all_of] == ["a", "worker-2.a", "worker-3.a"]
-    clusters = [each.cluster for each in all_of if each.cluster]
+    assert [processes(count, standalone=True) for count in (2, 3, 5)] == [3, 3, 5]
+    workers = [settings_of(worker(number), node) for number in (1, 2, 3)]
+    assert [each.node.name for each in workers] == ["a", "worker-2.a", "worker-3.a"]
+    clusters = [each.cluster for each in workers if each.cluster]
     assert len({(each.name, each.secret, each.voters) for each in clusters}) == 1
     assert [voter.name for voter in clusters[0].voters] == ["a", "worker-2.a", "worker-3.a"]
     assert [voter.address for voter in clusters[0].voters] == [each.advertise for each in clusters]
     assert sockets(worker(2), node) == {each.advertise: f"/run/it/{number}" for number, each in enumerate(clusters, 1)}
 
 
-def test_clients_find_the_workers_that_serve_and_the_operator_the_first(tmp_path: Path) -> None:
+def test_serving_workers_get_the_listeners_and_the_first_gets_the_rest(tmp_path: Path) -> None:
     node = read(tmp_path, components=[{"name": "it", "command": ["true"], "realm": "realm1", "role": "guest"}])
     first, second, third = (settings_of(worker(number), node) for number in (1, 2, 3))
     assert first.listeners == second.listeners == node.listeners
@@ -83,9 +84,9 @@ def test_clients_find_the_workers_that_serve_and_the_operator_the_first(tmp_path
     assert (first.components, second.components, third.components) == (node.components, (), ())
 
 
-def test_in_a_cluster_the_first_is_the_node_and_others_are_observers_at_ports_behind_it(tmp_path: Path) -> None:
+def test_further_workers_join_a_cluster_as_observers_on_the_next_ports(tmp_path: Path) -> None:
     node = read(tmp_path, cluster=CLUSTER)
-    assert processes(2, alone=False) == 2
+    assert processes(2, standalone=False) == 2
     first, third = settings_of(worker(1, 3), node), settings_of(worker(3, 3), node)
     assert first.cluster == node.cluster
     assert third.cluster is not None and node.cluster is not None
@@ -93,8 +94,8 @@ def test_in_a_cluster_the_first_is_the_node_and_others_are_observers_at_ports_be
     assert third.node.name not in {voter.name for voter in third.cluster.voters}
 
 
-def test_a_node_with_one_process_loads_nothing_of_it() -> None:
-    """Nor does one that has to tell other nodes' workers from nodes."""
+def test_a_single_process_node_does_not_import_the_workers_package() -> None:
+    """It needs only `names.workers`, to recognize the workers of other nodes."""
     code = "import sys, wampha.tap, wampha.node.node; print([name for name in sys.modules if 'workers' in name])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout == "['wampha.names.workers']\n"
@@ -109,7 +110,7 @@ def test_memory_for_clients_is_divided_and_enough_for_one(tmp_path: Path) -> Non
     assert part.limits.connections_max == node.limits.connections_max  # counted together
 
 
-def test_a_server_behind_a_path_gets_no_more_requests_at_once_than_it_may_have(tmp_path: Path) -> None:
+def test_request_limits_of_paths_are_divided(tmp_path: Path) -> None:
     paths = [
         {"path": "/", "type": "info"},
         {"path": "/api", "type": "proxy", "url": "http://127.0.0.1:3000", "requests_max": 9},
@@ -123,34 +124,34 @@ def test_a_server_behind_a_path_gets_no_more_requests_at_once_than_it_may_have(t
     assert (proxy.requests_max, program.requests_max) == (5, 500)
 
 
-def test_a_worker_that_begins_anew_is_as_the_others_whatever_the_file_says_by_now(
+def test_a_restarted_worker_takes_only_live_settings_from_the_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    began = read(tmp_path)
-    told = base64.b64encode(pickle.dumps(began))
+    initial = read(tmp_path)
+    pickled = base64.b64encode(pickle.dumps(initial))
 
     def begin() -> Settings:
-        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(told)))
-        return WorkerProcess(worker(2)).begin(ConfigFile(tmp_path / "node.yaml")).settings
+        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(pickled)))
+        return WorkerProcess(worker(2)).initial_settings(ConfigFile(tmp_path / "node.yaml")).settings
 
     first = begin()
-    assert first == settings_of(worker(2), divided(began, 2))
-    read(tmp_path, cluster=CLUSTER, log={"level": "debug"})  # of which a running node takes over the second
+    assert first == settings_of(worker(2), divided(initial, 2))
+    read(tmp_path, cluster=CLUSTER, log={"level": "debug"})  # only the log level can change without a restart
     assert begin() == first.model_copy(update={"log": first.log.model_copy(update={"level": "debug"})})
     (tmp_path / "node.yaml").write_text("realms: none")
     assert begin() == first
 
 
 def test_a_worker_watches_the_files_that_its_configuration_names(tmp_path: Path) -> None:
-    began = read(tmp_path)
+    initial = read(tmp_path)
     named = frozenset({tmp_path / "node.yaml", tmp_path / "node.key"})
-    file = ConfigFile(tmp_path / "node.yaml", lambda _: Loaded(began, files=named))
+    file = ConfigFile(tmp_path / "node.yaml", lambda _: Loaded(initial, files=named))
     file.read()
     assert WorkerProcess(worker(2)).file(file).files == named
 
 
 def test_a_process_learns_once_which_worker_it_is() -> None:
-    environment = {**worker(2).told(), "HOME": "/"}
+    environment = {**worker(2).as_environment(), "HOME": "/"}
     assert VARIABLE in environment
     assert Worker.of(environment) == worker(2)
     assert environment == {"HOME": "/"} and Worker.of(environment) is None
@@ -160,7 +161,7 @@ def test_a_process_learns_once_which_worker_it_is() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changes", "sentence"),
+    ("changes", "message"),
     [
         ({"node": {"workers": 0}}, "node.workers: should be auto, or a number from 1 to 32"),
         ({"node": {"workers": "all"}}, "node.workers: should be auto, or a number from 1 to 32"),
@@ -185,10 +186,10 @@ def test_a_process_learns_once_which_worker_it_is() -> None:
         ),
     ],
 )
-def test_what_several_workers_cannot_share_is_told(tmp_path: Path, changes: dict[str, Any], sentence: str) -> None:
+def test_settings_that_workers_cannot_share_are_rejected(tmp_path: Path, changes: dict[str, Any], message: str) -> None:
     with pytest.raises(ConfigError) as error:
         read(tmp_path, **changes)
-    assert sentence in str(error.value)
+    assert message in str(error.value)
 
 
 def test_a_port_that_another_program_has_is_noticed_before_it_would_be_shared() -> None:
@@ -205,16 +206,14 @@ def test_a_port_that_another_program_has_is_noticed_before_it_would_be_shared() 
 
 
 def test_more_workers_than_open_files_allow_are_refused_before_they_start() -> None:
-    check_room(32, 1024)
-    with pytest.raises(StartError, match=r"each of 32 workers needs 96 open files .* may have 128 in all; allow more"):
-        check_room(32, 128)
+    check_open_files(32, 1024)
+    with pytest.raises(StartError, match=r"each of 32 workers needs 96 open files .* limit is 128 in all; raise it"):
+        check_open_files(32, 128)
 
 
-def test_a_place_where_nobody_may_write_is_told_with_the_key_that_names_another() -> None:
-    with pytest.raises(
-        StartError, match=r"node.run_dir: the folder /proc/no cannot be made: .*; make it, for the node's user"
-    ):
-        make_folder("/proc/no")
+def test_an_unwritable_run_dir_is_reported() -> None:
+    with pytest.raises(StartError, match=r"node.run_dir: cannot create /proc/no: .*; create it for the node's user"):
+        make_socket_directory("/proc/no")
 
 
 # ---- the machine
@@ -224,17 +223,17 @@ def test_only_ports_of_listeners_are_shared() -> None:
     from twisted.internet import reactor
     from twisted.internet.protocol import Factory
 
-    mine: Any = reactor
+    loop: Any = reactor
     one, other = free_ports(2)
-    before = mine.listenTCP, mine.listenUNIX
+    before = loop.listenTCP, loop.listenUNIX
     try:
-        share(mine, [f"tcp:{one}:interface=127.0.0.1"], {})
-        ports = [mine.listenTCP(port, Factory(), interface="127.0.0.1") for port in (one, other)]
+        share(loop, [f"tcp:{one}:interface=127.0.0.1"], {})
+        ports = [loop.listenTCP(port, Factory(), interface="127.0.0.1") for port in (one, other)]
         shared = [port.socket.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT) for port in ports]
         for port in ports:
             port.stopListening()
     finally:
-        mine.listenTCP, mine.listenUNIX = before
+        loop.listenTCP, loop.listenUNIX = before
     assert shared == [1, 0]
 
 
@@ -242,30 +241,30 @@ def test_a_path_is_bound_once_and_stays_while_any_worker_has_it(tmp_path: Path) 
     from twisted.internet import reactor
     from twisted.internet.protocol import Factory
 
-    mine: Any = reactor
+    loop: Any = reactor
     path = str(tmp_path / "it")
-    with socket.socket(socket.AF_UNIX) as left:  # by a program that was killed
+    with socket.socket(socket.AF_UNIX) as left:  # as a killed process leaves it
         left.bind(path)
     bound = bind([f"unix:{path}:mode=620"])
     assert os.stat(path).st_mode & 0o777 == 0o620
-    before = mine.listenTCP, mine.listenUNIX
+    before = loop.listenTCP, loop.listenUNIX
     try:
-        share(mine, [], {path: bound[path].fileno()})
-        ports = [mine.listenUNIX(path, Factory(), mode=0o620) for _ in range(2)]
+        share(loop, [], {path: bound[path].fileno()})
+        ports = [loop.listenUNIX(path, Factory(), mode=0o620) for _ in range(2)]
         ports[0].stopListening()
         with socket.socket(socket.AF_UNIX) as client:
             client.connect(path)
         ports[1].stopListening()
     finally:
-        mine.listenTCP, mine.listenUNIX = before
+        loop.listenTCP, loop.listenUNIX = before
         bound[path].close()
     assert os.path.exists(path)
 
 
-def test_who_only_votes_begins_anew_where_its_former_process_was_killed(tmp_path: Path) -> None:
+def test_a_vote_only_worker_removes_its_stale_socket(tmp_path: Path) -> None:
     from twisted.internet import reactor
 
-    mine: Any = reactor
+    loop: Any = reactor
     third = WorkerProcess(dataclasses.replace(worker(3), folder=str(tmp_path)))
     settings = settings_of(third.worker, read(tmp_path))
     (listener,) = settings.listeners
@@ -273,11 +272,11 @@ def test_who_only_votes_begins_anew_where_its_former_process_was_killed(tmp_path
     assert place is not None and place.path is not None
     with socket.socket(socket.AF_UNIX) as left:
         left.bind(place.path)
-    before = mine.listenTCP, mine.listenUNIX
+    before = loop.listenTCP, loop.listenUNIX
     try:
-        third.share_ports(mine, settings)
+        third.share_ports(loop, settings)
     finally:
-        mine.listenTCP, mine.listenUNIX = before
+        loop.listenTCP, loop.listenUNIX = before
     assert not os.path.exists(place.path)
 
 
@@ -352,9 +351,9 @@ def test_lines_are_written_again_when_the_disk_has_room_again() -> None:
     assert disk.getvalue().endswith("the next\n")
 
 
-def test_lines_of_a_worker_go_on_whole_and_the_last_are_remembered() -> None:
+def test_worker_lines_are_written_whole_and_the_last_are_kept() -> None:
     written: list[str] = []
-    output = WorkerOutput(written.append)
+    output = WorkerOutput(SimpleNamespace(add_worker_lines=written.append))
     line = json.dumps({"time": "now", "message": "it is over"})
     output.add(1, f"first\n{line[:9]}".encode(), lambda seconds: None)
     output.add(2, b"a traceback\n", lambda seconds: None)

@@ -1,10 +1,11 @@
-"""What the workers of a node tell one another: limits that hold for all, metrics that only grow, orders."""
+"""The workers of a node share limits, metrics and commands."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,10 +20,10 @@ from wampha.filewatch import stat_fingerprints
 from wampha.limits import Limits
 from wampha.messages.model import Welcome
 from wampha.metrics import Counters, Distribution
+from wampha.node.workers.commands import WorkerCommands, reload_if_missed
 from wampha.node.workers.counts import WorkerCounts, clear_table, create_tables
-from wampha.node.workers.limits import TELL_S, CommonLimits
+from wampha.node.workers.limits import REPORT_S, CommonLimits
 from wampha.node.workers.metrics import NodeMetrics
-from wampha.node.workers.orders import Orders, reload_missed
 from wampha.observe.logs import Logs
 from wampha.observe.prometheus import Reading
 from wampha.state.commands import Owner
@@ -51,7 +52,7 @@ def tables() -> Iterator[int]:
     os.close(descriptor)
 
 
-def bounded(cluster: Cluster, tables: int) -> list[ConnectionLimit]:
+def share_limits(cluster: Cluster, tables: int) -> list[ConnectionLimit]:
     """Let the two workers share their limits; return the connections of each."""
     made = []
     for number, node in enumerate((cluster[FIRST], cluster[SECOND]), 1):
@@ -67,14 +68,14 @@ def bounded(cluster: Cluster, tables: int) -> list[ConnectionLimit]:
     return made
 
 
-def tell(cluster: Cluster) -> None:
+def exchange_reports(cluster: Cluster) -> None:
     for node in cluster.nodes.values():
-        node.clock.advance(TELL_S)
+        node.clock.advance(REPORT_S)
     cluster.settle()
 
 
 def test_connections_count_at_all_workers_at_once(cluster: Cluster, tables: int) -> None:
-    first, second = bounded(cluster, tables)
+    first, second = share_limits(cluster, tables)
     assert first.enter(peer("192.0.2.1")) is None
     assert second.enter(peer("192.0.2.1")) is None
     assert second.enter(peer("192.0.2.1")) is not None  # the third
@@ -92,7 +93,7 @@ def test_connections_count_at_all_workers_at_once(cluster: Cluster, tables: int)
 def test_two_workers_never_both_take_the_last_place(
     cluster: Cluster, tables: int, monkeypatch: pytest.MonkeyPatch, by_proxy: bool
 ) -> None:
-    first, second = bounded(cluster, tables)
+    first, second = share_limits(cluster, tables)
     client, proxy, publish = peer("192.0.2.1"), peer("192.0.2.9"), first.shared.publish
     assert first.enter(client) is first.enter(proxy, proxy=True) is None
 
@@ -107,7 +108,7 @@ def test_two_workers_never_both_take_the_last_place(
 
 
 def test_the_connections_of_a_dead_worker_do_not_count(cluster: Cluster, tables: int) -> None:
-    first, second = bounded(cluster, tables)
+    first, second = share_limits(cluster, tables)
     for _ in range(2):
         assert second.enter(peer("192.0.2.1")) is None
     clear_table(tables, 2)
@@ -132,33 +133,33 @@ def test_a_key_that_finds_its_row_full_is_not_shared(tables: int, monkeypatch: p
 def test_parallel_logins_share_one_limit_at_all_workers_and_no_other_node(
     cluster: Cluster, tables: int, ticket: str, outcome: dict[str, int]
 ) -> None:
-    bounded(cluster, tables)
+    share_limits(cluster, tables)
     workers = {cluster[name]: threads(cluster[name]) for name in (FIRST, SECOND)}
     devices = [Device(node, HASHED, ticket) for _ in range(20) for node in workers]
     for _ in range(5):
         for node, later in workers.items():  # the reports of failures are still on their way
             calculate(node, later)
-        tell(cluster)
+        exchange_reports(cluster)
     assert states(devices) == outcome
     assert Device(cluster[OTHER], HASHED, "right").state == "Welcome"
 
 
 def test_a_failure_is_reported_later_if_too_many_requests_are_pending(tables: int) -> None:
     cluster = Cluster(FIRST, SECOND, limits=Limits(gathers_max=1, identity_failures_max=3))
-    bounded(cluster, tables)
+    share_limits(cluster, tables)
     for _ in range(2):
         attempt(cluster[FIRST], "wrong")
     cluster.settle()
-    tell(cluster)
+    exchange_reports(cluster)
     attempt(cluster[SECOND], "wrong")
     assert attempt(cluster[SECOND], "right") is None
 
 
-def test_who_has_logged_in_at_one_worker_is_heard_at_all_when_others_have_used_up_the_address(tables: int) -> None:
+def test_a_client_known_at_one_worker_passes_the_address_limit_at_all(tables: int) -> None:
     cluster = Cluster(FIRST, SECOND, limits=Limits(address_failures_max=3))
-    bounded(cluster, tables)
+    share_limits(cluster, tables)
     assert isinstance(attempt(cluster[FIRST], "right"), Welcome)
-    tell(cluster)
+    exchange_reports(cluster)
     for number in range(3):
         attempt(cluster[SECOND], "wrong", f"guess{number}")
         cluster.settle()
@@ -167,14 +168,14 @@ def test_who_has_logged_in_at_one_worker_is_heard_at_all_when_others_have_used_u
     for _ in range(3):
         attempt(cluster[SECOND], "wrong")
         cluster.settle()
-    assert attempt(cluster[FIRST], "right") is None  # the second burst is one for both, too
+    assert attempt(cluster[FIRST], "right") is None  # the workers also share the second allowance
 
 
 # ---- metrics
 
 
 class Process:
-    """The figures of one worker."""
+    """A worker with fake metrics."""
 
     def __init__(self, node: Node, uptime_s: float) -> None:
         self.node = node
@@ -183,7 +184,7 @@ class Process:
         self.metrics = NodeMetrics(
             ledger=node.ledger,
             cluster_queries=node.router.cluster_queries,
-            read=lambda told: told(self.reading()),
+            monitor=SimpleNamespace(read=lambda done: done(self.reading())),
             clock=node.clock,
         )
 
@@ -211,10 +212,10 @@ class Process:
 
 
 def total(cluster: Cluster, process: Process) -> Reading:
-    told: list[Reading] = []
-    process.metrics.gather(process.reading(), told.append)
+    results: list[Reading] = []
+    process.metrics.gather(process.reading(), results.append)
     cluster.settle()
-    return told[0]
+    return results[0]
 
 
 def test_the_metrics_of_a_node_are_those_of_its_workers_and_never_fall(cluster: Cluster) -> None:
@@ -236,7 +237,7 @@ def test_the_metrics_of_a_node_are_those_of_its_workers_and_never_fall(cluster: 
     assert total(cluster, first).counters["calls"] == 14
 
 
-def test_what_others_had_counted_before_the_first_worker_began_anew_is_no_leap(cluster: Cluster) -> None:
+def test_a_restart_of_the_first_worker_causes_no_jump_in_counters(cluster: Cluster) -> None:
     first, second = Process(cluster[FIRST], 0.0), Process(cluster[SECOND], 1000.0)
     second.counters.add("calls", 5000)
     first.metrics.watch()
@@ -246,58 +247,60 @@ def test_what_others_had_counted_before_the_first_worker_began_anew_is_no_leap(c
     assert total(cluster, first).counters["calls"] == 2
 
 
-# ---- orders
+# ---- commands
 
 
-def orders(node: Node, problems: list[str]) -> tuple[Orders, Logs]:
+def commands(node: Node, problems: list[str]) -> tuple[WorkerCommands, Logs]:
     logs = Logs("info")
     outcome = {"done": not problems, "changed": ["log.level"], "restart": [], "problems": problems, "warnings": []}
-    made = Orders(
+    made = WorkerCommands(
         ledger=node.ledger,
         cluster_queries=node.router.cluster_queries,
         reload=lambda: defer.succeed(outcome),
-        level=logs,
+        logs=logs,
     )
     return made, logs
 
 
 def test_a_reload_is_done_when_all_workers_have_done_it(cluster: Cluster) -> None:
     problems: list[str] = []
-    first, _ = orders(cluster[FIRST], [])
-    orders(cluster[SECOND], problems)
-    orders(cluster[OTHER], ["of another node"])
-    told: list[dict[str, Any]] = []
-    first.reload().addCallback(told.append)
+    first, _ = commands(cluster[FIRST], [])
+    commands(cluster[SECOND], problems)
+    commands(cluster[OTHER], ["of another node"])
+    results: list[dict[str, Any]] = []
+    first.reload().addCallback(results.append)
     cluster.settle()
     problems.append("the file is gone")
-    first.reload().addCallback(told.append)
+    first.reload().addCallback(results.append)
     cluster.settle()
-    assert [(each["done"], each["changed"], each["problems"]) for each in told] == [
+    assert [(each["done"], each["changed"], each["problems"]) for each in results] == [
         (True, ["log.level"], []),
         (False, ["log.level"], ["the file is gone"]),
     ]
 
 
 @pytest.mark.parametrize("changed", [True, False])
-def test_a_reload_that_was_asked_while_a_worker_began_is_made_good(tmp_path: Path, changed: bool) -> None:
+def test_a_worker_catches_up_on_a_reload_that_it_missed(tmp_path: Path, changed: bool) -> None:
     file = tmp_path / "node.yaml"
     file.write_text("first")
     node, reloads = Node(), list[bool]()
     owner, node.ledger.owner = node.ledger.owner, Owner("worker-2.a", 7)
-    reload_missed(stat_fingerprints([file]), ledger=node.ledger, reload=lambda: reloads.append(True), clock=node.clock)
+    reload_if_missed(
+        stat_fingerprints([file]), ledger=node.ledger, reload=lambda: reloads.append(True), clock=node.clock
+    )
     if changed:
         file.write_text("another")
     node.clock.advance(10.0)
-    assert not reloads  # the others do not know it yet, and more may follow
+    assert not reloads  # it has not joined yet, so it could miss further reloads
     node.ledger.owner = owner
     node.clock.advance(10.0)
     assert reloads == [True] * changed
 
 
-def test_all_workers_log_from_the_same_level_on(cluster: Cluster) -> None:
-    first, own = orders(cluster[FIRST], [])
-    _, second = orders(cluster[SECOND], [])
-    _, other = orders(cluster[OTHER], [])
+def test_the_log_level_is_set_in_all_workers(cluster: Cluster) -> None:
+    first, own = commands(cluster[FIRST], [])
+    _, second = commands(cluster[SECOND], [])
+    _, other = commands(cluster[OTHER], [])
     first.set("debug")
     cluster.settle()
     assert [logs.level for logs in (own, second, other)] == ["debug", "debug", "info"]

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support import core
 from tests.support.core import Cluster, Node, Peer
-from wampha.components.entrance import Identity
+from wampha.components.sockets import Identity
 from wampha.config.load import Loaded, examine
 from wampha.messages.model import Registered, Revoked
 from wampha.routing.realm_rules import rules_of

@@ -30,13 +30,8 @@ class Alone:
 
     def __init__(self) -> None:
         self.counters, self.clock = Counters(), FakeClock()
-        ledger_event_dispatcher = LedgerEventDispatcher(
-            name="a",
-            serving=Unmoved,
-            router=lambda: self.router,
-            links=None,
-            tables=lambda: self.ledger.tables,
-        )
+        self.lifecycle = Unmoved()
+        ledger_event_dispatcher = LedgerEventDispatcher("a", self, None)
         self.ledger = LocalLedger(
             machine=Machine(self.counters), owner=Owner("a", 1), clock=self.clock, events=ledger_event_dispatcher
         )

@@ -1,1 +1,1 @@
-"""Several processes that are one node: `node.workers`. Nothing of it is loaded where there is one."""
+"""Run one node as several processes (`node.workers`). A single-process node never imports this package."""

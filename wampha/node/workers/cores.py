@@ -1,4 +1,4 @@
-"""How many workers this process has processors and memory for: what `node.workers: auto` means."""
+"""Choose the number of workers for `node.workers: auto` from the available CPUs and memory."""
 
 from __future__ import annotations
 
@@ -11,40 +11,39 @@ from wampha.config.schema import WORKERS_MAX
 
 _GROUPS: Final = Path("/sys/fs/cgroup")
 _OWN: Final = Path("/proc/self/cgroup")
-_SECOND_VERSION: Final = "0::/"  # before the path of the group of a process, in `_OWN`
-_BYTES_EACH: Final = 80 * 2**20  # what a worker with few clients takes, and each process beside them
-_BESIDE: Final = 2  # the process that starts workers, and the one that is kept ready
+_V2_PREFIX: Final = "0::/"  # precedes the process's cgroup path in `_OWN`
+_BYTES_EACH: Final = 80 * 2**20  # memory of a worker with few clients, and of each extra process
+_EXTRA_PROCESSES: Final = 2  # the parent and the spare process
 
 
 def cores(groups: Path = _GROUPS, own: Path = _OWN) -> int:
-    """At least 1, and no more workers than a node may have.
+    """Return how many workers fit into this process's CPU and memory limits, from 1 to WORKERS_MAX.
 
-    A container or a service on a large machine may use few of its processors, or have little memory, as its control
-    group says: `groups` is where that stands, for version 2 or 1, and `own` says which group it is. A container sees
-    its own as the root.
+    `groups` is the cgroup root, version 1 or 2, and `own` is the file that names this process's cgroup. A container
+    sees its own cgroup as the root.
     """
     count = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    for quota, period, memory in (*_second_version(groups, own), _first_version(groups)):
+    for quota, period, memory in (*_v2_limits(groups, own), _v1_limits(groups)):
         if quota > 0 and period > 0:
             count = min(count, math.ceil(quota / period))
         if memory > 0:
-            count = min(count, memory // _BYTES_EACH - _BESIDE)
+            count = min(count, memory // _BYTES_EACH - _EXTRA_PROCESSES)
     return max(1, min(count, WORKERS_MAX))
 
 
-def _second_version(groups: Path, own: Path) -> list[tuple[int, int, int]]:
-    """Of its group, and of all that this one is in."""
-    paths = [line.removeprefix(_SECOND_VERSION) for line in _read(own).splitlines() if line.startswith(_SECOND_VERSION)]
+def _v2_limits(groups: Path, own: Path) -> list[tuple[int, int, int]]:
+    """Return the CPU quota, CPU period and memory limit of this process's cgroup and of each ancestor."""
+    paths = [line.removeprefix(_V2_PREFIX) for line in _read(own).splitlines() if line.startswith(_V2_PREFIX)]
     group = Path(*paths)
-    return [_bounds(groups / each) for each in (group, *group.parents)]
+    return [_limits_in(groups / each) for each in (group, *group.parents)]
 
 
-def _bounds(folder: Path) -> tuple[int, int, int]:
-    quota, _, period = _read(folder / "cpu.max").partition(" ")
-    return _number(quota), _number(period), _number(_read(folder / "memory.max"))
+def _limits_in(directory: Path) -> tuple[int, int, int]:
+    quota, _, period = _read(directory / "cpu.max").partition(" ")
+    return _number(quota), _number(period), _number(_read(directory / "memory.max"))
 
 
-def _first_version(groups: Path) -> tuple[int, int, int]:
+def _v1_limits(groups: Path) -> tuple[int, int, int]:
     cpu = groups / "cpu"
     return (
         _number(_read(cpu / "cpu.cfs_quota_us")),
@@ -61,5 +60,5 @@ def _read(file: Path) -> str:
 
 
 def _number(text: str) -> int:
-    """0 for `max`, -1, or nothing: no bound."""
+    """Parse a limit. Return 0, meaning unlimited, for `max`, -1 or an empty string."""
     return int(text) if text.isdecimal() else 0

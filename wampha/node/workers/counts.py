@@ -1,8 +1,8 @@
 """Counts that the workers of a node share in memory, so that a limit holds when clients arrive at the same moment.
 
 Each worker writes its own table and reads those of the others. There is no lock, so a blocked worker delays no other.
-To take a place, a worker first publishes its new count and then reads the others. Of two workers that race for the last
-place, at least one sees the other and gives it up.
+To take a slot, a worker first publishes its new count and then reads the others. Of two workers that race for the last
+slot, at least one sees the other and gives it up.
 
 An entry is one aligned 64-bit word, a fingerprint of the key and its count, so a reader never sees half of an update.
 """
@@ -53,8 +53,8 @@ class WorkerCounts:
         self._fence: Final = threading.Lock()
 
     def publish(self, key: bytes, count: int) -> None:
-        """Set this worker's count."""
-        row, mark = self._place(key)
+        """Set this worker's count for `key`."""
+        row, mark = self._locate(key)
         start = self._own + row
         marks = [entry >> _COUNT_BITS for entry in self._entries[start : start + _ROW_ENTRIES_MAX]]
         wanted = mark if mark in marks else 0
@@ -63,8 +63,8 @@ class WorkerCounts:
                 self._entries[start + marks.index(wanted)] = mark << _COUNT_BITS | count if count else 0
 
     def elsewhere(self, key: bytes) -> int:
-        """Return the sum of the other workers' counts."""
-        row, mark = self._place(key)
+        """Return the sum of the other workers' counts for `key`."""
+        row, mark = self._locate(key)
         return sum(
             entry & _COUNT_MASK
             for table in self._others
@@ -72,7 +72,7 @@ class WorkerCounts:
             if entry >> _COUNT_BITS == mark
         )
 
-    def _place(self, key: bytes) -> tuple[int, int]:
+    def _locate(self, key: bytes) -> tuple[int, int]:
         """Return the index of the key's row, and its fingerprint, which is never 0."""
         digest = int.from_bytes(hashlib.blake2b(self._secret + key, digest_size=8).digest())
         return digest % _ROWS * _ROW_ENTRIES_MAX, digest >> _COUNT_BITS or 1

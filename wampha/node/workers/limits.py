@@ -1,8 +1,8 @@
-"""Limits of a node hold for all its workers together.
+"""Apply a node's limits to all its workers together.
 
-Memory is divided, as are requests to other servers: each worker has an equal part. Connections and failed logins are
-counted together. Connections and login attempts in progress are in shared memory (`counts.py`). Each worker reports its
-failed logins to the others at once, and its successful ones ten times a second.
+Limits on memory and on requests to other servers are divided equally. Connections and login attempts in progress are
+counted in shared memory (`counts.py`). Each worker reports its failed logins to the others at once, and its successful
+ones ten times a second.
 """
 
 from __future__ import annotations
@@ -15,24 +15,23 @@ from wampha.auth.throttle import SharedCounts
 from wampha.config.paths import ProgramPath, ProxyPath
 from wampha.config.schema import ListenerSettings, Realm, Settings
 from wampha.errors import Unavailable
-from wampha.names.workers import node_of
+from wampha.node.workers.plan import other_workers
 from wampha.routing.access.login_limits import LoginLimits
 from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.ports import Clock, Ledger
-from wampha.state.commands import Owner
 from wampha.transport.connection_limits import ConnectionLimit
 
 _Realm = TypeVar("_Realm", bound=Realm)
 
-TELL_S: Final = 0.1
-_CONFIRM_S: Final = 5.0  # the longest that a failed attempt keeps its places until the other workers confirm it
+REPORT_S: Final = 0.1
+_CONFIRM_S: Final = 5.0  # how long a failed attempt may count as in progress while other workers confirm it
 _DIVIDED: Final = ("clients_queue_bytes_max", "detached_sessions_max", "detached_bytes_max", "logins_waiting_max")
 
 
 def divided(settings: Settings, workers: int) -> Settings:
-    """Those of one of so many workers."""
+    """Return the settings with the divisible limits reduced to one worker's share."""
     limits = settings.limits
-    part = {name: _part(getattr(limits, name), workers) for name in _DIVIDED}
+    part = {name: _share(getattr(limits, name), workers) for name in _DIVIDED}
     part["clients_queue_bytes_max"] = max(part["clients_queue_bytes_max"], limits.client_queue_bytes_max)
     return settings.model_copy(
         update={
@@ -46,7 +45,7 @@ def divided(settings: Settings, workers: int) -> Settings:
 
 def _listener(listener: ListenerSettings, workers: int) -> ListenerSettings:
     paths = tuple(
-        path.model_copy(update={"requests_max": _part(path.requests_max, workers)})
+        path.model_copy(update={"requests_max": _share(path.requests_max, workers)})
         if isinstance(path, (ProxyPath, ProgramPath))
         else path
         for path in listener.paths
@@ -58,22 +57,22 @@ def _realm(realm: _Realm, workers: int) -> _Realm:
     resumable = realm.resumable_sessions
     if resumable is None:
         return realm
-    part = resumable.model_copy(update={"sessions": _part(resumable.sessions, workers)})
+    part = resumable.model_copy(update={"sessions": _share(resumable.sessions, workers)})
     return realm.model_copy(update={"resumable_sessions": part})
 
 
-def _part(whole: int, workers: int) -> int:
+def _share(whole: int, workers: int) -> int:
     return -(-whole // workers)
 
 
-class Failed(Question, frozen=True, tag="FailedLogins"):
-    """Count these failed logins too. The answer only confirms it."""
+class FailedLogins(Question, frozen=True, tag="FailedLogins"):
+    """A request to count failed logins from another worker. The answer is only a confirmation."""
 
     who: list[tuple[bytes | None, str]]  # identity, address
 
 
-class Proved(Question, frozen=True, tag="ProvedAt"):
-    """Note these successful logins too. The answer means nothing."""
+class SuccessfulLogins(Question, frozen=True, tag="ProvedAt"):
+    """A request to record successful logins from another worker. The answer is ignored."""
 
     who: list[tuple[bytes | None, str]]  # identity, address
 
@@ -97,56 +96,56 @@ class CommonLimits:
         self._clock: Final = clock
         # Not reported yet:
         self._failed: list[tuple[bytes | None, str, Callable[[], None]]] = []
-        self._proved: dict[tuple[bytes | None, str], None] = {}
+        self._succeeded: dict[tuple[bytes | None, str], None] = {}
         connections.shared = logins.shared = counts
-        logins.tell_failed, logins.tell_proved = self._note_failed, self._note_proved
-        cluster_queries.answer(Failed, self._count, answers=bool)
-        cluster_queries.answer(Proved, self._know, answers=bool)
-        clock.call_later(TELL_S, self._tell)
+        logins.tell_failed, logins.tell_proved = self._note_failed, self._note_succeeded
+        cluster_queries.answer(FailedLogins, self._on_failed, answers=bool)
+        cluster_queries.answer(SuccessfulLogins, self._on_successful, answers=bool)
+        clock.call_later(REPORT_S, self._report)
 
-    def _others(self) -> list[Owner]:
-        own = self._ledger.owner.name
-        return [owner for owner in self._ledger.tables.up if owner.name != own and node_of(owner.name) == node_of(own)]
+    def _note_failed(self, identity: bytes | None, address: str, on_confirmed: Callable[[], None]) -> None:
+        self._failed.append((identity, address, on_confirmed))
+        if len(self._failed) == 1:  # else the next `_report` reports it with the earlier ones
+            self._report_failed()
 
-    def _note_failed(self, identity: bytes | None, address: str, told: Callable[[], None]) -> None:
-        self._failed.append((identity, address, told))
-        if len(self._failed) == 1:  # else the next `_tell` reports it with the earlier ones
-            self._tell_failed()
+    def _note_succeeded(self, identity: bytes | None, address: str) -> None:
+        self._succeeded[identity, address] = None
 
-    def _note_proved(self, identity: bytes | None, address: str) -> None:
-        self._proved[identity, address] = None
-
-    def _tell(self) -> None:
-        self._clock.call_later(TELL_S, self._tell)
+    def _report(self) -> None:
+        self._clock.call_later(REPORT_S, self._report)
         if self._failed:
-            self._tell_failed()
-        proved, self._proved = list(self._proved), {}
-        if proved:
+            self._report_failed()
+        succeeded, self._succeeded = list(self._succeeded), {}
+        if succeeded:
             with suppress(Unavailable):  # too many requests are pending; the next login is reported again
-                self._cluster_queries.ask(Proved(proved), lambda _: None, nodes=self._others())
+                self._cluster_queries.ask(
+                    SuccessfulLogins(succeeded), lambda _: None, nodes=other_workers(self._ledger)
+                )
 
-    def _tell_failed(self) -> None:
+    def _report_failed(self) -> None:
         failed = self._failed
 
         def confirmed(_: object = None) -> None:
             timer.cancel()
-            for _, _, told in failed:
-                told()
+            for _, _, on_confirmed in failed:
+                on_confirmed()
 
         timer = self._clock.call_later(_CONFIRM_S, confirmed)  # a fenced worker gets no answer
         try:
-            self._cluster_queries.ask(Failed([each[:2] for each in failed]), confirmed, nodes=self._others())
-        except Unavailable:  # too many requests are pending; `_tell` tries again
+            self._cluster_queries.ask(
+                FailedLogins([each[:2] for each in failed]), confirmed, nodes=other_workers(self._ledger)
+            )
+        except Unavailable:  # too many requests are pending; `_report` tries again
             timer.cancel()
         else:
             self._failed = []
 
-    def _count(self, told: Failed) -> bool:
-        for identity, address in told.who:
+    def _on_failed(self, request: FailedLogins) -> bool:
+        for identity, address in request.who:
             self._logins.count(identity, address)
         return True
 
-    def _know(self, told: Proved) -> bool:
-        for identity, address in told.who:
+    def _on_successful(self, request: SuccessfulLogins) -> bool:
+        for identity, address in request.who:
             self._logins.know(identity, address)
         return True

@@ -1,4 +1,4 @@
-"""Links between the workers of a node are Unix sockets; those to other nodes stay as they are."""
+"""Link the workers of a node through Unix sockets. Links to other nodes still use TCP."""
 
 from __future__ import annotations
 
@@ -17,36 +17,33 @@ _MODE: Final = 0o600
 
 
 class WorkerEndpoints(TcpEndpoints):
-    """Knows at which addresses workers of this node are."""
+    """Link endpoints that use a Unix socket if the address belongs to a worker of this node."""
 
-    def __init__(self, reactor: Any, *, own: str, sockets: Mapping[str, str], alone: bool) -> None:
-        """`own` is the path of this worker's socket; `sockets` has that of each worker, by its address.
-
-        `alone`: there are no other nodes.
-        """
+    def __init__(self, reactor: Any, *, own: str, sockets: Mapping[str, str], standalone: bool) -> None:
+        """`own` is this worker's socket path. `sockets` maps each worker's cluster address to its socket path."""
         super().__init__(reactor)
         self._loop: Final = reactor
         self._own: Final = own
         self._sockets: Final = sockets
-        self._alone: Final = alone
+        self._standalone: Final = standalone
 
     def client(self, address: str) -> Any:
-        """Where to dial `host:port`."""
+        """Return the endpoint that connects to `host:port`."""
         path = self._sockets.get(address)
         if path is None:
             return super().client(address)
         return UNIXClientEndpoint(self._loop, path, timeout=CONNECT_TIMEOUT_S)  # type: ignore[no-untyped-call]  # of Twisted
 
     def server(self, description: str) -> Any:
-        """Where to listen: for the other workers, and for other nodes if there are some."""
-        with contextlib.suppress(FileNotFoundError):  # a worker that was killed has left it, and nobody else has it
+        """Return an endpoint that listens for other workers and, unless the node is standalone, for other nodes."""
+        with contextlib.suppress(FileNotFoundError):  # left by this worker's previous process
             os.unlink(self._own)
         own = UNIXServerEndpoint(self._loop, self._own, mode=_MODE)  # type: ignore[no-untyped-call]  # of Twisted
-        return own if self._alone else _Both(super().server(description), own)
+        return own if self._standalone else _Both(super().server(description), own)
 
 
 class _Both:
-    """Two endpoints that are one."""
+    """A server endpoint that listens on two endpoints."""
 
     def __init__(self, first: Any, second: Any) -> None:
         self._first: Final = first
@@ -54,7 +51,7 @@ class _Both:
 
     @defer.inlineCallbacks
     def listen(self, factory: Any) -> Any:
-        """Fires when both are bound; fails if either cannot be, and then none is."""
+        """Bind both endpoints. If either fails, leave neither bound."""
         first = yield self._first.listen(factory)
         try:
             second = yield self._second.listen(factory)
@@ -65,12 +62,11 @@ class _Both:
 
 
 class _Ports:
-    """Both ports; the address is that of the first."""
+    """Two listening ports that act as one, with the address of the first."""
 
     def __init__(self, first: Any, second: Any) -> None:
         self._ports: Final = (first, second)
         self.getHost: Final = first.getHost  # Twisted's name
 
     def stopListening(self) -> defer.Deferred[Any]:  # noqa: N802 - Twisted's name
-        """Fires when both are closed."""
         return defer.DeferredList([stop_listening(port) for port in self._ports])

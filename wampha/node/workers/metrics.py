@@ -1,8 +1,7 @@
-"""The metrics of a node with several workers: the first asks the others, and tells the sum.
+"""Add up the metrics of a node's workers. The first worker queries the others and reports the sum.
 
-What only grows must not fall when a worker ends, nor leap when the first one begins anew and finds the others there. So
-what a worker had counted stays in the sum when it is gone, and what it had counted before this process began does not
-come into it.
+A counter must not fall when a worker exits, or jump when the first worker restarts. So the sum keeps the counts of
+exited workers, and omits what other workers counted before this process started.
 """
 
 from __future__ import annotations
@@ -16,89 +15,86 @@ import msgspec
 from wampha.errors import Unavailable
 from wampha.metrics import MEASURES, Counters, Distribution
 from wampha.names.workers import node_of
+from wampha.node.workers.plan import other_workers
+from wampha.observe.monitor import Monitor
 from wampha.observe.prometheus import Kind, Reading
 from wampha.observe.workers import node_status
 from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.ports import Clock, Ledger
 from wampha.state.commands import Owner
 
-_LOOK_S: Final = 1.0  # whether there is another worker
-_TOGETHER_S: Final = 10.0  # within which all begin when the node does
-_Growing = Mapping[str, float]  # name -> what was counted
+_POLL_S: Final = 1.0  # between checks for new workers
+_TOGETHER_S: Final = 10.0  # workers that start within this time count as started together
+_Totals = Mapping[str, float]  # name -> value that only increases
 
 
-class FiguresOf(Question, frozen=True, tag="FiguresOf"):
-    """What are the metrics of this worker?"""
+class MetricsRequest(Question, frozen=True, tag="FiguresOf"):
+    """A request for a worker's metrics."""
 
 
-class Figures(msgspec.Struct, frozen=True, array_like=True):
-    """Those of one process."""
+class WorkerMetrics(msgspec.Struct, frozen=True, array_like=True):
+    """One worker's metrics."""
 
     status: dict[str, Any]
     sessions: list[tuple[str, str, str, int]]
-    growing: dict[str, float]
+    totals: dict[str, float]  # cumulative values
 
 
 class NodeMetrics:
-    """Asks the workers of one node."""
+    """Answers requests for this worker's metrics, and in the first worker adds up those of all."""
 
     def __init__(
         self,
         *,
         ledger: Ledger,
         cluster_queries: ClusterQueries,
-        read: Callable[[Callable[[Reading], None]], None],
+        monitor: Monitor,
         clock: Clock,
     ) -> None:
-        """`read` tells the figures of this process."""
         self._clock: Final = clock
-        self._began: Final = clock.now()
+        self._started_at: Final = clock.now()
         self._ledger: Final = ledger
         self._cluster_queries: Final = cluster_queries
-        self._last: Final[dict[Owner, _Growing]] = {}  # of the other workers
-        self._before: Final[dict[Owner, _Growing]] = {}  # what they had counted when this process began
-        self._ended: Final[Any] = Counter()  # what those had counted since then that are gone
+        self._last: Final[dict[Owner, _Totals]] = {}  # each other worker's latest values
+        self._baselines: Final[dict[Owner, _Totals]] = {}  # its baseline, excluded from the sum
+        self._ended: Final[Any] = Counter()  # the contribution of exited workers
 
-        def answer(_: FiguresOf, tell: Callable[[Figures], None]) -> None:
-            read(lambda reading: tell(_figures(reading)))
+        def answer(_: MetricsRequest, reply: Callable[[WorkerMetrics], None]) -> None:
+            monitor.read(lambda reading: reply(_worker_metrics(reading)))
 
-        cluster_queries.answer_later(FiguresOf, answer, answers=Figures)
+        cluster_queries.answer_later(MetricsRequest, answer, answers=WorkerMetrics)
 
     def watch(self) -> None:
-        """See from now on what other workers had counted before, as soon as they are there."""
-        self._clock.call_later(_LOOK_S, self.watch)
-        if new := [owner for owner in self._others() if owner not in self._last]:
-            self._ask(new, self._meet)
+        """Poll for new workers, and record the baseline of each as soon as it appears."""
+        self._clock.call_later(_POLL_S, self.watch)
+        if new := [owner for owner in other_workers(self._ledger) if owner not in self._last]:
+            self._ask(new, self._record)
 
-    def _others(self) -> list[Owner]:
-        own = self._ledger.owner.name
-        return [owner for owner in self._ledger.tables.up if owner.name != own and node_of(owner.name) == own]
-
-    def _ask(self, workers: list[Owner], told: Callable[[Mapping[Owner, Figures]], None]) -> None:
+    def _ask(self, workers: list[Owner], done: Callable[[Mapping[Owner, WorkerMetrics]], None]) -> None:
         try:
-            self._cluster_queries.ask(FiguresOf(), lambda all_of: told(all_of.answers), nodes=workers)
-        except Unavailable:  # too much is being asked already: what is known of them has to do
-            told({})
+            self._cluster_queries.ask(MetricsRequest(), lambda result: done(result.answers), nodes=workers)
+        except Unavailable:  # too many requests are pending; use the last known values
+            done({})
 
-    def _meet(self, answers: Mapping[Owner, Figures]) -> None:
+    def _record(self, answers: Mapping[Owner, WorkerMetrics]) -> None:
         for owner, figures in answers.items():
             if owner not in self._last:
-                older = figures.status["uptime_s"] > self._clock.now() - self._began + _TOGETHER_S
-                self._before[owner] = figures.growing if older else {}
-            self._last[owner] = figures.growing
+                older = figures.status["uptime_s"] > self._clock.now() - self._started_at + _TOGETHER_S
+                self._baselines[owner] = figures.totals if older else {}
+            self._last[owner] = figures.totals
 
-    def gather(self, reading: Reading, told: Callable[[Reading], None]) -> None:
-        """Tell the node's, of which `reading` is this process's part."""
-        self._ask(self._others(), lambda answers: told(self._sum(reading, answers)))
+    def gather(self, reading: Reading, done: Callable[[Reading], None]) -> None:
+        """Add the other workers' metrics to this process's `reading`, and pass the sum to `done`."""
+        self._ask(other_workers(self._ledger), lambda answers: done(self._sum(reading, answers)))
 
-    def _sum(self, reading: Reading, answers: Mapping[Owner, Figures]) -> Reading:
-        self._meet(answers)
+    def _sum(self, reading: Reading, answers: Mapping[Owner, WorkerMetrics]) -> Reading:
+        self._record(answers)
         for owner in [owner for owner in self._last if owner not in self._ledger.tables.up]:
-            self._ended.update(_less(self._last.pop(owner), self._before.pop(owner)))
-        total: Any = Counter(_growing(reading))
+            self._ended.update(_subtract(self._last.pop(owner), self._baselines.pop(owner)))
+        total: Any = Counter(_totals(reading))
         total.update(self._ended)
-        for owner, growing in self._last.items():
-            total.update(_less(growing, self._before[owner]))
+        for owner, totals in self._last.items():
+            total.update(_subtract(totals, self._baselines[owner]))
         sessions = Counter[Kind](reading.sessions)
         for figures in answers.values():
             sessions.update({(realm, transport, form): count for realm, transport, form, count in figures.sessions})
@@ -109,38 +105,38 @@ class NodeMetrics:
         return _reading(reading, node_status(reading.status["name"], statuses, alone=alone), sessions, total)
 
 
-def _less(growing: _Growing, before: _Growing) -> _Growing:
-    return {name: value - before.get(name, 0) for name, value in growing.items()}
+def _subtract(totals: _Totals, baseline: _Totals) -> _Totals:
+    return {name: value - baseline.get(name, 0) for name, value in totals.items()}
 
 
-def _figures(reading: Reading) -> Figures:
+def _worker_metrics(reading: Reading) -> WorkerMetrics:
     sessions = [(*kind, count) for kind, count in reading.sessions.items()]
-    return Figures({**reading.status, "counters": {}}, sessions, _growing(reading))
+    return WorkerMetrics({**reading.status, "counters": {}}, sessions, _totals(reading))
 
 
-# What only grows, under one name each, so that it can be added up: `counter/calls`, `call_duration_seconds/3`, ...
+# Cumulative values are flattened into one dict for adding: `counter/calls`, `call_duration_seconds/3`, ...
 
 _LAG: Final = "reactor_lag"
 _SUM: Final = "sum"
 
 
-def _growing(reading: Reading) -> dict[str, float]:
-    growing: dict[str, float] = {"cpu": reading.cpu_s}
-    growing.update((f"counter/{name}", count) for name, count in reading.counters.values.items())
+def _totals(reading: Reading) -> dict[str, float]:
+    totals: dict[str, float] = {"cpu": reading.cpu_s}
+    totals.update((f"counter/{name}", count) for name, count in reading.counters.values.items())
     for name, distribution in _distributions(reading):
         counts, total = distribution.reading()
-        growing.update((f"{name}/{place}", count) for place, count in enumerate(counts))
-        growing[f"{name}/{_SUM}"] = total
+        totals.update((f"{name}/{index}", count) for index, count in enumerate(counts))
+        totals[f"{name}/{_SUM}"] = total
     for kind, by_label in reading.figures.items():
-        growing.update((f"{kind}//{label}", count) for label, count in by_label.items())
-    return growing
+        totals.update((f"{kind}//{label}", count) for label, count in by_label.items())
+    return totals
 
 
 def _distributions(reading: Reading) -> Iterable[tuple[str, Distribution]]:
     return (*reading.counters.distributions.items(), (_LAG, reading.reactor_lag))
 
 
-def _reading(own: Reading, status: Mapping[str, Any], sessions: Mapping[Kind, int], total: _Growing) -> Reading:
+def _reading(own: Reading, status: Mapping[str, Any], sessions: Mapping[Kind, int], total: _Totals) -> Reading:
     counters = Counters()
     for name in counters.values:
         counters.values[name] = int(total[f"counter/{name}"])
@@ -164,6 +160,6 @@ def _reading(own: Reading, status: Mapping[str, Any], sessions: Mapping[Kind, in
     )
 
 
-def _fill(distribution: Distribution, name: str, total: _Growing) -> None:
-    distribution.counts[:] = [int(total[f"{name}/{place}"]) for place in range(len(distribution.counts))]
+def _fill(distribution: Distribution, name: str, total: _Totals) -> None:
+    distribution.counts[:] = [int(total[f"{name}/{index}"]) for index in range(len(distribution.counts))]
     distribution.sum = total[f"{name}/{_SUM}"]

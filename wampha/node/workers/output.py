@@ -1,48 +1,88 @@
-"""What a worker prints: lines of the node's log already, which go on as they are."""
+"""Copy the workers' output, which is already formatted as log lines, into the parent's log."""
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
 from collections import deque
 from collections.abc import Callable
-from typing import Final
+from pathlib import Path
+from typing import IO, Any, Final
+
+from twisted.logger import FileLogObserver
 
 from wampha.components.output import LAST_LINES, LINE_BYTES_MAX
+from wampha.logger import Logger
+from wampha.node.workers.plan import LOST
+from wampha.observe.logs import AUTO, JSON, TEXT, Logs
+
+
+class SharedLogs(Logs):
+    """The parent's log, which also takes the workers' lines."""
+
+    out: IO[Any] | None = None
+    _log = Logger(namespace="wampha.node")
+    _loss_file: Path | None = None
+    _reported_losses = 0
+
+    def observer(self, out: IO[Any], *_: Any, **__: Any) -> FileLogObserver:
+        self.out = out
+        return super().observer(out)
+
+    def worker_format(self, configured: str) -> str:
+        """Resolve the format `auto` for the workers, so that their lines match the parent's."""
+        if configured != AUTO:
+            return configured
+        return TEXT if self.out is not None and getattr(self.out, "isatty", bool)() else JSON
+
+    def add_worker_lines(self, lines: str) -> None:
+        if not self.write(lines):  # twistd logs to syslog
+            self._log.info("{lines}", lines=lines.rstrip())
+        if self._loss_file is not None and self.lost != self._reported_losses:
+            with contextlib.suppress(OSError):
+                os.truncate(self._loss_file, self.lost)
+                self._reported_losses = self.lost
+
+    def report_losses_in(self, directory: str) -> None:
+        """Create the file from which workers read the number of lost lines (`Worker.log_lines_lost`)."""
+        self._loss_file = Path(directory, LOST)
+        with contextlib.suppress(OSError):
+            self._loss_file.touch()
 
 
 class WorkerOutput:
-    """Of one worker, over all its lives."""
+    """The output of one worker, across its restarts."""
 
-    def __init__(self, write: Callable[[str], None]) -> None:
-        """`write` puts text into the log."""
-        self._write: Final = write
-        self._unfinished: Final[dict[int, bytes]] = {}  # descriptor of the worker -> the line that it has begun
-        self.last: Final[deque[str]] = deque(maxlen=LAST_LINES)  # that were not empty
+    def __init__(self, logs: SharedLogs) -> None:
+        self._logs: Final = logs
+        self._unfinished: Final[dict[int, bytes]] = {}  # the worker's descriptor -> incomplete line
+        self.last: Final[deque[str]] = deque(maxlen=LAST_LINES)
 
     def add(self, descriptor: int, data: bytes, pause: Callable[[float], None]) -> None:
-        """Write the lines that are complete. A worker is never told to `pause`: it would stand still."""
+        """Write the complete lines. Never call `pause`, which would block the worker."""
         whole, end, rest = (self._unfinished.pop(descriptor, b"") + data).rpartition(b"\n")
         if len(rest) > LINE_BYTES_MAX:
             whole, end, rest = whole + end + rest, b"\n", b""
         if end:
-            self._tell(whole)
+            self._write(whole)
         if rest:
             self._unfinished[descriptor] = rest
 
     def end(self) -> None:
-        """The process prints nothing more."""
+        """Write incomplete lines after the process has exited."""
         for line in self._unfinished.values():
-            self._tell(line)
+            self._write(line)
         self._unfinished.clear()
 
-    def _tell(self, lines: bytes) -> None:
+    def _write(self, lines: bytes) -> None:
         text = lines.decode("utf-8", "backslashreplace")
-        self._write(f"{text}\n")
+        self._logs.add_worker_lines(f"{text}\n")
         self.last.extend(_message(line) for line in text.splitlines()[-LAST_LINES:] if line.strip())
 
 
 def _message(line: str) -> str:
-    """What a line says, without what stands around it in JSON."""
+    """Return the message of a JSON log line, or the whole line if it is not one."""
     try:
         return str(json.loads(line)["message"])
     except (ValueError, TypeError, KeyError):

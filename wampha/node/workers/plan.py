@@ -1,8 +1,10 @@
-"""What each worker of a node is: its settings, made of the node's, and how the workers reach one another.
+"""Derive each worker's settings and addresses from the node's settings.
 
-Worker 1 is the node as it would be without others: its name, its vote, its status page, its components. All others are
-observers of the cluster, with the same listeners and realms. A node without a cluster is one by itself: its first three
-workers vote, so that any of them can die. If there are only two, a third process votes and serves nobody.
+Worker 1 has the node's name, vote, dashboard and components. The other workers join the cluster as observers, with the
+same listeners and realms.
+
+The workers of a standalone node form their own cluster, in which the first three vote so that any one can fail. With
+only two workers, a third process votes but serves no clients.
 """
 
 from __future__ import annotations
@@ -14,118 +16,121 @@ from dataclasses import asdict, dataclass, field
 from itertools import count, islice
 from typing import Any, Final
 
+from wampha.components.sockets import escaped
 from wampha.config.endpoints import bind_address
 from wampha.config.paths import LongPollPath, WebSocketPath
 from wampha.config.schema import ClusterSettings, ListenerSettings, Settings, Voter
-from wampha.names.workers import VOTERS, socket_address, worker_name
+from wampha.names.workers import VOTERS, node_of, socket_address, worker_name
+from wampha.routing.ports import Ledger
+from wampha.state.commands import Owner
 
-VARIABLE: Final = "WAMPHA_WORKER"  # by which a process learns which worker it is
-LOST: Final = "lost"  # a file whose size says it: that can grow on a full disk
+VARIABLE: Final = "WAMPHA_WORKER"  # holds the `Worker` as JSON
+LOST: Final = "lost"  # this file's size is the number of lost log lines; a size can grow even on a full disk
 
 
 @dataclass(frozen=True)
 class Worker:
-    """One process of a node."""
+    """The description of a worker process. Keep the field names: the parent may run an earlier release."""
 
     number: int  # from 1
-    count: int  # how many serve clients
-    folder: str  # of sockets between them, for this user only
-    secret: str  # that those of a node without a cluster know
+    count: int  # the number of workers that serve clients
+    folder: str  # private directory for the sockets between workers
+    secret: str  # the cluster secret of a standalone node's workers
     log: str  # text or json
     log_levels: str = ""  # `Logs.by_hand`
-    paths: Mapping[str, int] = field(default_factory=dict)  # of listeners at a path: the descriptor of the socket
-    fresh_ids: bool = False  # see `Node`; a parent of an earlier release, whose workers have none, does not say so
+    paths: Mapping[str, int] = field(default_factory=dict)  # Unix listener's path -> descriptor of its socket
+    fresh_ids: bool = False  # see `Node`; a parent of an earlier release omits it, and its workers must agree
     counts: int | None = None  # the descriptor of the shared counts; a parent of an earlier release has none
 
     @classmethod
     def of(cls, environment: MutableMapping[str, str]) -> Worker | None:
-        """The one that this process is; what says so is taken away, or components would be workers too."""
-        told = environment.pop(VARIABLE, None)
-        return None if told is None else cls(**json.loads(told))
+        """Return this process's description, or None. Remove the variable, so that components don't inherit it."""
+        encoded = environment.pop(VARIABLE, None)
+        return None if encoded is None else cls(**json.loads(encoded))
 
-    def told(self) -> Mapping[str, str]:
-        """The variable of its process."""
+    def as_environment(self) -> Mapping[str, str]:
+        """Return the environment variable that passes this description to the worker."""
         return {VARIABLE: json.dumps(asdict(self))}
 
     @property
     def serves(self) -> bool:
-        """Whether clients can connect to it."""
+        """Return True if this worker accepts clients, and False if it only votes."""
         return self.number <= self.count
 
     @property
     def log_lines_lost(self) -> int:
-        """How many lines the parent could not write since the last one that was."""
+        """Return how many log lines the parent has failed to write since its last successful write."""
         try:
             return os.stat(os.path.join(self.folder, LOST)).st_size
-        except OSError:  # somebody has tidied up
+        except OSError:  # the file was deleted
             return 0
 
     def socket(self, number: int) -> str:
-        """Where the worker of that number listens for the others."""
+        """Return the path at which worker `number` listens for the other workers."""
         return os.path.join(self.folder, str(number))
 
 
-def processes(count: int, *, alone: bool) -> int:
-    """How many there are for so many workers that serve clients; `alone`: the node has no cluster."""
-    return max(count, VOTERS) if alone else count
+def processes(count: int, *, standalone: bool) -> int:
+    """Return the number of processes for `count` serving workers. A standalone node needs at least three voters."""
+    return max(count, VOTERS) if standalone else count
 
 
 def settings_of(worker: Worker, node: Settings) -> Settings:
-    """Those of one worker."""
+    """Return one worker's settings, derived from the node's."""
     own: dict[str, Any] = {
         "node": node.node.model_copy(
             update={
                 "name": worker_name(node.node.name, worker.number),
-                # There it proves to be the successor of the process that it replaces.
+                # A lock file there proves that this worker's previous process is dead.
                 "run_dir": (node.node.run_dir if worker.number == 1 else None) or worker.folder,
             }
         ),
-        "cluster": _beside(worker, node, node.cluster) if node.cluster else _alone(worker, node.node.name),
+        "cluster": _in_cluster(worker, node, node.cluster) if node.cluster else _own_cluster(worker, node.node.name),
         "log": node.log.model_copy(update={"format": worker.log}),
     }
     if worker.number > 1:
         own |= {"monitoring": None, "components": ()}
     if not worker.serves:
-        own["listeners"] = tuple(_hidden(worker, index, each) for index, each in enumerate(node.listeners))
+        own["listeners"] = tuple(_private_listener(worker, index, each) for index, each in enumerate(node.listeners))
     return node.model_copy(update=own)
 
 
-def _hidden(worker: Worker, index: int, listener: ListenerSettings) -> ListenerSettings:
-    """Where nobody looks for it; who may come in stays, since all nodes compare that."""
+def _private_listener(worker: Worker, index: int, listener: ListenerSettings) -> ListenerSettings:
+    """Move a vote-only worker's listener to a private socket. Keep its authentication, which the nodes compare."""
     endpoint = f"unix:{escaped(worker.socket(worker.number))}-{index}:mode=600:lockfile=0"
     paths = tuple(path for path in listener.paths if isinstance(path, WebSocketPath | LongPollPath))
     return listener.model_copy(update={"endpoint": endpoint, "paths": paths, "trusted_proxies": None})
 
 
-def _beside(worker: Worker, node: Settings, cluster: ClusterSettings) -> ClusterSettings:
-    """In the cluster of the node, as an observer. Other observers find each worker at a port of its own."""
+def _in_cluster(worker: Worker, node: Settings, cluster: ClusterSettings) -> ClusterSettings:
+    """Return the settings with which a worker joins the node's cluster. Each further worker gets its own port."""
     if worker.number == 1:
         return cluster
-    place = bind_address(cluster.listen)
-    assert place is not None and place.port is not None, "config/workers.py has seen to it"
-    interface = f":interface={escaped(place.interface)}" if place.interface else ""
+    address = bind_address(cluster.listen)
+    assert address is not None and address.port is not None, "config/workers.py checked this"
+    interface = f":interface={escaped(address.interface)}" if address.interface else ""
     return cluster.model_copy(
         update={
-            "listen": f"{cluster.listen.partition(':')[0]}:{place.port + _offset(node, worker.number)}{interface}",
+            "listen": f"{cluster.listen.partition(':')[0]}:{address.port + _offset(node, worker.number)}{interface}",
             "advertise": _address(node, worker.number),
         }
     )
 
 
 def _offset(node: Settings, number: int) -> int:
-    """How far the port of a worker is behind that of the node: at the next one that the node does not need itself."""
+    """Return the distance from the node's cluster port to a worker's, skipping ports that the node itself uses."""
     endpoints = [listener.endpoint for listener in node.listeners]
     if node.monitoring is not None:
         endpoints.append(node.monitoring.endpoint)
     own = bind_address(node.cluster.listen) if node.cluster else None
     first = (own and own.port) or 0
-    taken = {place.port for endpoint in endpoints if (place := bind_address(endpoint)) is not None}
+    taken = {address.port for endpoint in endpoints if (address := bind_address(endpoint)) is not None}
     free = (offset for offset in count() if offset == 0 or first + offset not in taken)
     return next(islice(free, number - 1, None))
 
 
-def _alone(worker: Worker, node: str) -> ClusterSettings:
-    """A cluster of workers only, of which the first three vote."""
+def _own_cluster(worker: Worker, node: str) -> ClusterSettings:
+    """Return the settings for a standalone node's cluster of workers, in which the first three vote."""
     return ClusterSettings(
         name=node,
         listen=f"unix:{escaped(worker.socket(worker.number))}",
@@ -138,8 +143,8 @@ def _alone(worker: Worker, node: str) -> ClusterSettings:
 
 
 def sockets(worker: Worker, node: Settings) -> Mapping[str, str]:
-    """By the address that the cluster knows of each worker, the path of its socket."""
-    numbers = range(1, processes(worker.count, alone=node.cluster is None) + 1)
+    """Return the socket path of each worker, by its cluster address."""
+    numbers = range(1, processes(worker.count, standalone=node.cluster is None) + 1)
     return {_address(node, number): worker.socket(number) for number in numbers}
 
 
@@ -150,6 +155,7 @@ def _address(node: Settings, number: int) -> str:
     return f"{host}:{int(port) + _offset(node, number)}"
 
 
-def escaped(text: str) -> str:
-    """In a description of an endpoint, colons and backslashes mean something."""
-    return text.replace("\\", "\\\\").replace(":", "\\:")
+def other_workers(ledger: Ledger) -> list[Owner]:
+    """Return the other workers of this node that are currently members."""
+    own = ledger.owner.name
+    return [owner for owner in ledger.tables.up if owner.name != own and node_of(owner.name) == node_of(own)]

@@ -1,9 +1,11 @@
-"""The ports that the workers of a node share.
+"""Share a node's listening ports between its workers.
 
-A TCP port each of them binds for itself, and the system spreads connections by a hash of both addresses, whoever is
-busy. Each worker has a queue of its own, so one that does not serve closes its ports, as any node, and clients find the
-others. A path can be bound only once: the parent does it, and hands the socket on. There whoever is idle takes a
-client, and clients wait while nobody serves.
+Each worker binds a TCP port itself, with SO_REUSEPORT. The kernel spreads connections by a hash of both addresses,
+regardless of load. Each worker has its own backlog, so a worker that does not serve closes its ports and clients reach
+the others.
+
+A Unix socket path can be bound only once, so the parent binds it and passes on the descriptor. Any idle worker accepts
+the next client, and clients wait while no worker serves.
 """
 
 from __future__ import annotations
@@ -23,9 +25,9 @@ from wampha.sockets import cannot_listen
 
 
 def share(reactor: Any, endpoints: Iterable[str], paths: Mapping[str, int]) -> None:
-    """Let other workers have the ports of these endpoints as well, from now on.
+    """Patch the reactor so that listening on `endpoints` shares the ports with the other workers.
 
-    `paths`: the descriptor of the socket that the parent has bound at each.
+    `paths` maps each Unix socket path to the descriptor that the parent bound to it.
     """
     shared: Collection[BindAddress | None] = {bind_address(endpoint) for endpoint in endpoints}
     listen_unix = reactor.listenUNIX
@@ -39,7 +41,7 @@ def share(reactor: Any, endpoints: Iterable[str], paths: Mapping[str, int]) -> N
     def listen_at_path(address: str, factory: Any, backlog: int = 50, mode: int = 0o666, wantPID: int = 0) -> Any:  # noqa: N803 - Twisted's name
         if address not in paths:
             return listen_unix(address, factory, backlog, mode, wantPID)
-        made: Any = _PathPort(address, factory, backlog, mode, reactor)  # type: ignore[arg-type]  # text, as Twisted's own reactor gives it
+        made: Any = _PathPort(address, factory, backlog, mode, reactor)  # type: ignore[arg-type]  # Twisted's reactor passes a str too
         made._preexistingSocket = socket.socket(fileno=os.dup(paths[address]))
         made.startListening()
         return made
@@ -48,50 +50,50 @@ def share(reactor: Any, endpoints: Iterable[str], paths: Mapping[str, int]) -> N
 
 
 class _PathPort(unix.Port):
-    """A port whose socket others have, too."""
+    """A Unix port whose socket other processes share."""
 
     _shouldShutdown = False  # noqa: N815 - Twisted's name
 
     def connectionLost(self, reason: Any) -> None:  # noqa: N802 - Twisted's name
-        """Accept no more here; the path stays."""
+        """Stop accepting in this process, but keep the socket file."""
         tcp.Port.connectionLost(self, reason)  # type: ignore[no-untyped-call]  # of Twisted
 
 
-# ---- what the parent does
+# ---- in the parent process
 
 
 class _Recorder:
-    """Stands in for the reactor, and notes how an endpoint would bind a path."""
+    """A fake reactor that records the path and mode with which an endpoint would listen."""
 
     def __init__(self) -> None:
         self.bound: list[tuple[str, int]] = []  # path and mode
 
-    def listenUNIX(self, address: str, factory: object, mode: int = 0o666, **_: Any) -> None:  # noqa: N802 - likewise
+    def listenUNIX(self, address: str, factory: object, mode: int = 0o666, **_: Any) -> None:  # noqa: N802
         self.bound.append((address, mode))
 
 
 def bind(endpoints: Iterable[str]) -> dict[str, socket.socket]:
-    """Bind all paths, and see whether nobody has the ports; raises StartError.
+    """Bind all Unix socket paths, and check that the TCP ports are free. Raises StartError.
 
-    Workers would not notice: who shares a port shares it with every process of the same user.
+    Workers cannot check this themselves, because SO_REUSEPORT shares a port with any process of the same user.
     """
     bound = {}
     for endpoint in endpoints:
-        place = bind_address(endpoint)
+        address = bind_address(endpoint)
         try:
-            if place is not None and place.port is not None:
-                _probe(place)
-            elif place is not None and place.path is not None:
-                bound[place.path] = _bind_path(endpoint)
+            if address is not None and address.port is not None:
+                _probe(address)
+            elif address is not None and address.path is not None:
+                bound[address.path] = _bind_path(endpoint)
         except OSError as problem:
             raise StartError(cannot_listen(endpoint, problem)) from None
     return bound
 
 
-def _probe(place: BindAddress) -> None:
-    with socket.socket(socket.AF_INET6 if ":" in place.interface else socket.AF_INET) as trial:
+def _probe(address: BindAddress) -> None:
+    with socket.socket(socket.AF_INET6 if ":" in address.interface else socket.AF_INET) as trial:
         trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        trial.bind((place.interface, place.port))
+        trial.bind((address.interface, address.port))
         trial.listen(1)
 
 

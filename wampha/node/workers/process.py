@@ -1,4 +1,4 @@
-"""The process of a worker: `python -m wampha.node.workers.process --reactor=NAME OPTION...`, started by its parent."""
+"""Run a worker. Its parent starts it as `python -m wampha.node.workers.process --reactor=NAME OPTION...`."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from wampha.config.schema import Settings
 from wampha.errors import ConfigError
 from wampha.filewatch import Fingerprints, stat_fingerprints
 from wampha.node.dead_sockets import remove_dead_sockets
-from wampha.node.signals import stop_never
+from wampha.node.signals import ignore_stop_signals
+from wampha.node.workers.commands import WorkerCommands, reload_if_missed
 from wampha.node.workers.counts import WorkerCounts
 from wampha.node.workers.limits import CommonLimits, divided
 from wampha.node.workers.links import WorkerEndpoints
 from wampha.node.workers.metrics import NodeMetrics
-from wampha.node.workers.orders import Orders, reload_missed
 from wampha.node.workers.plan import Worker, settings_of, sockets
 from wampha.node.workers.ports import share
 from wampha.node.workers.reports import LOG_LEVELS
@@ -38,20 +38,19 @@ if TYPE_CHECKING:
 
 
 class WorkerProcess:
-    """What is different in a node that is a worker."""
+    """Adapts a `Node` to run as one of several workers."""
 
     def __init__(self, worker: Worker) -> None:
         self.worker: Final = worker
-        self._node: Settings | None = None  # as the file says
-        self._read: Fingerprints = {}  # what was there when it was read
-        self.orders: Orders
-        """What is asked of the node, and holds for all its workers; there after `join`."""
+        self._node: Settings | None = None  # the whole node's settings
+        self._read: Fingerprints = {}  # the files' fingerprints when this worker read them
+        self.commands: WorkerCommands  # set by `join`
 
-    def begin(self, file: ConfigFile) -> Loaded:
-        """Its settings when it starts.
+    def initial_settings(self, file: ConfigFile) -> Loaded:
+        """Return this worker's initial settings.
 
-        What cannot change while the node runs is as the node began with it: the file may say something else by now, and
-        the other workers have not heard of it. If it cannot be used, all is so.
+        Settings that need a restart come from the parent, on stdin, so that they match the other workers even if the
+        file has changed. The others come from the file, unless it is invalid.
         """
         self._read = stat_fingerprints(file.files)
         before: Settings = pickle.loads(base64.b64decode(sys.stdin.buffer.read()))
@@ -59,57 +58,57 @@ class WorkerProcess:
             now = merged(before, file.read().settings)
         except ConfigError as error:
             sys.stderr.write(
-                f"wampha: the configuration cannot be used, so this worker takes the former one:\n{error}\n"
+                f"wampha: the configuration cannot be used, so this worker uses the initial one:\n{error}\n"
             )
             now = before
         self._read = {**stat_fingerprints(file.files), **self._read}
         return self.settings(Loaded(before if missing_roles(now) else now))
 
     def settings(self, loaded: Loaded) -> Loaded:
-        """Those of this worker, made of the node's. Only the first says what it thinks of the file."""
+        """Derive this worker's settings from the node's. Only the first worker keeps the warnings."""
         self._node = loaded.settings
         own = settings_of(self.worker, divided(loaded.settings, self.worker.count))
         return loaded._replace(settings=own, warnings=loaded.warnings if self.is_first else (), remarks=())
 
     def as_node(self, own: Settings) -> Settings:
-        """The node's settings, which are compared with those of other nodes."""
+        """Return the whole node's settings, for comparison with other nodes."""
         return self._node or own
 
     def file(self, file: ConfigFile) -> ConfigFile:
-        """The same file, read as this worker's."""
+        """Return a view of `file` that yields this worker's settings."""
         return file.transformed(self.settings)
 
     def share_ports(self, reactor: Any, settings: Settings) -> None:
-        """Let the other workers have the same ports."""
+        """Make the listeners share their ports with the other workers."""
         endpoints = [listener.endpoint for listener in settings.listeners]
-        if not self.worker.serves:  # else they are the node's, and the parent has made them
+        if not self.worker.serves:  # the parent does this for the node's public sockets
             remove_dead_sockets(endpoints)
         share(reactor, endpoints, self.worker.paths)
 
     def endpoints(self, reactor: Any) -> WorkerEndpoints:
-        """How the other workers are reached."""
-        assert self._node is not None, "it was read before"
+        """Return the link endpoints that reach the other workers."""
+        assert self._node is not None, "`initial_settings` was called"
         return WorkerEndpoints(
             reactor,
             own=self.worker.socket(self.worker.number),
             sockets=sockets(self.worker, self._node),
-            alone=self._node.cluster is None,
+            standalone=self._node.cluster is None,
         )
 
     @property
     def is_first(self) -> bool:
-        """Whether it speaks for all: to the operator, by the admin socket and the status page."""
+        """Return True for worker 1, which has the admin socket and the dashboard."""
         return self.worker.number == 1
 
     def join(
-        self, node: Node, reactor: Any, *, reload: Callable[[], defer.Deferred[dict[str, Any]]], level: Logs
+        self, node: Node, reactor: Any, *, reload: Callable[[], defer.Deferred[dict[str, Any]]], logs: Logs
     ) -> None:
-        """Speak for all workers, or to the one that does; `reload` reads this one's configuration again."""
+        """Share metrics, commands and limits with the other workers. `reload` reloads this process only."""
         monitor, queries, clock = node.monitor, node.router.cluster_queries, ReactorClock(reactor)
         monitor.workers = self.worker.count
-        metrics = NodeMetrics(ledger=node.ledger, cluster_queries=queries, read=monitor.read, clock=clock)
-        reload_missed(self._read, ledger=node.ledger, reload=reload, clock=clock)
-        self.orders = Orders(ledger=node.ledger, cluster_queries=queries, reload=reload, level=level)
+        metrics = NodeMetrics(ledger=node.ledger, cluster_queries=queries, monitor=monitor, clock=clock)
+        reload_if_missed(self._read, ledger=node.ledger, reload=reload, clock=clock)
+        self.commands = WorkerCommands(ledger=node.ledger, cluster_queries=queries, reload=reload, logs=logs)
         worker = self.worker
         CommonLimits(
             ledger=node.ledger,
@@ -120,28 +119,28 @@ class WorkerProcess:
             clock=clock,
         )
         if not self.worker.serves:
-            stop_never(reactor)  # systemd may tell all processes to end, and the others need its vote until they have
+            ignore_stop_signals(reactor)  # systemd may signal all processes, but the others need this vote to leave
         if self.is_first:
             monitor.gather = metrics.gather
             metrics.watch()
-        else:  # nobody opens its status page, which would begin with this
+        else:  # it has no dashboard whose first visit would start the history
             monitor.keep_history()
 
-    def facts(self, logs: Logs) -> Mapping[str, Callable[[], str]]:
-        """What the parent is told beside what any node tells a service manager: see `WorkerReports`."""
+    def notify_variables(self, logs: Logs) -> Mapping[str, Callable[[], str]]:
+        """Return the extra notification variables for the parent; see `WorkerReports`."""
         return {LOG_LEVELS: lambda: logs.by_hand}
 
     def stop_node(self) -> None:
-        """End all workers, as SIGTERM does for the node."""
+        """Stop the whole node by sending SIGTERM to the parent."""
         os.kill(os.getppid(), signal.SIGTERM)
 
 
 def main(arguments: list[str]) -> None:
-    """Load all that a node needs, wait to hear which worker this is, and be that until the parent says it is over.
+    """Import what a node needs, wait for the parent's input, and run the worker.
 
-    The first line of the input has the variables of the environment, as JSON; `WorkerProcess.begin` reads the rest.
+    The first line of stdin holds environment variables as JSON. `WorkerProcess.initial_settings` reads the rest.
     """
-    import txaio  # noqa: PLC0415 - all of these need not be there for who only imports this module
+    import txaio  # noqa: PLC0415 - importing this module should not load these
 
     txaio.use_twisted()  # type: ignore[no-untyped-call]  # of txaio
     import wampha.node.node  # noqa: F401, PLC0415
@@ -149,7 +148,7 @@ def main(arguments: list[str]) -> None:
 
     runner, *node = arguments
     line = sys.stdin.buffer.readline()
-    if line:  # else it was only kept ready, and is not needed
+    if line:  # otherwise this spare process was never used
         os.environ.update(json.loads(line))
         run_twistd([runner], node)
 

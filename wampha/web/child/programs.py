@@ -17,9 +17,9 @@ from twisted.internet.task import deferLater
 from twisted.web.iweb import IAgentEndpointFactory
 from zope.interface import implementer
 
-from wampha.components.entrance import private_folder
-from wampha.components.lives import Variables, kept_back
-from wampha.components.processes import ChildProcess, ChildProcesses, State
+from wampha.components.child_process import Variables, hidden_variables
+from wampha.components.processes import ChildOwner, ChildProcess, ChildProcesses, State
+from wampha.components.sockets import private_directory
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.web.child import VARIABLE
@@ -38,7 +38,7 @@ class Programs:
         """`run_dir` is the preferred parent of the private directory that holds the sockets."""
         self.reactor: Final = reactor
         self._run_dir: Final = run_dir
-        self._counters: Final = counters
+        self.counters: Final = counters
         self._children: Final = ChildProcesses(reactor)
         self._programs: Final[list[Program]] = []
         self._directory: Path | None = None
@@ -66,18 +66,17 @@ class Programs:
         return self._children.add(
             settings.path,
             (sys.executable, _MAIN),
-            place=f"listeners[].paths[{settings.path}]",
+            setting=f"listeners[].paths[{settings.path}]",
             directory=settings.directory,
-            environment=program.environment,
-            on_failure=lambda: self._counters.add("component_ends"),
+            owner=program,
             stop_s=_STOP_S,
         )
 
     def socket(self, number: int) -> str:
         """Return the path of a program's socket. Create the directory if needed, which can raise OSError."""
         if self._directory is None or not os.path.isdir(self._directory):
-            self._directory = Path(private_folder(self._run_dir))
-            self._children.clean(str(self._directory))
+            self._directory = Path(private_directory(self._run_dir))
+            self._children.remove_on_exit(str(self._directory))
         return str(self._directory / str(number))
 
     def _remove_directory(self, _: object) -> None:
@@ -86,7 +85,7 @@ class Programs:
 
 
 @implementer(IStreamClientEndpoint, IAgentEndpointFactory)
-class Program:
+class Program(ChildOwner):
     """A path's program, as a client endpoint."""
 
     _log = Logger(namespace="wampha.web")
@@ -140,6 +139,9 @@ class Program:
             "last_end": child.last_end or None,
         }
 
+    def on_failure(self) -> None:
+        self._programs.counters.add("component_ends")
+
     def environment(self) -> Variables:
         """Return the environment variables for the process. Called before each start."""
         settings = self._settings
@@ -150,4 +152,4 @@ class Program:
         if settings.python_path:
             inherited = variables.get("PYTHONPATH") or os.environ.get("PYTHONPATH", "")
             variables["PYTHONPATH"] = os.pathsep.join(filter(None, (*settings.python_path, inherited)))
-        return {**kept_back(settings.inherit), **variables}
+        return {**hidden_variables(settings.inherit), **variables}

@@ -1,4 +1,4 @@
-"""How a class that logs in by itself reaches its router: this node or another one, as any client does."""
+"""Connect a class component with a `router` setting to that router, as an ordinary client."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from twisted.internet.endpoints import HostnameEndpoint, UNIXClientEndpoint, wra
 from wampha.sockets import system_socket
 from wampha.tls import certificates_in, own_certificate
 
-_PING_S: Final = 15  # of silence, after which a router is asked whether it lives, and so long may answer
-_PINGS: Final = 3  # of its system, within that time
+_PING_S: Final = 15  # idle time before a ping, and the time allowed for its answer
+_PROBES: Final = 3  # TCP keepalive probes within that time
 
 
 class Router(TypedDict):
-    """As `config.components.RouterSettings`."""
+    """The JSON form of `config.components.RouterSettings`."""
 
     url: str
     place: Sequence[Any] | str  # host and port, or the path of a socket
@@ -30,10 +30,10 @@ class Router(TypedDict):
     key: str | None
 
 
-def way(reactor: Any, router: Router, create: Callable[[], Any]) -> tuple[Any, Any]:
-    """Where to connect, and what speaks WAMP there with a session of `create`.
+def endpoint_and_factory(reactor: Any, router: Router, create: Callable[[], Any]) -> tuple[Any, Any]:
+    """Return the client endpoint for `router`, and a WAMP protocol factory whose sessions come from `create`.
 
-    Raises OSError, ValueError or OpenSSL's error for a file that is no certificate.
+    Raises OSError, ValueError or an OpenSSL error if a certificate file is unusable.
     """
     url = urlsplit(router["url"])
     if isinstance(router["place"], str):
@@ -41,7 +41,7 @@ def way(reactor: Any, router: Router, create: Callable[[], Any]) -> tuple[Any, A
     else:
         endpoint = HostnameEndpoint(reactor, *router["place"])
     if url.scheme in ("wss", "rss"):
-        endpoint = wrapClientTLS(_creator(url.hostname or "", router), endpoint)
+        endpoint = wrapClientTLS(_tls_options(url.hostname or "", router), endpoint)
     if url.scheme in ("rs", "rss"):
         return endpoint, cast(Any, WampRawSocketClientFactory)(create)
     factory = cast(Any, WampWebSocketClientFactory)(create, url=router["url"])
@@ -49,19 +49,19 @@ def way(reactor: Any, router: Router, create: Callable[[], Any]) -> tuple[Any, A
     return endpoint, factory
 
 
-def ask_system(transport: Any) -> None:
-    """Let this machine's system ask that of the router, and end the connection if nobody answers."""
+def enable_keepalive(transport: Any) -> None:
+    """Enable TCP keepalive, so that the connection closes if the router's machine stops responding."""
     connection = system_socket(transport)
     if connection is not None:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        times = {"TCP_KEEPIDLE": _PING_S, "TCP_KEEPINTVL": _PING_S // _PINGS, "TCP_KEEPCNT": _PINGS}
+        times = {"TCP_KEEPIDLE": _PING_S, "TCP_KEEPINTVL": _PING_S // _PROBES, "TCP_KEEPCNT": _PROBES}
         for name, value in times.items():
-            if hasattr(socket, name):  # not everywhere
+            if hasattr(socket, name):  # platform-dependent
                 connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
-def _creator(host: str, router: Router) -> Any:
-    """What makes connections of TLS; the router's certificate must be for `host`."""
+def _tls_options(host: str, router: Router) -> Any:
+    """Return TLS client options that verify the router's certificate for `host`."""
     own = trusted = None
     if router["certificate"] and router["key"]:
         own = own_certificate(Path(router["certificate"]), Path(router["key"]))

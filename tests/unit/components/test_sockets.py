@@ -1,4 +1,4 @@
-"""Who comes in by the socket of a component: that component, in its realm, for as long as it is connected."""
+"""A component's socket logs clients in with the component's identity, for its realm only."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from autobahn.wamp import message as autobahn
 from twisted.internet import defer
 
 from tests.support.core import Node, RecorderClient, hello
-from wampha.components.entrance import Identity, Sockets
+from wampha.components.sockets import ComponentSockets, Identity
 from wampha.messages.model import Abort, Welcome
 from wampha.routing.realm_rules import ResumptionRules
 
@@ -25,65 +25,69 @@ def answer(node: Node, message: autobahn.Hello, role: str = "user") -> Welcome |
 
 
 @pytest.mark.parametrize("details", [{}, {"authid": "somebody"}, {"authmethods": ["ticket", "anonymous"]}])
-def test_it_is_who_its_section_says_whatever_it_offers(details: dict[str, object]) -> None:
+def test_the_client_gets_the_configured_identity(details: dict[str, object]) -> None:
     welcome = answer(Node(), hello(**details))
     assert isinstance(welcome, Welcome)
     about = welcome.details
     assert (about["authid"], about["authrole"], about["authmethod"]) == ("clock", "user", "component")
 
 
-def test_another_realm_is_refused_with_a_sentence() -> None:
+def test_another_realm_is_refused() -> None:
     abort = answer(Node(), hello("realm2"))
     assert isinstance(abort, Abort)
     assert abort.reason == "wamp.error.no_such_realm"
     assert "This component may join 'realm1', not 'realm2'." in str(abort.details)
 
 
-def test_a_role_that_the_realm_has_not_is_refused() -> None:
+def test_an_unknown_role_is_refused() -> None:
     abort = answer(Node(), hello(), role="nobody")
     assert isinstance(abort, Abort)
     assert abort.reason == "wamp.error.no_such_role"
 
 
-def test_its_session_ends_with_its_connection() -> None:
+def test_the_session_is_not_resumable() -> None:
     welcome = answer(Node(resumption=RULES), hello(resumable=True))
     assert isinstance(welcome, Welcome)
     assert "resume_token" not in welcome.details
 
 
-class Port:
-    """A port that is always free."""
+class Host:
+    """A fake for the listeners, their ports and the child processes. It records the directories to clean up."""
+
+    def __init__(self, made: list[str]) -> None:
+        self.remove_on_exit = made.append
+
+    def private(self, *_: object) -> Host:
+        return self
 
     def listen(self) -> defer.Deferred[None]:
         return defer.succeed(None)
 
 
-def test_sockets_are_where_the_node_may_write_and_their_paths_are_short(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_sockets_get_a_private_directory_with_a_short_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     identity = Identity(realm="realm1", role="user", authid="clock")
     made: list[str] = []
-    with tempfile.TemporaryDirectory(dir="/tmp") as place:
+    with tempfile.TemporaryDirectory(dir="/tmp") as parent:
         monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "no such folder"))
-        sockets = Sockets(lambda endpoint, _: Port(), made.append, place)
+        sockets = ComponentSockets(Host(made), Host(made), parent)
         assert Path(sockets.open(identity).path).parent == Path(made[0])
-        assert Path(made[0]).parent == Path(place)
+        assert Path(made[0]).parent == Path(parent)
         assert Path(made[0]).stat().st_mode & 0o777 == 0o700
         sockets.remove()
         assert not Path(made[0]).exists()
     far = tmp_path / ("long" * 20)
     far.mkdir()
     monkeypatch.setattr("tempfile.tempdir", str(far))
-    sockets = Sockets(lambda endpoint, _: Port(), made.append, str(far))
+    sockets = ComponentSockets(Host(made), Host(made), str(far))
     assert len(sockets.open(identity).path) < 100
     sockets.remove()
 
 
-def test_a_component_begins_anew_though_somebody_has_removed_the_folder(tmp_path: Path) -> None:
+def test_a_deleted_directory_is_replaced(tmp_path: Path) -> None:
     identity = Identity(realm="realm1", role="user", authid="clock")
     made: list[str] = []
-    with tempfile.TemporaryDirectory(dir="/tmp") as place:
-        sockets = Sockets(lambda endpoint, _: Port(), made.append, place)
+    with tempfile.TemporaryDirectory(dir="/tmp") as parent:
+        sockets = ComponentSockets(Host(made), Host(made), parent)
         sockets.open(identity)
         Path(made[0]).rmdir()
         assert Path(sockets.open(identity).path).parent == Path(made[1])
@@ -91,13 +95,13 @@ def test_a_component_begins_anew_though_somebody_has_removed_the_folder(tmp_path
         sockets.remove()
 
 
-def test_a_folder_that_is_named_from_here_is_found_from_everywhere(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_relative_run_dir_gives_an_absolute_path(monkeypatch: pytest.MonkeyPatch) -> None:
     made: list[str] = []
-    with tempfile.TemporaryDirectory(dir="/tmp") as place:
-        monkeypatch.chdir(place)
+    with tempfile.TemporaryDirectory(dir="/tmp") as parent:
+        monkeypatch.chdir(parent)
         Path("run").mkdir()
-        sockets = Sockets(lambda endpoint, _: Port(), made.append, "run")
+        sockets = ComponentSockets(Host(made), Host(made), "run")
         sockets.open(Identity(realm="realm1", role="user", authid="clock"))
-        assert Path(made[0]).parent == Path(place).resolve() / "run"
+        assert Path(made[0]).parent == Path(parent).resolve() / "run"
         sockets.remove()
         monkeypatch.undo()

@@ -1,4 +1,4 @@
-"""Connections of classes that log in by themselves."""
+"""Class components that connect to a router as ordinary clients."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from wampha.components.run_class import Protocol
 
 
 @pytest.mark.parametrize(("peer", "asks"), [(IPv4Address("TCP", "192.0.2.1", 80), 1), (UNIXAddress("/node"), 0)])
-def test_a_rawsocket_router_whose_machine_is_gone_is_noticed(peer: Any, asks: int) -> None:
+def test_rawsocket_uses_keepalive_over_tcp_only(peer: Any, asks: int) -> None:
     factory: Any = WampRawSocketClientFactory(lambda: None)
     factory.protocol = Protocol
     transport = RecordingTransport()

@@ -1,0 +1,159 @@
+"""Hold the reloadable settings of each access point: a listener, or one of its WebSocket or long-poll paths."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from wampha.auth.listener_methods import ListenerAuth, listener_auth
+from wampha.config.authentication import Auth
+from wampha.config.paths import LongPollPath, WebSocketPath
+from wampha.config.schema import ListenerSettings, Settings
+from wampha.limits import ConnectionLimits, Limits, PresentLimits, overridden
+from wampha.logger import Logger
+from wampha.tls import Expiry
+from wampha.transport.browsers import Origins
+from wampha.transport.tls import Certificates
+
+if TYPE_CHECKING:
+    from wampha.transport.trusted_proxies import TrustedProxies
+
+
+class AccessSettings(NamedTuple):
+    """The effective settings of an access point."""
+
+    auth: Auth
+    origins: Sequence[str]
+    limits: tuple[ConnectionLimits | None, ...]  # later entries override earlier ones
+    compression: bool
+    get_status: int
+
+
+def access_settings(listener: ListenerSettings) -> dict[str | None, AccessSettings]:
+    """Return the listener's settings under the key None, and each WAMP path's settings under its path.
+
+    A path inherits the values that it does not set.
+    """
+    own = AccessSettings(listener.auth, listener.origins, (listener.limits,), listener.compression, listener.get_status)
+    paths = [section for section in listener.paths if isinstance(section, WebSocketPath | LongPollPath)]
+    return {None: own, **{section.path: _path_settings(own, section) for section in paths}}
+
+
+def _path_settings(own: AccessSettings, section: WebSocketPath | LongPollPath) -> AccessSettings:
+    compression, get_status = own.compression, own.get_status
+    if isinstance(section, LongPollPath):
+        compression = False
+    else:
+        compression = own.compression if section.compression is None else section.compression
+        get_status = own.get_status if section.get_status is None else section.get_status
+    return AccessSettings(
+        own.auth if section.auth is None else section.auth,
+        own.origins if section.origins is None else section.origins,
+        (*own.limits, section.limits),
+        compression,
+        get_status,
+    )
+
+
+class AccessPoint:
+    """An access point's current settings. A reload updates these objects in place, so others can keep references."""
+
+    def __init__(self, access: AccessSettings, limits: Limits, key: bytes) -> None:
+        self.auth = access.auth
+        self.listener_auth: Final = listener_auth(access.auth, key)
+        self.origins: Final = Origins(access.origins)
+        self.compression: Final = access.compression
+        self.get_status: Final = access.get_status
+        self.limits: Final = PresentLimits.of(overridden(limits, *access.limits))
+        self.changed: Callable[[Limits], None] = lambda _: None  # called after each reload
+        self._key: Final = key
+
+    def prepare(self, access: AccessSettings, limits: Limits) -> Callable[[], None]:
+        """Prepare new settings, and return a function that applies them. `limits` are the node's limits."""
+        # Keep unchanged authentication as it is, so that its sessions need no recheck.
+        other = listener_auth(access.auth, self._key) if access.auth != self.auth else None
+
+        def apply() -> None:
+            self.auth = access.auth
+            if other is not None:
+                self.listener_auth.become(other)
+            self.origins.replace(access.origins)
+            self.limits.become(overridden(limits, *access.limits))
+            self.changed(self.limits)
+
+        return apply
+
+
+class AccessPoints:
+    """All access points of a node, with the certificates and trusted proxies of its listeners."""
+
+    _log = Logger(namespace="wampha.node")
+
+    def __init__(self, key: bytes) -> None:
+        """`key` is the decoy key; never copy it, because `DecoyKey` changes it in place."""
+        self._key: Final = key
+        self.listener_auths: Final[list[ListenerAuth]] = []  # in the order of the listeners
+        # One item per listener in each of these:
+        self._points: Final[list[Mapping[str | None, AccessPoint]]] = []
+        self._certificates: Final[list[Certificates | None]] = []
+        self._endpoints: Final[list[str]] = []
+        self.proxies: Final[list[TrustedProxies | None]] = []
+
+    def add(self, listener: ListenerSettings, limits: Limits) -> Mapping[str | None, AccessPoint]:
+        """Add a listener, and return its access points by path (None for the listener). `limits` are the node's."""
+        points = {path: AccessPoint(access, limits, self._key) for path, access in access_settings(listener).items()}
+        self._points.append(points)
+        self.listener_auths.extend(point.listener_auth for point in points.values())
+        return points
+
+    def certificates(self, listener: ListenerSettings) -> Certificates | None:
+        """Load and keep the certificates of the listener that was added last. Raises CertificateError."""
+        self._certificates.append(Certificates(listener.tls) if listener.tls else None)
+        self._endpoints.append(listener.endpoint)
+        return self._certificates[-1]
+
+    def expires(self) -> Expiry | None:
+        """Return the earliest expiry of all listener certificates, or None if there are none."""
+        return min((each.expires for each in self._certificates if each), default=None)
+
+    def digests(self) -> dict[str, bytes]:
+        """Return a digest of each certificate or key file, by the path of the setting that names it."""
+        return {
+            f"listeners[{endpoint}].tls.{key}": digest
+            for endpoint, certificates in zip(self._endpoints, self._certificates, strict=True)
+            if certificates
+            for key, digest in certificates.digests.items()
+        }
+
+    def prepare(self, settings: Settings) -> Callable[[], None]:
+        """Prepare new authentication, certificates, proxies, origins and limits. Return a function that applies them.
+
+        `settings` must have the same listeners and paths as before.
+        """
+        updates = list(self._prepare_points(settings))
+        proxies = [
+            (current, listener.trusted_proxies.addresses)
+            for current, listener in zip(self.proxies, settings.listeners, strict=False)
+            if current and listener.trusted_proxies
+        ]
+        certificates = [
+            current.prepare(listener.tls)
+            for current, listener in zip(self._certificates, settings.listeners, strict=False)
+            if current
+        ]
+
+        def apply() -> None:
+            for each in (*updates, *certificates):
+                each()
+            for current, addresses in proxies:
+                current.replace(addresses)
+            if certificates:
+                self._log.info("{count} listener(s) reloaded their certificates", count=len(certificates))
+
+        return apply
+
+    def _prepare_points(self, settings: Settings) -> Iterator[Callable[[], None]]:
+        for points, listener in zip(self._points, settings.listeners, strict=True):
+            access = access_settings(listener)
+            for path, point in points.items():
+                yield point.prepare(access[path], settings.limits)

@@ -1,0 +1,85 @@
+"""Warn daily in the log, and in the node's status, about certificates that expire soon or have expired.
+
+Expiry breaks only new connections. Without a warning, it would go unnoticed until a restart or a network failure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Final
+
+import attrs
+
+from wampha.cluster.encryption import Encryption
+from wampha.logger import Logger
+from wampha.node.access_points import AccessPoints
+from wampha.routing.ports import Cancellable, Clock
+from wampha.tls import Expiry
+
+CHECK_S: Final = 3600.0
+REPEAT_S: Final = 86400.0
+
+_TEXTS: Final = {
+    "listeners": ("a listener's certificate", "so clients refuse to connect"),
+    "links": ("a certificate for links between nodes", "so a broken link cannot reconnect"),
+}
+_REMEDY: Final = "replace it and reload the configuration"
+
+
+@attrs.define(eq=False, repr=False)
+class NodeCertificates:
+    """The certificates of a node's listeners and links."""
+
+    _access_points: AccessPoints
+    _encryption: Encryption | None
+
+    def expiries(self) -> Mapping[str, Expiry | None]:
+        links = self._encryption.expires if self._encryption else None
+        return {"listeners": self._access_points.expires(), "links": links}
+
+    def digests(self) -> dict[str, bytes]:
+        """Return a digest of each certificate or key file, by the path of the setting that names it."""
+        links = self._encryption.digests if self._encryption else {}
+        return {**{f"cluster.tls.{key}": digest for key, digest in links.items()}, **self._access_points.digests()}
+
+
+class ExpiryWatch:
+    _log = Logger(namespace="wampha.node")
+
+    def __init__(self, certificates: NodeCertificates, clock: Clock) -> None:
+        self._certificates: Final = certificates
+        self._clock: Final = clock
+        self._logged_at: dict[str, float] = {}  # warning -> when it was last logged
+        self._timer: Cancellable | None = None
+
+    def start(self) -> None:
+        """Check the certificates now and then every hour."""
+        now = self._clock.now()
+        logged_at = {warning: self._logged_at.get(warning, now - REPEAT_S) for warning in self.warnings()}
+        for warning, at in logged_at.items():
+            if now - at >= REPEAT_S:
+                self._log.warn("{concern}", concern=warning)
+                logged_at[warning] = now
+        self._logged_at = logged_at
+        self._timer = self._clock.call_later(CHECK_S, self.start)
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def warnings(self) -> list[str]:
+        """Return a warning for each kind of certificate whose renewal is overdue."""
+        now = self._clock.wall_ms() / 1000
+        return [
+            _warning(use, expiry.expires_at, now)
+            for use, expiry in self._certificates.expiries().items()
+            if expiry and expiry.overdue_at <= now
+        ]
+
+
+def _warning(use: str, expires_at: float, now: float) -> str:
+    what, effect = _TEXTS[use]
+    when = f"{datetime.fromtimestamp(expires_at, UTC):%Y-%m-%d %H:%M} UTC"
+    state = f"expired on {when}, {effect}" if expires_at <= now else f"expires on {when}"
+    return f"{what} {state}; {_REMEDY}"

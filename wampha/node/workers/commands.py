@@ -1,0 +1,97 @@
+"""Forward an operator's commands, reload and log level, from the first worker to all others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from twisted.internet import defer
+from twisted.logger import InvalidLogLevelError
+
+from wampha.errors import Unavailable
+from wampha.filewatch import Fingerprints, stat_fingerprints
+from wampha.node.workers.plan import other_workers
+from wampha.observe.logs import Logs
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.ports import Clock, Ledger
+
+_POLL_S: Final = 0.5  # between checks whether this worker has joined
+
+
+class ReloadWorker(Question, frozen=True, tag="ReloadWorker"):
+    """A request to reload the configuration. The answer is the result as a dict."""
+
+
+class LogLevelOfWorker(Question, frozen=True, tag="LogLevelOfWorker"):
+    """A request to set the log level."""
+
+    level: str
+
+
+class WorkerCommands:
+    """Runs an operator's commands in all workers, and answers such commands from another worker."""
+
+    def __init__(
+        self,
+        *,
+        ledger: Ledger,
+        cluster_queries: ClusterQueries,
+        reload: Callable[[], defer.Deferred[dict[str, Any]]],
+        logs: Logs,
+    ) -> None:
+        """`reload` reloads this process only, and its Deferred fires with the result."""
+        self._ledger: Final = ledger
+        self._cluster_queries: Final = cluster_queries
+        self._reload: Final = reload
+        self._logs: Final = logs
+
+        def reload_here(_: ReloadWorker, answer: Callable[[dict[str, Any]], None]) -> None:
+            reload().addCallback(answer)
+
+        cluster_queries.answer_later(ReloadWorker, reload_here, answers=dict[str, Any])
+        cluster_queries.answer(LogLevelOfWorker, self._set, answers=bool)
+
+    def _set(self, request: LogLevelOfWorker) -> bool:
+        try:
+            self._logs.set(request.level)
+        except InvalidLogLevelError:
+            return False
+        return True
+
+    def set(self, level: str) -> None:
+        """Set the log level in all workers. Raises InvalidLogLevelError."""
+        self._logs.set(level)
+        self._cluster_queries.ask(LogLevelOfWorker(level), lambda _: None, nodes=other_workers(self._ledger))
+
+    def reload(self) -> defer.Deferred[dict[str, Any]]:
+        """Reload the configuration in all workers. The Deferred fires with the combined result."""
+        others: defer.Deferred[list[dict[str, Any]]] = defer.Deferred()
+
+        def on_answers(result: QueryResult) -> None:
+            late = [{"problems": [f"{name} has not reported the result of its reload yet"]} for name in result.missing]
+            others.callback([*result.answers.values(), *late])
+
+        try:
+            self._cluster_queries.ask(ReloadWorker(), on_answers, nodes=other_workers(self._ledger))
+        except Unavailable as error:
+            others.callback([{"problems": [str(error)]}])
+        result: defer.Deferred[Any] = defer.gatherResults([self._reload(), others])
+        return result.addCallback(lambda found: _combine(*found))
+
+
+def reload_if_missed(read: Fingerprints, *, ledger: Ledger, reload: Callable[[], object], clock: Clock) -> None:
+    """Once this worker has joined, reload if the files no longer match the fingerprints in `read`.
+
+    A reload that was requested before the worker joined did not reach it.
+    """
+    if ledger.owner not in ledger.tables.up:
+        clock.call_later(_POLL_S, partial(reload_if_missed, read, ledger=ledger, reload=reload, clock=clock))
+    elif stat_fingerprints(read) != read:
+        reload()
+
+
+def _combine(own: dict[str, Any], others: list[dict[str, Any]]) -> dict[str, Any]:
+    """Return this worker's reload result, with the problems of all workers added."""
+    problems = dict.fromkeys((*own["problems"], *(each for one in others for each in one.get("problems", ()))))
+    return {**own, "done": not problems, "problems": list(problems)}

@@ -140,6 +140,6 @@ def test_a_rejected_class_retries(tmp_path: Path) -> None:
         for sentence in (
             "Pilot: left its realm, wamp.error.not_authorized: ",
             f"Pilot-2: cannot connect to ws://{HERE}:{port}: Connection was refused",
-            f"Pilot-3: the connection to wss://localhost:{node.port} ended before there was a session",
+            f"Pilot-3: the connection to wss://localhost:{node.port} closed before a session was opened",
         ):
             eventually(lambda sentence=sentence: node.log().count(sentence) > 1, START_S, sentence, node.log)

@@ -91,7 +91,7 @@ def test_a_line_with_letters_that_its_encoding_lacks_is_not_lost(node: NodeProce
 def test_signals_while_a_node_starts_are_heeded_when_it_runs(node: NodeProcess, module: str, runner: str) -> None:
     node.prefix += [sys.executable, "-c", SIGNALED_EARLY, module, runner]
     node.launch().wait_until_serving()
-    for told in ("the configuration was read again", "log level is now debug", r"status \{"):
+    for told in ("reloaded the configuration", "log level is now debug", r"status \{"):
         node.wait_for_log(told)
 
 
@@ -99,7 +99,7 @@ def test_a_configuration_is_found_again_from_another_folder(node: NodeProcess) -
     node.prefix += ["sh", "-c", ELSEWHERE, "sh"]
     node.launch().wait_until_serving()
     os.kill(node.pid, signal.SIGHUP)
-    node.wait_for_log("the configuration was read again")
+    node.wait_for_log("reloaded the configuration")
 
 
 def test_a_file_system_that_hangs_does_not_keep_a_node_from_ending(node: NodeProcess, tmp_path: Path) -> None:

@@ -159,9 +159,9 @@ def test_any_library_comes_in_by_what_stands_in_the_environment(node: NodeProces
 
 
 def test_one_that_fails_is_told_with_its_reason_and_tried_again(node: NodeProcess) -> None:
-    line = node.wait_for_log(r"failing ended with status 1 after .* s and is started again in 1 s", WITHIN_S)
+    line = node.wait_for_log(r"failing ended with status 1 after .* s and restarts in 1 s", WITHIN_S)
     assert "RuntimeError: there is no database" in line
-    assert line.endswith("look at components[failing]")
+    assert line.endswith("check components[failing]")
     status = node.status()
     assert status["components"]["failing"]["restarts"] >= 1
     assert status["counters"]["component_ends"] >= 2

@@ -311,9 +311,9 @@ def certificate_at(cluster: Cluster, name: str) -> bytes | None:
 
 
 def reload(node: NodeProcess) -> None:
-    said = node.log().count("read their certificates again")
+    said = node.log().count("reloaded their certificates")
     os.kill(node.pid, signal.SIGHUP)
-    eventually(lambda: node.log().count("read their certificates again") > said, 5, "the new files", node.log)
+    eventually(lambda: node.log().count("reloaded their certificates") > said, 5, "the new files", node.log)
 
 
 def test_certificates_and_even_the_authority_change_by_sighup_and_no_link_is_lost(fresh: Callable[[], Cluster]) -> None:
@@ -365,13 +365,13 @@ def test_files_that_cannot_be_used_change_nothing(fresh: Callable[[], Cluster]) 
     cluster = fresh().start()
     folder, node = folder_of(cluster), cluster["a"]
     before = certificate_at(cluster, "a")
-    node.expect_log("the configuration stays as it was")
+    node.expect_log("reload failed, keeping the old configuration")
     node.expect_log('a.yaml:\\d+:\\d+: cluster.tls.certificate: .*a.pem is for b, localhost, but node.name is "a"')
     for suffix in ("pem", "key"):
         shutil.copy(folder / f"a.{suffix}", folder / f"kept.{suffix}")
         shutil.copy(folder / f"b.{suffix}", folder / f"a.{suffix}")
     os.kill(node.pid, signal.SIGHUP)
-    node.wait_for_log("the configuration stays as it was")
+    node.wait_for_log("reload failed, keeping the old configuration")
     for suffix in ("pem", "key"):
         shutil.copy(folder / f"kept.{suffix}", folder / f"a.{suffix}")
     assert certificate_at(cluster, "a") == before

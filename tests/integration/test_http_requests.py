@@ -119,14 +119,16 @@ def test_events_are_sent_to_the_server(node: NodeProcess, server: Server, sessio
     session.publish("app.news.a", [1, "ä"], {"b": None})
     sent = ("PUT", "application/json", {"args": [1, "ä"], "kwargs": {"b": None}})
     assert server.events.get(timeout=WITHIN_S) == sent
-    node.wait_for_log("forwarder: an event of app.news was answered by .*/events with 200 and not 201", WITHIN_S)
+    node.wait_for_log(
+        "forwarder: forwarded an event of app.news, but .*/events returned status 200 instead of 201", WITHIN_S
+    )
 
 
 def test_the_log_shows_no_secret_of_a_url(node: NodeProcess, session: Session) -> None:
     for topic in ("app.query", "app.user"):
         eventually(lambda: session.call("wamp.subscription.match", [topic])[0][0], WITHIN_S, "a subscription")  # noqa: B023
         session.publish(topic, [])
-        node.wait_for_log(f"an event of {topic} .* http://127.0.0.1:[0-9]+/hook", WITHIN_S)
+        node.wait_for_log(f"an event of {topic},? .* http://127.0.0.1:[0-9]+/hook", WITHIN_S)
     assert "s3cret" not in node.log()
 
 
@@ -139,8 +141,8 @@ def test_calls_are_answered_by_the_server(session: Session) -> None:
 
 def test_what_no_server_answers_is_an_error_with_its_reason(session: Session) -> None:
     for request, reason in (
-        ({"url": "http://127.0.0.2/"}, "leads away"),
-        ({"url": "//127.0.0.2/"}, "leads away"),
+        ({"url": "http://127.0.0.2/"}, "must be on the same server"),
+        ({"url": "//127.0.0.2/"}, "must be on the same server"),
         ({"url": "/long"}, "longer than"),
         ({"method": "NO SUCH"}, "method"),
     ):
@@ -152,4 +154,4 @@ def test_events_for_a_server_that_is_too_slow_are_dropped(node: NodeProcess, ses
     eventually(lambda: session.call("wamp.subscription.match", ["app.slow"])[0][0], WITHIN_S, "a subscription")
     for number in range(1_011):  # ten are under way, and a thousand may wait
         session.publish("app.slow", [number])
-    node.wait_for_log("forwarder: an event of app.slow is not sent to .*/slow, which is too slow", WITHIN_S)
+    node.wait_for_log("forwarder: dropped an event of app.slow, because .*/slow is too slow", WITHIN_S)

@@ -108,7 +108,9 @@ def ticket_of(ticket: str) -> dict[str, str]:
 
 def heard(node: NodeProcess) -> int:
     """How often the node has said that it has read its file."""
-    return node.log().count("the configuration was read again") + node.log().count("the configuration stays as it was")
+    return node.log().count("reloaded the configuration") + node.log().count(
+        "reload failed, keeping the old configuration"
+    )
 
 
 @pytest.fixture(scope="module")
@@ -225,11 +227,11 @@ def test_realms_roles_principals_and_limits_change_under_traffic_and_nobody_else
             first.subscribe("x.y")
             second.publish("x.y")
             assert first.next(EVENT)
-    line = cluster["a"].wait_for_log("the configuration was read again; changed")
+    line = cluster["a"].wait_for_log("reloaded the configuration; changed")
     for path in ("realms[short] (removed)", "realms[fresh] (added)", "principals[joe].ticket", "limits.meta_list_max"):
         assert path in line
     assert "second" not in cluster["a"].log()
-    assert cluster["a"].wait_for_log("until this node starts again").endswith(": limits.message_bytes_max")
+    assert cluster["a"].wait_for_log("take effect only after a restart").endswith(": limits.message_bytes_max")
     assert cluster["a"].status()["counters"]["config_reloads"] == 1
 
 
@@ -350,7 +352,7 @@ def test_the_order_of_roles_does_not_matter_and_one_that_is_gone_takes_its_sessi
 )
 def test_a_file_that_cannot_be_used_changes_nothing(nodes: Nodes, text: str, said: str) -> None:
     node = nodes.cluster["a"]
-    node.expect_log("the configuration stays as it was")
+    node.expect_log("reload failed, keeping the old configuration")
     node.expect_log(r"#error\] .*a.yaml:\d+:\d+: ")
     failures = node.status()["counters"].get("config_reload_failures", 0)
     with nodes.guest("a") as guest:

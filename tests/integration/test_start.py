@@ -125,7 +125,7 @@ def test_run_directory_that_cannot_be_used_is_said_in_one_line(
     node.settings["node"]["run_dir"] = str(tmp_path / "not" / "there")
     node.launch()
     assert node.exit_status() == 1
-    assert "not/there cannot be made: No such file or directory; make it, for the node's user" in node.log()
+    assert "not/there: No such file or directory; create it for the node's user" in node.log()
     assert "Traceback" not in node.log()
     node.expect_log(r"wampha cannot start")
 

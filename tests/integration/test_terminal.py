@@ -27,7 +27,7 @@ def test_a_node_ends_with_its_terminal_unless_it_shall_not(fresh_node: Callable[
     pids = {name: int((node.log_path.parent / f"{name}.pid").read_text()) for name, node in nodes.items()}
     try:
         os.kill(pids["plain"], signal.SIGHUP)  # with the terminal there this is a reload
-        eventually(lambda: "was read again" in nodes["plain"].log(), 10, "a reload", nodes["plain"].log)
+        eventually(lambda: "reloaded the configuration" in nodes["plain"].log(), 10, "a reload", nodes["plain"].log)
         for node in nodes.values():
             node.kill()  # the window alone
         eventually(lambda: not Path(f"/proc/{pids['plain']}").exists(), 10, "the end of the node without a terminal")

@@ -13,7 +13,7 @@ from tests.support.nodes import NodeProcess
 from tests.support.wampclient import ConnectionEndedError
 
 EVERY_S: Final = 0.2
-AGAIN: Final = "the configuration was read again; changed: "
+AGAIN: Final = "reloaded the configuration; changed: "
 
 
 class Volume:
@@ -69,12 +69,12 @@ def test_a_file_that_cannot_be_used_is_told_once_and_what_it_names_may_come_late
 ) -> None:
     there, volume = node
     there.launch().wait_until_serving()
-    there.expect_log("the configuration stays as it was|the file name cannot be read")
+    there.expect_log("reload failed, keeping the old configuration|the file name cannot be read")
     text = with_realms(there.settings, {"file": "name"})
     volume.fill(node_yaml=text)
-    there.wait_for_log("the configuration stays as it was; problems: 1")
+    there.wait_for_log("reload failed, keeping the old configuration; problems: 1")
     volume.fill(node_yaml=text, name="realm3")
     there.wait_for_log(AGAIN + r"realms\[realm3\] \(added\)")
-    assert there.log().count("the configuration stays as it was") == 1
+    assert there.log().count("reload failed, keeping the old configuration") == 1
     volume.fill(node_yaml=text, name="realm4")
     there.wait_for_log(r"realms\[realm4\] \(added\)")

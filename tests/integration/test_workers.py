@@ -104,15 +104,15 @@ def test_two_workers_are_one_node_and_each_can_die(node: NodeProcess, sessions: 
     reaches(left[0], left, 2)
     # It cannot begin anew while somebody else has its page's port: it tries again, and the other goes on.
     with socket.create_server(("127.0.0.1", monitoring_port(node))):
-        node.wait_for_log("worker 1 ended with status 1 .* is started again")
+        node.wait_for_log("worker 1 ended with status 1 .* restarts in")
         reaches(left[0], left, 3)
     eventually(lambda: is_ready(node), 20, "the first worker is back", node.log)
     reaches(left[-1], left, 4)
 
     # SIGHUP reaches both.
-    before = node.log().count("the configuration was read again")
+    before = node.log().count("reloaded the configuration")
     os.kill(node.pid, signal.SIGHUP)
-    eventually(lambda: node.log().count("the configuration was read again") == before + 3, 10, "a reload", node.log)
+    eventually(lambda: node.log().count("reloaded the configuration") == before + 3, 10, "a reload", node.log)
 
     assert node.log().count("worker 3 was started") == 1
 
@@ -193,4 +193,4 @@ def test_what_is_in_the_way_of_all_workers_ends_the_node_with_a_sentence(tmp_pat
         node = NodeProcess(tmp_path, "b", port, settings).launch()
         assert node.exit_status() == 1
         assert "monitoring.endpoint: cannot listen on" in node.log()
-        assert "wampha cannot start: worker 1 has ended" in node.log()
+        assert "wampha cannot start: worker 1 exited" in node.log()

@@ -68,9 +68,9 @@ def test_clients_are_told_of_one_node_that_is_alone(node: NodeProcess) -> None:
 
 def test_what_is_hardly_meant_is_told_once_at_the_start_and_at_each_reload(node: NodeProcess) -> None:
     assert node.log().count(HARDLY_MEANT) == 1
-    before = node.log().count("the configuration was read again")
+    before = node.log().count("reloaded the configuration")
     os.kill(node.pid, signal.SIGHUP)
-    eventually(lambda: node.log().count("the configuration was read again") == before + 3, 10, "a reload", node.log)
+    eventually(lambda: node.log().count("reloaded the configuration") == before + 3, 10, "a reload", node.log)
     assert node.log().count(HARDLY_MEANT) == 2
 
 
@@ -80,23 +80,23 @@ def test_what_has_to_wait_for_the_next_start_is_told_once(node: NodeProcess) -> 
     file = node.log_path.with_suffix(".yaml")
     as_it_was = file.read_text()
     file.write_text(json.dumps({**node.settings, "listeners": [*node.settings["listeners"], more]}))
-    before = node.log().count("the configuration was read again")
+    before = node.log().count("reloaded the configuration")
     os.kill(node.pid, signal.SIGHUP)
-    eventually(lambda: node.log().count("the configuration was read again") == before + 3, 10, "a reload", node.log)
+    eventually(lambda: node.log().count("reloaded the configuration") == before + 3, 10, "a reload", node.log)
     file.write_text(as_it_was)
-    told = [line for line in node.log().splitlines() if "stays as it was until this node starts again" in line]
+    told = [line for line in node.log().splitlines() if "take effect only after a restart" in line]
     assert len(told) == 1 and told[0].endswith(f": listeners[{more['endpoint']}] (added)"), told
 
 
 def test_why_a_configuration_is_refused_is_told_once(node: NodeProcess) -> None:
-    node.expect_log("the configuration stays as it was; problems: 1|log.level: ")
+    node.expect_log("reload failed, keeping the old configuration; problems: 1|log.level: ")
     file = node.log_path.with_suffix(".yaml")
     as_it_was = file.read_text()
     file.write_text(json.dumps({**node.settings, "log": {"level": "loud"}}))
     os.kill(node.pid, signal.SIGHUP)
-    eventually(lambda: node.log().count("the configuration stays as it was") == 3, 10, "a reload", node.log)
+    eventually(lambda: node.log().count("reload failed, keeping the old configuration") == 3, 10, "a reload", node.log)
     file.write_text(as_it_was)
-    assert node.log().count("the configuration stays as it was; problems: 1") == 1
+    assert node.log().count("reload failed, keeping the old configuration; problems: 1") == 1
     assert node.log().count("log.level: ") == 1
 
 

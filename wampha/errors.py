@@ -1,27 +1,17 @@
-"""All exceptions, as one tree, with WAMP's error URIs.
+"""The exception hierarchy, with WAMP's error URIs.
 
     WamphaError
-    |-- WampError             a client asked for something it cannot have: an ERROR message answers it
-    |   |-- InvalidUri, NotAuthorized (AuthorizationFailed), NoSuchSubscription, NoSuchRegistration, NoSuchSession,
-    |   |   NoSuchProcedure, ProcedureAlreadyExists, PolicyConflict, Unavailable, NoAvailableCallee, ConcurrencyReached,
-    |   |   Canceled, TimedOut, InvalidArgument, PayloadSizeExceeded, FeatureNotSupported, HistoryUnavailable
-    |-- ProtocolViolation     a client broke the protocol: ABORT, then the connection is closed
-    |   `-- MalformedUri        by the name of a realm, or a reason
-    |-- SessionRefused        a HELLO that cannot be granted: ABORT with the reason, then the close
-    |   |-- LoginFailed         who did not prove who they are; counts as a guess
-    |   |   `-- LoginDenied     an authenticator said so, in its own words
-    |   `-- SessionUnavailable  not now, but perhaps soon: ABORT only for clients that do not take it as final
-    |-- Untranscodable        a payload that another serializer cannot express (messages/values.py)
-    |-- TooLarge              a message beyond what its receiver accepts (transport/frames.py)
-    |-- Later                 a message that cannot be handled yet: its sender waits
-    |   |-- NodeBehind        it is for a node that does not keep up
-    |   |-- AwaitingAuthorization  an authorizer is asked whether it is allowed
-    |   |-- TooFast           its session has sent what it may for now
-    |-- LinkRefused           a peer that must not become a member: one log line, then the close
-    |-- ConfigError           a configuration that cannot be used: every problem of the file at once
-    `-- StartError            the node cannot start (a port in use, ...): one sentence, exit status 1
+    |-- WampError             a request failed: the client gets ERROR
+    |-- ProtocolViolation     a client broke the protocol: it gets ABORT and is disconnected
+    |-- SessionRefused        a HELLO was rejected: the client gets ABORT and is disconnected
+    |-- RetryLater            a message cannot be handled yet: its sender is paused
+    |-- Untranscodable        another serializer cannot represent a payload (messages/values.py)
+    |-- TooLarge              a message exceeds its receiver's size limit (transport/frames.py)
+    |-- LinkRefused           a peer must not join the cluster: the node logs this and closes the link
+    |-- ConfigError           the configuration is invalid
+    `-- StartError            the node cannot start, and exits with status 1
 
-All of them are somebody else's fault and carry a sentence for them. Our own faults are assertions.
+These report bad input or outside conditions, with a message for the client or operator. Our own bugs fail assertions.
 """
 
 from __future__ import annotations
@@ -32,11 +22,11 @@ from typing import Any, ClassVar, Final
 
 
 class WamphaError(Exception):
-    """Somebody else's fault; `str()` is a sentence for them."""
+    """The base class of errors that are not bugs in Wampha. `str()` returns a message for the user."""
 
 
 class WampError(WamphaError):
-    """Refuses one request; leaves as ERROR with `uri` and the sentence as its only positional argument."""
+    """A request failed. The client gets an ERROR with `uri`, and with the message as its only positional argument."""
 
     uri: ClassVar[str] = "wamp.error.invalid_argument"
 
@@ -47,11 +37,11 @@ class WampError(WamphaError):
 
 
 class InvalidArgument(WampError):
-    """An option of the request has a value that WAMP does not know."""
+    """An option or argument of the request has an invalid value."""
 
 
 class InvalidUri(WampError):
-    """The URI breaks WAMP's rules for its place (basic profile, "URIs")."""
+    """The URI breaks WAMP's rules for this use (basic profile, "URIs")."""
 
     uri = "wamp.error.invalid_uri"
 
@@ -63,131 +53,134 @@ class NotAuthorized(WampError):
 
 
 class AuthorizationFailed(NotAuthorized):
-    """Nobody can say at present whether the session may do this: its authorizer is not there, or does not answer."""
+    """The router cannot check the permission, because the authorizer is absent, too slow or failed."""
 
     uri = "wamp.error.authorization_failed"
 
 
 class NoSuchSubscription(WampError):
-    """UNSUBSCRIBE for an id that is not one of the session's subscriptions, or a question about one that is none."""
+    """The subscription does not exist, or belongs to another session."""
 
     uri = "wamp.error.no_such_subscription"
 
 
 class NoSuchRegistration(WampError):
-    """UNREGISTER for an id that is not one of the session's registrations."""
+    """The registration does not exist, or belongs to another session."""
 
     uri = "wamp.error.no_such_registration"
 
 
 class NoSuchSession(WampError):
-    """No session with this id, or none that it could be about."""
+    """The session does not exist, or the request cannot apply to it."""
 
     uri = "wamp.error.no_such_session"
 
 
 class NoSuchProcedure(WampError):
-    """CALL of a procedure that nobody has registered."""
+    """The called procedure is not registered."""
 
     uri = "wamp.error.no_such_procedure"
 
 
 class ProcedureAlreadyExists(WampError):
-    """REGISTER of a procedure that has its one owner already."""
+    """The procedure is already registered, and is not shared."""
 
     uri = "wamp.error.procedure_already_exists"
 
 
 class PolicyConflict(WampError):
-    """REGISTER of a procedure that is shared by another policy; the URI is that of Autobahn and Crossbar."""
+    """The procedure is already shared with another invocation policy. Autobahn and Crossbar.io use this URI."""
 
     uri = "wamp.error.procedure_exists_with_different_invocation_policy"
 
 
 class Unavailable(WampError):
-    """The cluster could not decide the request in time, or a bound was reached; trying again may help."""
+    """The cluster could not handle the request in time, or a limit was reached. A retry may succeed."""
 
     uri = "wamp.error.unavailable"
 
 
 class NoAvailableCallee(WampError):
-    """Every callee that was asked has answered `wamp.error.unavailable` (advanced profile, "Call Re-Routing")."""
+    """Every callee tried has answered `wamp.error.unavailable` (advanced profile, "Call Re-Routing")."""
 
     uri = "wamp.error.no_available_callee"
 
 
 class ConcurrencyReached(WampError):
-    """Every callee has as many calls as it allows; WAMP has no URI for it, this is Crossbar's."""
+    """Every callee has reached its limit of concurrent calls. WAMP defines no URI, so this is Crossbar.io's."""
 
     uri = "crossbar.error.max_concurrency_reached"
 
 
 class Canceled(WampError):
-    """The call was canceled, or its callee or the callee's node is gone; kwargs `outcome` says what is known."""
+    """The call was canceled, or its callee or the callee's node is gone. kwargs `outcome` says if it may have run."""
 
     uri = "wamp.error.canceled"
 
 
 class TimedOut(WampError):
-    """The call had no answer within its `timeout`; kwargs `outcome` says what is known."""
+    """The call got no result within its `timeout`. `outcome` in kwargs says if it may have run."""
 
     uri = "wamp.error.timeout"
 
 
 class PayloadSizeExceeded(WampError):
-    """The message would exceed what the receiver accepts (advanced profile, `wamp.error.payload_size_exceeded`)."""
+    """The message exceeds a size limit of the router or the receiver."""
 
     uri = "wamp.error.payload_size_exceeded"
 
 
 class HistoryUnavailable(WampError):
-    """No events are kept of what the subscription matches; Crossbar's name for it, since WAMP has none."""
+    """The realm keeps no event history for this subscription. WAMP defines no URI, so this is Crossbar.io's."""
 
     uri = "wamp.error.history_unavailable"
 
 
 class FeatureNotSupported(WampError):
-    """The other side of the call lacks a feature that this call cannot do without."""
+    """The caller or callee lacks a WAMP feature that this call needs."""
 
     uri = "wamp.error.feature_not_supported"
 
 
 class ProtocolViolation(WamphaError):
-    """The client broke the protocol; answered by ABORT with `uri`, then the connection is closed."""
+    """The client broke the protocol. It gets ABORT with `uri`, and is disconnected."""
 
     uri: ClassVar[str] = "wamp.error.protocol_violation"
 
 
 class MalformedUri(ProtocolViolation):
-    """What opens or ends a session has something else where a URI belongs (basic profile, "Incorrect URIs")."""
+    """HELLO, ABORT or GOODBYE has an invalid realm or reason URI (basic profile, "Incorrect URIs")."""
 
     uri = "wamp.error.invalid_uri"
 
 
 class SessionRefused(WamphaError):
-    """The HELLO cannot be granted; answered by ABORT with `reason`, then the connection is closed."""
+    """The router rejects a HELLO. The client gets ABORT with `reason`, and is disconnected."""
 
     def __init__(self, reason: str, message: str, cause: str = "") -> None:
-        """`cause`: what the log says of it, and the client is not told."""
+        """`message` goes to the client, and `cause` only to the log."""
         super().__init__(message)
         self.reason: Final = reason
         self.cause: Final = cause
 
 
 class LoginFailed(SessionRefused):
-    """The client has not proved who it is; who fails too often has to wait."""
+    """The client's credentials are wrong or missing. This counts toward the limits on failed logins."""
 
 
 class LoginDenied(LoginFailed):
-    """An authenticator does not let the client in, and has said why: the reason is not ours."""
+    """An authenticator rejected the client with an error of its own choice."""
 
 
 class SessionUnavailable(SessionRefused):
-    """The HELLO cannot be granted now; the connection ends so that the client tries again by itself."""
+    """The router cannot open a session now. The connection closes in a way that makes the client reconnect.
+
+    Only clients that retry after ABORT get that message.
+    """
 
 
 class RetryLater(WamphaError):
-    """Nothing was done with the message: it is to be handed in again when what is `awaited` has come."""
+    """The message cannot be handled yet and had no effect. Submit it again when `awaited` is ready."""
 
     def __init__(self, awaited: Any) -> None:
         super().__init__("The message cannot be handled yet.")
@@ -195,25 +188,25 @@ class RetryLater(WamphaError):
 
 
 class NodeBehind(RetryLater):
-    """The message is for a node for which much waits already; awaited: its incarnation (`state.commands.Owner`)."""
+    """The queue to the message's target node is full. `awaited` is that node's `state.commands.Owner`."""
 
 
 class AwaitingAuthorization(RetryLater):
-    """It is not known yet whether the message is allowed; awaited: the decision (`routing.authorizer.Decision`)."""
+    """An authorizer is still checking the message. `awaited` is a `routing.access.authorizer.Decision`."""
 
 
 class TooFast(RetryLater):
-    """The session has sent as much as it may for now; awaited: its allowance (`routing.rate_limiter.RateLimiter`)."""
+    """The session has reached its message rate limit. `awaited` is its `routing.access.rate_limit.RateLimiter`."""
 
 
 class LinkRefused(WamphaError):
-    """The peer on a link is not a member of this cluster, or not the one that was expected."""
+    """The peer on a link is not a member of this cluster, or not the expected node."""
 
 
 class ConfigError(WamphaError):
-    """The configuration cannot be used; `problems` holds one line each, with file, line, column and path.
+    """The configuration is invalid. `problems` has one line for each, with file, line, column and key.
 
-    `files` are those that it names, as far as it could be read: one that is missing may come.
+    `files` are the files that the configuration refers to, as far as it was readable. A missing one may appear later.
     """
 
     def __init__(self, problems: Sequence[str], files: Iterable[Path] = ()) -> None:
@@ -223,4 +216,4 @@ class ConfigError(WamphaError):
 
 
 class StartError(WamphaError):
-    """The node cannot start; the sentence says what is in the way and what to do."""
+    """The node cannot start, for example because a port is in use. The message says why and what to do."""

@@ -1,11 +1,11 @@
-"""The stages of a node, from its start to its end: what it does for clients in each (protocol section 1).
+"""The stages of a node's lifecycle, and how the node treats clients in each (protocol section 1).
 
     JOINING --> SERVING <--> SUSPENDED
-       ^           |             |        the incarnation is fenced (final for it, rule 4): a new one joins
+       ^           |             |        the incarnation is fenced for good (rule 4), and a new one joins
        `-----------+-------------'
     any of them --> DRAINING --> LEAVING
 
-Being fenced is no stage: the process draws a new incarnation in the same turn, and that one is joining.
+There is no stage for a fenced node: the process starts a new incarnation at once, which is JOINING.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ from typing import Final
 
 
 class Stage(enum.Enum):
-    """Where a node stands."""
+    """A stage in a node's lifecycle."""
 
-    JOINING = "joining"  # this incarnation has not served yet (rule 25): nobody is let in
+    JOINING = "joining"  # this incarnation has not served yet (rule 25), and admits no client
     SERVING = "serving"
-    SUSPENDED = "suspended"  # no lease (rule 2): sessions are kept, nothing is read from them, nobody is let in
-    DRAINING = "draining"  # it stops: clients are sent away one after the other, and served until their turn
-    LEAVING = "leaving"  # it never serves again (rule 5)
+    SUSPENDED = "suspended"  # no lease (rule 2): sessions stay open but are not read, and no client is admitted
+    DRAINING = "draining"  # shutting down: clients are disconnected one by one, and served until then
+    LEAVING = "leaving"  # the node never serves again (rule 5)
 
 
 class Event(enum.Enum):
-    """What moves a node from one stage to the next."""
+    """An event that moves a node to another stage."""
 
-    LEASED = "a lease came"
-    LAPSED = "the lease is over"
+    LEASED = "the node got a lease"
+    LAPSED = "the lease expired"
     FENCED = "the incarnation is dead"
-    STOPPED = "the process was told to stop"
-    EMPTIED = "all clients have gone, or their time is up"
+    STOPPED = "the process was asked to stop"
+    EMPTIED = "all clients have left, or the drain timed out"
 
 
 _NEXT: Final[Mapping[Stage, Mapping[Event, Stage]]] = {
@@ -45,5 +45,5 @@ _NEXT: Final[Mapping[Stage, Mapping[Event, Stage]]] = {
 
 
 def after(stage: Stage, event: Event) -> Stage:
-    """The stage that follows; an event that does not concern `stage` leaves it as it is."""
+    """Return the stage after an event. An event that does not apply to `stage` leaves it unchanged."""
     return _NEXT[stage].get(event, stage)

@@ -235,7 +235,7 @@ def test_who_does_not_is_told_the_same_whatever_was_wrong(guarded: NodeProcess, 
     with connect(guarded.port, transport) as connection:
         code, details, reason = prove(connection, *proof)
         assert (code, reason) == (ABORT, "wamp.error.authentication_failed")
-        assert details == {"message": "The authid is unknown here, or the proof does not fit it."}
+        assert details == {"message": "Login failed: unknown authid or wrong credentials."}
         with pytest.raises(ConnectionEndedError):
             connection.receive()
 
@@ -378,7 +378,7 @@ def test_by_an_authenticator_on_another_node_each_method_lets_in_who_is_right_an
                 refused = ask(connection, authenticator, (method, authid, extra, signer), said)
                 reason = "com.example.no" if said is None else "wamp.error.authentication_failed"
                 assert refused[::2] == [ABORT, reason]
-                assert refused[1] == {"message": "The authid is unknown here, or the proof does not fit it."}
+                assert refused[1] == {"message": "Login failed: unknown authid or wrong credentials."}
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)

@@ -150,8 +150,8 @@ def test_a_proof_for_another_channel_and_one_for_none_are_refused(node: NodeProc
     [
         ("1.3", "tls-unique", "tls-unique is not defined for TLS 1.3; ask for tls-exporter"),
         ("1.2", "tls-exporter", "tls-exporter needs TLS 1.3; ask for tls-unique"),
-        ("1.3", "tls-server-end-point", "it may be tls-unique or tls-exporter"),
-        ("1.2", {"a": 1}, "it may be tls-unique or tls-exporter"),
+        ("1.3", "tls-server-end-point", "use tls-unique or tls-exporter"),
+        ("1.2", {"a": 1}, "use tls-unique or tls-exporter"),
     ],
 )
 def test_what_cannot_be_bound_is_refused_and_said(node: NodeProcess, version: str, binding: Any, sentence: str) -> None:

@@ -278,7 +278,7 @@ def test_a_client_by_long_poll_is_known_by_its_certificate(node: Callable[..., N
 
     welcome = client("joe").join(authmethods=["tls"]).welcome
     assert (welcome["authid"], welcome["authmethod"]) == ("joe", "tls")
-    with pytest.raises(AssertionError, match="the proof does not fit"):
+    with pytest.raises(AssertionError, match="wrong credentials"):
         client("eva").join(authmethods=["tls"])
 
 

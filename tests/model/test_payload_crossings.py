@@ -133,7 +133,7 @@ def test_any_value_reaches_every_client_or_is_refused_for_its_request(data: st.D
     message = WIRE[source].parse(written(source, [48, 7, {}, "a.procedure", args]))
     if isinstance(message, Uncarried):
         sentence = str(message.error)
-        assert "two keys that are the same" in sentence or "begins with NUL" in sentence
+        assert "two keys that are equal" in sentence or "begins with NUL" in sentence
         return
     for target in FAMILIES:
         [seen] = CLIENTS[target].unserialize(WIRE[target].encode(Invocation(5, 6, NO_OPTIONS, message.payload)))

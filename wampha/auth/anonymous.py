@@ -1,4 +1,4 @@
-"""Method `anonymous` (advanced profile, "Authentication Methods"): nobody proves anything."""
+"""The `anonymous` method (advanced profile, "Authentication Methods"): a login without credentials."""
 
 from __future__ import annotations
 
@@ -15,39 +15,37 @@ METHOD: Final = "anonymous"
 
 
 class Anonymous:
-    """Lets everybody in under one role."""
+    """Admits every client with one fixed role."""
 
     def __init__(self, role: str, authid: str | None = None) -> None:
-        """`authid`: of all who come so; None: one is drawn for each."""
+        """All clients get `authid`. If it is None, each gets a random one."""
         self._role: Final = role
         self._authid: Final = authid
-        self._proved: Final = Proved(METHOD, "", stable_digest(role))  # one for all, by their role
+        self._proved: Final = Proved(METHOD, "", stable_digest(role))  # shared by all sessions
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
-        """Grant at once; the authid is never the client's claim."""
-        authid = self._authid or chance.bytes(8).hex()
-        return Grant(authid, self._role, METHOD, STATIC, claim.returned_extra(), proved=self._proved)
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        """Admit the client at once, ignoring the authid in its HELLO."""
+        authid = self._authid or rng.bytes(8).hex()
+        return Grant(authid, self._role, METHOD, STATIC, request.returned_extra(), proved=self._proved)
         yield  # a generator, like all methods
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """That by which all have come."""
         return (self._proved.standing,)
 
 
 class Presented:
-    """Lets in whom an authenticator wants to be let in, without a proof that the router understands."""
+    """Admits the clients that an authenticator approves. The router itself checks no credentials."""
 
     def __init__(self, source: PrincipalSource[Any]) -> None:
         self._source: Final = source
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
-        """Ask about the client under a drawn name, which it keeps unless it is given another one."""
-        named = msgspec.structs.replace(claim, authid=chance.bytes(8).hex())
-        found = yield from self._source.find(named, METHOD)
-        principal, proved = found.principal, Proved(METHOD, "", self._source.digest(found.principal))
-        grant = Grant(found.name, principal.role, METHOD, self._source.provider, found.extra, proved=proved)
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        """Call the authenticator with a random authid, which the client keeps unless the response names another."""
+        named = msgspec.structs.replace(request, authid=rng.bytes(8).hex())
+        lookup = yield from self._source.find(named, METHOD)
+        principal, proved = lookup.principal, Proved(METHOD, "", self._source.digest(lookup.principal))
+        grant = Grant(lookup.name, principal.role, METHOD, self._source.provider, lookup.extra, proved=proved)
         return grant.within(principal.realm)
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """As those of the source."""
         return self._source.standings(name, realm)

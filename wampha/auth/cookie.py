@@ -1,7 +1,7 @@
-"""Method `cookie`: a browser is known again by the cookie with which somebody has proved who they are before.
+"""The `cookie` method: a browser logs in again with the cookie of an earlier login.
 
-Whoever comes by it is asked for nothing, but must still be somebody: the principal is looked up as at the first time,
-and must be as it was then (role, secret, keys). An authenticator is asked again, with `cookie: true` in its details.
+The browser gets no challenge. The router looks up the principal again, and its role, secret and keys must be unchanged.
+An authenticator is called again, with `cookie: true` in its details.
 """
 
 from __future__ import annotations
@@ -18,80 +18,80 @@ from wampha.auth.steps import Grant, LoginRequest, Proved, RandomSource, Steps, 
 from wampha.errors import SessionRefused, SessionUnavailable
 
 METHOD: Final = "cookie"
-LOGOUT: Final = "wamp.close.logout"  # reason of a GOODBYE, or of a kill, that ends what the cookie stands for
+LOGOUT: Final = "wamp.close.logout"  # a GOODBYE or kill with this reason invalidates the cookie
 _DIGEST_BYTES: Final = 16
 
 
 class Cookie:
-    """Lets in who has proved by another method of the same listener who they are, and brings that time's cookie."""
+    """Admits a browser whose cookie comes from an earlier login with another of the listener's methods."""
 
-    def __init__(self, sources: Mapping[str, PrincipalSource[Any]], *, tells_first: bool = False) -> None:
-        """`sources`: of the methods whose principals may come again by a cookie.
+    def __init__(self, sources: Mapping[str, PrincipalSource[Any]], *, reports_first_method: bool = False) -> None:
+        """`sources` has the principals of each method that supports cookie logins.
 
-        `tells_first`: the client is told the method of the first time, and a provider named cookie, as by Crossbar.
+        With `reports_first_method`, WELCOME names the original method and the provider `cookie`, as in Crossbar.io.
         """
         self._sources: Final = sources
-        self._tells_first: Final = tells_first
+        self._reports_first_method: Final = reports_first_method
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
-        """Look the principal up, and compare it with the one of that time."""
-        identity = claim.identity
-        if identity is None or claim.cookie is None:
-            raise login_failed("no cookie that is known")
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        """Look up the cookie's principal, and check that it has not changed since the original login."""
+        identity = request.identity
+        if identity is None or request.cookie is None:
+            raise login_failed("missing or unknown cookie")
         source = self._sources.get(identity.authmethod)
-        if source is None or claim.authid not in (None, identity.name):
-            raise login_failed("the cookie is another one's")
-        named = msgspec.structs.replace(claim, authid=identity.name)
-        found = yield from source.find(named, identity.authmethod, cookie=True)
-        same = matches_evidence(claim.cookie.value, identity.proof)
-        if not found.known or not same(stable_digest(found.principal)):
-            raise login_failed("the principal of the cookie has gone, or has changed")
-        first = next(iter(source.standings(identity.name, found.principal.realm or claim.realm)))
+        if source is None or request.authid not in (None, identity.name):
+            raise login_failed("the cookie belongs to another authid or method")
+        named = msgspec.structs.replace(request, authid=identity.name)
+        lookup = yield from source.find(named, identity.authmethod, cookie=True)
+        matches = matches_evidence(request.cookie.value, identity.proof)
+        if not lookup.known or not matches(stable_digest(lookup.principal)):
+            raise login_failed("the cookie's principal was removed or changed")
+        first = next(iter(source.standings(identity.name, lookup.principal.realm or request.realm)))
         proved = Proved(identity.authmethod, identity.name, first)
-        principal = found.principal
-        told = (identity.authmethod, METHOD) if self._tells_first else (METHOD, source.provider)
-        grant = Grant(found.name, principal.role, *told, found.extra, proved=proved)
+        principal = lookup.principal
+        reported = (identity.authmethod, METHOD) if self._reports_first_method else (METHOD, source.provider)
+        grant = Grant(lookup.name, principal.role, *reported, lookup.extra, proved=proved)
         return grant.within(principal.realm)
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """None: whoever came by a cookie stands by the method of the first time."""
+        """Return no digests: the method of the original login revalidates these sessions."""
         return ()
 
 
 class Method(Protocol):
-    """As `listener_auth.Method`."""
+    """An authentication method."""
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps: ...
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        """Return the steps of one client's login. They start when the generator is first resumed."""
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]: ...
+    def standings(self, name: str, realm: str) -> Iterable[bytes]:
+        """Return the digests with which this principal's sessions stay valid under the current configuration."""
 
 
 class CookieFirst:
-    """Try the cookie, and what else the client has offered if that comes to nothing."""
+    """A method that tries the cookie, and falls back to the next method that the client offered."""
 
     def __init__(self, cookie: Method, other: Method) -> None:
         self._cookie: Final = cookie
         self.other: Final = other
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
-        """As the one, then as the other method does."""
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         try:
-            return (yield from self._cookie.steps(claim, chance))
+            return (yield from self._cookie.steps(request, rng))
         except SessionUnavailable:
-            raise  # another time the cookie may do, and this client may have nothing else to show
+            raise  # the cookie may work on a retry, and the client may have no other credentials
         except SessionRefused:
-            return (yield from self.other.steps(claim, chance))
+            return (yield from self.other.steps(request, rng))
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """None: see `Cookie`."""
         return ()
 
 
 def is_cookie_login(grant: Grant) -> bool:
-    """Whether a cookie has let the client in, whatever it is told of that."""
+    """Return True if the client logged in with a cookie, even if WELCOME names the original method."""
     return METHOD in (grant.authmethod, grant.authprovider)
 
 
 def digest_of(cookie: str) -> bytes:
-    """What the cluster keeps of a cookie: nobody can make the cookie from it."""
+    """Return the hash that the cluster stores in place of the cookie."""
     return hashlib.sha256(cookie.encode()).digest()[:_DIGEST_BYTES]

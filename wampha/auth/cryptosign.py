@@ -1,4 +1,4 @@
-"""Method `cryptosign` (advanced profile, "Cryptosign-based Authentication"): an Ed25519 signature by a known key."""
+"""The `cryptosign` method (advanced profile, "Cryptosign-based Authentication"): an Ed25519 signature."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ from wampha.auth.steps import (
 )
 
 METHOD: Final = "cryptosign"
-_SIGNATURE: Final = 64  # bytes; the signed 32 bytes follow it
-_MESSAGE: Final = 32
+_SIGNATURE_BYTES: Final = 64  # the client appends the signed message to the signature
+_MESSAGE_BYTES: Final = 32
 
 
 class KeyHolder(Holder, frozen=True):
-    """`keys`: the public keys of which any one will do, 32 bytes each."""
+    """A principal with public keys of 32 bytes each. Any one of them is enough to log in."""
 
     role: str
     keys: tuple[bytes, ...]
@@ -43,15 +43,14 @@ class KeyHolder(Holder, frozen=True):
     shown_salt: ClassVar[str] = ""
 
     def shape(self, form: str) -> KeyHolder:
-        """All challenges look alike."""
+        """Return the same shape for all principals, because their challenges look alike."""
         return KeyHolder("", ())
 
     def standings(self) -> tuple[bytes, ...]:
-        """One for each key."""
         return tuple(stable_digest(self.with_only(key)) for key in self.keys)
 
     def with_only(self, key: bytes) -> KeyHolder:
-        """As if it had no other key."""
+        """Return a copy of this principal that has only this key."""
         return msgspec.structs.replace(self, keys=(key,))
 
     @classmethod
@@ -67,7 +66,7 @@ class KeyHolder(Holder, frozen=True):
 
 
 class KeyHolders(Principals[KeyHolder]):
-    """Those of the configuration; without authid, the owner of the client's key is meant, if it has only one."""
+    """The cryptosign principals from the configuration."""
 
     def __init__(self, by_authid: Mapping[str, KeyHolder], key: bytes) -> None:
         super().__init__(by_authid, key, KeyHolder)
@@ -77,61 +76,64 @@ class KeyHolders(Principals[KeyHolder]):
                 owners.setdefault(each.hex(), []).append(authid)
         self._owners: Final = {each: authids[0] for each, authids in owners.items() if len(authids) == 1}
 
-    def find(self, claim: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[KeyHolder]]:
-        """As `Principals` does; who has neither a name nor a known key is a stranger."""
-        authid = claim.authid or self._owners.get(str(claim.extra.get("pubkey")).lower())
-        named = msgspec.structs.replace(claim, authid=authid or "?")
+    def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[KeyHolder]]:
+        """Look up the authid or, without one, the sole owner of the client's public key. Otherwise return a decoy."""
+        authid = request.authid or self._owners.get(str(request.extra.get("pubkey")).lower())
+        named = msgspec.structs.replace(request, authid=authid or "?")
         return (yield from super().find(named, method, **more))
 
 
 class Cryptosign:
-    """Lets in who signs the challenge by a key that belongs to its authid."""
+    """Admits a client that signs the challenge with one of its principal's keys."""
 
     def __init__(self, source: PrincipalSource[KeyHolder]) -> None:
         self.source: Final = source
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
-        """Have 32 random bytes signed, XORed with the TLS channel's own if the client asks for that."""
-        shown = _bytes(claim.extra.get("pubkey"), _MESSAGE)
-        if shown is None and (self.source.provider == STATIC or claim.extra.get("pubkey") is not None):
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        """Have the client sign 32 random bytes, XORed with the TLS channel's id if it asks for a channel binding."""
+        pubkey = _from_hex(request.extra.get("pubkey"), _MESSAGE_BYTES)
+        if pubkey is None and (self.source.provider == STATIC or request.extra.get("pubkey") is not None):
             raise login_failed("no pubkey")
-        binding = claim.extra.get("channel_binding")
-        # Who wants none says so by null, or by nothing in quotes. Who wants it and cannot have it is refused: to go on
-        # without would be what a man in the middle wants.
-        channel = _channel_id(claim, binding) if binding else bytes(_MESSAGE)
-        found = yield from self.source.find(claim, METHOD)
-        challenge = chance.bytes(_MESSAGE)
+        binding = request.extra.get("channel_binding")
+        # null or "" means no binding. If the requested binding is unavailable, the login fails: falling back to none
+        # would help a man in the middle.
+        channel = _channel_id(request, binding) if binding else bytes(_MESSAGE_BYTES)
+        lookup = yield from self.source.find(request, METHOD)
+        challenge = rng.bytes(_MESSAGE_BYTES)
         answer: Authenticate = yield SendChallenge(METHOD, {"challenge": challenge.hex(), "channel_binding": binding})
-        signed = _bytes(answer.signature, _SIGNATURE + _MESSAGE)
+        signed = _from_hex(answer.signature, _SIGNATURE_BYTES + _MESSAGE_BYTES)
         expected = bytes(a ^ b for a, b in zip(challenge, channel, strict=True))
-        principal = found.principal
-        tried = principal.keys if shown is None else (shown,)  # an authenticator may know whose key it is by the authid
-        key = None if signed is None else _signer(tried, signed[:_SIGNATURE], signed[_SIGNATURE:], expected)
-        if not found.known:
-            raise login_failed(found.cause)
+        principal = lookup.principal
+        candidates = principal.keys if pubkey is None else (pubkey,)  # with an authenticator, the authid is enough
+        key = (
+            None
+            if signed is None
+            else _signer(candidates, signed[:_SIGNATURE_BYTES], signed[_SIGNATURE_BYTES:], expected)
+        )
+        if not lookup.known:
+            raise login_failed(lookup.cause)
         if key is None:
             raise login_failed("wrong signature")
         if key not in principal.keys:
             raise login_failed("unknown key")
-        proved = Proved(METHOD, found.name, self.source.digest(principal.with_only(key)))
-        provider, extra = self.source.provider, found.extra
-        grant = Grant(found.name, principal.role, METHOD, provider, extra, stable_digest(principal), proved)
+        proved = Proved(METHOD, lookup.name, self.source.digest(principal.with_only(key)))
+        provider, extra = self.source.provider, lookup.extra
+        grant = Grant(lookup.name, principal.role, METHOD, provider, extra, stable_digest(principal), proved)
         return grant.within(principal.realm)
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """As those of the source."""
         return self.source.standings(name, realm)
 
 
-def _channel_id(claim: LoginRequest, binding: Any) -> bytes:
-    """32 bytes: of `tls-unique`, which may be shorter or longer, the SHA-256, as WAMP's clients do it."""
+def _channel_id(request: LoginRequest, binding: Any) -> bytes:
+    """Return the TLS channel's 32-byte id. `tls-unique` varies in length, so WAMP clients use its SHA-256."""
     check_binding(binding, CHANNEL_BINDINGS)
-    data = claim.connection.channel_data(binding)
+    data = request.connection.channel_data(binding)
     return hashlib.sha256(data).digest() if binding == TLS_UNIQUE else data
 
 
 def _signer(keys: Iterable[bytes], signature: bytes, signed: bytes, expected: bytes) -> bytes | None:
-    """The key that has made the signature, if it is of what was expected."""
+    """Return the key that made the signature, or None if none did or the client signed the wrong message."""
     if not hmac.compare_digest(signed, expected):
         return None
     return next((key for key in keys if _verify(key, signature, expected)), None)
@@ -145,8 +147,8 @@ def _verify(key: bytes, signature: bytes, signed: bytes) -> bool:
     return True
 
 
-def _bytes(text: object, length: int) -> bytes | None:
-    """The bytes of so many hexadecimal digits, or None for anything else."""
+def _from_hex(text: object, length: int) -> bytes | None:
+    """Decode a hex string of exactly `length` bytes. Return None for any other value."""
     if not isinstance(text, str) or len(text) != 2 * length:
         return None
     try:

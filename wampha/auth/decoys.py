@@ -21,12 +21,12 @@ from typing import Final, Generic, Protocol, Self, TypeVar
 
 import msgspec
 
-_SHAPES_MAX: Final = 1000  # further ones get no decoys; each login compares all of them
+_SHAPES_MAX: Final = 1000  # further shapes get no decoys, because each login compares all shapes
 _SALTS_MAX: Final = 10_000  # remembered, to notice that two principals share one
 _NAME: Final = "\0"  # stands for the authid in a salt
 _UUID: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
 _LOWER, _UPPER, _DIGITS = string.ascii_lowercase, string.ascii_uppercase, string.digits
-# Of random salts; the first one that fits is taken.
+# The alphabets of random salts. The first one that fits is used.
 _ALPHABETS: Final = (
     _DIGITS,
     _DIGITS + "abcdef",
@@ -45,21 +45,21 @@ class Shaped(Protocol):
 
     @property
     def role(self) -> str:
-        """The role of its sessions."""
+        """The role of the principal's sessions."""
 
     @property
     def shown_salt(self) -> str:
-        """The salt in its challenge; empty if there is none."""
+        """The salt in the principal's challenge; empty if there is none."""
 
     def shape(self, form: str) -> Self:
-        """Return it without secrets and realm, and with this form in place of the salt."""
+        """Return a copy without secrets and realm, and with `form` (see `_form`) in place of the salt."""
 
 
 S = TypeVar("S", bound=Shaped)
 
 
 class Decoys(Generic[S]):
-    """The shapes of one method's principals."""
+    """The shapes of one method's real principals, from which decoys are made."""
 
     def __init__(self, key: bytes) -> None:
         """`key` is secret. It is read at each use, since a node may adopt its cluster's key."""
@@ -69,7 +69,7 @@ class Decoys(Generic[S]):
         self._owners: Final[dict[str, tuple[str, S] | None]] = {}  # salt -> authid and shape; None: it is shared
 
     def add(self, authid: str, principal: S) -> None:
-        """Imitate this principal too."""
+        """Add a real principal's shape to those that decoys imitate."""
         salt = principal.shown_salt
         shape = principal.shape(_form(salt, authid))
         owner = self._owners.get(salt, (authid, shape))
@@ -152,7 +152,7 @@ def _decoded(text: str, extra: str) -> bytes:
 
 
 def _looks_random(salt: str, alphabet: str) -> bool:
-    """Return True for a salt that a program has drawn. In doubt it is False: an unchanged salt reveals no name."""
+    """Return True if the salt looks randomly generated. False is the safe answer: a copied salt reveals no name."""
     if len(salt) < 16 or not _varies(salt):
         return False
     runs = sum(1 for _ in groupby(salt, lambda each: (each.isdigit(), each.isupper())))

@@ -1,9 +1,11 @@
-"""Whether authentication would yield the same again.
+"""Digests of principals, which show whether an earlier login would still succeed.
 
-A *standing* is a digest of all of a principal by which it is let in: role, realm, secret or key. A session remembers
-the one by which it came (`steps.Proved`), and ends when it is none of its principal any more. Who may come back later,
-by a cookie or a token, is remembered by a digest of that secret and the standing together, which tells nobody who sees
-it anything about the principal.
+A digest covers the principal's role, realm, and secret or key. A session stores the digest that it logged in with
+(`steps.Proved.standing`), and ends when its principal no longer has that digest. For a cookie or resume token, the
+cluster stores *evidence*: an HMAC of that secret and the digest, which reveals nothing about the principal.
+
+Digests are stored, and shared with other releases. They cover the names and order of a principal's fields, so never
+rename, add or reorder those.
 """
 
 from __future__ import annotations
@@ -16,35 +18,35 @@ from typing import Any, Final
 import msgspec
 
 _BYTES: Final = 16
-# Of all whom an authenticator lets in: what it would say now is not known.
+# Shared by all principals from an authenticator, because the router cannot know what it would answer now.
 DYNAMIC_DIGEST: Final = b"asked"
 
-DigestMatcher = Callable[[bytes], bool]  # whether this is the standing of that time
+DigestMatcher = Callable[[bytes], bool]  # returns True for the digest of the original login
 
 
 class Holder(msgspec.Struct, frozen=True):
-    """A principal: whoever has something that proves it."""
+    """The base class of principals: users who hold a secret, key or certificate."""
 
     def standings(self) -> tuple[bytes, ...]:
-        """Its standing, or those of all that would do alone."""
+        """Return the principal's digests: one for each credential that is enough to log in."""
         return (stable_digest(self),)
 
 
-def stable_digest(principal: Any) -> bytes:
-    """16 bytes that change when anything of the principal does."""
-    return hashlib.sha256(msgspec.msgpack.encode(principal)).digest()[:_BYTES]
+def stable_digest(value: Any) -> bytes:
+    """Return a 16-byte digest of a principal or other value. It changes when any field changes."""
+    return hashlib.sha256(msgspec.msgpack.encode(value)).digest()[:_BYTES]
 
 
-def evidence(secret: str, standing: bytes) -> bytes:
-    """16 bytes by secret and standing together."""
-    return hmac.digest(secret.encode(errors="replace"), standing, hashlib.sha256)[:_BYTES]
+def evidence(secret: str, digest: bytes) -> bytes:
+    """Return the 16-byte HMAC of a principal's digest, keyed with a cookie or resume token."""
+    return hmac.digest(secret.encode(errors="replace"), digest, hashlib.sha256)[:_BYTES]
 
 
-def matches_digest(standing: bytes) -> DigestMatcher:
-    """Compares with a standing."""
-    return lambda other: hmac.compare_digest(other, standing)
+def matches_digest(digest: bytes) -> DigestMatcher:
+    """Return a function that compares its argument with `digest`, in constant time."""
+    return lambda other: hmac.compare_digest(other, digest)
 
 
 def matches_evidence(secret: str, proof: bytes) -> DigestMatcher:
-    """Compares with the standing that, with this secret, makes the evidence `proof`."""
+    """Return a function that checks whether a digest, together with `secret`, produces the evidence `proof`."""
     return lambda other: hmac.compare_digest(evidence(secret, other), proof)

@@ -1,17 +1,15 @@
-"""Dynamic authenticators: a procedure of the user's says who may log in, called as Crossbar calls it.
+"""Dynamic authenticators: a procedure of the user decides who may log in. The call is the same as in Crossbar.io.
 
     authenticate(realm: str | None, authid: str | None, details: dict) -> str | dict
 
-`details` says how the client wants to be let in, and from where. The answer is a role, or a dict with `role`, what the
-method needs (its words in the configuration), and, if the procedure wants it, another `authid` or `realm`, and `extra`
-for the client. An answer that makes no sense: the client is not let in. Nobody there to answer, or not in time: it may
-try again.
+`details` describes the client's method and connection. The procedure returns a role, or a dict with `role` and the
+method's credentials, named as in the configuration. It may add another `authid` or `realm`, and `extra` for the client.
 
-An error: the client is not let in, and is told the URI and the first text if somebody has chosen them for it. What a
-library makes of a crash is for the log.
+An invalid response or an error rejects the client. A deliberate error's URI and first argument go to the client; the
+error of a crash goes only to the log. If the authenticator is absent or too slow, the client may retry.
 
-Methods that ask before their challenge show a decoy for every rejection but such a chosen error. Decoys imitate the
-principals that the authenticator has returned so far.
+Methods that call the authenticator before their challenge show a decoy for every rejection but a deliberate error.
+Decoys imitate the principals that the authenticator has returned so far.
 """
 
 from __future__ import annotations
@@ -38,11 +36,11 @@ from wampha.messages.loading import load
 from wampha.messages.values import MSGPACK, Untranscodable, dump
 
 DYNAMIC: Final = "dynamic"
-_TEXT_MAX: Final = 500  # characters of an authenticator's text that are told and logged: some sentences
-_REALMS_MAX: Final = 1000  # with their own decoys; the first one is forgotten
-_OF_WAMP: Final = "wamp."
-# WAMP's words for who is not let in. No call ends in one of these by itself.
-_CHOSEN: Final = frozenset(
+_TEXT_MAX: Final = 500  # characters of an authenticator's error message that are forwarded and logged
+_REALMS_MAX: Final = 1000  # realms with their own decoys; beyond this the oldest is dropped
+_WAMP_PREFIX: Final = "wamp."
+# WAMP's errors for a rejected login. A call never fails with these by accident.
+_DENIALS: Final = frozenset(
     (
         AUTHENTICATION_FAILED,
         "wamp.error.authentication_denied",
@@ -54,16 +52,16 @@ _CHOSEN: Final = frozenset(
         "wamp.error.no_such_role",
     )
 )
-# An authenticator that may not call something itself gets these too, with a text that is about that.
+# An authenticator also fails with these if one of its own calls is denied. The text is then not meant for the client.
 _AMBIGUOUS: Final = frozenset(
     ("wamp.error.not_authorized", "wamp.error.authorization_denied", "wamp.error.authorization_failed")
 )
-# What libraries make of a crash outside `wamp.`: Thruway (PHP).
+# Errors outside `wamp.` with which libraries report a crash: Thruway (PHP).
 _CRASHES: Final = frozenset(("thruway.error.invocation_exception",))
 
 
 class Dynamic(Generic[P]):
-    """The principals of one method, as an authenticator knows them."""
+    """A source of principals that calls an authenticator."""
 
     provider: Final = DYNAMIC
 
@@ -78,70 +76,71 @@ class Dynamic(Generic[P]):
         self._key: Final = key
         self._decoys: Final[dict[str, Decoys[P]]] = {}  # by the realm of the authenticator
 
-    def find(self, claim: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
-        """Ask the authenticator; `more` stands in `details`. Raises SessionRefused."""
-        if self._key is None or more or not claim.authid:  # no challenge follows, or there is no name to hide
-            return (yield from self._ask(claim, method, more))
-        realm = self._realm or claim.realm
+    def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
+        """Call the authenticator, adding `more` to `details`. Return a principal or decoy, or raise SessionRefused."""
+        if self._key is None or more or not request.authid:  # no challenge follows, or there is no name to hide
+            return (yield from self._ask(request, method, more))
+        realm = self._realm or request.realm
         try:
-            found = yield from self._ask(claim, method, more)
+            lookup = yield from self._ask(request, method, more)
         except LoginFailed as refused:
-            if isinstance(refused, LoginDenied) and (refused.reason, str(refused)) != (
-                AUTHENTICATION_FAILED,
-                str(login_failed()),
-            ):
+            is_generic = refused.reason == AUTHENTICATION_FAILED and str(refused) == str(login_failed())
+            if isinstance(refused, LoginDenied) and not is_generic:
                 raise  # the authenticator wants the client to know
-            decoy = self._kind.decoy(claim.authid, self._decoys.get(realm) or Decoys(self._key))
-            return PrincipalLookup(claim.authid, decoy, known=False, cause=refused.cause)
-        self._decoys.setdefault(realm, Decoys(self._key)).add(found.authid or "", found.principal)
+            decoy = self._kind.decoy(request.authid, self._decoys.get(realm) or Decoys(self._key))
+            return PrincipalLookup(request.authid, decoy, known=False, cause=refused.cause)
+        self._decoys.setdefault(realm, Decoys(self._key)).add(lookup.authid or "", lookup.principal)
         if len(self._decoys) > _REALMS_MAX:
             del self._decoys[next(iter(self._decoys))]
-        return found
+        return lookup
 
-    def _ask(self, claim: LoginRequest, method: str, more: dict[str, Any]) -> Generator[Step, Any, PrincipalLookup[P]]:
+    def _ask(
+        self, request: LoginRequest, method: str, more: dict[str, Any]
+    ) -> Generator[Step, Any, PrincipalLookup[P]]:
         details = {
-            "session": claim.session,
+            "session": request.session,
             "authmethod": method,
-            "authid": claim.authid,
-            "authrole": claim.authrole,
-            "authextra": dict(claim.extra),
-            "transport": claim.connection.connection_details(),
+            "authid": request.authid,
+            "authrole": request.authrole,
+            "authextra": dict(request.extra),
+            "transport": request.connection.connection_details(),
             **more,
         }
-        args = (claim.realm or None, claim.authid, details)
-        asked: ProcedureResult = yield CallProcedure(self._realm or claim.realm, self._procedure, args)
-        if asked.error is not None:
-            raise _refusal(asked, f"{self._procedure} answered {asked.error}")
-        if asked.value is None:
-            raise login_failed(f"{self._procedure} answered nothing, which means no")
+        args = (request.realm or None, request.authid, details)
+        result: ProcedureResult = yield CallProcedure(self._realm or request.realm, self._procedure, args)
+        if result.error is not None:
+            raise _refusal(result, f"{self._procedure} answered {result.error}")
+        if result.value is None:
+            raise login_failed(f"{self._procedure} returned no result, so access is denied")
         try:
-            said = (
-                AuthenticatorResponse(role=asked.value)
-                if isinstance(asked.value, str)
-                else msgspec.convert(asked.value, AuthenticatorResponse)
+            response = (
+                AuthenticatorResponse(role=result.value)
+                if isinstance(result.value, str)
+                else msgspec.convert(result.value, AuthenticatorResponse)
             )
-            principal = self._kind.from_response(said)
-            # In the form that every client and every other node can read.
-            extra = load(MSGPACK, dump(MSGPACK, said.extra)) if said.extra else {}
+            principal = self._kind.from_response(response)
+            # Convert to values that all serializers can write.
+            extra = load(MSGPACK, dump(MSGPACK, response.extra)) if response.extra else {}
         except (msgspec.ValidationError, ValueError, Untranscodable) as error:
-            raise login_failed(f"what {self._procedure} answered makes no sense: {error}") from None
-        return PrincipalLookup(said.authid or claim.authid, principal, known=True, extra=extra, claimed=not said.authid)
+            raise login_failed(f"{self._procedure} returned an invalid response: {error}") from None
+        return PrincipalLookup(
+            response.authid or request.authid, principal, known=True, extra=extra, claimed=not response.authid
+        )
 
     def digest(self, principal: P) -> bytes:
-        """The same for all."""
         return DYNAMIC_DIGEST
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """That of all whom the authenticator has let in: they stay as long as it is asked at all."""
+        """Return the shared digest: these sessions stay valid as long as the method uses an authenticator."""
         return (DYNAMIC_DIGEST,)
 
 
-def _refusal(asked: ProcedureResult, cause: str) -> SessionRefused:
-    """What the client is told of an authenticator's error."""
-    uri, text = str(asked.error), None if asked.text is None else asked.text[:_TEXT_MAX]
-    if not asked.final:
+def _refusal(result: ProcedureResult, cause: str) -> SessionRefused:
+    """Convert an authenticator's error into the refusal that the client gets."""
+    uri, text = str(result.error), None if result.text is None else result.text[:_TEXT_MAX]
+    if not result.final:
         return login_unavailable(cause)
-    if uri in _CRASHES or (uri.startswith(_OF_WAMP) and uri not in _CHOSEN | _AMBIGUOUS):
+    if uri in _CRASHES or (uri.startswith(_WAMP_PREFIX) and uri not in _DENIALS | _AMBIGUOUS):
         return login_failed(f"{cause}: {text}" if text else cause)
     if text is None or uri in _AMBIGUOUS:
         return LoginDenied(uri, str(login_failed()), f"{cause}: {text}" if text else cause)

@@ -1,4 +1,4 @@
-"""The principals of one method: who may log in by it, from the configuration or from a dynamic authenticator.
+"""Looks up the principals (users) of one authentication method, in the configuration or from an authenticator.
 
 An unknown authid gets the challenge of a decoy (`decoys.py`), and then the same rejection as a wrong secret.
 """
@@ -24,7 +24,7 @@ KEY_BYTES_MAX: Final = 1024
 class AuthenticatorResponse(
     msgspec.Struct, kw_only=True, rename={"stored_key": "stored-key", "server_key": "server-key"}
 ):
-    """What an authenticator says of a principal; keys that are not known here are passed over."""
+    """An authenticator's description of a principal. Unknown keys are ignored."""
 
     role: str
     realm: str | None = None
@@ -43,14 +43,14 @@ class AuthenticatorResponse(
 
 
 class Principal(Shaped, Protocol):
-    """What every principal has, whatever proves it."""
+    """The interface that the principals of all methods share."""
 
     @property
     def realm(self) -> str | None:
-        """The only realm that it may join, and does, whatever it asks for; None for every one that has the role."""
+        """The realm that the principal always joins, whatever HELLO asks for. None: any realm that has its role."""
 
     def standings(self) -> tuple[bytes, ...]:
-        """See `standing.Holder`."""
+        """See `digests.Holder`."""
 
     @classmethod
     def decoy(cls, authid: str, decoys: Decoys[Self]) -> Self:
@@ -65,20 +65,20 @@ P = TypeVar("P", bound=Principal)
 
 
 class PrincipalLookup(NamedTuple, Generic[P]):
-    """What is known of who claims to be `authid`."""
+    """The result of looking up an authid."""
 
     authid: str | None
-    principal: P  # of a stranger: what decides how the challenge looks
+    principal: P  # a decoy if the authid is unknown
     known: bool
     extra: Mapping[str, Any] = {}  # WELCOME.Details.authextra
-    claimed: bool = False  # `authid` is the client's choice: an authenticator has answered without a name
-    cause: str = "unknown authid"  # for the log, if it is not `known`
+    claimed: bool = False  # the authenticator returned no authid, so `authid` comes from the client
+    cause: str = "unknown authid"  # for the log, if `known` is False
 
     @property
     def name(self) -> str:
-        """The authid that the session will have; raises SessionRefused if there is none, or it is the router's."""
+        """The session's authid. Raises SessionRefused if there is none, or if the client chose the router's own."""
         if not self.authid:
-            raise authid_missing("no authid, neither in HELLO nor in what the authenticator answers")
+            raise authid_missing("no authid in HELLO or in the authenticator's response")
         if self.claimed and self.authid == ROUTER_AUTHID:
             raise login_failed(
                 "the client claims the router's authid, and the authenticator's answer does not confirm it"
@@ -87,29 +87,29 @@ class PrincipalLookup(NamedTuple, Generic[P]):
 
 
 class PrincipalSource(Protocol[P]):
-    """Where a method finds its principals."""
+    """A source of principals: the configuration or an authenticator."""
 
     @property
     def provider(self) -> str:
-        """WELCOME.Details.authprovider of those found here."""
+        """The value of WELCOME.Details.authprovider for these principals."""
 
-    def find(self, claim: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
-        """Steps that end with what is known of the claim; `more` is what the client has said since HELLO."""
+    def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
+        """Look up the request's authid, yielding any steps needed. `more` adds to an authenticator's `details`."""
 
     def digest(self, principal: P) -> bytes:
-        """The standing of one that has just proved it."""
+        """Return the digest to store for a principal that has just logged in."""
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """Those that a session of this principal may have to go on; nobody is asked."""
+        """Return the digests with which this principal's sessions stay valid. Calls no authenticator."""
 
 
 class Principals(Generic[P]):
-    """The principals of one method by authid."""
+    """One method's principals from the configuration, by authid."""
 
     provider: Final = STATIC
 
     def __init__(self, by_authid: Mapping[str, P], key: bytes, kind: type[P]) -> None:
-        """`key`: see `Decoys`."""
+        """`key` is the decoy key, and `kind` is the method's class of principals."""
         self.key: Final = key
         self.kind: Final = kind
         self._by_authid: Final = dict(by_authid)
@@ -117,26 +117,24 @@ class Principals(Generic[P]):
         for authid, principal in by_authid.items():
             self._decoys.add(authid, principal)
 
-    def find(self, claim: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
-        """What is known, without asking anybody; raises SessionRefused without an authid."""
-        if not claim.authid:
+    def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
+        """Return the principal or a decoy. Raise SessionRefused if the request has no authid."""
+        if not request.authid:
             raise authid_missing()
-        known = self._by_authid.get(claim.authid)
-        decoy = self.kind.decoy(claim.authid, self._decoys)  # for those who are known too: it takes some microseconds
-        return PrincipalLookup(claim.authid, known or decoy, known is not None)
+        known = self._by_authid.get(request.authid)
+        decoy = self.kind.decoy(request.authid, self._decoys)  # also for known authids, so that timing reveals nothing
+        return PrincipalLookup(request.authid, known or decoy, known is not None)
         yield  # a generator, like all sources
 
     def digest(self, principal: P) -> bytes:
-        """Of all that is known of it."""
         return stable_digest(principal)
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """Those of the present principal of this name, if there is one."""
         principal = self.known(name, realm)
         return () if principal is None else principal.standings()
 
     def known(self, authid: str, realm: str) -> P | None:
-        """The principal of this authid, if it may be in the realm."""
+        """Return the principal with this authid, if it may join the realm."""
         principal = self._by_authid.get(authid)
         if principal is None or principal.realm not in (None, realm):
             return None

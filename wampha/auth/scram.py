@@ -1,7 +1,7 @@
-"""Method `wamp-scram`, also called `scram` (advanced profile, "Salted Challenge Response Authentication Mechanism").
+"""The `wamp-scram` or `scram` method (advanced profile, "Salted Challenge Response Authentication Mechanism").
 
-The router keeps what verifies a proof, and nothing from which one can be made. Both forms of the `c=` attribute are
-accepted that are in use: RFC 5802's, and the bare channel binding that Autobahn|Python writes there.
+The router stores keys that can verify a client's proof, but cannot create one. It accepts both forms of the `c=`
+attribute that are in use: that of RFC 5802, and the bare channel binding that Autobahn|Python writes.
 """
 
 from __future__ import annotations
@@ -34,20 +34,20 @@ from wampha.auth.steps import (
     login_failed,
 )
 
-_OF_WAMP: Final = "wamp-scram"  # the specification's method; the other is Autobahn's
-METHODS: Final = (_OF_WAMP, "scram")
-NONCE_LENGTH_MAX: Final = 256  # characters of a client's nonce; it stands in what is signed
+_WAMP_METHOD: Final = "wamp-scram"  # the specification's name; Autobahn says "scram"
+METHODS: Final = (_WAMP_METHOD, "scram")
+NONCE_LENGTH_MAX: Final = 256  # characters; the client's nonce is part of the signed message
 PBKDF2: Final = "pbkdf2"
-ARGON2ID: Final = "argon2id-13"  # Autobahn's word
-_ARGON2ID_OF_WAMP: Final = "argon2id13"  # the specification's
-KDFS: Final[Mapping[str, str]] = {PBKDF2: PBKDF2, ARGON2ID: ARGON2ID, _ARGON2ID_OF_WAMP: ARGON2ID}  # word -> ours
+ARGON2ID: Final = "argon2id-13"  # Autobahn's name
+_WAMP_ARGON2ID: Final = "argon2id13"  # the specification's
+KDFS: Final[Mapping[str, str]] = {PBKDF2: PBKDF2, ARGON2ID: ARGON2ID, _WAMP_ARGON2ID: ARGON2ID}  # name -> ours
 BINDINGS: Final = (*CHANNEL_BINDINGS, TLS_SERVER_END_POINT)
-# Crossbar's salts. No hash here takes less than 8 bytes, and no base64 of a random salt looks like that.
+# Crossbar.io's salts are hex. Both KDFs need at least 8 bytes, and the base64 of a random salt never looks like this.
 _HEXADECIMAL: Final = re.compile(r"(?:[0-9a-f]{2}){8,}|(?:[0-9A-F]{2}){8,}")
 
 
 class Verifier(Holder, frozen=True):
-    """What stands for a password: `stored_key` and `server_key` are those of RFC 5802, 32 bytes each."""
+    """A SCRAM principal. `stored_key` and `server_key` are defined in RFC 5802, and have 32 bytes each."""
 
     role: str
     kdf: str  # PBKDF2 or ARGON2ID
@@ -56,20 +56,20 @@ class Verifier(Holder, frozen=True):
     stored_key: bytes
     server_key: bytes
     realm: str | None = None
-    memory: int | None = None  # KiB; of ARGON2ID only
+    memory: int | None = None  # KiB; only for ARGON2ID
 
     @property
     def shown_salt(self) -> str:
         return self.salt
 
     def shape(self, form: str) -> Verifier:
-        """See `decoys.Shaped`; the challenge shows no role."""
+        """Return the shape for decoys. It has no role, because the challenge shows none."""
         return Verifier("", self.kdf, form, self.iterations, b"", b"", memory=self.memory)
 
     @classmethod
     def decoy(cls, authid: str, decoys: Decoys[Verifier]) -> Verifier:
-        shape = decoys.like(authid) or _USUAL
-        salt = decoys.salt(_OF_WAMP, authid, shape.salt)
+        shape = decoys.like(authid) or _DEFAULT_SHAPE
+        salt = decoys.salt(_WAMP_METHOD, authid, shape.salt)
         return msgspec.structs.replace(shape, salt=salt, stored_key=decoys.noise("secret", authid, 32))
 
     @classmethod
@@ -84,103 +84,102 @@ class Verifier(Holder, frozen=True):
         return cls(response.role, kdf, salt, response.iterations, stored, server, response.realm, memory)
 
 
-# The shape of `wampha hash`, for decoys until an authenticator has shown a real one.
-_USUAL: Final = Verifier("", ARGON2ID, "+/ 16", 2, b"", b"", memory=19 * 1024)
+# Decoys imitate the output of `wampha hash` until an authenticator has returned a real principal.
+_DEFAULT_SHAPE: Final = Verifier("", ARGON2ID, "+/ 16", 2, b"", b"", memory=19 * 1024)
 
 
 class _Binding(NamedTuple):
-    """What a proof is bound to, as client and router must both see it."""
+    """A TLS channel binding. Client and router must see the same data."""
 
     kind: str
     data: bytes
 
     @classmethod
-    def of(cls, claim: LoginRequest) -> _Binding | None:
-        """What HELLO asks for, if anything; raises SessionRefused where that cannot be had.
+    def of(cls, request: LoginRequest) -> _Binding | None:
+        """Return the binding that HELLO asks for, if any.
 
-        To go on without would be what a man in the middle wants.
+        Raise SessionRefused if it is unavailable: falling back to none would help a man in the middle.
         """
-        kind = claim.extra.get("channel_binding")
+        kind = request.extra.get("channel_binding")
         if not kind:
             return None
         check_binding(kind, BINDINGS)
-        return cls(kind, claim.connection.channel_data(kind))
+        return cls(kind, request.connection.channel_data(kind))
 
-    def sent(self, extra: Mapping[str, Any]) -> bool:
-        """Whether AUTHENTICATE shows the same."""
+    def matches(self, extra: Mapping[str, Any]) -> bool:
+        """Return True if the `extra` of AUTHENTICATE has the same binding type and data."""
         data = extra.get("cbind_data")
-        right = base64.b64encode(self.data)
-        shown = data.encode(errors="replace") if isinstance(data, str) else b""
-        return extra.get("channel_binding") == self.kind and hmac.compare_digest(shown, right)
+        expected = base64.b64encode(self.data)
+        received = data.encode(errors="replace") if isinstance(data, str) else b""
+        return extra.get("channel_binding") == self.kind and hmac.compare_digest(received, expected)
 
     def text(self) -> str:
-        """The value of the attribute `c` (RFC 5802, section 7)."""
+        """Return the value of the `c=` attribute (RFC 5802, section 7)."""
         return base64.b64encode(f"p={self.kind},,".encode() + self.data).decode()
 
 
 class Scram:
-    """Lets in who proves to know the password of its authid, and proves to it that the router knows the verifier."""
+    """Admits a client that proves it knows the password. The router in turn proves that it knows the verifier."""
 
     def __init__(self, source: PrincipalSource[Verifier], method: str) -> None:
-        """`method`: one of `METHODS`."""
+        """`method` is one of `METHODS`."""
         self.source: Final = source
         self._method: Final = method
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
-        """One round: the client's nonce, ours, its proof, ours (with the grant)."""
-        first = claim.extra.get("nonce")
-        if not claim.authid:
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        """Exchange nonces and check the client's proof. The grant's `authextra` carries the router's proof."""
+        client_nonce = request.extra.get("nonce")
+        if not request.authid:
             raise authid_missing()
-        if not isinstance(first, str) or not 0 < len(first) <= NONCE_LENGTH_MAX:
+        if not isinstance(client_nonce, str) or not 0 < len(client_nonce) <= NONCE_LENGTH_MAX:
             raise login_failed("no nonce")
-        binding = _Binding.of(claim)
-        found = yield from self.source.find(claim, self._method)
-        nonce = first + base64.b64encode(chance.bytes(24)).decode()
-        answer: Authenticate = yield SendChallenge(self._method, self._challenge(claim, found.principal, nonce))
-        message = _authenticated(claim.authid, found.principal, (first, nonce), answer, binding)
-        if not found.known or message is None:
-            raise login_failed(found.cause if not found.known else "wrong proof")
-        proof = base64.b64encode(hmac.digest(found.principal.server_key, message, hashlib.sha256)).decode()
+        binding = _Binding.of(request)
+        lookup = yield from self.source.find(request, self._method)
+        nonce = client_nonce + base64.b64encode(rng.bytes(24)).decode()
+        answer: Authenticate = yield SendChallenge(self._method, self._challenge(request, lookup.principal, nonce))
+        message = _verified_message(request.authid, lookup.principal, (client_nonce, nonce), answer, binding)
+        if not lookup.known or message is None:
+            raise login_failed(lookup.cause if not lookup.known else "wrong proof")
+        proof = base64.b64encode(hmac.digest(lookup.principal.server_key, message, hashlib.sha256)).decode()
         grant = Grant(
-            found.name,
-            found.principal.role,
+            lookup.name,
+            lookup.principal.role,
             self._method,
             self.source.provider,
-            {**found.extra, "verifier": proof, "scram_server_signature": proof},
-            stable_digest(found.principal),
-            Proved(self._method, claim.authid, self.source.digest(found.principal)),
+            {**lookup.extra, "verifier": proof, "scram_server_signature": proof},
+            stable_digest(lookup.principal),
+            Proved(self._method, request.authid, self.source.digest(lookup.principal)),
         )
-        return grant.within(found.principal.realm)
+        return grant.within(lookup.principal.realm)
 
-    def _challenge(self, claim: LoginRequest, verifier: Verifier, nonce: str) -> Mapping[str, Any]:
+    def _challenge(self, request: LoginRequest, verifier: Verifier, nonce: str) -> Mapping[str, Any]:
         kdf = verifier.kdf
-        if kdf == ARGON2ID and self._method == _OF_WAMP and not claim.says_argon2id_13:
-            kdf = _ARGON2ID_OF_WAMP
+        if kdf == ARGON2ID and self._method == _WAMP_METHOD and not request.says_argon2id_13:
+            kdf = _WAMP_ARGON2ID
         extra = {"nonce": nonce, "salt": verifier.salt, "kdf": kdf, "iterations": verifier.iterations}
         return extra if verifier.memory is None else {**extra, "memory": verifier.memory}
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """As those of the source."""
         return self.source.standings(name, realm)
 
 
 def in_base64(salt: str) -> str:
-    """A salt as clients get it, from base64 or from hexadecimal digits; raises ValueError for anything else."""
+    """Convert a base64 or hex salt to the base64 that clients get. Raise ValueError for any other string."""
     if _HEXADECIMAL.fullmatch(salt) is not None:
         return base64.b64encode(bytes.fromhex(salt)).decode()
     if not base64.b64decode(salt, validate=True):
-        raise ValueError("there is no salt")
+        raise ValueError("the salt is empty")
     return salt
 
 
-def _authenticated(
+def _verified_message(
     authid: str, verifier: Verifier, nonces: tuple[str, str], answer: Authenticate, bound: _Binding | None
 ) -> bytes | None:
-    """The AuthMessage that the answer proves, or None if it proves none; `nonces`: the client's, and both together."""
-    first, nonce = nonces
+    """Return the AuthMessage if the client's proof is valid, or None. `nonces`: the client's, and the combined one."""
+    client_nonce, nonce = nonces
     if answer.extra.get("nonce", nonce) != nonce:
         return None
-    if not bound.sent(answer.extra) if bound else answer.extra.get("channel_binding"):
+    if not bound.matches(answer.extra) if bound else answer.extra.get("channel_binding"):
         return None
     try:
         proof = base64.b64decode(answer.signature, validate=True)
@@ -189,9 +188,9 @@ def _authenticated(
     if len(proof) != hashlib.sha256().digest_size:
         return None
     name = authid.replace("=", "=3D").replace(",", "=2C")
-    # RFC 5802 "c=" is base64 of "n,,"; Autobahn|Python leaves it empty, and the name as it is.
+    # In RFC 5802, "c=" is the base64 of "n,,". Autobahn|Python leaves it empty, and does not escape the name.
     for subject, binding in ((name, bound.text()),) if bound else ((name, "biws"), (authid, "")):
-        text = f"n={subject},r={first},r={nonce},s={verifier.salt},i={verifier.iterations},c={binding},r={nonce}"
+        text = f"n={subject},r={client_nonce},r={nonce},s={verifier.salt},i={verifier.iterations},c={binding},r={nonce}"
         message = text.encode(errors="replace")
         signature = hmac.digest(verifier.stored_key, message, hashlib.sha256)
         key = bytes(a ^ b for a, b in zip(proof, signature, strict=True))

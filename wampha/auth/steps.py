@@ -1,12 +1,11 @@
-"""The steps of an authentication: what a method asks of the world, one after the other, until it grants or refuses.
+"""The steps of a login, and the data that authentication methods work with.
 
-A method is a generator. It yields what it needs and is sent the answer; it returns a `Grant`, or raises
-SessionRefused. So each method reads from its first line to its last, knows no clock, no socket and no thread, and can
-be driven by a test.
+A method is a generator: it yields a step and receives the step's result. It returns a `Grant` or raises SessionRefused.
+Methods use no clock, socket or thread, so a test can drive them directly.
 
-    SendChallenge -> Authenticate       CHALLENGE for the client, and its AUTHENTICATE
-    Compute -> its result               a calculation that takes long: never in the reactor
-    CallProcedure -> ProcedureResult    a procedure of the user's, on whatever node it is
+    SendChallenge -> Authenticate       send CHALLENGE, and receive the client's AUTHENTICATE
+    Compute -> its result               run a slow calculation outside the event loop
+    CallProcedure -> ProcedureResult    call the user's authenticator, on any node
 """
 
 from __future__ import annotations
@@ -22,47 +21,47 @@ from wampha.messages.values import MSGPACK, Untranscodable, dump
 from wampha.state.commands import Identity
 
 AUTHENTICATION_FAILED: Final = "wamp.error.authentication_failed"
-RETURNED_BYTES_MAX: Final = 4096  # of a client's own `authextra`: every session keeps it, and a token or two fit in
+RETURNED_BYTES_MAX: Final = 4096  # for `authextra`, which every session stores; enough for a token or two
 TLS_UNIQUE: Final = "tls-unique"
 TLS_EXPORTER: Final = "tls-exporter"
 TLS_SERVER_END_POINT: Final = "tls-server-end-point"
-# Of the channel alone; the last one is that of every channel to a server with that certificate.
+# These identify one connection. TLS_SERVER_END_POINT identifies only the server's certificate.
 CHANNEL_BINDINGS: Final = (TLS_UNIQUE, TLS_EXPORTER)
 
 
 class Certificate(msgspec.Struct, frozen=True):
-    """A client's certificate that TLS has checked."""
+    """A client certificate that TLS has verified."""
 
-    sha1: str  # fingerprints, lower-case hexadecimal digits
+    sha1: str  # fingerprints, in lower-case hex
     sha256: str
-    common_name: str  # of its subject; empty if it has none
+    common_name: str  # of the subject; empty if there is none
 
 
 class BrowserCookie(msgspec.Struct, frozen=True, gc=False):
-    """The cookie that a browser has sent with its WebSocket request, or was given in the response."""
+    """The cookie that a browser sent in its request, or received in the response."""
 
     value: str
-    lifetime_s: float  # for which browsers are told to keep it
+    lifetime_s: float  # the cookie's Max-Age
 
 
-def binding_unavailable(why: str) -> SessionRefused:
-    """The refusal for who wants its proof bound to the TLS channel where that cannot be done."""
-    return LoginFailed(AUTHENTICATION_FAILED, f"The channel binding is not available here: {why}.")
+def binding_unavailable(cause: str) -> SessionRefused:
+    """Return the error for a client that asks for a TLS channel binding that the router cannot provide."""
+    return LoginFailed(AUTHENTICATION_FAILED, f"Login failed: the requested channel binding is not available: {cause}.")
 
 
 def check_binding(binding: object, accepted: Sequence[str]) -> None:
-    """Raise SessionRefused for a kind of channel binding that is not accepted."""
+    """Raise SessionRefused unless the client's channel binding type is one of `accepted`."""
     if binding not in accepted:
-        raise binding_unavailable(f"it may be {' or '.join(accepted)}")
+        raise binding_unavailable(f"use {' or '.join(accepted)}")
 
 
 def no_channel(binding: str) -> bytes:
-    """The channel of a client that has none; raises SessionRefused."""
-    raise binding_unavailable("there is no TLS")
+    """Raise SessionRefused, because a connection without TLS has no channel binding data."""
+    raise binding_unavailable("the connection does not use TLS")
 
 
 def portable_authextra(extra: Mapping[str, Any]) -> dict[str, Any]:
-    """An `authextra` in the form that every other client and node can read; nothing if it is large."""
+    """Return `authextra` in a form that all serializers can write, or {} if that fails or it is too large."""
     if not extra:
         return {}
     try:
@@ -81,33 +80,33 @@ class LoginConnection(Protocol):
 
 
 class LoginRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """What HELLO says of the client, and what the router knows of its connection."""
+    """A client's HELLO, and the router's knowledge of its connection."""
 
-    realm: str  # empty if it names none
+    realm: str  # empty if HELLO names no realm
     authid: str | None
-    authrole: str | None = None  # that it would like to have
+    authrole: str | None = None  # the role that the client asks for
     extra: Mapping[str, Any]  # HELLO.Details.authextra
-    says_argon2id_13: bool = False  # and knows no other name of that hash
+    says_argon2id_13: bool = False  # the client knows Argon2id only as "argon2id-13"
     session: int  # the id that the session will have
-    peer: str  # address, transport and serializer, for people
+    peer: str  # address, transport and serializer, as shown in the log
     connection: LoginConnection
     certificate: Certificate | None = None
     cookie: BrowserCookie | None = None
-    identity: Identity | None = None  # who has proved something with that cookie in this realm
-    method: str = ""  # the kind of method by which it is to be proved
-    account: str = ""  # whose failures are counted together; empty if nothing has to be proved
-    edition: int = 0  # of the listener's methods, one of which lets it in
+    identity: Identity | None = None  # the user who logged in to this realm with that cookie
+    method: str = ""  # the method's label in the metric of failed logins
+    account: str = ""  # the name under which failed logins count; empty for static anonymous logins
+    edition: int = 0  # `ListenerAuth.edition` when the login began
 
     def returned_extra(self) -> Mapping[str, Any]:
-        """The client's `authextra` as the session's, like Crossbar has it for some methods; nothing if it is large."""
+        """Return the client's own `authextra` for WELCOME. Crossbar.io echoes it for some methods."""
         return portable_authextra(self.extra)
 
 
 class RandomSource(msgspec.Struct, frozen=True):
-    """Where a method gets what nobody can guess, and the words for the present time."""
+    """Secure random bytes and the current time, for challenges."""
 
     bytes: Callable[[int], bytes]
-    utc: Callable[[], str]  # ISO 8601; stands in challenges for people, nothing is decided by it (P11)
+    utc: Callable[[], str]  # ISO 8601; only shown in challenges, and never used for a decision (P11)
 
 
 class SendChallenge(msgspec.Struct, frozen=True):
@@ -118,23 +117,22 @@ class SendChallenge(msgspec.Struct, frozen=True):
 
 
 class Authenticate(msgspec.Struct, frozen=True):
-    """AUTHENTICATE, as it came: nothing of it is checked."""
+    """The client's AUTHENTICATE message, not checked yet."""
 
     signature: str
     extra: Mapping[str, Any]
 
 
 class Compute(msgspec.Struct, frozen=True):
-    """Calculate in another thread; `run` takes no lock and must not raise."""
+    """Run a function in another thread. It must not take a lock or raise."""
 
     run: Callable[[], Any]
-    telltale: bool = (
-        False  # the delay tells the client that its first try was wrong: a failure, unless the result is used
-    )
+    # The delay reveals that the first comparison failed, so a client that leaves now counts as a failed login.
+    telltale: bool = False
 
 
 class CallProcedure(msgspec.Struct, frozen=True):
-    """Call a procedure."""
+    """Call an authenticator or authorizer."""
 
     realm: str
     procedure: str
@@ -142,44 +140,44 @@ class CallProcedure(msgspec.Struct, frozen=True):
 
 
 class ProcedureResult(msgspec.Struct, frozen=True):
-    """What a procedure answered: its first result, or the URI of an error."""
+    """The first result of an authenticator or authorizer, or the URI of its error."""
 
     value: Any = None
     error: str | None = None
-    final: bool = True  # else nobody could say, and may be able to soon
+    final: bool = True  # False: the procedure is unavailable, and a retry may succeed
     text: str | None = None  # the first argument of the error, if it has one
 
 
 class Proved(msgspec.Struct, frozen=True):
-    """By what a session was let in."""
+    """The credentials with which a session logged in. A reload or resume checks that they are still valid."""
 
-    method: str  # of the listener; of who came by a cookie that of the first time
-    name: str  # under which the method knows the principal
-    standing: bytes
+    method: str  # for a cookie login, the method of the original login
+    name: str  # the principal's name for that method
+    standing: bytes  # the principal's digest; see `digests.py`
 
 
 class Grant(msgspec.Struct, frozen=True):
-    """Who the client is, under which role, and how and by what this was established (WELCOME.Details)."""
+    """The result of a successful login: the client's identity and role, as shown in WELCOME.Details."""
 
     authid: str
     authrole: str
     authmethod: str
     authprovider: str
     authextra: Mapping[str, Any] = {}
-    standing: bytes = b""  # of the whole principal, if it may come again by a cookie
-    proved: Proved | None = None  # None: nobody asks again
+    standing: bytes = b""  # the digest of the whole principal, if the method supports cookie logins
+    proved: Proved | None = None  # None: the login is never revalidated
 
     def within(self, realm: str | None) -> Grant:
-        """This grant for one realm, whatever the client has asked for; None: for that one."""
+        """Return this grant bound to `realm`, overriding the realm in HELLO. With None, return it unchanged."""
         return self if realm is None else RealmGrant(*msgspec.structs.astuple(self), realm=realm)
 
     def kept(self) -> Grant:
-        """What the session keeps of it."""
+        """Return the part of the grant that the session stores: all but `standing` and the realm."""
         return Grant(self.authid, self.authrole, self.authmethod, self.authprovider, self.authextra, b"", self.proved)
 
 
 class RealmGrant(Grant, frozen=True, kw_only=True):
-    """Who the client is, and the realm that it gets."""
+    """A grant that also decides which realm the client joins."""
 
     realm: str
 
@@ -189,18 +187,18 @@ Steps = Generator[Step, Any, Grant]
 
 
 def login_failed(cause: str = "") -> SessionRefused:
-    """The one refusal for whoever cannot prove who they are: it does not tell whether such a principal exists.
+    """Return the error for wrong credentials and unknown authids alike, so that it does not reveal who exists.
 
-    `cause` is for the log, and never for the client.
+    `cause` goes only to the log.
     """
-    return LoginFailed(AUTHENTICATION_FAILED, "The authid is unknown here, or the proof does not fit it.", cause)
+    return LoginFailed(AUTHENTICATION_FAILED, "Login failed: unknown authid or wrong credentials.", cause)
 
 
 def authid_missing(cause: str = "no authid") -> SessionRefused:
-    """The refusal for who has not said who they are: that tells nothing of others."""
-    return LoginFailed(AUTHENTICATION_FAILED, "This way to log in needs an authid in HELLO.", cause)
+    """Return the error for a HELLO without an authid. It reveals nothing about other users."""
+    return LoginFailed(AUTHENTICATION_FAILED, "Login failed: this method needs an authid in HELLO.", cause)
 
 
 def login_unavailable(cause: str) -> SessionUnavailable:
-    """The refusal of whoever may be let in another time, since nobody can say at present who they are."""
-    return SessionUnavailable(Unavailable.uri, "Who you are cannot be checked at the moment; try again.", cause)
+    """Return the error for a login that cannot be checked now, but may succeed on a retry."""
+    return SessionUnavailable(Unavailable.uri, "The router cannot check your login now; try again.", cause)

@@ -1,13 +1,12 @@
 """Token buckets for failed logins; `routing/access/login_limits.py` applies them.
 
-A failure takes a token, and time gives it back. With an empty bucket even the right secret is rejected, or guessing
-could go on. Only failures count.
+Each failure takes a token, and the bucket refills over time. When it is empty, even correct credentials are rejected,
+because guessing could otherwise continue.
 
-Behind a balancer that nobody has named as a trusted proxy, many people share one address. So names that have logged in
-from there lately are still heard when its bucket is empty, for as many failures again. These count in the same bucket,
-and time gives back no more for them. Whoever has an account there gains nothing for guessing at others: names that are
-not known from the address wait as ever, or longer, and of all names together no more attempts are heard than one burst
-more, once.
+Behind a load balancer that is not a trusted proxy, many users share one address. So a name that recently logged in from
+an address gets a second burst when that address's bucket is empty. Those failures count in the same bucket, which
+refills no faster. An attacker with an account gains nothing: other names wait at least as long, and all names together
+get only one extra burst.
 """
 
 from __future__ import annotations
@@ -17,13 +16,13 @@ import math
 from collections.abc import Hashable
 from typing import Final, Protocol
 
-_BUCKETS_MAX: Final = 10_000  # remembered; more and those are forgotten that failed longest ago
-_KNOWN_MAX: Final = 10_000  # names at their addresses; more and those are forgotten that logged in longest ago
-_IPV6_GROUPS: Final = 4  # of an IPv6 address that are one household: 64 bits
+_BUCKETS_MAX: Final = 10_000  # beyond this, the bucket with the oldest failure is dropped
+_KNOWN_MAX: Final = 10_000  # (address, name) pairs; beyond this, the one with the oldest login is dropped
+_IPV6_PREFIX_GROUPS: Final = 4  # a /64 network counts as one address
 
 
 class SharedCounts(Protocol):
-    """Counts that the workers of a node add up. To take a place, publish the new count first, then read the others."""
+    """Counts that a node's workers add up. To take a slot, publish the new count first, then read the others."""
 
     def publish(self, key: bytes, count: int) -> None:
         """Set this worker's count."""
@@ -33,7 +32,7 @@ class SharedCounts(Protocol):
 
 
 class Unshared:
-    """The `SharedCounts` of a node that is one process."""
+    """The `SharedCounts` of a node that runs as a single process."""
 
     def publish(self, key: bytes, count: int) -> None:
         pass
@@ -43,71 +42,70 @@ class Unshared:
 
 
 class Throttle:
-    """Buckets of one kind."""
+    """A set of token buckets with the same size and refill rate, one for each key."""
 
     def __init__(self, *, burst: int, per_minute: float) -> None:
-        """`burst`: failures before anybody waits; 0 means never. `per_minute`: how many are forgiven in that time."""
+        """`burst` is the number of failures allowed at once (0: no limit). `per_minute` is the refill rate."""
         self._burst: Final = burst
         self._refill_s: Final = 60.0 / per_minute
-        self._full_at: Final[dict[Hashable, float]] = {}  # when the bucket is full again; the last to fail is last
+        self._full_at: Final[dict[Hashable, float]] = {}  # when each bucket is full again; oldest failure first
 
-    def wait_s(self, who: Hashable, now: float, *, known: bool = False) -> int:
-        """Whole seconds until the next attempt is looked at; 0: now. `known`: it may use the second burst."""
-        if not self._burst or who not in self._full_at:
+    def wait_s(self, key: Hashable, now: float, *, known: bool = False) -> int:
+        """Return the whole seconds until the next attempt is allowed. A `known` client may use the second burst."""
+        if not self._burst or key not in self._full_at:
             return 0
-        return max(0, math.ceil((1 - self.left(who, now, known=known)) * self._refill_s))
+        return max(0, math.ceil((1 - self.left(key, now, known=known)) * self._refill_s))
 
-    def left(self, who: Hashable, now: float, *, known: bool = False) -> float:
+    def left(self, key: Hashable, now: float, *, known: bool = False) -> float:
         """Return the number of tokens in the bucket."""
         if not self._burst:
             return math.inf
-        return self._burst * (1 + known) - max(0.0, self._full_at.get(who, now) - now) / self._refill_s
+        return self._burst * (1 + known) - max(0.0, self._full_at.get(key, now) - now) / self._refill_s
 
-    def failed(self, who: Hashable, now: float, *, known: bool = False) -> None:
-        """An attempt has failed."""
-        full_at = max(self._full_at.pop(who, now), now)
+    def failed(self, key: Hashable, now: float, *, known: bool = False) -> None:
+        """Take a token for a failed attempt."""
+        full_at = max(self._full_at.pop(key, now), now)
         emptied_at = now + self._burst * (1 + known) * self._refill_s
-        self._full_at[who] = max(full_at, min(full_at + self._refill_s, emptied_at))
+        self._full_at[key] = max(full_at, min(full_at + self._refill_s, emptied_at))
         if len(self._full_at) > _BUCKETS_MAX:
             del self._full_at[next(iter(self._full_at))]
 
     def forget(self, now: float) -> None:
-        """Drop buckets that are full again, as far as they are the oldest."""
-        for who, full_at in list(self._full_at.items()):
+        """Drop refilled buckets, oldest first, up to the first one that is not full."""
+        for key, full_at in list(self._full_at.items()):
             if full_at > now:
                 return
-            del self._full_at[who]
+            del self._full_at[key]
 
     def __len__(self) -> int:
         return len(self._full_at)
 
 
 class Known:
-    """Who has logged in lately, and from where."""
+    """The (address, name) pairs of recent successful logins."""
 
     def __init__(self) -> None:
-        self._known: Final[dict[Hashable, None]] = {}  # the last to log in is last
+        self._known: Final[dict[Hashable, None]] = {}  # oldest login first
 
-    def add(self, who: Hashable) -> None:
-        """Somebody has proved this identity."""
-        self._known.pop(who, None)
-        self._known[who] = None
+    def add(self, key: Hashable) -> None:
+        self._known.pop(key, None)
+        self._known[key] = None
         if len(self._known) > _KNOWN_MAX:
             del self._known[next(iter(self._known))]
 
-    def __contains__(self, who: Hashable) -> bool:
-        return who in self._known
+    def __contains__(self, key: Hashable) -> bool:
+        return key in self._known
 
 
 def rate_limit_key(address: str) -> str:
-    """What stands for an address: an IPv6 network has more addresses than anybody could count."""
-    if ":" not in address:  # for nearly all clients, and to try and fail would take ten times as long
+    """Return the key under which an IP address counts: the address for IPv4, and its /64 network for IPv6."""
+    if ":" not in address:  # the common case; a failed IPv6 parse would take ten times as long
         return address
     try:
         found = ipaddress.IPv6Address(address.partition("%")[0])
-    except ValueError:  # no address at all
+    except ValueError:  # not an IP address
         return address
     if found.ipv4_mapped is not None:
         return str(found.ipv4_mapped)
-    groups = found.exploded.split(":")[:_IPV6_GROUPS]
+    groups = found.exploded.split(":")[:_IPV6_PREFIX_GROUPS]
     return ":".join(group.lstrip("0") or "0" for group in groups)

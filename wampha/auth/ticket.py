@@ -1,4 +1,4 @@
-"""Method `ticket` (advanced profile, "Ticket-based Authentication"): a password in the clear; use TLS."""
+"""The `ticket` method (advanced profile, "Ticket-based Authentication"): a password in clear text, so use TLS."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from wampha.auth.steps import (
 )
 
 METHOD: Final = "ticket"
-_MEMORY_KIB: Final = 19 * 1024  # with two iterations what OWASP recommends
-TICKET_BYTES_MAX: Final = 4096  # longer ones are wrong; bounds what is hashed
+_MEMORY_KIB: Final = 19 * 1024  # OWASP's recommendation for two iterations
+TICKET_BYTES_MAX: Final = 4096  # longer tickets are rejected without hashing them
 
 
 class TicketHolder(Holder, frozen=True):
-    """At most one of `ticket` and `hashed` is set; none if the ticket has been judged."""
+    """A principal with either `ticket` or `hashed`. It has neither if an authenticator checked the ticket."""
 
     role: str
     realm: str | None = None
@@ -57,45 +57,44 @@ class TicketHolder(Holder, frozen=True):
 
 
 class Ticket:
-    """Lets in who says the ticket of its authid."""
+    """Admits a client that sends its principal's ticket."""
 
     def __init__(self, source: PrincipalSource[TicketHolder]) -> None:
         self.source: Final = source
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
-        """Ask for the ticket and compare it, unless who was asked for the principal has seen it already."""
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        """Ask the client for its ticket. Compare it here, unless an authenticator does that."""
         static = self.source.provider == STATIC
-        if static and not claim.authid:
+        if static and not request.authid:
             raise authid_missing()
         answer: Authenticate = yield SendChallenge(METHOD, {})
-        found = yield from self.source.find(claim, METHOD, ticket=answer.signature)
-        said = answer.signature.encode(errors="replace")
-        holder = found.principal
+        lookup = yield from self.source.find(request, METHOD, ticket=answer.signature)
+        sent = answer.signature.encode(errors="replace")
+        holder = lookup.principal
         if holder.hashed is not None:
             hashed = holder.hashed
-            right = len(said) <= TICKET_BYTES_MAX and (yield Compute(lambda: verify(said, hashed)))
+            is_correct = len(sent) <= TICKET_BYTES_MAX and (yield Compute(lambda: verify(sent, hashed)))
         else:
-            right = holder.ticket is None or hmac.compare_digest(said, holder.ticket.encode())
-        if not found.known or not right:
-            raise login_failed("unknown authid" if not found.known else "wrong ticket")
-        proved = Proved(METHOD, claim.authid or found.name, self.source.digest(holder))
-        extra = claim.returned_extra() if static else found.extra
-        grant = Grant(found.name, holder.role, METHOD, self.source.provider, extra, stable_digest(holder), proved)
+            is_correct = holder.ticket is None or hmac.compare_digest(sent, holder.ticket.encode())
+        if not lookup.known or not is_correct:
+            raise login_failed("unknown authid" if not lookup.known else "wrong ticket")
+        proved = Proved(METHOD, request.authid or lookup.name, self.source.digest(holder))
+        extra = request.returned_extra() if static else lookup.extra
+        grant = Grant(lookup.name, holder.role, METHOD, self.source.provider, extra, stable_digest(holder), proved)
         return grant.within(holder.realm)
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """As those of the source."""
         return self.source.standings(name, realm)
 
 
 def hashed(ticket: str, salt: bytes) -> str:
-    """The argon2id hash of a ticket, in the PHC string format; `salt`: 16 random bytes. Takes some 50 ms."""
+    """Return the ticket's argon2id hash in PHC string format. `salt` is 16 random bytes. Takes about 50 ms."""
     function = Argon2id(salt=salt, length=32, iterations=2, lanes=1, memory_cost=_MEMORY_KIB)
     return function.derive_phc_encoded(ticket.encode())
 
 
 def verify(ticket: bytes, hashed: str) -> bool:
-    """Whether the argon2id hash (PHC string format) is the ticket's. Takes milliseconds to seconds."""
+    """Return True if the ticket matches the argon2id hash (PHC string format). Takes milliseconds to seconds."""
     try:
         Argon2id.verify_phc_encoded(ticket, hashed)
     except (InvalidKey, ValueError):

@@ -1,4 +1,4 @@
-"""Method `tls`: the client's certificate, which TLS has checked already, names a principal of ours."""
+"""The `tls` method: the client certificate, which TLS has already verified, identifies the principal."""
 
 from __future__ import annotations
 
@@ -13,34 +13,33 @@ METHOD: Final = "tls"
 
 
 class CertificateHolder(Holder, frozen=True):
-    """Whoever has the certificate of one of these fingerprints."""
+    """A principal that is identified by the fingerprints of its certificates."""
 
     authid: str
     role: str
-    fingerprints: frozenset[str]  # SHA-1 or SHA-256, lower-case hexadecimal digits
+    fingerprints: frozenset[str]  # SHA-1 or SHA-256, in lower-case hex
     realm: str | None = None
 
     def standings(self) -> tuple[bytes, ...]:
-        """One for each certificate."""
         return tuple(map(self.digest_for, sorted(self.fingerprints)))
 
     def digest_for(self, fingerprint: str) -> bytes:
-        """That of a session which came by this certificate."""
+        """Return the digest of a login with this certificate."""
         return stable_digest((self.authid, self.role, fingerprint, self.realm))
 
 
 class Tls:
-    """Lets in who has a known certificate."""
+    """Admits a client whose certificate is listed in the configuration."""
 
     def __init__(self, holders: tuple[CertificateHolder, ...]) -> None:
         self._by_fingerprint: Final = {each: holder for holder in holders for each in holder.fingerprints}
         self._by_authid: Final = {holder.authid: holder for holder in holders}
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
-        """Compare fingerprints; they say who it is, whatever authid its HELLO names."""
-        if claim.certificate is None:
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        """Find the principal by the certificate's fingerprint, ignoring the authid in HELLO."""
+        if request.certificate is None:
             raise login_failed("no client certificate")
-        for fingerprint in (claim.certificate.sha256, claim.certificate.sha1):
+        for fingerprint in (request.certificate.sha256, request.certificate.sha1):
             holder = self._by_fingerprint.get(fingerprint)
             if holder is not None:
                 proved = Proved(METHOD, holder.authid, holder.digest_for(fingerprint))
@@ -49,28 +48,26 @@ class Tls:
         yield  # a generator, like all methods
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """Those of the holder of this name, if there is one."""
         holder = self._by_authid.get(name)
         return () if holder is None or holder.realm not in (None, realm) else holder.standings()
 
 
 class PresentedCertificate:
-    """Lets in whom an authenticator wants to be let in by the certificate, which stands in `details.transport`."""
+    """Admits a client if an authenticator approves its certificate, which it gets in `details.transport`."""
 
     def __init__(self, source: PrincipalSource[Any]) -> None:
         self._source: Final = source
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
-        """Ask about the certificate; its common name is the client's, unless the authenticator says another one."""
-        certificate = claim.certificate
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        """Call the authenticator. The authid is the one it returns, else the common name, else the fingerprint."""
+        certificate = request.certificate
         if certificate is None:
             raise login_failed("no client certificate")
-        found = yield from self._source.find(claim, METHOD)
-        authid = (None if found.claimed else found.authid) or certificate.common_name or certificate.sha256
-        principal, proved = found.principal, Proved(METHOD, "", self._source.digest(found.principal))
-        grant = Grant(authid, principal.role, METHOD, self._source.provider, found.extra, proved=proved)
+        lookup = yield from self._source.find(request, METHOD)
+        authid = (None if lookup.claimed else lookup.authid) or certificate.common_name or certificate.sha256
+        principal, proved = lookup.principal, Proved(METHOD, "", self._source.digest(lookup.principal))
+        grant = Grant(authid, principal.role, METHOD, self._source.provider, lookup.extra, proved=proved)
         return grant.within(principal.realm)
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """As those of the source."""
         return self._source.standings(name, realm)

@@ -1,7 +1,7 @@
-"""Method `wampcra` (advanced profile, "Challenge Response Authentication"): HMAC-SHA256 by a shared secret.
+"""The `wampcra` method (advanced profile, "Challenge Response Authentication"): HMAC-SHA256 with a shared secret.
 
-With a salt, clients sign by a key that they derive from their password. Two kinds of principals are in use: some have
-that key as their secret, others the password itself. The router cannot tell which, and takes the signature of either.
+With a salt, a client signs with a key that it derives from its password. A principal's secret may be that key or the
+password itself. The router cannot tell which, so it accepts a signature made with either.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ METHOD: Final = "wampcra"
 
 
 class Salt(msgspec.Struct, frozen=True):
-    """How the client derives the secret from its password by PBKDF2."""
+    """The PBKDF2 parameters with which a client derives its key from the password."""
 
     salt: str
     iterations: int
@@ -43,7 +43,7 @@ class Salt(msgspec.Struct, frozen=True):
 
 
 class SecretHolder(Holder, frozen=True):
-    """`secret`: shared with the client; with a salt it may also be the key in base64 that the client derives."""
+    """A principal with a shared secret. With a salt, `secret` may also be the derived key in base64."""
 
     role: str
     secret: str
@@ -55,7 +55,6 @@ class SecretHolder(Holder, frozen=True):
         return self.salted.salt if self.salted else ""
 
     def shape(self, form: str) -> SecretHolder:
-        """See `decoys.Shaped`."""
         return SecretHolder(self.role, "", salted=self.salted and msgspec.structs.replace(self.salted, salt=form))
 
     @classmethod
@@ -75,24 +74,23 @@ class SecretHolder(Holder, frozen=True):
 
 
 class WampCra:
-    """Lets in who signs the challenge by the secret of its authid."""
+    """Admits a client that signs the challenge with its principal's secret."""
 
     def __init__(self, source: PrincipalSource[SecretHolder]) -> None:
         self.source: Final = source
 
-    def steps(self, claim: LoginRequest, chance: RandomSource) -> Steps:
-        """Have a challenge signed that nobody has seen before."""
-        found = yield from self.source.find(claim, METHOD)
-        authid, holder = found.name, found.principal
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        lookup = yield from self.source.find(request, METHOD)
+        authid, holder = lookup.name, lookup.principal
         challenge = json.dumps(
             {
                 "authid": authid,
                 "authrole": holder.role,
                 "authmethod": METHOD,
                 "authprovider": self.source.provider,
-                "nonce": chance.bytes(32).hex(),
-                "timestamp": chance.utc(),
-                "session": claim.session,
+                "nonce": rng.bytes(32).hex(),
+                "timestamp": rng.utc(),
+                "session": request.session,
             }
         )
         extra = {"challenge": challenge}
@@ -100,23 +98,22 @@ class WampCra:
             extra |= msgspec.structs.asdict(holder.salted)
         answer: Authenticate = yield SendChallenge(METHOD, extra)
         signed = answer.signature.encode(errors="replace")
-        right = hmac.compare_digest(signed, _signature(holder.secret, challenge))
-        if holder.salted is not None and not right:  # so that every refusal takes equally long
+        is_correct = hmac.compare_digest(signed, _signature(holder.secret, challenge))
+        if holder.salted is not None and not is_correct:  # also for decoys, so that all rejections take equally long
             key = yield Compute(partial(derived, holder.secret, holder.salted), telltale=True)
-            right = hmac.compare_digest(signed, _signature(key, challenge))
-        if not found.known or not right:
-            raise login_failed(found.cause if not found.known else "wrong signature")
-        proved = Proved(METHOD, claim.authid or authid, self.source.digest(holder))
-        grant = Grant(authid, holder.role, METHOD, self.source.provider, found.extra, stable_digest(holder), proved)
+            is_correct = hmac.compare_digest(signed, _signature(key, challenge))
+        if not lookup.known or not is_correct:
+            raise login_failed(lookup.cause if not lookup.known else "wrong signature")
+        proved = Proved(METHOD, request.authid or authid, self.source.digest(holder))
+        grant = Grant(authid, holder.role, METHOD, self.source.provider, lookup.extra, stable_digest(holder), proved)
         return grant.within(holder.realm)
 
     def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """As those of the source."""
         return self.source.standings(name, realm)
 
 
 def derived(password: str, salt: Salt) -> str:
-    """The key that clients derive from a password: PBKDF2 with SHA-256, in base64."""
+    """Return the key that clients derive from a password: PBKDF2 with SHA-256, in base64."""
     given = password.encode(errors="replace"), salt.salt.encode(errors="replace")
     return base64.b64encode(hashlib.pbkdf2_hmac("sha256", *given, salt.iterations, salt.keylen)).decode()
 

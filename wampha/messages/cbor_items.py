@@ -1,23 +1,23 @@
-"""CBOR items by their heads alone (RFC 8949, section 3): where they end, and maps that are to be read as lists."""
+"""Scans CBOR items by their heads, without decoding them (RFC 8949, section 3)."""
 
 from __future__ import annotations
 
 from typing import Final
 
 UNSIGNED, BYTES, TEXT, LIST, MAP, TAG = 0, 2, 3, 4, 5, 6  # major types
-ONE_BYTE_FOLLOWS: Final = 24  # smaller arguments stand in the head itself
+ONE_BYTE_FOLLOWS: Final = 24  # smaller arguments are part of the first byte
 _INDEFINITE: Final = 31
-BREAK: Final = 0xFF  # ends what is of indefinite length
-ENDLESS_LIST: Final = 0x9F  # such a list
+BREAK: Final = 0xFF  # ends an item of indefinite length
+INDEFINITE_LIST: Final = 0x9F  # starts a list of indefinite length
 WIDTHS: Final = {24: 1, 25: 2, 26: 4, 27: 8}  # low five bits of a head -> bytes of its argument
 
-PAIRS: Final = 65535  # a tag that stands for nothing by its registration, and here for a map (`with_pairs`)
+PAIRS: Final = 65535  # a tag that is registered as invalid; `with_pairs` marks maps with it
 _PAIRS_HEAD: Final = b"\xd9\xff\xff"
 _LARGEST: Final = 2**64 - 1
 
 
 def argument(data: bytes, at: int, major: int) -> tuple[int, int]:
-    """The argument of the head at `at`, which must be of `major` type, and where the head ends; else KeyError."""
+    """Return the argument of the head at offset `at`, and the head's end. Raise KeyError unless its type is `major`."""
     first = data[at] - (major << 5)
     if 0 <= first < ONE_BYTE_FOLLOWS:
         return first, at + 1
@@ -26,9 +26,10 @@ def argument(data: bytes, at: int, major: int) -> tuple[int, int]:
 
 
 def skip(data: bytes, at: int, stop: int) -> int:
-    """Where the item that begins at `at` ends, or some place behind `stop`; `data` may be cut short before both.
+    """Return the end of the item at offset `at`, or an offset beyond `stop` if the item extends past that.
 
-    Raises IndexError, KeyError or RecursionError for what is not well-formed, or nests absurdly.
+    The offset may exceed `len(data)` if the data is truncated. Raise IndexError, KeyError or RecursionError if the item
+    is malformed or nested too deeply.
     """
     pending = 1
     while pending and at <= stop:
@@ -50,20 +51,20 @@ def skip(data: bytes, at: int, stop: int) -> int:
 
 
 def with_pairs(data: bytes) -> bytes:
-    """The same items, but each map is the list of its keys and values by turns, behind the tag `PAIRS`."""
+    """Rewrite every map in the CBOR data as a list of alternating keys and values, tagged with `PAIRS`."""
     pieces: list[bytes] = []
-    begun, at, end = 0, 0, len(data)
+    copied, at, end = 0, 0, len(data)
     while at < end:
         major, low = data[at] >> 5, data[at] & 31
-        count, after = low, at + 1  # what is not well-formed stays so: it is found by whoever decodes this
+        count, after = low, at + 1  # malformed input stays malformed, and the decoder rejects it
         if low >= ONE_BYTE_FOLLOWS:
             after += WIDTHS.get(low, 0)
             count = int.from_bytes(data[at + 1 : after], "big")
         if major == MAP and (low < ONE_BYTE_FOLLOWS or low in WIDTHS or low == _INDEFINITE):
             length = b"\x9f" if low == _INDEFINITE else b"\x9b" + min(2 * count, _LARGEST).to_bytes(8, "big")
-            pieces += (data[begun:at], _PAIRS_HEAD, length)
-            begun = after
+            pieces += (data[copied:at], _PAIRS_HEAD, length)
+            copied = after
         elif major in (BYTES, TEXT):
             after += count
         at = after
-    return b"".join((*pieces, data[begun:]))
+    return b"".join((*pieces, data[copied:]))

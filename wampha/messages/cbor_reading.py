@@ -1,7 +1,7 @@
-"""Messages of clients over CBOR: the header is scanned byte by byte, the payload is the rest of the buffer.
+"""The fast reader for CBOR messages: it scans the header byte by byte, and keeps the rest as the payload.
 
-The scan reads what encoders write for a message: lists, maps and strings of known length, no tags (RFC 8949, section
-3). Anything else raises, and the message is read as a whole (`serializers.py`).
+It handles what encoders normally write: lists, maps and strings of definite length, and no tags (RFC 8949, section 3).
+For anything else it raises, and the fallback reader takes over (`unusual.py`).
 """
 
 from __future__ import annotations
@@ -16,27 +16,27 @@ from wampha.messages.cbor_items import ONE_BYTE_FOLLOWS, TEXT, UNSIGNED, WIDTHS,
 from wampha.messages.loading import CBOR_RULES, load_item
 from wampha.messages.options import EMPTY_LIST, SEALED, OptionsReader, is_transparent
 from wampha.messages.payload import NOTHING, Payload
-from wampha.messages.reading import INVOCATION, TooMany, Unreadable
+from wampha.messages.reading import INVOCATION, ElementLimitExceeded, Unreadable
 from wampha.messages.validation import ID_MAX, exceeds, is_absent, is_map
 from wampha.messages.values import CBOR
 
 _EMPTY_MAP: Final = 0xA0
 _ERROR: Final = 8
 
-# A double that no other encoding and no shorter float can stand for, nor overlap with itself: if its bytes are not in a
-# payload, reading it behind the payload proves that the payload ended there. Half the time of counting bytes.
-_END: Final = b"\xfb\x3f\xf1\x99\x99\x99\x99\x99\x9a"
-_END_VALUE: Final = 1.1
+# A double with only one encoding, which cannot overlap itself. If a payload does not contain these bytes, finding the
+# value right after the payload proves that the payload ends there. That takes half the time of counting bytes.
+_SENTINEL: Final = b"\xfb\x3f\xf1\x99\x99\x99\x99\x99\x9a"
+_SENTINEL_VALUE: Final = 1.1
 
 
 class CborReader:
-    """Reads CBOR. Payloads are decoded once and dropped: receivers must be able to decode them."""
+    """The fast CBOR reader. It decodes each payload once, only to check that receivers can decode it."""
 
     def __init__(self, options: Mapping[str, OptionsReader], depth_max: int, elements_max: int) -> None:
         self._options: Final = options
         self._elements_max: Final = elements_max
         self._depth_max: Final = depth_max
-        # message type -> (elements of the header, what reads the rest behind the request id)
+        # message type -> (number of header elements, the method that reads on after the request id)
         self._rest: Final[Mapping[int, tuple[int, Callable[[bytes, int, int, int], Any]]]] = {
             _ERROR: (5, self._error),
             16: (4, self._publish),
@@ -50,9 +50,9 @@ class CborReader:
         }
 
     def read(self, data: bytes) -> model.Received:
-        """The message in `data`; raises `ProtocolViolation`, or any other exception if it is not a usual one."""
+        """Parse one message. Raises ProtocolViolation; any other exception means that the fallback reader is needed."""
         if len(data) > self._elements_max and exceeds(CBOR, data, self._elements_max):
-            raise TooMany
+            raise ElementLimitExceeded
         code, at = (data[1], 2) if data[1] != ONE_BYTE_FOLLOWS else (data[2], 3)
         elements, rest = self._rest[code]
         if code == _ERROR:
@@ -109,7 +109,7 @@ class CborReader:
 
     def _last_id(self, message: str, data: bytes, at: int, count: int) -> tuple[int, int]:
         value, at = _id(data, at)
-        if count == 1:  # an options map may follow, as for Autobahn
+        if count == 1:  # Autobahn may append an options map
             _, at = self._read_options(message, data, at)
             count = 0
         _require_end(data, at, count)
@@ -145,12 +145,12 @@ class CborReader:
         if count not in (1, 2):
             raise Unreadable
         depth_max = self._depth_max + 1
-        if _END in elements:
+        if _SENTINEL in elements:
             whole: list[Any] = load_item(bytes((0x80 + count,)) + elements, depth_max)
             return whole
-        framed = bytes((0x81 + count,)) + elements + _END
+        framed = bytes((0x81 + count,)) + elements + _SENTINEL
         decoded: list[Any] = cbor2.loads(framed, **CBOR_RULES, max_depth=depth_max)
-        if type(decoded[-1]) is not float or decoded[-1] != _END_VALUE:
+        if type(decoded[-1]) is not float or decoded[-1] != _SENTINEL_VALUE:
             raise Unreadable
         return decoded
 
@@ -168,7 +168,7 @@ def _id(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _text(data: bytes, at: int) -> tuple[str, int]:
-    """The string at `at` and where it ends; that lies behind the end of `data` if it is cut short."""
+    """Return the string at offset `at`, and its end. The end is beyond `len(data)` if the string is truncated."""
     length = data[at] - (TEXT << 5)
     if 0 <= length < ONE_BYTE_FOLLOWS:
         at += 1

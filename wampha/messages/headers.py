@@ -1,4 +1,4 @@
-"""Reading the first elements of a serialized message without parsing its payload."""
+"""Reads the first elements of a serialized message without parsing its payload."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _decode_json: Final = json.JSONDecoder().raw_decode
 class Header(NamedTuple):
     """The part of an EVENT or INVOCATION that decides who may receive it."""
 
-    request: int  # of an INVOCATION; 0 for an EVENT
+    request: int  # the request id of an INVOCATION; 0 for an EVENT
     id: int  # the subscription or registration
     uri: str | None  # the topic or procedure, if a pattern matched it
 

@@ -1,8 +1,7 @@
-"""Decoding values of each serializer family, from trusted and untrusted sources.
+"""Decodes JSON, MessagePack and CBOR values, from trusted and untrusted sources.
 
-A dict finds a key by its hash, and whoever may choose keys that are no strings or binary can choose many that have the
-same. So no dict is ever built from such keys: a map that has some is read as the list of its pairs, and then gets the
-names that its keys have in JSON.
+An attacker can choose many keys with the same hash, unless they are strings or binary, and so make a dict very slow. A
+map with other keys is therefore decoded as a list of pairs, and its keys are converted to their JSON text.
 """
 
 from __future__ import annotations
@@ -24,36 +23,36 @@ from wampha.messages.cbor_items import PAIRS, with_pairs
 from wampha.messages.values import JSON, MSGPACK, Family, binary_from_text, dump, key_text
 
 NUL_ESCAPE: Final = b"\\u0000"  # the only way to write NUL in JSON
-_REASON_MAX: Final = 250  # characters; errors of libraries may quote the message
-_FRACTION_BITS_MAX: Final = 4096  # of each integer in a decimal or rational number
-# Keys of a map, or members of a set, that Python finds only by comparing each with all others: clients do build dicts.
+_REASON_MAX: Final = 250  # characters; a library's error may quote the whole message
+_FRACTION_BITS_MAX: Final = 4096  # for each integer in a decimal or rational number
+# The limit for map keys or set members with the same hash. It protects Python clients, which do build the dict.
 _SAME_HASHES_MAX: Final = 100
 
 
-class _Name(str):
-    """A map's key that was no string, as JSON has it; `grammar.is_map` knows it from one that was."""
+class _ConvertedKey(str):
+    """The JSON text of a map key that was not a string. `validation.is_map` does not accept it as a string key."""
 
     __slots__ = ()
 
 
 def load(family: Family, data: bytes, *, depth_max: int = 600) -> Any:
-    """Decode exactly one value that a reader has accepted.
+    """Decode exactly one value from data that a reader has already accepted.
 
-    `data` is that value encoded in `family`. CBOR nested deeper than `depth_max` is refused while it is read; the
-    other families leave that to `validation.py`. Raises ValueError, RecursionError or `cbor2.CBORError`.
+    `depth_max` applies only to CBOR; `validation.py` checks the depth of the other formats. Raises ValueError,
+    RecursionError or `cbor2.CBORError`.
     """
     if family is MSGPACK:
         try:
             return _msgpack_decode(data)
-        except ValueError:  # a date that Python has not
-            return load_strange(family, data, depth_max=depth_max)
-    return load_strange(family, data, depth_max=depth_max)
+        except ValueError:  # a timestamp outside the range of Python's datetime
+            return load_untrusted(family, data, depth_max=depth_max)
+    return load_untrusted(family, data, depth_max=depth_max)
 
 
-def load_strange(family: Family, data: bytes, *, depth_max: int) -> Any:
-    """`load` for bytes of a stranger that no reader has accepted.
+def load_untrusted(family: Family, data: bytes, *, depth_max: int) -> Any:
+    """Like `load`, for data that no reader has checked.
 
-    Of CBOR with strange keys twice `depth_max` levels may pass: callers look at what they get.
+    CBOR with unusual map keys may nest up to twice `depth_max`, so callers must check the depth of the result.
     """
     if family is JSON:
         value = _load_json(data)
@@ -67,104 +66,101 @@ def _load_json(data: bytes) -> Any:
     try:
         return _json_decode(data)
     except ValueError as error:
-        # Python's own library reads what JavaScript and Python write, and JSON's grammar forbids or msgspec refuses:
-        # half a surrogate pair, NaN, and numbers beyond the range of a double, which are infinite.
+        # Python's json module accepts what JavaScript and Python clients write but msgspec rejects: lone surrogates,
+        # NaN, and numbers too large for a double, which become infinite.
         try:
-            return json.loads(str(without_halves(data), "utf8"))
+            return json.loads(str(replace_lone_surrogates(data), "utf8"))
         except json.JSONDecodeError:
             raise error from None
 
 
-def without_halves(data: bytes) -> bytes:
-    """The JSON text with the replacement character for each half of a surrogate pair."""
+def replace_lone_surrogates(data: bytes) -> bytes:
+    """Replace each escaped lone surrogate in a JSON text with U+FFFD."""
     return _ESCAPES.sub(lambda escape: b"\\ufffd" if escape[1] else escape[0], data)
 
 
 def load_msgpack(data: bytes, extension: Any = msgpack.ExtType) -> Any:
-    """Decode one MessagePack value by the library of most Python clients; `extension` makes extensions."""
+    """Decode one value with the msgpack library, which most Python clients use. `extension` is its `ext_hook`."""
     try:
         return msgpack.unpackb(data, ext_hook=extension)
     except msgpack.exceptions.StackError:
         raise RecursionError from None
     except ValueError:
-        return msgpack.unpackb(data, ext_hook=extension, object_pairs_hook=_named, strict_map_key=False)
+        return msgpack.unpackb(data, ext_hook=extension, object_pairs_hook=_dict_from_pairs, strict_map_key=False)
 
 
 def load_cbor(data: bytes, depth_max: int) -> Any:
-    """Decode the one CBOR item that `data` consists of; trailing bytes raise ValueError."""
+    """Decode exactly one CBOR item, converting unusual map keys. Trailing bytes raise ValueError."""
     try:
         return load_item(data, depth_max)
     except cbor2.CBORError as error:
-        _tell_depth(error)
+        _raise_if_too_deep(error)
     try:
         return load_item(with_pairs(data), 2 * depth_max, _PAIRS_RULES)  # each map is a tag and a list now
     except cbor2.CBORError as error:
-        _tell_depth(error)
+        _raise_if_too_deep(error)
         raise
 
 
 def load_item(data: bytes, depth_max: int, rules: Mapping[str, Any] | None = None) -> Any:
-    """`load_cbor` by `CBOR_RULES` or others, and nothing else."""
+    """Decode exactly one CBOR item with the decoder options `rules`, by default `CBOR_RULES`."""
     stream = io.BytesIO(data)
     value = cbor2.CBORDecoder(stream, **(rules or CBOR_RULES), max_depth=depth_max).decode()
     if stream.tell() != len(data):
-        raise ValueError("bytes follow the value")
+        raise ValueError("extra bytes follow the value")
     return value
 
 
 def check_libraries() -> None:
-    """Raise StartError if a library lets pass what it is relied on to refuse: another version may have other rules."""
-    for package, decode, refusal in _RELIED_ON:
+    """Raise StartError if the installed cbor2 or msgpack accepts unsafe input that we rely on it to reject."""
+    for package, decode, refusal in _REQUIRED_CHECKS:
         try:
             decode()
-        except Exception as error:  # whatever it raises, its words count
+        except Exception as error:  # only the error's text matters
             if refusal in str(error):
                 continue
         version = importlib.metadata.version(package)
-        raise StartError(f"{package} {version} is installed, which does not refuse `{refusal}`: take another version.")
+        raise StartError(f"{package} {version} is installed, but lacks the `{refusal}` check. Install another version.")
 
 
-def _tell_depth(error: cbor2.CBORError) -> None:
+def _raise_if_too_deep(error: cbor2.CBORError) -> None:
     if _TOO_DEEP in reason_of(error):
         raise RecursionError from None
 
 
 def reason_of(error: BaseException) -> str:
-    """What the error says, or the one that it was caused by, which names what a library only places."""
+    """Return the shortened message of the error's root cause. A library's own error often gives only a position."""
     while error.__cause__ is not None:
         error = error.__cause__
-    told = str(error).partition("; use sys.")[0]  # advice of Python's for its programs
-    return told[:_REASON_MAX] or type(error).__name__
+    text = str(error).partition("; use sys.")[0]  # drop Python's advice to programmers
+    return text[:_REASON_MAX] or type(error).__name__
 
 
 def portable(value: Any) -> Any:
-    """The value in the form that it has in JSON, which every family can write, but with binary as it is.
-
-    Raises `Untranscodable`.
-    """
-    if _is_portable(value):  # as nearly always
+    """Convert a value to its JSON form, which all serializers can write, but keep binary. Raises `Untranscodable`."""
+    if _is_portable(value):  # the common case
         return value
     shared = load(JSON, dump(JSON, value))
-    return load(MSGPACK, dump(MSGPACK, shared))  # without integers beyond 64 bits
+    return load(MSGPACK, dump(MSGPACK, shared))  # converts integers beyond 64 bits
 
 
-_NAMES: Final = frozenset((str,))
+_STRING_TYPES: Final = frozenset((str,))
 
 
 def _is_portable(value: Any) -> bool:
-    """Whether it consists of what is alike in all families; False may be wrong."""
-    waiting = [value]
-    for each in waiting:  # which grows meanwhile
+    """Return True if the value is certainly the same in all serializers. False may be a false negative."""
+    pending = [value]
+    for each in pending:  # the list grows during the loop
         kind = type(each)
         if kind is dict:
-            if not _NAMES.issuperset(map(type, each)):
+            if not _STRING_TYPES.issuperset(map(type, each)):
                 return False
-            waiting.extend(each)
-            waiting.extend(each.values())
+            pending.extend(each)
+            pending.extend(each.values())
         elif kind is list:
-            waiting.extend(each)
+            pending.extend(each)
         elif kind is str:
-            if not each.isascii() or each[:1] == "\0":  # half a surrogate pair; binary, as JSON has it
+            if not each.isascii() or each[:1] == "\0":  # may be a lone surrogate, or JSON's form of binary
                 return False
         elif kind is int:
             if not -(2**63) <= each < 2**64:
@@ -174,15 +170,15 @@ def _is_portable(value: Any) -> bool:
     return True
 
 
-def _named(pairs: Sequence[tuple[Any, Any]]) -> dict[Any, Any]:
+def _dict_from_pairs(pairs: Sequence[tuple[Any, Any]]) -> dict[Any, Any]:
     keys = [key for key, _ in pairs]
-    if _SAFE.issuperset(map(type, keys)):
+    if _SAFE_KEY_TYPES.issuperset(map(type, keys)):
         return dict(pairs)
     _check_collisions(keys)
-    named = {key if type(key) in _SAFE else _Name(key_text(key)): value for key, value in pairs}
-    if len(named) < len(pairs):
-        raise ValueError("a map has two keys that are the same, or would be in JSON")
-    return named
+    converted = {key if type(key) in _SAFE_KEY_TYPES else _ConvertedKey(key_text(key)): value for key, value in pairs}
+    if len(converted) < len(pairs):
+        raise ValueError("a map has two keys that are equal, or would be equal in JSON")
+    return converted
 
 
 def _check_collisions(keys: Sequence[Any]) -> None:
@@ -193,7 +189,7 @@ def _check_collisions(keys: Sequence[Any]) -> None:
 
 
 def _as_key(value: Any) -> Any:
-    """The value as it is in a dict of a Python client."""
+    """Return the hashable form that a Python client would use for this value as a dict key."""
     if type(value) is list:
         return tuple(map(_as_key, value))
     if type(value) is dict:
@@ -204,12 +200,12 @@ def _as_key(value: Any) -> Any:
 def _decode_pairs(items: Any, immutable: bool) -> dict[Any, Any]:
     if type(items) not in (list, tuple) or len(items) % 2:
         raise ValueError("a map has a key without a value")
-    return _named(list(zip(items[::2], items[1::2], strict=True)))
+    return _dict_from_pairs(list(zip(items[::2], items[1::2], strict=True)))
 
 
 def _decode_set(items: Any, immutable: bool) -> list[Any]:
     if type(items) not in (list, tuple):
-        raise ValueError("a set is a list behind its tag")
+        raise ValueError("the content of a set must be a list")
     _check_collisions(items)
     return list(items)
 
@@ -219,11 +215,11 @@ def _refuse_tag(value: Any, immutable: bool) -> NoReturn:
 
 
 def _decode_fraction(tag: int, value: Any, immutable: bool) -> Any:
-    # Python takes quadratic time to make a decimal number of a long integer, or to shorten a fraction of two.
-    # Two octets of binary are two integers to it as well, and to no receiver.
+    # Python takes quadratic time to convert a long integer to a decimal, or to reduce a fraction. It would also accept
+    # two bytes of binary as two integers, which no receiver does.
     pair = type(value) in (list, tuple) and len(value) == 2
     if not pair or any(type(part) is not int or part.bit_length() > _FRACTION_BITS_MAX for part in value):
-        raise ValueError(f"a fraction consists of two integers of at most {_FRACTION_BITS_MAX} bits")
+        raise ValueError(f"a fraction must consist of two integers of at most {_FRACTION_BITS_MAX} bits")
     return cbor2.loads(cbor2.dumps(cbor2.CBORTag(tag, list(value))))
 
 
@@ -234,29 +230,29 @@ def _extension(code: int, data: bytes | memoryview) -> Any:
     return msgspec.msgpack.Ext(code, bytes(data))
 
 
-_TOO_DEEP: Final = "nesting depth"  # what cbor2 says then, and no type of its errors
-_SAFE: Final = frozenset((str, bytes))  # their hashes are secret
+_TOO_DEEP: Final = "nesting depth"  # cbor2 has no exception class for this, only the text
+_SAFE_KEY_TYPES: Final = frozenset((str, bytes))  # their hashes are randomized
 
-# String references (25, 256) and shared values (28, 29) make a graph of what must be a tree; decoding a regular
-# expression (35) or a MIME message (36) would run a large parser on a stranger's input, here and at each receiver.
+# String references (25, 256) and shared values (28, 29) would turn a tree into a graph. A regular expression (35) or
+# MIME message (36) would run a large parser on untrusted input, here and at each receiver.
 _TAGS: Final = {
     **dict.fromkeys((25, 28, 29, 35, 36, 256), _refuse_tag),
     **{tag: partial(_decode_fraction, tag) for tag in (4, 5, 30)},
     258: _decode_set,
 }
 
-# With strict keys, maps have strings and binary as keys only.
+# `strict_hashable_types` allows only string and binary keys in maps.
 CBOR_RULES: Final[dict[str, Any]] = {"semantic_decoders": _TAGS, "strict_hashable_types": True}
 _PAIRS_RULES: Final[dict[str, Any]] = {"semantic_decoders": {**_TAGS, PAIRS: _decode_pairs}}
 
-# (package, what it must refuse, its words)
-_RELIED_ON: Final[tuple[tuple[str, Callable[[], Any], str], ...]] = (
+# (package, a call that must fail, text in its error)
+_REQUIRED_CHECKS: Final[tuple[tuple[str, Callable[[], Any], str], ...]] = (
     ("cbor2", lambda: cbor2.loads(b"\xa1\x01\x02", **CBOR_RULES), "map key"),
     ("cbor2", lambda: cbor2.loads(b"\x81\x81\0", max_depth=1), _TOO_DEEP),
     ("msgpack", lambda: msgpack.unpackb(b"\x81\x01\x02"), "map key"),
 )
 
-# An escape of JSON; group 1 is half a surrogate pair without the other half.
+# Matches a JSON escape. Group 1 is a lone surrogate.
 _ESCAPES: Final = re.compile(
     rb"\\(?:u[dD][89abAB][\da-fA-F]{2}\\u[dD][c-fC-F][\da-fA-F]{2}|(u[dD][89a-fA-F][\da-fA-F]{2})|.)", re.DOTALL
 )

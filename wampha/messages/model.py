@@ -1,9 +1,8 @@
-"""WAMP messages as the core sees them.
+"""The classes of WAMP messages, as the routing core sees them.
 
-A client's messages within a session are read by their header only; the payload stays the bytes that arrived. What
-opens and ends a session (HELLO, AUTHENTICATE, ABORT, GOODBYE) is one of Autobahn's classes
-(`autobahn.wamp.message`). All that the router sends is a class of this file. Field names follow the specification
-(basic profile, "Message Definitions"); the fields of a class stand in the order of the wire.
+Within a session, the router parses only the header of a client's message; the payload stays serialized. A client's
+HELLO, AUTHENTICATE, ABORT and GOODBYE use Autobahn's classes instead (`autobahn.wamp.message`). Fields are in wire
+order, and named as in the specification (basic profile, "Message Definitions").
 """
 
 from __future__ import annotations
@@ -17,15 +16,15 @@ from wampha.errors import WampError
 from wampha.messages.payload import NOTHING, Payload
 
 Options = Mapping[str, Any]
-NO_OPTIONS: Options = {}  # shared and never written to
+NO_OPTIONS: Options = {}  # shared, so never modify it
 
 
 class TextMap(dict[str, Any]):
-    """A map without binary values at any depth: JSON writes it as it is."""
+    """A dict with no binary values at any depth, so the JSON writer can skip converting it."""
 
 
 class Hot(msgspec.Struct, frozen=True, gc=False):
-    """A message on the hot path: small, immutable, not tracked by the garbage collector."""
+    """The base class of messages: small, immutable, and not tracked by the garbage collector."""
 
 
 # ---- from clients
@@ -82,7 +81,7 @@ class Cancel(Hot, frozen=True):
 
 
 class Error(Hot, frozen=True):
-    request_type: int  # WAMP code of the message that it answers, e.g. 48 for CALL
+    request_type: int  # the type code of the failed request, such as 48 for CALL
     request: int
     details: Options
     error: str
@@ -132,7 +131,7 @@ class Unsubscribed(Hot, frozen=True):
 
 
 class SubscriptionRevoked(Hot, frozen=True):
-    """UNSUBSCRIBED that nobody asked for (advanced profile, "Subscription Revocation")."""
+    """An UNSUBSCRIBED that the router sends unasked (advanced profile, "Subscription Revocation")."""
 
     request: int  # 0
     details: Options
@@ -148,7 +147,7 @@ class Unregistered(Hot, frozen=True):
 
 
 class Revoked(Hot, frozen=True):
-    """UNREGISTERED that nobody asked for (advanced profile, "Registration Revocation")."""
+    """An UNREGISTERED that the router sends unasked (advanced profile, "Registration Revocation")."""
 
     request: int  # 0
     details: Options
@@ -175,7 +174,7 @@ class Challenge(Hot, frozen=True):
 
 
 class Uncarried(Hot, frozen=True):
-    """A message of a client whose payload cannot be given to anybody: all but the payload, and what to answer."""
+    """A client's message whose payload was rejected: the message without its payload, and the error to report."""
 
     message: Publish | Call | Yield | Error
     error: WampError

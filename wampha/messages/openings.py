@@ -1,4 +1,4 @@
-"""Session messages: HELLO, ABORT, AUTHENTICATE and GOODBYE, read by Autobahn's classes, which check them."""
+"""Parses and checks a client's HELLO, ABORT, AUTHENTICATE and GOODBYE with Autobahn's message classes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from wampha.messages.loading import reason_of
 _HELLO: Final = 1
 _ABORT: Final = 3
 _AUTHENTICATE: Final = 5
-_DETAILS_AT: Final = {_ABORT: 1, _AUTHENTICATE: 2, 6: 1}  # the map that may be left out, which is not that of a HELLO
+_DETAILS_AT: Final = {_ABORT: 1, _AUTHENTICATE: 2, 6: 1}  # the position of the map that may be null
 _ROLES: Final = frozenset(("publisher", "subscriber", "caller", "callee"))
 _MORE_FEATURES: Final = frozenset(
     ("call_cancelling", "call_reroute", "payload_passthru_mode", "progressive_call_invocations")
@@ -30,18 +30,18 @@ CLASSES: Final[Mapping[int, Any]] = {
 
 
 def read(message: list[Any]) -> Any:
-    """Autobahn's message; raises `ProtocolViolation`."""
+    """Convert a decoded session message to Autobahn's class for it. Raises ProtocolViolation."""
     name = validation.SESSION_FORMS[message[0]]
-    # Some clients send undefined for what they leave out, down to the features of a role; `authextra` is the user's.
+    # Some clients send undefined for omitted values, even for a role's features. `authextra` is left unchanged.
     present = [_without_absent(element, 1) for element in message]
     at = _DETAILS_AT.get(message[0], len(present))
     if at < len(present) and validation.is_absent(present[at]):
         present[at] = {}
     if message[0] == _ABORT and validation.is_payload(message[3:]):
-        del present[3:]  # the specification has had them since 2023; nobody asks for them here
+        del present[3:]  # ABORT may have a payload since 2023; the router ignores it
     if message[0] == _AUTHENTICATE and len(present) > 1 and type(present[1]) is not str:
         raise ProtocolViolation(
-            "AUTHENTICATE has no text as its signature: the program's `onchallenge` or `onChallenge` has returned none"
+            "AUTHENTICATE needs a string as its signature: return one from `onchallenge` or `onChallenge`"
         )
     for element in present:
         if type(element) is dict and "roles" in element:
@@ -58,15 +58,15 @@ def read(message: list[Any]) -> Any:
 
 
 def is_impersonal(opening: Any) -> bool:
-    """Whether it is a HELLO that tells nothing of one client alone, and so no secret."""
+    """Return True for a HELLO without authid, authextra or resume data, which is safe to cache."""
     return type(opening) is autobahn_message.Hello and not (
         opening.authid or opening.authextra or opening.resume_token or opening.resume_session
     )
 
 
 def _keep_features(roles: Mapping[str, Any], details: Mapping[str, Any]) -> None:
-    # Autobahn's classes of roles drop what they do not know, whatever it is. By all that was announced, and the name of
-    # the software, `routing/sessions/client_features.py` knows some clients.
+    # Autobahn's role classes drop unknown features. Also keep all announced features and the agent, by which
+    # `routing/sessions/client_features.py` recognizes some client libraries.
     for role, features in roles.items():
         announced = details["roles"][role].get("features", {})
         for name in _MORE_FEATURES.intersection(announced):
@@ -77,7 +77,7 @@ def _keep_features(roles: Mapping[str, Any], details: Mapping[str, Any]) -> None
 
 
 def _known_roles(roles: Any) -> Any:
-    """Those that a client can have, if it has one: what is not known is ignored (basic profile, "Extensibility")."""
+    """Drop unknown roles (basic profile, "Extensibility"), unless no known role would remain."""
     known = {role: roles[role] for role in roles if role in _ROLES} if type(roles) is dict else {}
     return known or roles
 

@@ -1,6 +1,6 @@
-"""Options and details of what clients send: types checked, absent values and forged identities dropped.
+"""Parses the options and details of clients' messages: checks types, and drops null values and forged identities.
 
-Options that the router does not know are kept: custom ones (`_name`) and those of other profiles travel on.
+Unknown options are kept, so custom ones (`_name`) and those of other profiles can be forwarded.
 """
 
 from __future__ import annotations
@@ -13,30 +13,30 @@ import cbor2
 
 from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
-from wampha.messages.loading import load_strange, portable
+from wampha.messages.loading import load_untrusted, portable
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.validation import is_map, tree_exceeds
 from wampha.messages.values import Family, Untranscodable
 
 EMPTY_MAP: Final[Mapping[Family, bytes]] = {Family.JSON: b"{}", Family.MSGPACK: b"\x80", Family.CBOR: b"\xa0"}
 EMPTY_LIST: Final[Mapping[Family, bytes]] = {Family.JSON: b"[]", Family.MSGPACK: b"\x90", Family.CBOR: b"\x80"}
-# What clients write for a list or map that they do not have: null, and undefined where there is such a thing.
+# How clients encode a missing list or map: as null, or as undefined if the format has that.
 ABSENT: Final[Mapping[Family, tuple[bytes, ...]]] = {
     Family.JSON: (b"null",),
     Family.MSGPACK: (b"\xc0", b"\xd4\0\0"),
     Family.CBOR: (b"\xf6", b"\xf7"),
 }
-_REMEMBERED_MAX: Final = 1024  # maps of options per type of message
-_REMEMBERED_BYTES_MAX: Final = 128  # length of such a map
+_REMEMBERED_MAX: Final = 1024  # cached option maps per message type
+_REMEMBERED_BYTES_MAX: Final = 128  # longer maps are not cached
 
-# What only a router may say about a session.
-_ROUTERS_OWN: Final = frozenset(
+# Only a router may set these, so they are dropped from clients' options.
+_ROUTER_ONLY: Final = frozenset(
     ("caller", "caller_authid", "caller_authrole", "publisher", "publisher_authid", "publisher_authrole", "forward_for")
 )
 
 
 class TooDeep(ProtocolViolation):
-    """The message nests deeper than the limit, and not by its payload."""
+    """The message exceeds the nesting limit outside its payload."""
 
 
 def _is(kind: type) -> Callable[[Any], bool]:
@@ -52,7 +52,7 @@ def _one_of(*names: str) -> tuple[str, Callable[[Any], bool]]:
     return expected, lambda value: type(value) is str and (value in names or _CUSTOM.fullmatch(value) is not None)
 
 
-# Who may get a publication (advanced profile, "Subscriber Black- and Whitelisting").
+# The options that filter a publication's receivers (advanced profile, "Subscriber Black- and Whitelisting").
 RECEIVER_LISTS: Final = frozenset(
     f"{kind}{of}" for kind in ("exclude", "eligible") for of in ("", "_authid", "_authrole")
 )
@@ -60,7 +60,7 @@ RECEIVER_LISTS: Final = frozenset(
 _BOOL: Final = ("true or false", _is(bool))
 _TEXT: Final = ("a string", _is(str))
 
-# Clients that write CBOR in JavaScript turn ids beyond 32 bits into floats; equal numbers find each other in sets.
+# JavaScript CBOR clients send ids beyond 32 bits as floats. In a set, these match the equal integers.
 _IDS: Final = (
     "a list of session ids",
     lambda value: type(value) is list and all(type(n) is int or (type(n) is float and n.is_integer()) for n in value),
@@ -73,7 +73,7 @@ _MATCH: Final = ("exact, prefix or wildcard", lambda value: value in ("exact", "
 _MODE: Final = ("skip, kill or killnowait", lambda value: value in ("skip", "kill", "killnowait"))
 
 _PPT: Final = dict.fromkeys(("ppt_scheme", "ppt_serializer", "ppt_cipher", "ppt_keyid"), _TEXT)
-# Autobahn's "payload transparency", an older form of passthru: one binary value or string stands for all arguments.
+# Autobahn's "payload transparency", an older form of passthru: one binary value or string replaces all arguments.
 _CUSTOM: Final = re.compile(r"x_([a-z][0-9a-z_]+)?")
 _TRANSPARENCY: Final = {
     "enc_algo": _one_of("cryptobox", "mqtt", "xbr"),
@@ -83,7 +83,7 @@ _TRANSPARENCY: Final = {
 _PASSTHRU: Final = {**_PPT, **_TRANSPARENCY}
 _FORWARDED: Final = {"forward_for": _LIST}
 
-# message -> option -> what it must be, and the check
+# message -> option -> (the expected type for error messages, the check)
 _KNOWN: Final[Mapping[str, Mapping[str, tuple[str, Callable[[Any], bool]]]]] = {
     "PUBLISH": {
         **dict.fromkeys(("acknowledge", "exclude_me", "disclose_me", "retain"), _BOOL),
@@ -115,19 +115,19 @@ _KNOWN: Final[Mapping[str, Mapping[str, tuple[str, Callable[[Any], bool]]]]] = {
 }
 
 
-BINARY: Final = "enc_algo"  # with this option one binary value or string may stand in place of Arguments
+BINARY: Final = "enc_algo"  # with this option, one binary value or string may replace Arguments
 SEALED: Final = frozenset((bytes, str))
 
 
 def is_transparent(options: Options) -> bool:
-    """Whether a message with these options may carry one binary value or string in place of Arguments."""
+    """Return True if these options allow one binary value or string in place of Arguments."""
     return BINARY in options
 
 
 class OptionsReader:
-    """Reads the options of one type of message in one family.
+    """Parses the options of one message type in one serialization format.
 
-    Small maps are remembered by their bytes: clients send the same few again and again.
+    Small maps are cached by their bytes, because clients send the same few again and again.
     """
 
     def __init__(self, family: Family, message: str, limits: Limits) -> None:
@@ -137,17 +137,17 @@ class OptionsReader:
         self._depth_max: Final = limits.nesting_depth_max
         self._receivers_max: Final = limits.publish_receivers_max
         self._checks: Final = _KNOWN[message]
-        self._none: Final = dict.fromkeys((EMPTY_MAP[family], *ABSENT[family]), NO_OPTIONS)
-        self._remembered: dict[bytes, Options] = {**self._none}
+        self._empty_forms: Final = dict.fromkeys((EMPTY_MAP[family], *ABSENT[family]), NO_OPTIONS)
+        self._cache: dict[bytes, Options] = {**self._empty_forms}
 
     def read(self, data: bytes) -> Options:
-        """The options encoded in `data`.
+        """Decode and check the options. Return the `NO_OPTIONS` object if none remain.
 
-        Returns `NO_OPTIONS` itself if nothing is left. Raises `ProtocolViolation` for a known option of the wrong type,
-        a value that not every serializer can carry, or too many bytes; ValueError or `cbor2.CBORError` for no map.
+        Raise ProtocolViolation if a known option has the wrong type, a value is not portable, or the data is too long.
+        Raise ValueError or `cbor2.CBORError` if the data is not a map.
         """
-        remembered = self._remembered.get(data)
-        return self._decode(data) if remembered is None else remembered
+        cached = self._cache.get(data)
+        return self._decode(data) if cached is None else cached
 
     def refuse_length(self) -> NoReturn:
         """Raise `ProtocolViolation` for options of more than `bytes_max` bytes."""
@@ -157,33 +157,33 @@ class OptionsReader:
         if len(data) > self.bytes_max:
             self.refuse_length()
         try:
-            options = self.checked(load_strange(self._family, data, depth_max=self._depth_max))
+            options = self.checked(load_untrusted(self._family, data, depth_max=self._depth_max))
         except Untranscodable as error:
-            raise ProtocolViolation(f"{self._message} has options that WAMP cannot carry: {error}") from None
+            raise ProtocolViolation(f"{self._message} has options that cannot be forwarded: {error}") from None
         if len(data) <= _REMEMBERED_BYTES_MAX:
-            if len(self._remembered) >= _REMEMBERED_MAX:
-                self._remembered = {**self._none}
-            self._remembered[data] = options
+            if len(self._cache) >= _REMEMBERED_MAX:
+                self._cache = {**self._empty_forms}
+            self._cache[data] = options
         return options
 
     def checked(self, options: Any) -> Options:
-        """Options that are decoded already, by the same rules; a list of receivers that is far too long is cut."""
+        """Check decoded options like `read` does. Overlong receiver lists are truncated to the limit plus one."""
         if not is_map(options):
-            raise ValueError("options are no map with string keys")
+            raise ValueError("options must be a map with string keys")
         if self._message == "PUBLISH":
-            self._cut_lists(options)
+            self._truncate_lists(options)
         if tree_exceeds(options, self._depth_max):
             raise TooDeep(f"{self._message} has options nested deeper than {self._depth_max}")
         present = {key: value for key, value in options.items() if value is not None and value is not cbor2.undefined}
-        for name, (expected, holds) in self._checks.items():
-            if name in present and not holds(present[name]):
+        for name, (expected, is_valid) in self._checks.items():
+            if name in present and not is_valid(present[name]):
                 raise ProtocolViolation(f"{self._message}.Options.{name} must be {expected}")
-        # They may leave in details of another family, and over links as MessagePack.
-        kept: Options = portable({key: value for key, value in present.items() if key not in _ROUTERS_OWN})
+        # The options may be forwarded in another format, and travel between nodes as MessagePack.
+        kept: Options = portable({key: value for key, value in present.items() if key not in _ROUTER_ONLY})
         return kept or NO_OPTIONS
 
-    def _cut_lists(self, options: dict[str, Any]) -> None:
-        """Shorten lists of receivers that the broker will refuse for their length, before they cost more time."""
+    def _truncate_lists(self, options: dict[str, Any]) -> None:
+        """Shorten receiver lists that the broker will reject as too long, so that checking them is cheap."""
         for name in RECEIVER_LISTS.intersection(options):
             entries = options[name]
             if type(entries) is list and len(entries) > self._receivers_max:

@@ -1,6 +1,6 @@
-"""Splitting a message whose payload keeps it from being parsed: the header as a message of its own, and the payload.
+"""Splits a serialized message into header and payload, when the payload prevents normal parsing.
 
-So the header is read as ever, and who sent the payload can be told by the id of the request what is wrong with it.
+The header is then parsed as a message of its own, so the sender can get an ERROR with its request id.
 """
 
 from __future__ import annotations
@@ -12,35 +12,34 @@ from typing import Any, Final, NamedTuple
 
 import msgpack  # type: ignore[import-untyped]  # it has no stubs
 
-from wampha.messages.cbor_items import BREAK, ENDLESS_LIST, LIST, UNSIGNED, argument, skip
+from wampha.messages.cbor_items import BREAK, INDEFINITE_LIST, LIST, UNSIGNED, argument, skip
 from wampha.messages.validation import FORMS
 from wampha.messages.values import CBOR, JSON, MSGPACK, Family
 
-# message type -> elements of the header, for the types that may have a payload
+# message type -> number of header elements, for the types that may have a payload
 _HEADERS: Final = {code: 1 + len(form.elements) for code, form in FORMS.items() if form.payload}
 
 
 class Parts(NamedTuple):
-    """A message with a payload, which may be anything."""
+    """A serialized message, split into its header and its unchecked payload."""
 
-    code: int  # its type
+    code: int  # the message type
     header: bytes
-    payload: bytes  # the elements behind the header, without the end of the list
-    elements: int | None  # how many these are said to be; None: the list has an end, and no length
+    payload: bytes  # the elements after the header, without the list's terminator
+    elements: int | None  # the declared number of payload elements; None if the list declares no length
 
 
-def cut(family: Family, data: bytes, longest: int) -> Parts | None:
-    """Take the message apart; None if it has no payload, or is none that may have one.
+def split(family: Family, data: bytes, longest: int) -> Parts | None:
+    """Split a message. Return None if it has no payload, or its type allows none.
 
-    In JSON no element of the header may have more than `longest` characters. Raises whatever a header leads to that is
-    not well-formed.
+    In JSON, each header element may have at most `longest` characters. A malformed header may raise any exception.
     """
-    return _CUTS[family](data, longest)
+    return _SPLITTERS[family](data, longest)
 
 
-def _cut_json(data: bytes, longest: int) -> Parts | None:
-    text = str(data, "latin1")  # one character for each byte; strings are of no interest here
-    at = _behind_space(text, 0)
+def _split_json(data: bytes, longest: int) -> Parts | None:
+    text = str(data, "latin1")  # one character per byte; the content of strings does not matter here
+    at = _skip_space(text, 0)
     if text[at] != "[":
         return None
     values = _json_values(text, at + 1, longest)
@@ -57,22 +56,22 @@ def _cut_json(data: bytes, longest: int) -> Parts | None:
 
 
 def _json_values(text: str, at: int, longest: int) -> Iterator[tuple[Any, str, int]]:
-    """The elements of a list: each one's value and text, and where the comma or bracket behind it stands."""
+    """Yield each list element's value, its text, and the position of the comma or bracket after it."""
     while True:
-        at = _behind_space(text, at)
+        at = _skip_space(text, at)
         value, length = _decode(text[at : at + longest])
-        end = _behind_space(text, at + length)
+        end = _skip_space(text, at + length)
         yield value, text[at : at + length], end
         at = end + 1
 
 
-def _behind_space(text: str, at: int) -> int:
+def _skip_space(text: str, at: int) -> int:
     space = _SPACE(text, at)
-    assert space is not None, "no space at all is a match, too"
+    assert space is not None, "the pattern also matches the empty string"
     return space.end()
 
 
-def _cut_msgpack(data: bytes, _: int) -> Parts | None:
+def _split_msgpack(data: bytes, _: int) -> Parts | None:
     unpacker = msgpack.Unpacker(max_buffer_size=len(data))
     unpacker.feed(data)
     count, begin, code = unpacker.read_array_header(), unpacker.tell(), unpacker.unpack()
@@ -85,8 +84,8 @@ def _cut_msgpack(data: bytes, _: int) -> Parts | None:
     return Parts(code, bytes((0x90 + length,)) + data[begin:end], data[end:], count - length)
 
 
-def _cut_cbor(data: bytes, _: int) -> Parts | None:
-    count, begin = (None, 1) if data[0] == ENDLESS_LIST else argument(data, 0, LIST)
+def _split_cbor(data: bytes, _: int) -> Parts | None:
+    count, begin = (None, 1) if data[0] == INDEFINITE_LIST else argument(data, 0, LIST)
     code, at = argument(data, begin, UNSIGNED)
     length = _HEADERS.get(code, 0)
     for _ in range(length - 1):
@@ -99,9 +98,9 @@ def _cut_cbor(data: bytes, _: int) -> Parts | None:
 
 _SPACES: Final = " \t\n\r"
 _SPACE: Final = re.compile(f"[{_SPACES}]*").match
-_decode: Final = json.JSONDecoder().raw_decode  # it takes NaN, too, and half a surrogate pair
-_CUTS: Final[Mapping[Family, Callable[[bytes, int], Parts | None]]] = {
-    JSON: _cut_json,
-    MSGPACK: _cut_msgpack,
-    CBOR: _cut_cbor,
+_decode: Final = json.JSONDecoder().raw_decode  # also accepts NaN and lone surrogates
+_SPLITTERS: Final[Mapping[Family, Callable[[bytes, int], Parts | None]]] = {
+    JSON: _split_json,
+    MSGPACK: _split_msgpack,
+    CBOR: _split_cbor,
 }

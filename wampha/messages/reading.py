@@ -1,7 +1,7 @@
-"""Messages of clients over JSON and MessagePack: one pass in C reads the header, payload and options stay raw.
+"""The fast readers for JSON and MessagePack: one pass in C parses the header, and leaves payload and options raw.
 
-msgspec decodes a list into the struct that is tagged with its first element, the message type, and checks length, ids
-and strings. `Raw` elements are checked here: see `JsonReader` and `MsgpackReader`.
+msgspec picks the struct by the list's first element, the message type, and checks length, ids and strings. `JsonReader`
+and `MsgpackReader` check the `Raw` elements.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from wampha.messages.validation import (
 from wampha.messages.values import JSON, MSGPACK, binary_from_text
 
 _ABSENT: Final = Raw()
-_DIGITS_MAX: Final = 4300  # of an integer that Python reads (`sys.set_int_max_str_digits`)
+_DIGITS_MAX: Final = 4300  # the longest integer that Python parses (`sys.set_int_max_str_digits`)
 _DIGITS_TO_ZERO: Final = bytes.maketrans(b"123456789", b"000000000")
 _LIST_BEGINS: Final = ord("[")
 _STRING_BEGINS: Final = ord('"')
@@ -42,15 +42,15 @@ Id = Annotated[int, msgspec.Meta(ge=0, le=ID_MAX)]
 
 
 class Unreadable(ValueError):
-    """The message is not what the fast reading expects; reading it as a whole tells why."""
+    """The fast reader cannot parse the message. The fallback reader will parse it or explain the error."""
 
 
-class TooMany(ValueError):
-    """The message has more elements than it may have, and nothing else of it was looked at."""
+class ElementLimitExceeded(ValueError):
+    """The message has too many elements. Nothing else about it has been checked."""
 
 
 class Reader(Protocol):
-    """What a wire struct needs to become a message of `model`."""
+    """The part of a reader that a wire struct needs to build its `model` message."""
 
     options: Mapping[str, OptionsReader]
     empty: Raw  # an empty map
@@ -59,7 +59,7 @@ class Reader(Protocol):
 
 
 class _Wire(msgspec.Struct, array_like=True, forbid_unknown_fields=True, frozen=True, gc=False):
-    """A message as it stands on the wire."""
+    """A message in its wire layout, with options and payload still serialized."""
 
 
 class _Error(_Wire, frozen=True, tag=8):
@@ -170,23 +170,23 @@ _AnyWire = _Error | _Publish | _Subscribe | _Unsubscribe | _Call | _Cancel | _Re
 
 
 class JsonReader:
-    """Reads JSON.
+    """The fast JSON reader.
 
-    msgspec checks the grammar of raw elements, escapes included, but neither their UTF-8 nor depth. Two more things
-    would break Python clients that receive them: binary that is no base64, and integers longer than `int` reads.
+    msgspec checks the syntax of raw elements, but not their UTF-8 or depth, so this class does. It also rejects two
+    things that would break Python receivers: binary that is not base64, and integers too long for `int`.
     """
 
     def __init__(self, options: Mapping[str, OptionsReader], depth_max: int, elements_max: int) -> None:
         self.options = options
         self.empty = Raw(EMPTY_MAP[JSON])
         self._elements_max: Final = elements_max
-        self._short: Final = min(elements_max, _DIGITS_MAX)  # bytes: no longer ones can have so many of either
+        self._short: Final = min(elements_max, _DIGITS_MAX)  # bytes; shorter messages are within both limits
         self._depth_max: Final = depth_max
-        self._surely_flat: Final = 2 * depth_max  # bytes: each level opens and closes
+        self._surely_flat: Final = 2 * depth_max  # bytes; each level needs two brackets
         self._decode: Final = msgspec.json.Decoder(_AnyWire).decode
 
     def read(self, data: bytes) -> model.Received:
-        """The message in `data`; raises `ProtocolViolation`, or any other exception if it is not a usual one."""
+        """Parse one message. Raises ProtocolViolation; any other exception means that the fallback reader is needed."""
         if len(data) > self._short:
             return self._read_long(data)
         if not data.isascii():
@@ -200,24 +200,24 @@ class JsonReader:
         return message
 
     def _read_long(self, data: bytes) -> model.Received:
-        """The same, with as few looks at all of `data` as can be: each takes milliseconds for some megabytes."""
+        """Like `read`, but with as few passes over `data` as possible: each takes milliseconds for a few megabytes."""
         structure = json_structure(data)
         if len(data) > self._elements_max and structure_exceeds(structure, self._elements_max):
             del structure  # the traceback would keep it
-            raise TooMany
+            raise ElementLimitExceeded
         if not data.isascii():
             str(data, "utf8")
         wire = self._decode(data)
         if json_exceeds(structure, self._depth_max + 1):
             raise Unreadable
-        # One octet is found ten times as fast as several.
+        # Searching for one byte is ten times as fast as searching for several.
         if (b"\\" in data and NUL_ESCAPE in data) or _may_hold_long_integer(structure):
             binary_from_text(json.loads(data))
         message: model.Received = wire.message(self)
         return message
 
     def payload(self, args: Raw, kwargs: Raw, options: model.Options) -> Payload:
-        """The payload; a list and a map are known by their first byte."""
+        """Build the payload, checking by the first byte that args is a list and kwargs a map. Raises Unreadable."""
         if args is _ABSENT:
             return NOTHING
         data = bytes(args)
@@ -237,16 +237,16 @@ class JsonReader:
 
 
 def _may_hold_long_integer(data: bytes) -> bool:
-    # So long a run of digits covers one of every 4096 bytes; look at those first.
+    # Such a long run of digits includes every 4096th byte, so sample those first.
     sampled = data[4095::4096].translate(_DIGITS_TO_ZERO)
     return b"0" in sampled and b"0" * (_DIGITS_MAX + 1) in data.translate(_DIGITS_TO_ZERO)
 
 
 class MsgpackReader:
-    """Reads MessagePack.
+    """The fast MessagePack reader.
 
-    msgspec skips raw elements without a look at strings. So they are decoded once by the library that most Python
-    clients use, and dropped: bad UTF-8 and map keys that are no strings, which those clients cannot read, end here.
+    msgspec skips raw elements without checking strings. So this class decodes them once with msgpack, which most Python
+    clients use. That catches bad UTF-8 and unsupported map keys, which those clients cannot read.
     """
 
     def __init__(self, options: Mapping[str, OptionsReader], depth_max: int, elements_max: int) -> None:
@@ -257,14 +257,14 @@ class MsgpackReader:
         self._decode: Final = msgspec.msgpack.Decoder(_AnyWire).decode
 
     def read(self, data: bytes) -> model.Received:
-        """The message in `data`; raises `ProtocolViolation`, or any other exception if it is not a usual one."""
+        """Parse one message. Raises ProtocolViolation; any other exception means that the fallback reader is needed."""
         if len(data) > self._elements_max and exceeds(MSGPACK, data, self._elements_max):
-            raise TooMany
+            raise ElementLimitExceeded
         message: model.Received = self._decode(data).message(self)
         return message
 
     def payload(self, args: Raw, kwargs: Raw, options: model.Options) -> Payload:
-        """The payload; raises what msgpack raises, or Unreadable."""
+        """Check and build the payload. Raises Unreadable, or an exception of msgpack."""
         if args is _ABSENT:
             return NOTHING
         data = bytes(args)

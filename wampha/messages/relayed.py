@@ -1,7 +1,7 @@
-"""Messages on their way to another node, as data links carry them. Payloads stay the bytes that the client sent.
+"""The messages that nodes send each other over data links. Payloads stay serialized as the client sent them.
 
-A frame is addressed to one incarnation of a node by the link's envelope (protocol rule 29); these are its contents.
-A call is named by its number at the caller's home node; together with that node's incarnation it is unique.
+The link's envelope addresses each frame to one incarnation of a node (protocol rule 29). A call is identified by its
+number at the caller's home node, together with that node's incarnation.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class Originator(msgspec.Struct, frozen=True, array_like=True):
     authrole: str
 
 
-THE_ROUTER: Final = Originator(0, "", "")  # of events that no session published; session ids begin at 1
+THE_ROUTER: Final = Originator(0, "", "")  # for events that the router publishes; session ids start at 1
 
 
 class Forward(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -35,8 +35,8 @@ class Forward(msgspec.Struct, frozen=True, array_like=True, tag=1):
     publisher: Originator
     options: Options  # of the PUBLISH
     payload: Payload
-    details: Options = NO_OPTIONS  # of the EVENT, but for what differs between subscriptions
-    retained: int = 0  # index of the entry that retains it; 0: none does
+    details: Options = NO_OPTIONS  # of the EVENT, without those that differ between subscriptions
+    retained: int = 0  # the index of the log entry that retains the event; 0 if it is not retained
 
 
 class Invoke(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -45,43 +45,43 @@ class Invoke(msgspec.Struct, frozen=True, array_like=True, tag=2):
     call: int
     realm: str
     registration: int
-    procedure: str  # as called
+    procedure: str  # the URI in the CALL
     callee: int  # session id
     caller: Originator
-    details: Options  # of the INVOCATION, as far as the caller's home can say
+    details: Options  # of the INVOCATION, as far as the caller's node knows them
     payload: Payload
-    waits: bool = False  # it may be queued until the callee has a place for it (`concurrency`)
+    waits: bool = False  # the call may be queued until the callee has a free slot (`concurrency`)
 
 
 class CallEnd(enum.IntEnum):
-    """How an `Invoke` ended."""
+    """The kind of a `Reply` to an `Invoke`."""
 
     RESULT = 0
     ERROR = 1
-    NOT_DELIVERED = 2  # nothing has been sent to the callee: the caller's home may choose again (rule 3)
-    PROGRESS = 3  # it goes on: a result on the way
-    UNAVAILABLE = 4  # the callee says so, and wants it to be given to another one (`call_reroute`)
+    NOT_DELIVERED = 2  # the callee got nothing, so the caller's node may choose another one (rule 3)
+    PROGRESS = 3  # a progressive result; the call continues
+    UNAVAILABLE = 4  # the callee asks to reroute the call to another one (`call_reroute`)
     LOST = 5  # the callee left before it answered
 
 
-RESULT: Final = CallEnd.RESULT  # for the hot path: to look a member up in its enum costs ten times as much
+RESULT: Final = CallEnd.RESULT  # for the hot path: an enum member lookup costs ten times as much
 PROGRESS: Final = CallEnd.PROGRESS
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The end of a call, or a progressive result, on its way to the caller's home."""
+    """A call's result, error or progressive result, sent to the caller's node."""
 
     call: int
     answer: CallEnd
-    error: str  # URI of an ERROR, or of why nothing was delivered; empty if nobody offers it there
+    error: str  # the URI of the ERROR, or of the failed delivery; empty if the callee is no longer registered
     options: Options  # YIELD.Options or ERROR.Details
     payload: Payload
 
 
 class CancelInvoke(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """The caller of `call` is gone, or has canceled it, or its time is over.
+    """Cancels a call at the callee's node, because the caller canceled it or left, or the call timed out.
 
-    The modes are those of CANCEL. After `skip` and `killnowait` later replies are dropped; `kill` waits for one.
+    The modes are those of CANCEL. After `skip` and `killnowait`, later replies are dropped; `kill` waits for one.
     """
 
     call: int
@@ -98,21 +98,21 @@ class InvokeMore(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class Query(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """A question to the receiving node (`routing/cluster_queries.py`)."""
+    """A request to the receiving node (`routing/cluster_queries.py`)."""
 
     number: int
-    question: bytes  # MessagePack: releases may know different questions, and a link does not care
+    question: bytes  # MessagePack; opaque to the link, because releases know different requests
 
 
 class QueryReply(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """The answer to a `Query`; None if the node cannot give any."""
+    """The reply to a `Query`. `answer` is None if the node cannot answer."""
 
     number: int
     answer: bytes | None
 
 
 class SessionsReported(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """What was forwarded before this comes before what the sender's report of this number tells of its sessions."""
+    """A marker that orders the sender's earlier forwarded messages before its session report with this number."""
 
     number: int
 

@@ -1,7 +1,7 @@
-"""The serializers of the client wire: Autobahn's, with reading and writing of our own.
+"""The serializers for client connections: subclasses of Autobahn's, with our own readers and writers.
 
-One list of them serves all listeners. Autobahn makes a shallow copy per connection; what the copies share is shared on
-purpose. `txaio.use_twisted()` must have been called before any is made: the shells do it.
+All listeners use the same instances. Autobahn makes a shallow copy for each connection, and the copies share their
+state on purpose. The program must call `txaio.use_twisted()` before it creates a serializer.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from wampha.messages.loading import check_libraries
 from wampha.messages.openings import is_impersonal
 from wampha.messages.options import OptionsReader, TooDeep
 from wampha.messages.payload import Family, Transcoder
-from wampha.messages.reading import JsonReader, MsgpackReader, TooMany
-from wampha.messages.unusual import FORMAT_NAMES, TooManyElements, UnusualReader
+from wampha.messages.reading import ElementLimitExceeded, JsonReader, MsgpackReader
+from wampha.messages.unusual import FORMAT_NAMES, FallbackReader, TooManyElements
 from wampha.messages.writing import CborWriter, JsonWriter, MsgpackWriter, Writer
 from wampha.metrics import Counters
 
@@ -30,13 +30,13 @@ _READERS: Final[Mapping[Family, Any]] = {
     Family.CBOR: CborReader,
 }
 _COUNTERS: Final = {TooDeep: "messages_too_deep", TooManyElements: "messages_too_many_elements"}
-# Clients of one program say the same HELLO, and after a restart all at once: so many are remembered, up to that length.
+# Clients of one program send the same HELLO, and all at once after a restart. These limit the cache of parsed HELLOs.
 _HELLOS_MAX: Final = 100
 _HELLO_BYTES_MAX: Final = 2 * KIB
 
 
 class Wire:
-    """What our three serializers add to Autobahn's; mixed in before them."""
+    """The mixin that adds our reader and writer to Autobahn's serializers. It must come first in the bases."""
 
     family: ClassVar[Family]
     BINARY: ClassVar[bool]
@@ -49,35 +49,35 @@ class Wire:
         names = [form.name for form in validation.FORMS.values()]
         options = {name: OptionsReader(self.family, name, limits) for name in names}
         self._counters = counters
-        self._read: Callable[[bytes], Any] = _READERS[self.family](options, depth_max, limits.message_elements_max).read
-        self._unusual = UnusualReader(family=self.family, usual=self._read, limits=limits, counters=counters)
-        self._hellos: dict[bytes, Any] = {}  # as they came -> what they say
+        reader = _READERS[self.family](options, depth_max, limits.message_elements_max)
+        self._read: Callable[[bytes], Any] = reader.read
+        self._fallback = FallbackReader(family=self.family, fast=reader, limits=limits, counters=counters)
+        self._hellos: dict[bytes, Any] = {}  # serialized -> parsed
         self.encode: Callable[[Any], bytes] = writer.write
-        """`Writer.write`: one message of `model` as bytes, unframed; raises `Untranscodable`."""
+        """Serialize one `model` message, without framing. Raises `Untranscodable`."""
 
     def parse(self, data: bytes) -> Any:
-        """Read one message of a client.
+        """Parse one complete, unframed message from a client. Raises only ProtocolViolation.
 
-        `data` is the whole message, unframed; its length was bounded by the framing. Returns a message of
-        `model.Received`, or Autobahn's Hello, Abort, Authenticate or Goodbye. Raises `ProtocolViolation`, and nothing
-        else. A URI is any string here: the core judges it (basic profile, "URIs").
+        Return a `model.Received`, or Autobahn's Hello, Abort, Authenticate or Goodbye. The transport has already
+        limited the length, and the routing core checks URIs later (basic profile, "URIs").
         """
         try:
             try:
                 return self._read(data)
             except ProtocolViolation:
                 raise
-            except TooMany:
-                return self._unusual.refuse_elements(data)
-            except Exception as error:  # whatever the libraries raise for bytes of a stranger
-                return self._hellos.get(data) or self._read_unusual(data, error)
+            except ElementLimitExceeded:
+                return self._fallback.refuse_elements(data)
+            except Exception as error:  # libraries raise all kinds of errors for untrusted input
+                return self._hellos.get(data) or self._read_fallback(data, error)
         except ProtocolViolation as violation:
             self._counters.add(_COUNTERS.get(type(violation), "messages_malformed"))
             raise
 
-    def _read_unusual(self, data: bytes, error: Exception) -> Any:
-        """A session message, or what is legal and seldom; a HELLO that others may say as well is read once."""
-        message = self._unusual.read(data, error)
+    def _read_fallback(self, data: bytes, error: Exception) -> Any:
+        """Parse a session message or an unusual message. Cache a HELLO that has no client data."""
+        message = self._fallback.read(data, error)
         if len(data) <= _HELLO_BYTES_MAX and is_impersonal(message):
             if len(self._hellos) >= _HELLOS_MAX:
                 self._hellos.clear()
@@ -85,30 +85,30 @@ class Wire:
         return message
 
     def unserialize(self, payload: bytes, isBinary: bool | None = None) -> list[Any]:  # noqa: N803  Autobahn's name
-        """`parse`, as Autobahn's own protocols call it; `isBinary` tells the kind of WebSocket message."""
+        """Call `parse` for Autobahn's protocols. `isBinary` is the WebSocket message type, and must fit the format."""
         if isBinary is not None and isBinary != self.BINARY:
             self._counters.add("messages_malformed")
             expected, arrived = ("binary", "text") if self.BINARY else ("text", "binary")
-            raise ProtocolViolation(f"{FORMAT_NAMES[self.family]} travels in {expected} messages, not in {arrived}")
+            raise ProtocolViolation(f"{FORMAT_NAMES[self.family]} must be sent in {expected} messages, not {arrived}")
         return [self.parse(payload)]
 
 
 class JsonSerializer(Wire, autobahn_serializer.JsonSerializer):
-    """`wamp.2.json`."""
+    """The serializer for `wamp.2.json`."""
 
     family = Family.JSON
     BINARY = False
 
 
 class MsgpackSerializer(Wire, autobahn_serializer.MsgPackSerializer):
-    """`wamp.2.msgpack`."""
+    """The serializer for `wamp.2.msgpack`."""
 
     family = Family.MSGPACK
     BINARY = True
 
 
 class CborSerializer(Wire, autobahn_serializer.CBORSerializer):
-    """`wamp.2.cbor`."""
+    """The serializer for `wamp.2.cbor`."""
 
     family = Family.CBOR
     BINARY = True
@@ -118,10 +118,9 @@ Serializer = JsonSerializer | MsgpackSerializer | CborSerializer
 
 
 def serializers(limits: Limits, counters: Counters) -> list[Serializer]:
-    """The serializers of a node, for all its listeners.
+    """Create a node's serializers. Raise StartError if an installed library lacks a check that they rely on.
 
-    They share one `Transcoder`, so a payload is transcoded once per family and not once per connection. Raises
-    StartError if a library is another one than they rely on.
+    They share one `Transcoder`, so a payload is converted once per format, not once per connection.
     """
     check_libraries()
     transcoder = Transcoder()

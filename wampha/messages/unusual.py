@@ -1,8 +1,7 @@
-"""The slower parser: session messages, unusual forms and payloads, and the sentence for what is wrong."""
+"""The slower fallback reader: it parses session messages and unusual forms, and explains errors."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Final
 
 import msgspec
@@ -10,18 +9,20 @@ import msgspec
 from wampha.errors import PayloadSizeExceeded, ProtocolViolation, WampError
 from wampha.limits import KIB, Limits
 from wampha.messages import openings, validation
-from wampha.messages.carrying import Malformed, PayloadTooDeep, payload_of
-from wampha.messages.loading import load_strange, portable, reason_of
+from wampha.messages.carrying import MalformedPayload, PayloadTooDeep, payload_of
+from wampha.messages.cbor_reading import CborReader
+from wampha.messages.loading import load_untrusted, portable, reason_of
 from wampha.messages.model import Uncarried
 from wampha.messages.options import TooDeep, is_transparent
-from wampha.messages.parts import Parts, cut
+from wampha.messages.parts import Parts, split
+from wampha.messages.reading import JsonReader, MsgpackReader
 from wampha.messages.validation import json_exceeds, tree_exceeds
 from wampha.messages.values import CBOR, JSON, Family, Untranscodable, dump
 from wampha.metrics import Counters
 
 FORMAT_NAMES: Final = {Family.JSON: "JSON", Family.MSGPACK: "MessagePack", Family.CBOR: "CBOR"}
-_SELF_DESCRIBED: Final = b"\xd9\xd9\xf7"  # a tag that may stand before any CBOR and means no more (RFC 8949, 3.4.6)
-# What a client may always say of itself. Until it is let in, it costs memory for as long as it likes.
+_SELF_DESCRIBED: Final = b"\xd9\xd9\xf7"  # an optional prefix without meaning (RFC 8949, 3.4.6)
+# Session messages up to this size are always accepted. A client can hold that much memory without logging in.
 OPENING_BYTES: Final = 16 * KIB
 
 
@@ -31,16 +32,20 @@ def opening_bytes_max(limits: Limits) -> int:
 
 
 class TooManyElements(ProtocolViolation):
-    """The message has more elements than the limit, and not by its payload."""
+    """The message exceeds the element limit outside its payload."""
 
 
-class UnusualReader:
-    """Of one family. What is wrong with a payload alone gives `Uncarried`; anything else raises `ProtocolViolation`."""
+class FallbackReader:
+    """Parses the messages that a format's fast reader rejects.
 
-    def __init__(self, *, family: Family, usual: Callable[[bytes], Any], limits: Limits, counters: Counters) -> None:
-        """`usual` reads usual messages, and raises anything for others."""
+    If only the payload is unacceptable, it returns `Uncarried`. For any other error it raises ProtocolViolation.
+    """
+
+    def __init__(
+        self, *, family: Family, fast: JsonReader | MsgpackReader | CborReader, limits: Limits, counters: Counters
+    ) -> None:
         self._family: Final = family
-        self._usual: Final = usual
+        self._fast: Final = fast
         self._counters: Final = counters
         self._depth_max: Final = limits.nesting_depth_max
         self._elements_max: Final = limits.message_elements_max
@@ -48,53 +53,53 @@ class UnusualReader:
         self._opening_bytes_max: Final = opening_bytes_max(limits)
 
     def refuse_elements(self, data: bytes) -> Any:
-        """A message that has too many elements: only its header is read."""
-        sentence = f"the message has more than {self._elements_max} lists, maps, keys and scalars"
-        parts = self._cut(data)
+        """Reject a message with too many elements. If its payload is the cause, return its header as `Uncarried`."""
+        reason = f"the message has more than {self._elements_max} lists, maps, keys and scalars"
+        parts = self._split(data)
         if parts is None or validation.exceeds(self._family, parts.header, self._elements_max):
-            raise TooManyElements(sentence)
+            raise TooManyElements(reason)
         self._counters.add("messages_too_many_elements")
-        return Uncarried(self._header(parts), PayloadSizeExceeded(f"The payload cannot be carried: {sentence}."))
+        return Uncarried(self._header(parts), PayloadSizeExceeded(f"The payload cannot be forwarded: {reason}."))
 
     def read(self, data: bytes, error: Exception) -> Any:
-        """A message that `usual` refuses by this error."""
+        """Parse a message for which the fast reader raised `error`."""
         if self._family is CBOR and data.startswith(_SELF_DESCRIBED):
             data = data.removeprefix(_SELF_DESCRIBED)
             try:
-                return self._usual(data)
+                return self._fast.read(data)
             except ProtocolViolation:
                 raise
-            except Exception as unusual:  # whatever the libraries raise for bytes of a stranger
-                error = unusual
-        parts = self._cut(data)
+            except Exception as fast_error:  # libraries raise all kinds of errors for untrusted input
+                error = fast_error
+        parts = self._split(data)
         if parts is not None:
             message = self._header(parts)
             try:
                 return self._with_payload(message, parts)
-            except Malformed:
+            except MalformedPayload:
                 pass
         return self._read_whole(data, error)
 
-    # ---- in two parts
+    # ---- header and payload separately
 
-    def _cut(self, data: bytes) -> Parts | None:
-        """The message in two parts, if it has a payload and its header is well-formed."""
+    def _split(self, data: bytes) -> Parts | None:
+        """Split the message. Return None if it has no payload or its header is malformed."""
         try:
-            return cut(self._family, data, self._options_bytes_max)
-        except Exception:  # whatever the libraries raise for bytes of a stranger
+            return split(self._family, data, self._options_bytes_max)
+        except Exception:  # libraries raise all kinds of errors for untrusted input
             return None
 
     def _header(self, parts: Parts) -> Any:
-        """The message without its payload."""
+        """Parse the header as a message without payload."""
         try:
-            return self._usual(parts.header)
+            return self._fast.read(parts.header)
         except ProtocolViolation:
             raise
-        except Exception as error:  # whatever the libraries raise for bytes of a stranger
+        except Exception as error:  # libraries raise all kinds of errors for untrusted input
             return self._read_whole(parts.header, error)
 
     def _with_payload(self, message: Any, parts: Parts) -> Any:
-        """The message with the payload that was cut off; raises Malformed."""
+        """Parse the payload and attach it to the message, or return `Uncarried`. Raises MalformedPayload."""
         options = getattr(message, "details" if parts.code == _ERROR else "options")
         try:
             payload = payload_of(self._family, parts, sealed=is_transparent(options), depth_max=self._depth_max)
@@ -106,7 +111,7 @@ class UnusualReader:
             return Uncarried(message, refusal)
         return msgspec.structs.replace(message, payload=payload)
 
-    # ---- as a whole
+    # ---- the whole message at once
 
     def _read_whole(self, data: bytes, error: Exception) -> Any:
         message = self._decode(data)
@@ -117,11 +122,11 @@ class UnusualReader:
                 raise ProtocolViolation(f"{name} has more than {self._opening_bytes_max} bytes")
             return openings.read(portable(message))
         try:
-            # What is legal and seldom, like lists of indefinite length in CBOR, is written as others do it.
-            return self._usual(dump(self._family, message))
+            # Re-encode rare but valid forms, such as CBOR lists of indefinite length, for the fast reader.
+            return self._fast.read(dump(self._family, message))
         except ProtocolViolation:
             raise
-        except Exception:  # whatever the libraries raise for bytes of a stranger
+        except Exception:  # libraries raise all kinds of errors for untrusted input
             name = validation.FORMS[message[0]].name
             raise ProtocolViolation(f"{name} cannot be read: {reason_of(error)}") from None
 
@@ -131,12 +136,12 @@ class UnusualReader:
         try:
             if self._family is JSON:
                 str(data, "utf8")
-            message = load_strange(self._family, data, depth_max=depth_max)
+            message = load_untrusted(self._family, data, depth_max=depth_max)
         except RecursionError:
             raise TooDeep(too_deep) from None
         except Untranscodable as error:
             raise ProtocolViolation(f"the message cannot be read: {error}") from None
-        except Exception as error:  # whatever the libraries raise for bytes of a stranger
+        except Exception as error:  # libraries raise all kinds of errors for untrusted input
             name = FORMAT_NAMES[self._family]
             raise ProtocolViolation(f"the message is not valid {name}: {reason_of(error)}") from None
         if tree_exceeds(message, depth_max) or (self._family is JSON and json_exceeds(data, depth_max)):

@@ -1,7 +1,7 @@
-"""What clients may send: message shapes as one table, nesting depth, and how many elements a message may have.
+"""Validates clients' messages: their layout, their nesting depth, and their number of elements.
 
-Parsers read well-formed messages without the table. It judges a message that a parser could not read, decoded as a
-whole, to tell the client what is wrong with it (basic profile, "Message Definitions").
+The fast readers do not use the table of layouts (basic profile, "Message Definitions"). The fallback reader uses it to
+explain what is wrong with a message.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ import cbor2
 from wampha.errors import ProtocolViolation
 from wampha.messages.values import Family
 
-ID_MAX: Final = 2**53  # basic profile, "IDs"; they begin with 1 there, but some clients count their requests from 0
-_SHOWN_MAX: Final = 60  # characters of a wrong value that go into a sentence
+ID_MAX: Final = 2**53  # basic profile, "IDs"; it starts at 1, but some clients count requests from 0
+_SHOWN_MAX: Final = 60  # characters of a bad value that an error message quotes
 
-ROUTERS_OWN: Final[Mapping[int, str]] = {
+_ROUTER_ONLY: Final[Mapping[int, str]] = {
     2: "WELCOME",
     4: "CHALLENGE",
     17: "PUBLISHED",
@@ -36,15 +36,15 @@ ROUTERS_OWN: Final[Mapping[int, str]] = {
 
 
 class Element(NamedTuple):
-    """One element of a message: its name in the specification, what it must be, the check."""
+    """One element of a message: its name in the specification, the expected type, and the check for it."""
 
     name: str
     expected: str
-    holds: Callable[[Any], bool]
+    is_valid: Callable[[Any], bool]
 
 
 class Form(NamedTuple):
-    """The form of one type of message; `payload`: Arguments and ArgumentsKw may follow the elements."""
+    """The layout of one message type. With `payload`, Arguments and ArgumentsKw may follow the elements."""
 
     name: str
     elements: tuple[Element, ...]
@@ -56,7 +56,7 @@ def _is_id(value: Any) -> bool:
 
 
 def is_map(value: Any) -> bool:
-    """Whether `value` is what WAMP calls a dict: its keys are strings."""
+    """Return True if the value is a WAMP dict: a dict whose keys are all strings."""
     return type(value) is dict and _STRINGS.issuperset(map(type, value))
 
 
@@ -64,7 +64,7 @@ _STRINGS: Final = frozenset((str,))
 
 
 def is_absent(value: Any) -> bool:
-    """Whether `value` stands where there is none: languages with typed lists write null for an empty one or a map."""
+    """Return True for null and undefined, which some clients send in place of an empty list or map."""
     return value is None or value is cbor2.undefined
 
 
@@ -102,23 +102,23 @@ FORMS: Final[Mapping[int, Form]] = {
 
 
 def is_payload(elements: Sequence[Any]) -> bool:
-    """Whether these may stand at the end of a message as Arguments and ArgumentsKw."""
+    """Return True if the elements are valid Arguments and ArgumentsKw."""
     return len(elements) <= len(_ARGUMENTS) and all(
-        element.holds(value) for element, value in zip(_ARGUMENTS, elements, strict=False)
+        element.is_valid(value) for element, value in zip(_ARGUMENTS, elements, strict=False)
     )
 
 
-# Read by Autobahn's classes, which check them.
+# Autobahn's classes parse and check these.
 SESSION_FORMS: Final[Mapping[int, str]] = {1: "HELLO", 3: "ABORT", 5: "AUTHENTICATE", 6: "GOODBYE"}
 
 
 def check(message: Any) -> None:
-    """Raise `ProtocolViolation` with a sentence if the decoded `message` is none that a client may send."""
+    """Raise ProtocolViolation unless the decoded message has a type and layout that clients may send."""
     if type(message) is not list or not message or type(message[0]) is not int:
-        raise ProtocolViolation("a WAMP message is a list that begins with an integer, the message type")
+        raise ProtocolViolation("a WAMP message must be a list that begins with an integer, the message type")
     code = message[0]
-    if code in ROUTERS_OWN:
-        raise ProtocolViolation(f"{ROUTERS_OWN[code]} is sent by routers only")
+    if code in _ROUTER_ONLY:
+        raise ProtocolViolation(f"{_ROUTER_ONLY[code]} is sent by routers only")
     if code not in FORMS and code not in SESSION_FORMS:
         raise ProtocolViolation(f"{_shown(code)} is not the type of a WAMP message")
     if code in FORMS:
@@ -131,12 +131,12 @@ def _check_elements(form: Form, message: list[Any]) -> None:
 
 
 def check_count(code: int, count: int) -> None:
-    """Raise `ProtocolViolation` if so many elements cannot follow the header of a message of that type."""
+    """Raise ProtocolViolation unless a message of type `code` may have `count` elements after its header."""
     _check_length(FORMS[code], 1 + len(FORMS[code].elements) + count)
 
 
 def check_payload(code: int, elements: Sequence[Any]) -> None:
-    """Raise `ProtocolViolation` if these are no Arguments and ArgumentsKw."""
+    """Raise ProtocolViolation unless the elements are valid Arguments and ArgumentsKw."""
     _check_values(FORMS[code], _ARGUMENTS, elements)
 
 
@@ -147,16 +147,16 @@ def _check_length(form: Form, length: int) -> None:
         most += 1
     if not least <= length <= most:
         allowed = str(least) if least == most else f"{least} to {most}"
-        raise ProtocolViolation(f"{form.name} has {allowed} elements, not {length}")
+        raise ProtocolViolation(f"{form.name} must have {allowed} elements, not {length}")
 
 
 def _check_values(form: Form, elements: Sequence[Element], values: Sequence[Any]) -> None:
     for element, value in zip(elements, values, strict=False):
-        if not element.holds(value):
+        if not element.is_valid(value):
             raise ProtocolViolation(f"{form.name}.{element.name} must be {element.expected}, not {_shown(value)}")
 
 
-# Autobahn lets these carry an options map as their last element, for its `forward_for`.
+# Autobahn may append an options map to these, for `forward_for`.
 _WITH_OPTIONAL_OPTIONS: Final = frozenset(("UNSUBSCRIBE", "UNREGISTER"))
 
 
@@ -164,54 +164,53 @@ def _shown(value: Any) -> str:
     if type(value) is list:
         return "a list"
     if type(value) is dict:
-        return "a map" if is_map(value) else "a map with other keys"
-    if type(value) is int and value.bit_length() > 128:  # its digits would take long to write
+        return "a map" if is_map(value) else "a map with non-string keys"
+    if type(value) is int and value.bit_length() > 128:  # formatting it would be slow
         return "an integer of more than 128 bits"
     text = repr(value)
     return text if len(text) <= _SHOWN_MAX else text[:_SHOWN_MAX] + "..."
 
 
-# Nesting: how deep lists and maps stand in each other, and cheap ways to know that they do not stand too deep.
-#
+# Cheap checks of the nesting depth.
 # A scalar has depth 0, an empty list or map 1, and a container one more than its deepest content.
 
 _MSGPACK_CONTAINERS: Final = bytes((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
-_STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")  # one level down, one level up, as signed bytes
-_NOT_SIGNS: Final = bytes(byte for byte in range(256) if byte not in b",:[{")
+_STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")  # as signed bytes: +1 opens a level, -1 closes it
+_NOT_SEPARATORS: Final = bytes(byte for byte in range(256) if byte not in b",:[{")
 _NOT_BRACKETS: Final = bytes(byte for byte in range(256) if byte not in b"[]{}")
 
 
-_PIECE: Final = 65_536  # bytes that the processor's cache holds: a text is read three times as fast as in one piece
+_CHUNK_BYTES: Final = 65_536  # fits the CPU cache, which makes scanning three times as fast
 _NO_ESCAPE_AT: Final = re.compile(rb"[^\\]")
-_LONG: Final = 16_384  # bytes
+_LONG_BYTES: Final = 16_384  # bytes
 _FEW: Final = 16
 
 
-def count_of(sign: bytes, data: bytes) -> int:
-    """How often the sign, of one byte, stands in `data`.
+def count_of(byte: bytes, data: bytes) -> int:
+    """Return how often a single byte occurs in `data`.
 
-    `bytes.count` looks at each byte by itself, `bytes.find` at many at a time: long texts with few signs, such as those
-    that hold a file, are read ten times as fast by it.
+    `bytes.find` compares many bytes at a time and `bytes.count` only one. So this is ten times as fast for long texts
+    with few matches, such as an embedded file.
     """
-    if len(data) <= _LONG:
-        return data.count(sign)
+    if len(data) <= _LONG_BYTES:
+        return data.count(byte)
     at = -1
     for found in range(_FEW):
-        at = data.find(sign, at + 1)
+        at = data.find(byte, at + 1)
         if at < 0:
             return found
-    return _FEW + data.count(sign, at + 1)
+    return _FEW + data.count(byte, at + 1)
 
 
 def json_structure(data: bytes) -> bytes:
-    """A JSON text without its strings, in one pass: most long texts consist of these, and little is left to look at."""
+    """Return the JSON text with all strings removed. Most long texts are mainly strings, so little remains."""
     return data if b'"' not in data else b"".join(_outside_strings(data))
 
 
 def _outside_strings(data: bytes) -> Iterator[bytes]:
     inside = at = 0
     while at < len(data):
-        cut = _NO_ESCAPE_AT.search(data, at + _PIECE - 1)  # no escape is cut in two
+        cut = _NO_ESCAPE_AT.search(data, at + _CHUNK_BYTES - 1)  # never split an escape sequence
         end = cut.end() if cut else len(data)
         piece = data[at:end]
         if b"\\" in piece:
@@ -223,10 +222,10 @@ def _outside_strings(data: bytes) -> Iterator[bytes]:
 
 
 def json_exceeds(data: bytes, depth_max: int) -> bool:
-    """Whether a JSON text nests deeper than `depth_max`; `data` is valid JSON, or its `json_structure`.
+    """Return True if the JSON text nests deeper than `depth_max`. `data` is valid JSON or its `json_structure`.
 
-    Each level writes one opening bracket, so few brackets settle it. Otherwise the brackets outside of strings are
-    kept, as steps down and up: the depth is the largest sum that they reach.
+    A text with few opening brackets cannot. Otherwise the depth is the highest running sum of the brackets outside
+    strings.
     """
     if len(data) <= 2 * depth_max or count_of(b"[", data) + count_of(b"{", data) <= depth_max:
         return False
@@ -235,12 +234,12 @@ def json_exceeds(data: bytes, depth_max: int) -> bool:
 
 
 def msgpack_may_exceed(data: bytes, depth_max: int) -> bool:
-    """False if `data` surely nests at most `depth_max` deep: no more of its bytes than that could open a container."""
+    """Return False if the data cannot nest deeper than `depth_max`, because too few bytes could open a container."""
     return len(data) > depth_max and len(data) - len(data.translate(None, _MSGPACK_CONTAINERS)) > depth_max
 
 
 def tree_exceeds(value: Any, depth_max: int) -> bool:
-    """Whether decoded lists and maps nest deeper than `depth_max`; goes level by level, without recursion."""
+    """Return True if a decoded value nests deeper than `depth_max`. Uses no recursion."""
     level = [value] if type(value) in _CONTAINERS else []
     for _ in range(depth_max):
         if not level:
@@ -256,21 +255,20 @@ def _content(container: Any) -> Iterable[Any]:
     return (container.value,) if type(container) is cbor2.CBORTag else container
 
 
-_CONTAINERS: Final = frozenset((list, dict, tuple, cbor2.CBORTag))  # tags, and the lists behind them, as cbor2 has them
+_CONTAINERS: Final = frozenset((list, dict, tuple, cbor2.CBORTag))  # cbor2 decodes a list inside a tag as a tuple
 
 
-# Elements: how many lists, maps, keys and scalars a message consists of, counted without building one of them.
-#
-# A list of one byte costs a Python process 60 of them, so the length of a message does not bound what decoding it
-# takes. No element is shorter than one byte: callers need not ask about messages that are no longer than the limit.
+# Counting a message's elements (lists, maps, keys and scalars) without decoding them.
+# An empty list takes one byte on the wire but 60 in Python, so a size limit alone does not limit memory. Every element
+# takes at least one byte, so callers can skip the check for a message with no more bytes than the limit.
 
-_WIDTHS: Final = {0: 1, 1: 2, 2: 4, 3: 8}  # the last bits of a head -> bytes of the length that follows it
+_WIDTHS: Final = {0: 1, 1: 2, 2: 4, 3: 8}  # low bits of the first byte -> width of the length field
 
 
 def exceeds(family: Family, data: bytes, elements_max: int) -> bool:
-    """Whether the message `data` has more than `elements_max` elements; malformed messages count up to their fault.
+    """Return True if the serialized message has more than `elements_max` elements.
 
-    In JSON an empty list or map counts twice.
+    A malformed message is counted up to its first error. In JSON, an empty list or map counts twice.
     """
     return _EXCEEDS[family](data, elements_max)
 
@@ -280,21 +278,21 @@ def _json_exceeds(data: bytes, elements_max: int) -> bool:
 
 
 def structure_exceeds(structure: bytes, elements_max: int) -> bool:
-    """`exceeds` for the `json_structure` of a message."""
-    # All but the first element of a list or map stand behind a comma or a colon, the first behind its bracket.
-    return len(structure) >= elements_max and len(structure.translate(None, _NOT_SIGNS)) >= elements_max
+    """Like `exceeds`, for the `json_structure` of a message."""
+    # Each element follows a comma, a colon or an opening bracket.
+    return len(structure) >= elements_max and len(structure.translate(None, _NOT_SEPARATORS)) >= elements_max
 
 
 class _Heads:
-    """What the first byte of an element says: the bytes up to the next one, or where its length stands."""
+    """Counts the elements of MessagePack or CBOR data, using a table of sizes by first byte."""
 
-    def __init__(self, fixed: Callable[[int], int], with_length: Mapping[int, tuple[int, int]]) -> None:
-        # 0: the length is written behind the head
-        self._sizes: Final = [0 if head in with_length else fixed(head) for head in range(256)]
-        self._with_length: Final = with_length  # head -> (bytes of the length, bytes before the content)
+    def __init__(self, fixed: Iterable[int], with_length: Mapping[int, tuple[int, int]]) -> None:
+        # by first byte; 0 if a length field follows
+        self._sizes: Final = [0 if head in with_length else size for head, size in enumerate(fixed)]
+        self._with_length: Final = with_length  # first byte -> (width of the length, bytes before the content)
 
     def exceed(self, data: bytes, elements_max: int) -> bool:
-        """Whether more than `elements_max` heads stand in `data`; content of strings and binary is skipped."""
+        """Return True if `data` has more than `elements_max` elements."""
         sizes, end, at = self._sizes, len(data), 0
         for _ in range(elements_max):
             if at >= end:
@@ -330,12 +328,13 @@ _MSGPACK_SCALARS: Final = {
 _MSGPACK_BINARY: Final = {0xC4 + step: (_WIDTHS[step], 1 + _WIDTHS[step]) for step in range(3)}
 _MSGPACK_EXTENSIONS: Final = {0xC7 + step: (_WIDTHS[step], 2 + _WIDTHS[step]) for step in range(3)}
 _MSGPACK_TEXT: Final = {0xD9 + step: (_WIDTHS[step], 1 + _WIDTHS[step]) for step in range(3)}
+_MSGPACK_WITH_LENGTH: Final = _MSGPACK_BINARY | _MSGPACK_EXTENSIONS | _MSGPACK_TEXT
 _CBOR_STRINGS: Final = {
     major << 5 | 24 + step: (width, 1 + width) for major in (2, 3) for step, width in _WIDTHS.items()
 }
 
 _EXCEEDS: Final[Mapping[Family, Callable[[bytes, int], bool]]] = {
     Family.JSON: _json_exceeds,
-    Family.MSGPACK: _Heads(_msgpack_size, {**_MSGPACK_BINARY, **_MSGPACK_EXTENSIONS, **_MSGPACK_TEXT}).exceed,
-    Family.CBOR: _Heads(_cbor_size, _CBOR_STRINGS).exceed,
+    Family.MSGPACK: _Heads(map(_msgpack_size, range(256)), _MSGPACK_WITH_LENGTH).exceed,
+    Family.CBOR: _Heads(map(_cbor_size, range(256)), _CBOR_STRINGS).exceed,
 }

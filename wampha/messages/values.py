@@ -1,21 +1,21 @@
-"""Payload values, and how each serializer family writes them.
+"""Encodes payload values, and converts those that the target format lacks.
 
-All families share null, booleans, integers of 64 bits, finite floats, strings, binary, lists and maps with string keys.
-JSON writes binary as a string: NUL, then base64 (advanced profile, "Binary support in JSON"). Within its family a
-payload stays as it came. What another one lacks has one form there, for users in docs/guide/payloads.md:
+All formats support null, booleans, 64-bit integers, finite floats, strings, binary, lists and maps with string keys.
+JSON writes binary as a string: NUL, then base64 (advanced profile, "Binary support in JSON"). Between clients with the
+same format, a payload is unchanged. Otherwise it is converted as follows (see also docs/guide/payloads.md):
 
 | value                                           | in JSON                | in MessagePack | in CBOR        |
 |-------------------------------------------------|------------------------|----------------|----------------|
 | NaN, infinities                                 | null                   | as it is       | as it is       |
 | integers beyond 64 bits                         | as it is               | text           | as it is       |
 | a string that begins with NUL                   | binary, its UTF-8      | as it is       | as it is       |
-| half a surrogate pair                           | as it is, as an escape | U+FFFD         | U+FFFD         |
+| a lone surrogate                                 | as it is, as an escape | U+FFFD         | U+FFFD         |
 | undefined, simple values                        | null                   | nil            | null           |
 | dates, decimals, fractions, UUIDs, IP addresses | text                   | text           | as they are    |
 | sets                                            | list                   | list           | as they are    |
 | other CBOR tags, MessagePack extensions         | their content          | content of tag | binary         |
 | binary map keys                                 | as binary values       | as they are    | as they are    |
-| other map keys than these and strings           | their JSON, as text    | likewise       | as they are    |
+| other map keys than these and strings           | their JSON, as text    | JSON text      | as they are    |
 """
 
 from __future__ import annotations
@@ -34,25 +34,25 @@ from wampha.errors import WamphaError
 
 
 class Family(enum.IntEnum):
-    """A family of serializers that write payloads alike."""
+    """A serialization format."""
 
     JSON = 0
     MSGPACK = 1
     CBOR = 2
 
 
-# For the hot path: to look a member up in its enum costs ten times as much as a name of the module.
+# For the hot path: an enum member lookup costs ten times as much as a module-level name.
 JSON: Final = Family.JSON
 MSGPACK: Final = Family.MSGPACK
 CBOR: Final = Family.CBOR
 
 
 class Untranscodable(WamphaError):
-    """The payload holds a value that the receiver's serializer cannot express; the sentence names it."""
+    """The payload contains a value that the receiver's format cannot represent."""
 
 
 def dump(family: Family, value: Any) -> bytes:
-    """Encode `value`, as `loading.load` of any family gave it; raises `Untranscodable`."""
+    """Serialize a value that `loading.load` could have returned for any format. Raises `Untranscodable`."""
     try:
         if family is Family.JSON:
             return _json_encode(for_json(value))
@@ -65,7 +65,7 @@ def dump(family: Family, value: Any) -> bytes:
 
 
 def for_json(value: Any) -> Any:
-    """The value as JSON has it; NaN and infinities are left to the encoder, which writes null."""
+    """Convert a value to types that JSON supports. NaN and infinities stay; the encoder writes them as null."""
     kind = type(value)
     if kind is str:
         return text_from_binary(value.encode()) if value[:1] == "\0" else value
@@ -79,7 +79,7 @@ def for_json(value: Any) -> Any:
 
 
 def for_binary(value: Any) -> Any:
-    """The value as MessagePack and CBOR share it, but for integers beyond 64 bits."""
+    """Convert a value to types that both MessagePack and CBOR support. Integers beyond 64 bits stay."""
     kind = type(value)
     if kind is list:
         return [for_binary(item) for item in value]
@@ -91,25 +91,25 @@ def for_binary(value: Any) -> Any:
 
 
 def key_text(key: Any) -> str:
-    """What a map's key is in JSON: its own JSON text, without quotation marks if it is a string."""
+    """Convert a map key to a JSON key: its JSON text, without quotation marks if that is a string."""
     written = for_json(key)
     return written if type(written) is str else _json_encode(written).decode()
 
 
 def text_from_binary(value: bytes) -> str:
-    """Binary as JSON carries it (advanced profile, "Binary support in JSON")."""
+    """Encode binary as a JSON string: NUL, then base64 (advanced profile, "Binary support in JSON")."""
     return "\0" + base64.b64encode(value).decode("ascii")
 
 
 def binary_from_text(value: Any) -> Any:
-    """The decoded JSON value with its binary; raises `Untranscodable` for a NUL that no base64 follows."""
+    """Convert all binary strings in a decoded JSON value to bytes. Raise `Untranscodable` for invalid base64."""
     kind = type(value)
     if kind is str and value[:1] == "\0":
         try:
             return base64.b64decode(value[1:], validate=True)
         except (binascii.Error, ValueError):
             raise Untranscodable(
-                "a JSON string begins with NUL, which stands for binary in WAMP, but no base64 follows"
+                "a JSON string begins with NUL, which marks binary in WAMP, but no base64 follows"
             ) from None
     if kind is list:
         return [binary_from_text(item) for item in value]
@@ -137,9 +137,9 @@ def _with_long_integers_as_text(value: Any) -> Any:
 
 
 def _simpler(value: Any) -> Any:
-    """What stands for a value that only its own family has, in the others."""
+    """Return a plain substitute for a value that only one format supports."""
     simpler = _SIMPLER.get(type(value))
-    # Dates, decimals and UUIDs have a text that msgspec knows; for the rest it is Python's.
+    # msgspec converts dates, decimals and UUIDs to strings. Everything else goes through `str`.
     return msgspec.to_builtins(value, enc_hook=str) if simpler is None else simpler(value)
 
 
@@ -149,7 +149,7 @@ _SIMPLER: Final[dict[type, Callable[[Any], Any]]] = {
     **dict.fromkeys((type(cbor2.undefined), cbor2.CBORSimpleValue), lambda _: None),
     cbor2.CBORTag: lambda tag: tag.value,
     msgspec.msgpack.Ext: lambda extension: extension.data,
-    msgpack.Timestamp: lambda timestamp: timestamp.to_unix(),  # of a year that Python's dates do not know
+    msgpack.Timestamp: lambda timestamp: timestamp.to_unix(),  # for a year outside the range of Python's datetime
 }
 
 _json_encode: Final = msgspec.json.Encoder().encode

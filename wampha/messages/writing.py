@@ -1,4 +1,4 @@
-"""Messages of the router as bytes: a new header, and the payload as it came in."""
+"""Serializes the router's messages: it writes a new header, and appends the already serialized payload."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from wampha.messages.values import CBOR, JSON, MSGPACK, text_from_binary
 
 
 class _Layout(NamedTuple):
-    """How a message begins."""
+    """The header layout of one message type."""
 
-    header: Callable[[Any], tuple[Any, ...]]  # its elements; by name, since `attrgetter` takes twice as long
-    details_at: int = 0  # which of them is a map; 0: none
+    header: Callable[[Any], tuple[Any, ...]]  # returns the header's elements; `attrgetter` is twice as slow
+    details_at: int = 0  # the position of the details or options; 0 if there are none
     with_payload: bool = False
 
 
@@ -50,10 +50,10 @@ _LAYOUTS: Final[Mapping[type, _Layout]] = {
 
 
 class JsonWriter:
-    """Writes JSON: the payload is one more element, whether it is a list or a list, a comma and a map.
+    """Serializes messages as JSON. The payload's text, one or two elements, is inserted as one raw element.
 
-    `write(message)` of all three writers takes an outbound class of `model` (any other is a KeyError), gives its bytes,
-    unframed, and raises `Untranscodable` if the payload comes from a family whose values this one cannot express.
+    In all three writers, `write` takes an outbound `model` message and returns its bytes, without framing. It raises
+    `Untranscodable` if the payload cannot be converted to the writer's format.
     """
 
     def __init__(self, transcoder: Transcoder) -> None:
@@ -61,7 +61,6 @@ class JsonWriter:
         self._encode: Final = msgspec.json.Encoder().encode
 
     def write(self, message: Any) -> bytes:
-        """The message as JSON."""
         header, details_at, with_payload = _LAYOUTS[type(message)]
         values = header(message)
         if details_at and (details := values[details_at]) and not _PLAIN_TEXT.issuperset(map(type, details.values())):
@@ -73,15 +72,13 @@ class JsonWriter:
 
 
 class MsgpackWriter:
-    """Writes MessagePack: the payload is one more element, or two behind a first byte that is set right: 0x90 plus the
-    number of elements."""
+    """Serializes messages as MessagePack. A list starts with 0x90 plus its number of elements."""
 
     def __init__(self, transcoder: Transcoder) -> None:
         self._transcoder: Final = transcoder
         self._encode: Final = msgspec.msgpack.Encoder().encode
 
     def write(self, message: Any) -> bytes:
-        """The message as MessagePack."""
         header, _, with_payload = _LAYOUTS[type(message)]
         values = header(message)
         if not with_payload or not (payload := message.payload).count:
@@ -93,13 +90,12 @@ class MsgpackWriter:
 
 
 class CborWriter:
-    """Writes CBOR: the first byte is 0x80 plus the number of elements; ids are written here, faster than by cbor2."""
+    """Serializes messages as CBOR. A list starts with 0x80 plus its length. Ids bypass cbor2, which is slower."""
 
     def __init__(self, transcoder: Transcoder) -> None:
         self._transcoder: Final = transcoder
 
     def write(self, message: Any) -> bytes:
-        """The message as CBOR."""
         header, _, with_payload = _LAYOUTS[type(message)]
         values = header(message)
         payload: Payload = message.payload if with_payload else NOTHING
@@ -116,7 +112,7 @@ class CborWriter:
 Writer = JsonWriter | MsgpackWriter | CborWriter
 
 
-_PLAIN_TEXT: Final = frozenset((str, int, bool, float, type(None), model.TextMap))  # JSON writes them as they are
+_PLAIN_TEXT: Final = frozenset((str, int, bool, float, type(None), model.TextMap))  # these need no conversion for JSON
 _EMPTY: Final[Mapping[type, bytes]] = {dict: b"\xa0", str: b"\x60"}
 _SMALL: Final = [cbor2.dumps(number) for number in range(256)]
 _two_bytes: Final = struct.Struct(">BH").pack
@@ -135,7 +131,7 @@ def _unsigned(number: int) -> bytes:
 
 
 def _text_for_binary(value: Any) -> Any:
-    # Details hold values that all families share (`options.py`), or the router's own; only binary needs a rewrite.
+    # Details are already portable (`options.py`) or come from the router, so only binary needs converting.
     kind = type(value)
     if kind is bytes:
         return text_from_binary(value)

@@ -45,7 +45,7 @@ def test_a_browser_is_known_again_without_a_challenge() -> None:
     grant = granted(by.steps(again(), chance()))
     assert (grant.authid, grant.authrole, grant.authmethod, grant.authprovider) == ("joe", "user", "cookie", "static")
     assert granted(by.steps(msgspec.structs.replace(again(), authid="joe"), chance())).authid == "joe"
-    like_crossbar = Cookie({"ticket": ticket(joe=JOE).source}, tells_first=True)
+    like_crossbar = Cookie({"ticket": ticket(joe=JOE).source}, reports_first_method=True)
     told = granted(like_crossbar.steps(again(), chance()))
     assert (told.authid, told.authmethod, told.authprovider) == ("joe", "ticket", "cookie")
     assert is_cookie_login(grant) and is_cookie_login(told)

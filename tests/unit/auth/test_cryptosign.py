@@ -121,10 +121,10 @@ def test_who_says_that_he_wants_no_channel_binding_has_none_and_hears_the_same(n
 
 def test_who_wants_a_channel_binding_where_there_is_none_is_refused_and_told_so() -> None:
     for pubkey in (KEY, OTHER):
-        with pytest.raises(SessionRefused, match="channel binding is not available here: there is no TLS"):
+        with pytest.raises(SessionRefused, match="channel binding is not available: the connection does not use TLS"):
             next(method(KEY).steps(claim(pubkey=public(pubkey).hex(), channel_binding="tls-unique"), chance()))
     for unknown in ("tls-server-end-point", {"a": 1}):
-        with pytest.raises(SessionRefused, match="may be tls-unique or tls-exporter"):
+        with pytest.raises(SessionRefused, match="use tls-unique or tls-exporter"):
             next(method(KEY).steps(claim(pubkey=public(KEY).hex(), channel_binding=unknown), chance()))
 
 

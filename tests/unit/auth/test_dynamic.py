@@ -122,7 +122,7 @@ def test_a_client_without_authid_or_realm_is_who_the_authenticator_says() -> Non
         if more:
             assert talk.end(answer) == Grant("tom", "user", "ticket", "dynamic").within("realm2")
         else:
-            assert talk.refused(answer) == "no authid, neither in HELLO nor in what the authenticator answers"
+            assert talk.refused(answer) == "no authid in HELLO or in the authenticator's response"
 
 
 @pytest.mark.parametrize(
@@ -156,14 +156,14 @@ def test_what_a_crash_says_is_for_the_log(uri: str) -> None:
     ("asked", "cause"),
     [
         (ProcedureResult(error="wamp.error.runtime_error"), "com.auth answered wamp.error.runtime_error"),
-        (ProcedureResult(None), "com.auth answered nothing, which means no"),
-        (ProcedureResult(7), "makes no sense"),
-        (ProcedureResult({}), "makes no sense"),
-        (ProcedureResult({"role": 7}), "makes no sense"),
-        (ProcedureResult({"role": "user", "extra": 7}), "makes no sense"),
-        (ProcedureResult({"role": "user", "iterations": 0}), "makes no sense"),
-        (ProcedureResult({"role": "user", "iterations": 10**9}), "makes no sense"),
-        (ProcedureResult({"role": "user", "keylen": 10**9}), "makes no sense"),
+        (ProcedureResult(None), "com.auth returned no result, so access is denied"),
+        (ProcedureResult(7), "invalid response"),
+        (ProcedureResult({}), "invalid response"),
+        (ProcedureResult({"role": 7}), "invalid response"),
+        (ProcedureResult({"role": "user", "extra": 7}), "invalid response"),
+        (ProcedureResult({"role": "user", "iterations": 0}), "invalid response"),
+        (ProcedureResult({"role": "user", "iterations": 10**9}), "invalid response"),
+        (ProcedureResult({"role": "user", "keylen": 10**9}), "invalid response"),
     ],
 )
 def test_errors_and_nonsense_let_nobody_in(asked: ProcedureResult, cause: str) -> None:
@@ -207,7 +207,7 @@ METHODS = {
 )
 def test_an_answer_without_what_the_method_needs_lets_nobody_in(method: str, said: Any) -> None:
     by, extra = METHODS[method]
-    assert "makes no sense" in Talk(by.steps(claim(**extra), chance())).refused(ProcedureResult(said))
+    assert "invalid response" in Talk(by.steps(claim(**extra), chance())).refused(ProcedureResult(said))
 
 
 @pytest.mark.parametrize("word", ["argon2id-13", "argon2id13"])

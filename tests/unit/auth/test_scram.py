@@ -175,10 +175,10 @@ def test_who_has_asked_for_no_channel_binding_has_none() -> None:
 
 def test_who_wants_a_channel_binding_that_cannot_be_is_refused_and_told_so() -> None:
     for authid in ("joe", "nobody"):
-        with pytest.raises(SessionRefused, match="channel binding is not available here: there is no TLS"):
+        with pytest.raises(SessionRefused, match="channel binding is not available: the connection does not use TLS"):
             Client(authid, channel_binding="tls-unique").talk.challenge()
     for unknown in ("tls-unknown", 7, ["tls-unique"]):
-        with pytest.raises(SessionRefused, match="may be tls-unique or tls-exporter or tls-server-end-point"):
+        with pytest.raises(SessionRefused, match="use tls-unique or tls-exporter or tls-server-end-point"):
             Client(channel_binding=unknown).talk.challenge()
 
 

@@ -105,23 +105,23 @@ def test_half_a_pair_of_surrogates_is_handed_on_as_it_came() -> None:
 
 # (written in, Arguments and what follows as they stand in the message, what its sender is told)
 REFUSED: list[tuple[Family, bytes, str]] = [
-    (JSON, b'["\\u0000***"]', "a JSON string begins with NUL, which stands for binary in WAMP, but no base64 follows."),
+    (JSON, b'["\\u0000***"]', "a JSON string begins with NUL, which marks binary in WAMP, but no base64 follows."),
     (JSON, b'["\\u0000AQI"]', "a JSON string begins with NUL"),
     (JSON, b"[" + b"9" * 4301 + b"]", "Exceeds the limit (4300 digits) for integer string conversion"),
     (JSON, b"[" + b" " * 3000 + b"-" + b"1" * 4301 + b"]", "Exceeds the limit (4300 digits)"),
     (MSGPACK, b"\x91\xa1\xff", "'utf-8' codec"),
     (MSGPACK, b"\x91\xa3\xed\xa0\x80", "'utf-8' codec"),
-    (MSGPACK, msgpack.packb([{1: 0, "1": 0}]), "a map has two keys that are the same, or would be in JSON"),
+    (MSGPACK, msgpack.packb([{1: 0, "1": 0}]), "a map has two keys that are equal, or would be equal in JSON"),
     (MSGPACK, b"\x90" + msgpack.packb({1: 0}), "the keys of ArgumentsKw must be strings"),
     (MSGPACK, b"\x90" + msgpack.packb({b"k": 0}), "the keys of ArgumentsKw must be strings"),
-    (CBOR, cbor2.dumps([{1: 0, "1": 0}]), "a map has two keys that are the same, or would be in JSON"),
-    (CBOR, bytes.fromhex("81 a2 01 00 01 00"), "a map has two keys that are the same"),
+    (CBOR, cbor2.dumps([{1: 0, "1": 0}]), "a map has two keys that are equal, or would be equal in JSON"),
+    (CBOR, bytes.fromhex("81 a2 01 00 01 00"), "a map has two keys that are equal"),
     (CBOR, b"\x80" + cbor2.dumps({1: 0}), "the keys of ArgumentsKw must be strings"),
     (CBOR, b"\x81\x61\xff", "'utf-8' codec"),
     (CBOR, bytes.fromhex("81 d81c 81 d81d 00"), "references, regular expressions and MIME messages"),
     (CBOR, bytes.fromhex("81 d823 61 61"), "references, regular expressions and MIME messages"),
     (CBOR, bytes.fromhex("81 d901 00 80"), "references, regular expressions and MIME messages"),
-    (CBOR, bytes.fromhex("81 d90102 01"), "a set is a list behind its tag"),
+    (CBOR, bytes.fromhex("81 d90102 01"), "the content of a set must be a list"),
     (CBOR, bytes.fromhex("81 c0 61 61"), "Invalid isoformat string"),
 ]
 
@@ -148,7 +148,7 @@ def test_what_nobody_can_be_given_is_refused_for_this_request_alone(
         wire = Wire()
         refused = wire[family].parse(with_payload(family, head, payload))
         assert isinstance(refused, Uncarried)
-        assert str(refused.error).startswith(f"The payload cannot be carried: {sentence}")
+        assert str(refused.error).startswith(f"The payload cannot be forwarded: {sentence}")
         assert len(str(refused.error)) < 300
         assert (type(refused.message), refused.message.request, refused.message.payload.count) == (kind, 7, 0)
         assert wire.counters["payloads_refused"] == 1
@@ -168,7 +168,7 @@ def test_a_wrong_header_is_a_violation_whatever_the_payload_is(family: Family) -
             Wire().parse(family, [*head, [{1: 2}]])
     with pytest.raises(ProtocolViolation, match=r"CALL\.Arguments must be a list, not a map"):
         Wire().parse(family, [48, 1, {}, "a.b", {1: 2}])
-    with pytest.raises(ProtocolViolation, match="CALL has 4 to 6 elements, not 7"):
+    with pytest.raises(ProtocolViolation, match="CALL must have 4 to 6 elements, not 7"):
         Wire().parse(family, [48, 1, {}, "a.b", [{1: 2}], {}, 1])
 
 

@@ -80,7 +80,7 @@ def test_binary_keys_pass_since_their_hashes_are_secret(family: Family) -> None:
 )
 def test_fractions_of_long_integers_are_refused(number: Any) -> None:
     refusal = Wire().refusal(Family.CBOR, cbor2.dumps([16, 1, {}, "a.topic", [number]]))
-    assert "a fraction consists of two integers of at most 4096 bits" in refusal
+    assert "a fraction must consist of two integers of at most 4096 bits" in refusal
 
 
 @pytest.mark.parametrize("value", [1, "1", [1], [1, "2"], [1, [2]], [1, 2, 3], [1, 1.5], [10**30, 1], b"\0\1"], ids=str)

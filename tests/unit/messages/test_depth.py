@@ -168,7 +168,7 @@ def test_signs_are_counted_alike_in_short_and_long_texts(signs: int, length: int
 
 @pytest.mark.parametrize("piece", range(1, 12))
 def test_strings_are_left_out_wherever_a_long_text_is_cut(monkeypatch: pytest.MonkeyPatch, piece: int) -> None:
-    monkeypatch.setattr(validation, "_PIECE", piece)
+    monkeypatch.setattr(validation, "_CHUNK_BYTES", piece)
     text = rb'[1,"a\\",{"b\"[":"\\\"{","c":[]}," \\\\",""]'
     assert json.loads(text) == [1, "a\\", {'b"[': '\\"{', "c": []}, " \\\\", ""]
     assert json_structure(text) == b"[1,,{:,:[]},,]"

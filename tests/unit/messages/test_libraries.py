@@ -18,7 +18,7 @@ def test_a_node_does_not_start_with_a_library_that_builds_maps_of_any_keys(monke
     Wire()
     with monkeypatch.context() as changed:
         changed.setitem(CBOR_RULES, "strict_hashable_types", False)
-        with pytest.raises(StartError, match=r"cbor2 .* is installed, which does not refuse `map key`"):
+        with pytest.raises(StartError, match=r"cbor2 .* is installed, but lacks the `map key` check"):
             Wire()
     lenient = msgpack.unpackb
     monkeypatch.setattr(msgpack, "unpackb", lambda data, **_: lenient(data, strict_map_key=False))

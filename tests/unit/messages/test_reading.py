@@ -106,7 +106,7 @@ def test_remembered_options_are_bounded(wire: Wire, family: Family) -> None:
     for number in range(3000):
         assert wire.parse(family, [16, 7, {"_n": number}, "a"]).options == {"_n": number}
     reader = wire[family]._read.__self__
-    remembered = (reader.options if family is not Family.CBOR else reader._options)["PUBLISH"]._remembered
+    remembered = (reader.options if family is not Family.CBOR else reader._options)["PUBLISH"]._cache
     assert len(remembered) <= 1024
 
 
@@ -301,5 +301,5 @@ def test_autobahns_own_path_gives_a_list_and_knows_the_kind_of_frame(wire: Wire,
     serializer = wire[family]
     assert serializer.unserialize(data, serializer.BINARY) == [Subscribe(7, {}, "a")]
     assert serializer.unserialize(data) == [Subscribe(7, {}, "a")]
-    with pytest.raises(ProtocolViolation, match="travels in"):
+    with pytest.raises(ProtocolViolation, match="must be sent in"):
         serializer.unserialize(data, not serializer.BINARY)

@@ -46,7 +46,7 @@ class Bench:
             client=RecorderClient(),
             questions=SimpleNamespace(ask=self.asked.append),  # type: ignore[arg-type]
             outbox=self.outbox,
-            waiting_s=5.0,
+            timeout_s=5.0,
             clock=self.clock,
             counters=self.counters,
             audit=self.audit,
@@ -149,7 +149,7 @@ def test_after_nonsense_the_message_is_refused_as_one_of_which_nobody_could_say(
     ((kind, fields),) = bench.audit
     assert kind == "authorizer_failed"
     assert (fields["procedure"], fields["authid"], fields["action"], fields["uri"]) == (AUTHORIZE, "joe", "call", "a.b")
-    assert "makes no sense" in fields["why"] or "neither true, false nor" in fields["why"]
+    assert "invalid response" in fields["why"] or "expected true, false or" in fields["why"]
 
 
 @pytest.mark.parametrize(
@@ -162,7 +162,7 @@ def test_an_error_in_place_of_a_decision_is_no_decision_and_told_to_the_audit_lo
     with pytest.raises(AuthorizationFailed):
         bench.authorization.require("call", "a.b")
     ((_, fields),) = bench.audit
-    assert fields["why"] == f"it answered com.example.broken{told}"
+    assert fields["why"] == f"the authorizer answered com.example.broken{told}"
 
 
 def test_if_nobody_can_say_the_message_is_refused_as_such_and_the_next_ones_do_not_wait_for_an_authorizer() -> None:

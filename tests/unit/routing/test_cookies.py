@@ -208,7 +208,7 @@ def test_a_session_that_was_resumed_at_another_node_ends_with_its_user_s_logout(
     cluster.settle()
     assert isinstance(resumed.last, Goodbye) and resumed.last.reason == LOGOUT
     for node in cluster.nodes.values():
-        assert not node.router.session_manager._cookies._held
+        assert not node.router.session_manager._cookies._by_session
 
 
 def test_who_has_proved_it_once_more_in_the_same_browser_can_log_out_there() -> None:
@@ -340,4 +340,4 @@ def test_nothing_is_held_of_sessions_that_are_over() -> None:
     for browser in browsers:
         browser.client_handler.lost()
     cookies = node.router.session_manager._cookies
-    assert not cookies._held and not cookies._sessions
+    assert not cookies._by_session and not cookies._sessions

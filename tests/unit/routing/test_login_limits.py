@@ -127,7 +127,7 @@ def test_a_fleet_with_one_name_and_address_logs_in(node: Node) -> None:
         calculate(node, later)
     assert states(devices) == {"Welcome": 150}
     limits = node.router.session_manager.authentication.limits
-    assert not (limits._taken or limits._waiting or limits._eager)
+    assert not (limits._taken or limits._waiting or limits._early)
 
 
 def test_a_slow_authenticator_gets_the_whole_fleet_after_the_first_success(node: Node) -> None:

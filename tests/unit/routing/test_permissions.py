@@ -101,7 +101,7 @@ def test_procedures_that_change_something_need_one_of_those_that_decide_to_be_me
     everything, ours = ("prefix", "", "call"), ("prefix", "wamp.", "call")
     kill = "wamp.session.kill"
     permissions(everything, ours, ("wildcard", ".session.kill", "call")).require_explicit("call", kill)
-    with pytest.raises(NotAuthorized, match=r"as for 'wampha\.\*'"):
+    with pytest.raises(NotAuthorized, match=r"one for 'wampha\.\*'"):
         permissions(everything, ours).require_explicit("call", "wampha.retained.clear")
     for stated in ((everything,), (everything, ("wildcard", ".session.kill", "call")), (ours, ("wildcard", "..", ""))):
         with pytest.raises(NotAuthorized):

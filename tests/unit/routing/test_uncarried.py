@@ -11,7 +11,7 @@ from wampha.errors import InvalidArgument
 from wampha.messages.model import Abort, Call, Error, Interrupt, Publish, Published, Result, Uncarried, Yield
 from wampha.messages.payload import NOTHING, Payload
 
-WHY = InvalidArgument("The payload cannot be carried: it is odd.")
+WHY = InvalidArgument("The payload cannot be forwarded: it is odd.")
 PUBLISH, CALL = 16, 48
 
 

@@ -1,15 +1,15 @@
-"""Calls of users' authenticators and authorizers, which clients wait for.
+"""Calls authenticators and authorizers, and retries while they are unavailable.
 
-After a restart everybody comes back in any order, so a procedure may be offered a moment later than it is needed:
+After a restart, clients reconnect in any order, so a procedure may be needed a moment before it is registered:
 
-    asked -- an answer, or an error by which the procedure says no --> told
+    called -- a result, or an error that denies access --> answered
       |  ^
-      |  `-- it is offered anew, it has answered somebody else, this node serves again, or `_AGAIN_S` have passed
-      `-- nobody offers it, it takes no more calls, or is lost with its callee --> waits
+      |  `-- a callee registers, another call is answered, this node serves again, or `_RETRY_S` pass
+      `-- there is no callee, it is at its concurrency limit, or it is lost --> queued
 
-A login waits as long as a login may take, since whoever was sent away would only come back to the same, or for
-`authenticator_wait_s`; the message of a session waits for `authenticator_timeout_s`. Who is told that nobody can say
-(`Asked.final` is false) may try again.
+A login stays queued for `authenticator_wait_s`, or until the login times out: a rejected client would only reconnect
+and wait again. A session's message stays queued for `authenticator_timeout_s`. After that, `ProcedureResult.final` is
+False, and the client may retry.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ from wampha.routing.ports import Ports
 from wampha.routing.realms import NO_SUCH_REALM
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 
-# What says nothing of the client, whether the router has answered so or the procedure, which may lack something itself.
-_NOBODY_CAN_SAY: Final = frozenset(
+# These errors say nothing about the client. They come from the router, or from a procedure whose own call failed.
+_UNAVAILABLE: Final = frozenset(
     (
         NO_SUCH_REALM,
         *(
@@ -53,139 +53,130 @@ _NOBODY_CAN_SAY: Final = frozenset(
         ),
     )
 )
-# Nobody tells this node when a callee has a place that was taken by a client or by another node's question, or can be
-# reached again: so one of those who wait is asked about now and then.
-_AGAIN_S: Final = 0.5
-_LOSSES_MAX: Final = 2  # callees that one question may outlive; after one more it is taken for what kills them
+# This node is not notified when a callee frees a slot that another caller held, or is reachable again. So it retries
+# the oldest queued call at this interval.
+_RETRY_S: Final = 0.5
+_LOSSES_MAX: Final = 2  # if one call loses more callees than this, assume that it crashes them
 _Procedure = tuple[str, str]  # realm, URI
+_OnResult = Callable[[ProcedureResult], None]
 
 
 class AuthCall:
-    """One question; `told` is called once, unless it is withdrawn before."""
+    """One call of an authenticator or authorizer. `on_result` runs once, unless the call is withdrawn first."""
 
-    __slots__ = (
-        "_on_result",
-        "ask",
-        "error",
-        "is_login",
-        "losses",
-        "may_wait",
-        "open",
-        "queues",
-        "seen",
-        "stall_tolerant_timer",
-    )
+    __slots__ = ("_on_result", "ask", "error", "is_login", "losses", "may_wait", "open", "queues", "seen", "timer")
 
     def __init__(
-        self,
-        ask: CallProcedure,
-        told: Callable[[ProcedureResult], None],
-        *,
-        is_login: bool = False,
-        may_wait: bool = True,
+        self, ask: CallProcedure, on_result: _OnResult, *, is_login: bool = False, may_wait: bool = True
     ) -> None:
-        """`is_login`: of a client without a session, who withdraws it in time; `may_wait`: it may wait."""
+        """A login withdraws its call when it times out. With `may_wait`, the call is queued if no callee takes it."""
         self.ask: Final = ask
         self.is_login: Final = is_login
         self.may_wait = may_wait
         self.open = True
-        self.error = ""  # for which it waits, or has waited
-        self.losses = 0  # callees that were lost with it
-        self.seen = 0  # the newest callee when it was asked for the last time: index of its entry
-        self.stall_tolerant_timer: StallTolerantTimer | None = None  # of its waiting, once it has waited
-        self.queues: Sequence[dict[AuthCall, None]] = ()  # those that wait, while it is one of them
-        self._on_result = told
+        self.error = ""  # the URI of the error that last queued the call
+        self.losses = 0  # callees that were lost during this call
+        self.seen = 0  # the log index of the newest callee at the last attempt
+        self.timer: StallTolerantTimer | None = None  # starts when the call is first queued
+        self.queues: Sequence[dict[AuthCall, None]] = ()  # the queues that the call is in
+        self._on_result = on_result
 
     @property
     def cause(self) -> str:
-        """Why it is still open, for the log; empty if it is not."""
+        """The reason why the call is still open, for the log. Empty if it has ended."""
         return f"{self.ask.procedure} answered {self.error or 'nothing'}" if self.open else ""
 
+    def __repr__(self) -> str:
+        state = "queued" if self.queues else "running" if self.open else "ended"
+        return f"<AuthCall {self.ask.procedure} {state}>"  # the arguments may contain a ticket
+
     def withdraw(self) -> None:
-        """Nobody wants to know any more; harmless if it was answered."""
+        """End the call without a result. Does nothing if the call has ended."""
         self.open = False
-        self._on_result = _nobody  # who asks often keeps the question, and both would stay in memory
-        self.leave()
-        if self.stall_tolerant_timer is not None:
-            self.stall_tolerant_timer.cancel()
+        self._on_result = _ignore  # breaks the reference cycle with the caller
+        self.dequeue()
+        if self.timer is not None:
+            self.timer.cancel()
 
-    def answer(self, asked: ProcedureResult) -> None:
-        """This is the answer."""
-        told = self._on_result
+    def answer(self, result: ProcedureResult) -> None:
+        """End the call, and pass the result to `on_result`."""
+        on_result = self._on_result
         self.withdraw()
-        told(asked)
+        on_result(result)
 
-    def leave(self) -> None:
-        """It does not wait for its procedure any more."""
+    def dequeue(self) -> None:
         for waiting in self.queues:
             del waiting[self]
         self.queues = ()
 
 
-def _nobody(_: ProcedureResult) -> None:
-    """Nobody wants to know any more."""
+def _ignore(_: ProcedureResult) -> None:
+    """Ignore the result of a withdrawn call."""
 
 
-class _Sought:
-    """A procedure that questions wait for."""
+class _Queue:
+    """The calls that wait for one procedure."""
 
     __slots__ = ("tried", "waiting")
 
     def __init__(self, tried: int) -> None:
-        self.tried = tried  # the newest callee that was of no use: index of its entry
+        self.tried = tried  # the log index of the newest callee that was already tried
         self.waiting: Final[dict[AuthCall, None]] = {}  # oldest first
 
 
 class AuthCalls:
-    """Those of one node."""
+    """A node's running and queued calls of authenticators and authorizers."""
 
     def __init__(self, ports: Ports, internal_sessions: InternalSessions) -> None:
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._limits: Final = ports.limits
-        self._waiting_s: Final = ports.limits.authenticator_timeout_s
+        self._timeout_s: Final = ports.limits.authenticator_timeout_s
         self._counters: Final = ports.counters
         self._internal_sessions: Final = internal_sessions
-        self._by_procedure: Final[dict[_Procedure, _Sought]] = {}
-        self._logins: Final[dict[AuthCall, None]] = {}  # those of all procedures that wait
-        self._ends = False  # whatever fails now has failed for good
-        self._again_at = 0.0  # when one of each procedure is asked again
+        self._by_procedure: Final[dict[_Procedure, _Queue]] = {}
+        self._logins: Final[dict[AuthCall, None]] = {}  # the queued logins of all procedures
+        self._resetting = False  # during `reset`, failed calls are not retried
+        self._retry_at = 0.0  # when `on_tick` retries next
 
-    def ask(self, question: AuthCall) -> None:
-        """Call the procedure; the question may be answered before this returns."""
-        question.seen = self._newest(_procedure(question))
-        self._internal_sessions.ask(question.ask, partial(self._answered, question))
+    def ask(self, call: AuthCall) -> None:
+        """Start the call. Its `on_result` may run before this returns."""
+        call.seen = self._newest_callee(_procedure(call))
+        self._internal_sessions.ask(call.ask, partial(self._answered, call))
 
     def retry(self, serving: bool = False) -> None:
-        """More of the log is safe, or (`serving`) this node serves again: ask anew where that may help."""
-        for procedure, sought in list(self._by_procedure.items()) if self._by_procedure else ():
-            newest = self._newest(procedure)
-            if newest > sought.tried or (serving and newest):
-                sought.tried = newest
-                self._ask_anew(list(sought.waiting))
-            if not sought.waiting:
+        """Retry the queued calls of procedures that have a new callee. Called when more of the log becomes safe.
+
+        With `serving`, this node has just resumed serving: retry the calls of all procedures that have any callee.
+        """
+        for procedure, queue in list(self._by_procedure.items()) if self._by_procedure else ():
+            newest = self._newest_callee(procedure)
+            if newest > queue.tried or (serving and newest):
+                queue.tried = newest
+                self._retry_calls(list(queue.waiting))
+            if not queue.waiting:
                 self._by_procedure.pop(procedure, None)
 
     def on_tick(self) -> None:
-        """Ask again about one who waits for a procedure that somebody offers."""
-        if self._by_procedure and (now := self._clock.now()) >= self._again_at:
-            self._again_at = now + _AGAIN_S
+        """Every `_RETRY_S`, retry the oldest queued call of each procedure that has a callee."""
+        if self._by_procedure and (now := self._clock.now()) >= self._retry_at:
+            self._retry_at = now + _RETRY_S
             for procedure in list(self._by_procedure):
-                if self._newest(procedure):
-                    self._ask_next(procedure)
+                if self._newest_callee(procedure):
+                    self._retry_oldest(procedure)
 
     def reset(self) -> None:
-        """This node's incarnation has ended: nobody can say what was asked."""
-        self._ends = True
+        """Fail all running and queued calls as unavailable. Called when this node's incarnation ends."""
+        self._resetting = True
         self._internal_sessions.reset()
-        for sought in self._by_procedure.values():
-            for question in list(sought.waiting):
-                question.answer(ProcedureResult(error=Unavailable.uri, final=False))
+        for queue in self._by_procedure.values():
+            for call in list(queue.waiting):
+                call.answer(ProcedureResult(error=Unavailable.uri, final=False))
         self._by_procedure.clear()
-        self._ends = False
+        self._resetting = False
 
-    def _newest(self, procedure: _Procedure) -> int:
-        """The callee that came last and may know it (rule 22): index of its entry; 0: there is none."""
+    def _newest_callee(self, procedure: _Procedure) -> int:
+        """Return the log index of the newest callee whose registration is safe (rule 22), or 0 if there is none."""
         rows = self._ledger.tables.registrations.get(procedure[0])
         registration = None if rows is None else rows.first(procedure[1])
         if registration is None:
@@ -193,69 +184,68 @@ class AuthCalls:
         safe = self._ledger.safe
         return next((callee.index for callee in reversed(registration.callees) if callee.index <= safe), 0)
 
-    def _answered(self, question: AuthCall, asked: ProcedureResult) -> None:
-        if _says_something(asked) and _procedure(question) in self._by_procedure:
-            self._clock.call_later(0, self._ask_next, _procedure(question))  # its callee has a free place by then
-        if not question.open:
+    def _answered(self, call: AuthCall, result: ProcedureResult) -> None:
+        if _is_answer(result) and _procedure(call) in self._by_procedure:
+            self._clock.call_later(0, self._retry_oldest, _procedure(call))  # by then the callee has a free slot
+        if not call.open:
             return
-        if asked.error == Canceled.uri and not self._ends:
-            question.losses += 1
-        if _says_something(asked) or question.losses > _LOSSES_MAX:
-            question.answer(asked)
-        elif asked.error == TimedOut.uri or self._ends or not question.may_wait:
-            question.answer(msgspec.structs.replace(asked, final=False))
-        elif self._may_go_on(question, asked):
-            self.ask(question)
+        if result.error == Canceled.uri and not self._resetting:
+            call.losses += 1
+        if _is_answer(result) or call.losses > _LOSSES_MAX:
+            call.answer(result)
+        elif result.error == TimedOut.uri or self._resetting or not call.may_wait:
+            call.answer(msgspec.structs.replace(result, final=False))
+        elif self._can_retry_now(call, result):
+            self.ask(call)
         else:
-            self._wait(question, asked)
+            self._enqueue(call, result)
 
-    def _may_go_on(self, question: AuthCall, asked: ProcedureResult) -> bool:
-        """Whether somebody may take the question at once."""
-        return self._newest(_procedure(question)) > (0 if asked.error == Canceled.uri else question.seen)
+    def _can_retry_now(self, call: AuthCall, result: ProcedureResult) -> bool:
+        """Return True if a new callee has registered since the last attempt, or if a lost callee has a replacement."""
+        return self._newest_callee(_procedure(call)) > (0 if result.error == Canceled.uri else call.seen)
 
-    def _wait(self, question: AuthCall, asked: ProcedureResult) -> None:
-        if question.is_login and len(self._logins) >= self._limits.logins_waiting_max:
+    def _enqueue(self, call: AuthCall, result: ProcedureResult) -> None:
+        if call.is_login and len(self._logins) >= self._limits.logins_waiting_max:
             self._counters.add("logins_crowded_out")
-            question.answer(msgspec.structs.replace(asked, final=False))
+            call.answer(msgspec.structs.replace(result, final=False))
             return
-        procedure = _procedure(question)
-        sought = self._by_procedure.get(procedure)
+        procedure = _procedure(call)
+        queue = self._by_procedure.get(procedure)
         if not self._by_procedure:
-            self._again_at = self._clock.now() + _AGAIN_S
-        if sought is None:
-            sought = self._by_procedure[procedure] = _Sought(question.seen)
-        question.queues = (sought.waiting, self._logins) if question.is_login else (sought.waiting,)
-        for waiting in question.queues:
-            waiting[question] = None
-        if not question.error:
+            self._retry_at = self._clock.now() + _RETRY_S
+        if queue is None:
+            queue = self._by_procedure[procedure] = _Queue(call.seen)
+        call.queues = (queue.waiting, self._logins) if call.is_login else (queue.waiting,)
+        for waiting in call.queues:
+            waiting[call] = None
+        if not call.error:
             self._counters.add("questions_waited")
-        question.error = str(asked.error)
-        waiting_s = self._limits.authenticator_wait_s if question.is_login else self._waiting_s
-        if question.stall_tolerant_timer is None and waiting_s is not None:
-            question.stall_tolerant_timer = StallTolerantTimer(self._clock, waiting_s, self._give_up, question, asked)
+        call.error = str(result.error)
+        timeout_s = self._limits.authenticator_wait_s if call.is_login else self._timeout_s
+        if call.timer is None and timeout_s is not None:
+            call.timer = StallTolerantTimer(self._clock, timeout_s, self._give_up, call, result)
 
-    def _give_up(self, question: AuthCall, asked: ProcedureResult) -> None:
-        question.may_wait = False  # if it is being asked, that was the last time
-        if question.queues:
-            question.answer(msgspec.structs.replace(asked, final=False))
+    def _give_up(self, call: AuthCall, result: ProcedureResult) -> None:
+        call.may_wait = False  # a running attempt is the last one
+        if call.queues:
+            call.answer(msgspec.structs.replace(result, final=False))
 
-    def _ask_next(self, procedure: _Procedure) -> None:
-        """The procedure has answered: whoever has waited for it longest may have its turn."""
-        sought = self._by_procedure.get(procedure)
-        if sought is not None and sought.waiting and self._ledger.serving():
-            self._ask_anew([next(iter(sought.waiting))])
+    def _retry_oldest(self, procedure: _Procedure) -> None:
+        queue = self._by_procedure.get(procedure)
+        if queue is not None and queue.waiting and self._ledger.serving():
+            self._retry_calls([next(iter(queue.waiting))])
 
-    def _ask_anew(self, questions: Iterable[AuthCall]) -> None:
-        for question in questions:
-            if question.queues:
-                question.leave()
-                self.ask(question)
-
-
-def _says_something(asked: ProcedureResult) -> bool:
-    """Whether it was answered; an authenticator may say itself that there is no such realm."""
-    return asked.error not in _NOBODY_CAN_SAY or (asked.error == NO_SUCH_REALM and asked.text is not None)
+    def _retry_calls(self, calls: Iterable[AuthCall]) -> None:
+        for call in calls:
+            if call.queues:
+                call.dequeue()
+                self.ask(call)
 
 
-def _procedure(question: AuthCall) -> _Procedure:
-    return question.ask.realm, question.ask.procedure
+def _is_answer(result: ProcedureResult) -> bool:
+    """Return True if the result is the procedure's own decision. It may itself report that a realm is missing."""
+    return result.error not in _UNAVAILABLE or (result.error == NO_SUCH_REALM and result.text is not None)
+
+
+def _procedure(call: AuthCall) -> _Procedure:
+    return call.ask.realm, call.ask.procedure

@@ -36,11 +36,11 @@ class AuthProcedure:
 
     uri: str
     realm: str | None  # the only realm in which the router calls it; None: every realm with these rules
-    key: tuple[str | int, ...]  # its place in the configuration
+    key: tuple[str | int, ...]  # its path in the configuration
     permitted: frozenset[str]  # the roles whose permissions allow registering it
     providers: frozenset[str] | None  # the roles for which it is reserved; None: it is not reserved
     is_named: bool  # case 1 above
-    has_components: bool  # in the realm
+    has_components: bool  # the realm has local components
 
     def refuses(self, role: str) -> bool:
         """Return True if the configuration reserves the procedure for other roles."""
@@ -52,7 +52,7 @@ class AuthProcedure:
 
 
 class _Use(NamedTuple):
-    """A place in the configuration that names a procedure."""
+    """A use of an authenticator or authorizer in the configuration."""
 
     uri: str
     realm: str | None
@@ -71,28 +71,28 @@ def find(
     hosts = {section_of(each.realm) for each in local}
     for (uri, realm, sections), key in _uses(settings, section_of).items():
         grants = {section: dict(_grants(roles[section], uri)) for section in sections}
-        permissions = [each for of_roles in grants.values() for deciding in of_roles.values() for each in deciding]
+        permissions = [each for by_role in grants.values() for deciding in by_role.values() for each in deciding]
         is_named = any(each.uri == uri for each in permissions) or any(
             each.procedure == uri and realm in (None, each.realm) and section_of(each.realm) in sections
             for each in local
         )
         is_reserved = is_named or any(_is_narrow(each) and len(each.allow) < len(ACTIONS) for each in permissions)
-        for section, of_roles in grants.items():
+        for section, by_role in grants.items():
             providers = frozenset(
                 role
-                for role, deciding in of_roles.items()
+                for role, deciding in by_role.items()
                 if any(each.uri == uri if is_named else _is_narrow(each) for each in deciding)
             )
             found[section].append(
                 AuthProcedure(
-                    uri, realm, key, frozenset(of_roles), providers if is_reserved else None, is_named, section in hosts
+                    uri, realm, key, frozenset(by_role), providers if is_reserved else None, is_named, section in hosts
                 )
             )
     return found
 
 
 def _uses(settings: Any, section_of: Callable[[str], int | None]) -> dict[_Use, tuple[str | int, ...]]:
-    """Return each use with the first key that states it."""
+    """Return each use, with the first configuration key that names it."""
     uses: dict[_Use, tuple[str | int, ...]] = {}
     sections = [(name, *each) for name in ("realms", "realm_templates") for each in enumerate(getattr(settings, name))]
     for section, (name, index, realm) in enumerate(sections):
@@ -126,29 +126,29 @@ def _is_narrow(permission: Permission) -> bool:
 
 
 class ReservedProcedures:
-    """The guard of one realm's authenticators and authorizers."""
+    """Stops sessions in one realm from registering authenticators and authorizers that are reserved for others."""
 
     def __init__(self, ports: Ports, realm: str) -> None:
         self._ledger: Final = ports.ledger
         self._realm: Final = realm
         self.procedures: Sequence[AuthProcedure] = ()
-        self._of_components: set[str] = set()  # URIs that a component has registered, on any node
+        self._component_uris: set[str] = set()  # URIs that a component has registered, on any node
 
     def adapt(self, procedures: Iterable[AuthProcedure]) -> None:
-        """Apply another configuration. A component keeps its procedure while a reload restarts it."""
+        """Apply a new configuration. A component's procedure stays reserved while a reload restarts the component."""
         self.procedures = [each for each in procedures if each.realm in (None, self._realm)]
-        self._of_components &= {each.uri for each in self.procedures if each.has_components and not each.is_named}
+        self._component_uris &= {each.uri for each in self.procedures if each.has_components and not each.is_named}
 
     def learn(self) -> bool:
         """Reserve the procedures that components have registered. Return True if there is a new one."""
-        known = len(self._of_components)
+        known = len(self._component_uris)
         for each in self.procedures:
-            if not each.is_named and each.uri not in self._of_components and COMPONENT in self._authmethods(each.uri):
-                self._of_components.add(each.uri)
-        return len(self._of_components) > known
+            if not each.is_named and each.uri not in self._component_uris and COMPONENT in self._authmethods(each.uri):
+                self._component_uris.add(each.uri)
+        return len(self._component_uris) > known
 
     def displaces(self, session: Any, match: str, uri: str) -> bool:
-        """Return True if a component registers a procedure that clients registered before it could be reserved."""
+        """Return True if a component is registering an authenticator or authorizer that only ordinary clients hold."""
         if match != EXACT or session.grant.authmethod != COMPONENT:
             return False
         methods = (
@@ -164,10 +164,10 @@ class ReservedProcedures:
         return {session.authmethod for session in sessions if session is not None}
 
     def refusal(self, session: Any, match: str, pattern: str) -> NotAuthorized | None:
-        """Return the error for a registration that could receive the calls of a reserved procedure."""
+        """Return the error if this registration could receive calls that are reserved for other sessions, or None."""
         for each in self.procedures:
             if (
-                (each.refuses(session.authrole) or each.uri in self._of_components)
+                (each.refuses(session.authrole) or each.uri in self._component_uris)
                 and session.grant.authmethod != COMPONENT
                 and each.matches(match, pattern)
             ):

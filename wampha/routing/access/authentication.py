@@ -1,4 +1,4 @@
-"""Authentication: by which method a client proves who it is, what is noted of it, and who has failed too often."""
+"""Starts each client's login with the right method, and records the result in the audit log, metrics and limits."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from wampha.routing.sessions.session import Session
 
 
 class Authentication:
-    """One per node."""
+    """A node's entry point for logins. It also gives each new session its permissions."""
 
     def __init__(
         self,
@@ -43,64 +43,66 @@ class Authentication:
         realms: Realms,
     ) -> None:
         self.workers: Final = workers
-        self._chance: Final = chance
+        self._rng: Final = chance
         self.questions: Final = AuthCalls(ports, internal_sessions)
         self._cookies: Final = cookies
         self._outbox: Final = ports.outbox
-        self._waiting_s: Final = ports.limits.authenticator_timeout_s
+        self._timeout_s: Final = ports.limits.authenticator_timeout_s
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
         self._audit: Final = ports.audit
         self._ids: Final = ports.ids
         self._realms: Final = realms
         self.limits: Final = LoginLimits(ports)
-        self.failures: Final[dict[str, int]] = {}  # kind of method -> clients that could not prove who they are
+        self.failures: Final[dict[str, int]] = {}  # `_metric_label` -> number of failed logins
 
     def begin(self, hello: Any, client: Client, listener_auth: ListenerAuth) -> tuple[LoginRequest, Steps]:
-        """What HELLO claims, and the steps that prove it.
+        """Choose the method for a HELLO. Return the login request and the method's steps.
 
-        Raises SessionRefused if there is no such realm, or no method fits.
+        Raise SessionRefused if the realm does not exist or the listener accepts none of the client's methods.
         """
         try:
             return self._begin(hello, client, listener_auth)
         except SessionRefused as refused:
-            self._tell_refused({"realm": hello.realm or "", "peer": client.describe(), "authid": hello.authid}, refused)
+            self._audit_refusal(
+                {"realm": hello.realm or "", "peer": client.describe(), "authid": hello.authid}, refused
+            )
             raise
 
     def _begin(self, hello: Any, client: Client, listener_auth: ListenerAuth) -> tuple[LoginRequest, Steps]:
         cookie, realm = client.cookie(), hello.realm or ""
-        if listener_auth.needs_realm(hello.authmethods):  # some methods find it themselves
+        if listener_auth.needs_realm(hello.authmethods):  # some methods choose the realm themselves
             self._realms.check(realm)
         identity = self._cookies.identity(cookie, realm, listener_auth) if cookie is not None else None
         method = listener_auth.choose(hello.authmethods, identity is not None)
-        proves = not isinstance(method, Anonymous)
-        claim = LoginRequest(
+        needs_credentials = not isinstance(method, Anonymous)
+        request = LoginRequest(
             realm=realm,
             authid=hello.authid,
             authrole=hello.authrole,
             extra=hello.authextra or NO_OPTIONS,
-            says_argon2id_13=proves and is_first_command_line(hello.roles),
-            session=self._ids.session(),  # if it is somebody's, the log will say so (`SessionIdTaken`)
+            says_argon2id_13=needs_credentials and is_first_command_line(hello.roles),
+            session=self._ids.session(),  # the replicated log reports a duplicate id (`SessionIdTaken`)
             peer=client.describe(),
             connection=client,
-            certificate=client.certificate() if proves else None,
+            certificate=client.certificate() if needs_credentials else None,
             edition=listener_auth.edition,
-            method=_kind(method),
+            method=_metric_label(method),
             cookie=cookie,
             identity=identity,
-            account=_account(hello, realm, listener_auth) if proves else "",
+            account=_account(hello, realm, listener_auth) if needs_credentials else "",
         )
-        return claim, method.steps(claim, self._chance)
+        return request, method.steps(request, self._rng)
 
     @staticmethod
-    def origin(claim: LoginRequest) -> tuple[bytes | None, str]:
-        """Return the identity and the address under which the client's failures count."""
-        return None if claim.authid is None else _identity(claim), _address(claim)
+    def origin(request: LoginRequest) -> tuple[bytes | None, str]:
+        """Return the identity and the address under which the client's failed logins count."""
+        return None if request.authid is None else _identity(request), _address(request)
 
     def permissions(self, realm: Realm, session: int, grant: Grant, client: Client) -> Rights:
-        """What a session with this grant may do; raises SessionRefused if the realm has no such role.
+        """Return the permissions of a session with this grant. Raise SessionRefused if the realm lacks its role.
 
-        `client`: its connection, of which authorizers are told.
+        An authorizer gets the connection details of `client`.
         """
         role = realm.permissions_of(grant.authrole)
         if role is None:
@@ -115,34 +117,39 @@ class Authentication:
             client=client,
             questions=self.questions,
             outbox=self._outbox,
-            waiting_s=self._waiting_s,
+            timeout_s=self._timeout_s,
             clock=self._clock,
             counters=self._counters,
             audit=self._audit,
         )
 
-    def granted(self, claim: LoginRequest, grant: Grant, session: Session) -> None:
-        """The client is in."""
-        if claim.account:
-            identity, address = self.origin(claim)
+    def granted(self, request: LoginRequest, grant: Grant, session: Session) -> None:
+        """Record a successful login."""
+        if request.account:
+            identity, address = self.origin(request)
             if grant.authmethod in (ANONYMOUS, TLS):  # these do not check the name in HELLO
                 identity = None
             self.limits.know(identity, address)
             self.limits.tell_proved(identity, address)
-        fields = {"realm": session.realm, "session": claim.session, "authid": grant.authid, "authrole": grant.authrole}
+        fields = {
+            "realm": session.realm,
+            "session": request.session,
+            "authid": grant.authid,
+            "authrole": grant.authrole,
+        }
         method = COOKIE if is_cookie_login(grant) else grant.authmethod
-        self._audit.record("authenticated", {**_who(claim), **fields, "authmethod": method})
+        self._audit.record("authenticated", {**_who(request), **fields, "authmethod": method})
 
-    def refused(self, claim: LoginRequest, refused: SessionRefused) -> None:
-        """The client could not prove who it is."""
+    def refused(self, request: LoginRequest, refused: SessionRefused) -> None:
+        """Record a rejected login."""
         if isinstance(refused, LoginFailed):
             self._counters.add("authentications_failed")
-            self.failures[claim.method] = self.failures.get(claim.method, 0) + 1
-        self._tell_refused({**_who(claim), "authid": claim.authid}, refused)
+            self.failures[request.method] = self.failures.get(request.method, 0) + 1
+        self._audit_refusal({**_who(request), "authid": request.authid}, refused)
 
-    def _tell_refused(self, fields: Mapping[str, Any], refused: SessionRefused) -> None:
-        why = {"reason": refused.reason, "cause": refused.cause or str(refused)}
-        self._audit.record("authentication_failed", {**fields, **why})
+    def _audit_refusal(self, fields: Mapping[str, Any], refused: SessionRefused) -> None:
+        reasons = {"reason": refused.reason, "cause": refused.cause or str(refused)}
+        self._audit.record("authentication_failed", {**fields, **reasons})
 
 
 def _account(hello: Any, realm: str, listener_auth: ListenerAuth) -> str:
@@ -150,25 +157,25 @@ def _account(hello: Any, realm: str, listener_auth: ListenerAuth) -> str:
 
     The realm is part of it only if that realm has its own authenticator. Otherwise a client could invent realms.
     """
-    own = listener_auth.asks_about(hello.authmethods) and listener_auth.needs_realm(hello.authmethods)
-    return f"{realm if own else ''} {hello.authid}"
+    has_own_authenticator = listener_auth.asks_about(hello.authmethods) and listener_auth.needs_realm(hello.authmethods)
+    return f"{realm if has_own_authenticator else ''} {hello.authid}"
 
 
-def _who(claim: LoginRequest) -> dict[str, Any]:
-    return {"realm": claim.realm, "peer": claim.peer}
+def _who(request: LoginRequest) -> dict[str, Any]:
+    return {"realm": request.realm, "peer": request.peer}
 
 
-def _kind(method: object) -> str:
-    """What failures are counted under: of two methods the one that decides."""
+def _metric_label(method: object) -> str:
+    """Return the method's label for failed logins: its class name, so don't rename those classes."""
     return type(method.other if isinstance(method, CookieFirst) else method).__name__.lower()
 
 
-def _identity(claim: LoginRequest) -> bytes:
-    """What stands for an account: names of strangers may be long, and are remembered for a while."""
-    return hashlib.sha256(claim.account.encode(errors="surrogatepass")).digest()
+def _identity(request: LoginRequest) -> bytes:
+    """Return a hash of the account name. The limits store it, and clients may send very long names."""
+    return hashlib.sha256(request.account.encode(errors="surrogatepass")).digest()
 
 
-def _address(claim: LoginRequest) -> str:
-    """`claim.peer` is like `tcp4:192.0.2.1:50000 websocket json`."""
-    place = claim.peer.partition(" ")[0]
-    return rate_limit_key(place.partition(":")[2].rpartition(":")[0].strip("[]"))
+def _address(request: LoginRequest) -> str:
+    """Return the rate limit key for a `request.peer` such as `tcp4:192.0.2.1:50000 websocket json`."""
+    endpoint = request.peer.partition(" ")[0]
+    return rate_limit_key(endpoint.partition(":")[2].rpartition(":")[0].strip("[]"))

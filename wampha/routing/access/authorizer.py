@@ -1,12 +1,14 @@
-"""Dynamic authorizers: roles whose permissions a procedure of the user's decides, called as Crossbar calls it.
+"""Dynamic authorizers: a procedure of the user decides what a role may do. The call is the same as in Crossbar.io.
 
     authorize(session: dict, uri: str, action: str, options: dict) -> bool | dict
 
-`session` has `realm`, `session`, `authid`, `authrole`, `authmethod`, `authprovider`, `authextra` and `transport`;
-`options` are those of the message, with `match` for a pattern. A dict may have `allow`, `disclose` and `cache`. While
-it is asked, the client's message waits and nothing behind it is read (`errors.AwaitingAuthorization`): so nothing is
-overtaken. If nobody is there to answer, the message waits for a while (`auth_calls.py`). Then it is refused
-as one of which nobody could say, and so it is after an error or nonsense (`wamp.error.authorization_failed`).
+`session` has `realm`, `session`, `authid`, `authrole`, `authmethod`, `authprovider`, `authextra` and `transport`.
+`options` are the message's options, with `match` for a pattern. A returned dict has `allow`, and may have `disclose`
+and `cache`.
+
+During the call, the router reads no more from the client, so its messages stay in order. If the authorizer is absent,
+the message waits for a while (`auth_calls.py`). A timeout, an unexpected error or an invalid response gives
+`wamp.error.authorization_failed`.
 """
 
 from __future__ import annotations
@@ -26,14 +28,14 @@ from wampha.routing.access.auth_calls import AuthCall, AuthCalls
 from wampha.routing.access.permissions import PLAIN, Authorizer, Verdict
 from wampha.routing.ports import Audit, Client, Clock, Outbox
 
-_VERDICTS_MAX: Final = 1000  # remembered per session; more empty the memory
+_VERDICTS_MAX: Final = 1000  # cached per session; a full cache is cleared
 _REFUSED: Final = Verdict(allowed=False)
-_NO: Final = (NotAuthorized.uri, "wamp.error.authorization_denied")  # errors by which it says no
+_DENIALS: Final = (NotAuthorized.uri, "wamp.error.authorization_denied")  # errors that deny access
 _DISCLOSED: Final = Verdict(allowed=True, disclose=True)
 
 
-class _Said(msgspec.Struct):
-    """The answer of an authorizer; keys that are not known here are passed over."""
+class _Response(msgspec.Struct):
+    """An authorizer's response. Unknown keys are ignored."""
 
     allow: bool
     disclose: bool = False
@@ -47,7 +49,7 @@ class _Key(NamedTuple):
 
 
 class Decision:
-    """One that is awaited."""
+    """A pending decision of an authorizer."""
 
     __slots__ = ("_waiting", "made")
 
@@ -56,26 +58,26 @@ class Decision:
         self._waiting: list[Callable[[], None]] = []
 
     def then(self, call: Callable[[], None]) -> None:
-        """Call when it has been made, once; it has not been made yet."""
+        """Run `call` once when the decision is made. Use this only while `made` is False."""
         self._waiting.append(call)
 
     def make(self) -> None:
-        """It has been made: go on."""
+        """Mark the decision as made, and run the callbacks."""
         self.made = True
         waiting, self._waiting = self._waiting, []
         for call in waiting:
             call()
 
 
-class _Verdict(NamedTuple):
+class _CachedVerdict(NamedTuple):
     verdict: Verdict
-    until: float  # by the clock
-    once: bool  # it may not be cached: it holds for the message that waited
-    known: bool = True  # else nobody could say
+    until: float  # the expiry, in `Clock.now()` seconds
+    once: bool  # not cacheable: valid only for the message that waited for it
+    known: bool = True  # False: the authorizer failed
 
 
 class Authorization:
-    """What one session may do, as the authorizer says: in the place of `Permissions`."""
+    """The permissions of one session whose role has an authorizer. Implements `Rights`."""
 
     def __init__(
         self,
@@ -87,12 +89,12 @@ class Authorization:
         client: Client,
         questions: AuthCalls,
         outbox: Outbox,
-        waiting_s: float,
+        timeout_s: float,
         clock: Clock,
         counters: Counters,
         audit: Audit,
     ) -> None:
-        """The authorizer has `waiting_s` seconds to answer."""
+        """A decision that may not be cached expires after `timeout_s`, if its message has not used it by then."""
         self._authorizer: Final = authorizer
         self._realm: Final = realm
         self._subject: Final = {
@@ -105,102 +107,101 @@ class Authorization:
         }
         self._authextra: Final = dict(grant.authextra)
         self._client: Final = client
-        self._questions: Final = questions
+        self._auth_calls: Final = questions
         self._outbox: Final = outbox
-        self._waiting_s: Final = waiting_s
+        self._timeout_s: Final = timeout_s
         self._clock: Final = clock
         self._counters: Final = counters
         self._audit: Final = audit
-        self._verdicts: Final[dict[_Key, _Verdict]] = {}
+        self._verdicts: Final[dict[_Key, _CachedVerdict]] = {}
         self._awaited: Final[dict[_Key, Decision]] = {}
-        self._in_vain = False  # the last message has waited for an authorizer that did not come: the next ones do not
+        self._was_unavailable = False  # if the last call found no authorizer, the next ones are not queued
 
     def require(self, action: str, uri: str, options: Options = NO_OPTIONS) -> Verdict:
-        """As `Permissions.require`; raises AwaitingAuthorization while the authorizer is asked."""
+        """Like `Permissions.require`, but raise AwaitingAuthorization until the authorizer has answered."""
         return self._require(_Key(action, EXACT, uri), options)
 
     def may_receive(self, _: str) -> bool:
-        """Whether the session may get events on a topic: the authorizer was asked about the whole subscription."""
+        """Return True, because the authorizer has approved the whole subscription."""
         return True
 
     def require_pattern(self, action: str, match: str, pattern: str, options: Options = NO_OPTIONS) -> None:
-        """As `Permissions.require_pattern`, likewise."""
         self._require(_Key(action, match, pattern), options)
 
     def require_explicit(self, action: str, uri: str) -> None:
-        """As `Permissions.require_explicit`: the authorizer knows what it allows."""
+        """Like `require`. An authorizer's approval always counts as explicit."""
         self._require(_Key(action, EXACT, uri))
 
     def purge(self) -> None:
-        """Forget all decisions, those included that are awaited: whatever waits for one asks again."""
+        """Discard all cached and pending decisions. Waiting messages call the authorizer again."""
         self._verdicts.clear()
         self._awaited.clear()
 
     def _require(self, key: _Key, options: Options = NO_OPTIONS) -> Verdict:
-        found = self._verdicts.get(key)
-        if found is None or found.until < self._clock.now():
-            self._begin(key, options)
-            found = self._verdicts[key]  # it was answered at once
-        if found.once:
+        cached = self._verdicts.get(key)
+        if cached is None or cached.until < self._clock.now():
+            self._call_authorizer(key, options)
+            cached = self._verdicts[key]  # the authorizer answered at once
+        if cached.once:
             del self._verdicts[key]
-        if not found.known:
+        if not cached.known:
             raise AuthorizationFailed(
-                f"Nobody can say at the moment whether this session may {key.action} {key.uri!r}; try again."
+                f"Authorizer unavailable; cannot check whether this session may {key.action} {key.uri!r}; try again."
             )
-        if not found.verdict.allowed:
+        if not cached.verdict.allowed:
             raise NotAuthorized(f"This session is not allowed to {key.action} {key.uri!r}.")
-        return found.verdict
+        return cached.verdict
 
-    def _begin(self, key: _Key, options: Options) -> None:
+    def _call_authorizer(self, key: _Key, options: Options) -> None:
         decision = self._awaited.get(key)
         if decision is None:
             self._counters.add("authorizations_asked")
             decision = self._awaited[key] = Decision()
-            told = {name: value for name, value in options.items() if name != "match"}
+            call_options = {name: value for name, value in options.items() if name != "match"}
             if key.match != EXACT:
-                told["match"] = key.match
+                call_options["match"] = key.match
             subject = {**self._subject, "authextra": self._authextra, "transport": self._client.connection_details()}
-            args = (subject, key.uri, key.action, told)
-            asking = CallProcedure(self._realm, self._authorizer.procedure, args)
-            answered = partial(self._told, key, decision)
-            self._questions.ask(AuthCall(asking, answered, may_wait=not self._in_vain))
+            args = (subject, key.uri, key.action, call_options)
+            step = CallProcedure(self._realm, self._authorizer.procedure, args)
+            answered = partial(self._on_result, key, decision)
+            self._auth_calls.ask(AuthCall(step, answered, may_wait=not self._was_unavailable))
         if not decision.made:
             raise AwaitingAuthorization(decision)
 
-    def _told(self, key: _Key, decision: Decision, asked: ProcedureResult) -> None:
+    def _on_result(self, key: _Key, decision: Decision, result: ProcedureResult) -> None:
         if self._awaited.get(key) is decision:
             del self._awaited[key]
-            self._decide(key, asked)
+            self._store(key, result)
         decision.make()
         self._outbox.unblock(decision)
 
-    def _decide(self, key: _Key, asked: ProcedureResult) -> None:
-        said = _read(asked)
-        self._in_vain = not asked.final
-        known = not isinstance(said, str)
-        if isinstance(said, str):
+    def _store(self, key: _Key, result: ProcedureResult) -> None:
+        response = _read(result)
+        self._was_unavailable = not result.final
+        known = not isinstance(response, str)
+        if isinstance(response, str):
             self._counters.add("authorizations_failed")
             fields = {**self._subject, "procedure": self._authorizer.procedure, "action": key.action, "uri": key.uri}
-            self._audit.record("authorizer_failed", {**fields, "why": said})
-            said = _Said(allow=False)
+            self._audit.record("authorizer_failed", {**fields, "why": response})
+            response = _Response(allow=False)
         if len(self._verdicts) >= _VERDICTS_MAX:
             self._verdicts.clear()
-        verdict = _REFUSED if not said.allow else _DISCLOSED if said.disclose else PLAIN
-        holds_s = self._authorizer.cache_s if said.cache else self._waiting_s
-        self._verdicts[key] = _Verdict(verdict, self._clock.now() + holds_s, once=not said.cache, known=known)
+        verdict = _REFUSED if not response.allow else _DISCLOSED if response.disclose else PLAIN
+        valid_s = self._authorizer.cache_s if response.cache else self._timeout_s
+        self._verdicts[key] = _CachedVerdict(verdict, self._clock.now() + valid_s, once=not response.cache, known=known)
 
 
-def _read(asked: ProcedureResult) -> _Said | str:
-    """What the authorizer has decided, or why that cannot be known."""
-    if asked.error in _NO:
-        return _Said(allow=False)
-    if asked.error is not None:
-        return f"it answered {asked.error}" + (f": {asked.text}" if asked.text else "")
-    if isinstance(asked.value, bool):
-        return _Said(allow=asked.value)
-    if not isinstance(asked.value, Mapping):
-        return f"it answered a {type(asked.value).__name__}, which is neither true, false nor a dict with `allow`"
+def _read(result: ProcedureResult) -> _Response | str:
+    """Return the authorizer's decision, or a message for the log if it gave no valid one."""
+    if result.error in _DENIALS:
+        return _Response(allow=False)
+    if result.error is not None:
+        return f"the authorizer answered {result.error}" + (f": {result.text}" if result.text else "")
+    if isinstance(result.value, bool):
+        return _Response(allow=result.value)
+    if not isinstance(result.value, Mapping):
+        return f"the authorizer returned a {type(result.value).__name__}; expected true, false or a dict with `allow`"
     try:
-        return msgspec.convert(asked.value, _Said)
+        return msgspec.convert(result.value, _Response)
     except msgspec.ValidationError as error:
-        return f"what it answered makes no sense: {error}"
+        return f"the authorizer returned an invalid response: {error}"

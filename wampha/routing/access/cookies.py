@@ -1,11 +1,10 @@
-"""Logins by cookie: what the cluster is told of browsers' cookies, and whose sessions a logout ends.
+"""Replicates login cookies through the cluster's log, and tracks which sessions a logout ends.
 
-    WELCOME by another method  -> RememberCookie
-    GOODBYE or kill with the reason `wamp.close.logout`, or another user with the same cookie  -> ForgetCookie
-    PERIOD_S without its end, at the node that leads  -> EndPeriod
+    WELCOME after another method                                                  -> RememberCookie
+    GOODBYE or kill with `wamp.close.logout`, or another user on the same cookie  -> ForgetCookie
+    PERIOD_S has passed on the leader                                             -> EndPeriod
 
-A logout is stated again until it has taken effect. A cookie that could not be remembered is no harm: its user is asked
-for a proof once more.
+A logout is proposed again until it takes effect. A lost RememberCookie is harmless: the user just logs in again.
 
 Two authenticators may use one name for different people. So a cookie that an authenticator approved gets a second row,
 its *binding*, which names that authenticator. Older releases ignore the binding and still accept the cookie.
@@ -29,8 +28,8 @@ from wampha.state.commands import EndPeriod, ForgetCookie, Identity, Outcome, Re
 from wampha.state.cookie_table import BINDING, PERIOD_S
 
 
-class _Held(NamedTuple):
-    """A cookie that stands for an identity."""
+class _CookieLogin(NamedTuple):
+    """A cookie's digest, its user, and its lifetime in units of `PERIOD_S`."""
 
     digest: bytes
     identity: Identity
@@ -38,7 +37,7 @@ class _Held(NamedTuple):
 
 
 class KnownCookies:
-    """One per node."""
+    """A node's view of the cluster's login cookies, and its sessions for each cookie."""
 
     def __init__(self, ports: Ports, listener_auths: Sequence[ListenerAuth]) -> None:
         self._listener_auths: Final = listener_auths
@@ -47,12 +46,12 @@ class KnownCookies:
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
         self._audit: Final = ports.audit
-        self._held: Final[dict[int, _Held]] = {}  # session id -> of sessions here that came with a cookie
-        self._sessions: Final[dict[bytes, dict[int, Session]]] = {}  # digest -> the same sessions
-        self._leaving: Final[dict[bytes, _Held]] = {}  # logouts that have not taken effect, oldest first
-        self._doubtful: Final[dict[bytes, None]] = {}  # those of them that may be lost
-        self._period = -1  # the last one seen
-        self._since = 0.0  # when it was seen first
+        self._by_session: Final[dict[int, _CookieLogin]] = {}  # key: the id of a local session
+        self._sessions: Final[dict[bytes, dict[int, Session]]] = {}  # cookie digest -> local sessions by id
+        self._pending_logouts: Final[dict[bytes, _CookieLogin]] = {}  # by digest, oldest first
+        self._retry_logouts: Final[dict[bytes, None]] = {}  # pending logouts whose command may be lost
+        self._period = -1  # the cookie table's period at the last tick
+        self._period_start = 0.0  # when this node first saw that period
 
     def identity(self, cookie: BrowserCookie | None, realm: str, listener_auth: ListenerAuth) -> Identity | None:
         """Return the user of a cookie, if it is valid in this realm and at this listener or path."""
@@ -76,66 +75,66 @@ class KnownCookies:
         return len({each.authenticators[method] for each in self._listener_auths if method in each.authenticators}) <= 1
 
     def is_logged_in(self, cookie: str) -> bool:
-        """Whether somebody has proved something with this cookie; else a browser is given another one.
+        """Return True if a user has logged in with this cookie and not logged out.
 
-        So nobody can make somebody else prove something with a cookie of his own.
+        Paths that allow cookie logins replace every other cookie with a new one, which prevents session fixation.
         """
         return self._ledger.tables.cookies.identity(digest_of(cookie)) is not None
 
-    def on_login(self, session: Session, claim: LoginRequest, grant: Grant, listener_auth: ListenerAuth) -> None:
+    def on_login(self, session: Session, request: LoginRequest, grant: Grant, listener_auth: ListenerAuth) -> None:
         """Link a new session to its cookie, and remember the cookie if the user gave credentials."""
-        assert claim.cookie is not None, "the client has a cookie"
+        assert request.cookie is not None, "the client has a cookie"
         if is_cookie_login(grant):
-            assert claim.identity is not None, "who comes by a cookie is known"
-            self._hold(session, _held(claim.cookie, claim.identity))
+            assert request.identity is not None, "a cookie login has an identity"
+            self._link(session, _cookie_login(request.cookie, request.identity))
         elif grant.standing:
-            name = claim.authid or grant.authid
-            proof = evidence(claim.cookie.value, grant.standing)
-            identity = Identity(claim.realm, name, grant.authmethod, proof)
-            self._prove(session, _held(claim.cookie, identity), listener_auth)
+            name = request.authid or grant.authid
+            proof = evidence(request.cookie.value, grant.standing)
+            identity = Identity(request.realm, name, grant.authmethod, proof)
+            self._on_credentials(session, _cookie_login(request.cookie, identity), listener_auth)
 
-    def _prove(self, session: Session, held: _Held, listener_auth: ListenerAuth) -> None:
-        known, identity = self._ledger.tables.cookies.get(held.digest), held.identity
+    def _on_credentials(self, session: Session, login: _CookieLogin, listener_auth: ListenerAuth) -> None:
+        known, identity = self._ledger.tables.cookies.get(login.digest), login.identity
         if known is None:
-            self._hold(session, held)
-            self._remember(held, listener_auth.authenticators.get(identity.authmethod))
+            self._link(session, login)
+            self._remember(login, listener_auth.authenticators.get(identity.authmethod))
         elif known.void or known.identity.realm != identity.realm:
             return
-        elif known.identity == identity and self._same_authenticator(held.digest, identity, listener_auth):
-            self._hold(session, held)  # who has proved it once more may log out here, too
+        elif known.identity == identity and self._same_authenticator(login.digest, identity, listener_auth):
+            self._link(session, login)  # the same user logged in again, and may log out from this session too
         else:
-            # Another user, or one whose principal has changed meanwhile: it stands for nobody from now on.
-            self._forget(_Held(held.digest, known.identity, held.periods))
+            # Another user, or a changed principal: invalidate the cookie.
+            self._forget(_CookieLogin(login.digest, known.identity, login.periods))
 
-    def _remember(self, held: _Held, authenticator: bytes | None) -> None:
-        ledger, identity, rows_max = self._ledger, held.identity, self._rows_max()
+    def _remember(self, login: _CookieLogin, authenticator: bytes | None) -> None:
+        ledger, identity, rows_max = self._ledger, login.identity, self._rows_max()
         cookies = ledger.tables.cookies
         drops_binding = len(cookies) >= rows_max and cookies.oldest().identity.realm.startswith(BINDING)
         if authenticator is not None:  # the binding comes first and expires last
             rows_max += 1
             binding = Identity(BINDING + identity.realm, identity.name, identity.authmethod, authenticator)
-            digest = _binding_digest(held.digest, identity)
-            ledger.propose(RememberCookie(ledger.owner, digest, binding, held.periods + 1, rows_max), _whatever)
+            digest = _binding_digest(login.digest, identity)
+            ledger.propose(RememberCookie(ledger.owner, digest, binding, login.periods + 1, rows_max), _ignore)
         if drops_binding:
-            rows_max -= 1  # its cookie goes with it
-        ledger.propose(RememberCookie(ledger.owner, held.digest, identity, held.periods, rows_max), self._remembered)
+            rows_max -= 1  # also evict that binding's cookie
+        ledger.propose(RememberCookie(ledger.owner, login.digest, identity, login.periods, rows_max), self._remembered)
 
     def _rows_max(self) -> int:
-        """Return the limit for the table; bindings do not count as cookies."""
+        """Return the row limit for the cookie table. Bindings do not count as cookies."""
         return self._cookies_max + min(self._ledger.tables.cookies.bindings, self._cookies_max)
 
     def _remembered(self, outcome: Outcome) -> None:
         if outcome is Outcome.OK:
             self._counters.add("cookies_remembered")
 
-    def _hold(self, session: Session, held: _Held) -> None:
-        self._held[session.id] = held
-        self._sessions.setdefault(held.digest, {})[session.id] = session
+    def _link(self, session: Session, login: _CookieLogin) -> None:
+        self._by_session[session.id] = login
+        self._sessions.setdefault(login.digest, {})[session.id] = session
 
     def digest(self, session: Session) -> bytes:
-        """Return the digest of the cookie whose logout ends this session, or nothing."""
-        held = self._held.get(session.id)
-        return b"" if held is None else held.digest
+        """Return the digest of the cookie whose logout ends this session, or b"" if it has no cookie."""
+        login = self._by_session.get(session.id)
+        return b"" if login is None else login.digest
 
     def is_logged_out(self, digest: bytes, *, if_unknown: bool = False) -> bool:
         known = self._ledger.tables.cookies.get(digest)
@@ -150,38 +149,38 @@ class KnownCookies:
         cookies = self._ledger.tables.cookies
         known = cookies.get(digest)
         if known is not None:
-            self._hold(session, _Held(digest, known.identity, known.ends - cookies.period + 1))
+            self._link(session, _CookieLogin(digest, known.identity, known.ends - cookies.period + 1))
         elif digest:  # the cookie has expired, but a logout still ends its sessions
-            self._hold(session, _Held(digest, Identity(session.realm, session.authid, "", b""), 2))
+            self._link(session, _CookieLogin(digest, Identity(session.realm, session.authid, "", b""), 2))
 
     def on_resume(self, session: Session, cookie: BrowserCookie | None) -> None:
         """Link a resumed session that has no cookie yet to the cookie of its new connection."""
-        if cookie is None or session.id in self._held:
+        if cookie is None or session.id in self._by_session:
             return
         identity, proved = self._ledger.tables.cookies.identity(digest_of(cookie.value)), session.grant.proved
-        # The realm for which it has asked may have been another one.
+        # The session may have joined another realm than the one in its HELLO.
         if identity is not None and (
             identity.realm == session.realm
             or (proved is not None and (proved.method, proved.name) == (identity.authmethod, identity.name))
         ):
-            self._hold(session, _held(cookie, identity))
+            self._link(session, _cookie_login(cookie, identity))
 
     def on_leave(self, session: Session) -> None:
-        """A session is over, or goes on at another node; its cookie stays."""
-        held = self._held.pop(session.id, None)
-        if held is None:
+        """Unlink a session that has ended or moved to another node. Its cookie stays valid."""
+        login = self._by_session.pop(session.id, None)
+        if login is None:
             return
-        sessions = self._sessions[held.digest]
+        sessions = self._sessions[login.digest]
         del sessions[session.id]
         if not sessions:
-            del self._sessions[held.digest]
+            del self._sessions[login.digest]
 
     def log_out(self, session: Session) -> None:
-        """The cookie of this session, which is about to end, lets nobody in any more."""
-        held = self._held.get(session.id)
-        if held is not None:
+        """Invalidate the cookie of a session that is about to end."""
+        login = self._by_session.get(session.id)
+        if login is not None:
             self._audit.record("logged_out", audit_fields(session))
-            self._forget(held)
+            self._forget(login)
 
     def log_out_users(self, realm: str, users: Collection[tuple[str, str]]) -> None:
         """Forget all cookies of these users, given as (method, name), except those for other realms."""
@@ -189,66 +188,66 @@ class KnownCookies:
         for cookie in list(cookies):
             identity = cookie.identity
             if not cookie.void and identity.realm in (realm, "") and (identity.authmethod, identity.name) in users:
-                self._forget(_Held(cookie.digest, identity, cookie.ends - cookies.period + 1))
+                self._forget(_CookieLogin(cookie.digest, identity, cookie.ends - cookies.period + 1))
 
     def sessions_of(self, digest: bytes) -> list[Session]:
-        """The sessions of this node that came with a cookie, to be ended."""
+        """Return this node's sessions that are linked to the cookie."""
         return list(self._sessions.get(digest, {}).values())
 
     # ---- logouts
 
-    def _forget(self, held: _Held) -> None:
-        if len(self._leaving) >= self._cookies_max and held.digest not in self._leaving:
+    def _forget(self, login: _CookieLogin) -> None:
+        if len(self._pending_logouts) >= self._cookies_max and login.digest not in self._pending_logouts:
             self._counters.add("cookies_crowded_out")
-            self._settle(next(iter(self._leaving)))
-        self._leaving[held.digest] = held
-        self._state(held)
+            self._drop_logout(next(iter(self._pending_logouts)))
+        self._pending_logouts[login.digest] = login
+        self._propose_logout(login)
 
-    def _state(self, held: _Held) -> None:
-        self._doubtful.pop(held.digest, None)
-        forget = ForgetCookie(self._ledger.owner, held.digest, held.identity, held.periods, self._rows_max())
-        self._ledger.propose(forget, partial(self._forgotten, held.digest))
+    def _propose_logout(self, login: _CookieLogin) -> None:
+        self._retry_logouts.pop(login.digest, None)
+        forget = ForgetCookie(self._ledger.owner, login.digest, login.identity, login.periods, self._rows_max())
+        self._ledger.propose(forget, partial(self._forgotten, login.digest))
 
     def _forgotten(self, digest: bytes, outcome: Outcome) -> None:
-        if digest not in self._leaving:
+        if digest not in self._pending_logouts:
             return
         if outcome is Outcome.OK:
             self._counters.add("cookies_forgotten")
-            self._settle(digest)
+            self._drop_logout(digest)
         elif outcome is Outcome.REFUSED:
-            self._settle(digest)  # a node that is up cannot read it, and so no cookie has ever been remembered
+            self._drop_logout(digest)  # a running node is too old for cookies, so none was ever stored
         else:
-            self._doubtful[digest] = None
+            self._retry_logouts[digest] = None
 
-    def _settle(self, digest: bytes) -> None:
-        self._leaving.pop(digest, None)
-        self._doubtful.pop(digest, None)
+    def _drop_logout(self, digest: bytes) -> None:
+        self._pending_logouts.pop(digest, None)
+        self._retry_logouts.pop(digest, None)
 
     # ---- time
 
     def on_tick(self) -> None:
-        """State again what may be lost, and end the period when its time has come."""
+        """Retry logouts that may be lost. On the leader, also advance the period by which cookies expire."""
         ledger = self._ledger
         if not ledger.serving():
             return
-        for digest in list(self._doubtful):
-            self._state(self._leaving[digest])
+        for digest in list(self._retry_logouts):
+            self._propose_logout(self._pending_logouts[digest])
         cookies, now = ledger.tables.cookies, self._clock.now()
         if cookies.period != self._period or not len(cookies):
-            self._period, self._since = cookies.period, now
-        elif now - self._since >= PERIOD_S and ledger.tables.leader in ("", ledger.owner.name):
-            self._since = now
-            ledger.propose(EndPeriod(ledger.owner, cookies.period), _whatever)
+            self._period, self._period_start = cookies.period, now
+        elif now - self._period_start >= PERIOD_S and ledger.tables.leader in ("", ledger.owner.name):
+            self._period_start = now
+            ledger.propose(EndPeriod(ledger.owner, cookies.period), _ignore)
 
 
-def _held(cookie: BrowserCookie, identity: Identity) -> _Held:
-    """What stands for an identity for as long as the browser keeps it, rounded up."""
-    return _Held(digest_of(cookie.value), identity, math.ceil(cookie.lifetime_s / PERIOD_S) + 1)
+def _cookie_login(cookie: BrowserCookie, identity: Identity) -> _CookieLogin:
+    """Build the record for a cookie. Its lifetime is the cookie's Max-Age, rounded up to whole periods."""
+    return _CookieLogin(digest_of(cookie.value), identity, math.ceil(cookie.lifetime_s / PERIOD_S) + 1)
 
 
 def _binding_digest(digest: bytes, identity: Identity) -> bytes:
     return stable_digest((digest, identity))
 
 
-def _whatever(outcome: Outcome) -> None:
+def _ignore(outcome: Outcome) -> None:
     """Ignore the outcome of a proposal."""

@@ -13,18 +13,18 @@ from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Clock, Ledger
 
-_LOOK_S: Final = 0.05  # until this node is a member
-_AGAIN_S: Final = 1.0
+_POLL_S: Final = 0.05  # how often to check whether this node has joined
+_RETRY_S: Final = 1.0
 
 
 class OfferDecoyKey(Question, frozen=True, tag="OfferDecoyKey"):
-    """Adopt this key if it is older than yours, and answer with the one that you use then."""
+    """A node's offer of its decoy key. The receiver adopts it if it is older, and replies with the key in use."""
 
-    dated: bytes  # the time of its creation, then the key: the smallest is the oldest
+    dated: bytes  # creation time, then the key, so the oldest sorts first
 
 
 class DecoyExchange:
-    """One node's side of the exchange."""
+    """Offers this node's decoy key to the other nodes, and adopts an older key from them."""
 
     def __init__(
         self, dated: bytes, adopt: Callable[[bytes], None], *, ledger: Ledger, queries: ClusterQueries, clock: Clock
@@ -42,9 +42,9 @@ class DecoyExchange:
 
     def _ask(self) -> None:
         if self._ledger.owner not in self._ledger.tables.up:
-            self._timer = self._clock.call_later(_LOOK_S, self._ask)
+            self._timer = self._clock.call_later(_POLL_S, self._ask)
             return
-        self._timer = self._clock.call_later(_AGAIN_S, self._ask)  # unless all answer
+        self._timer = self._clock.call_later(_RETRY_S, self._ask)  # canceled when all nodes have answered
         try:
             self._queries.ask(OfferDecoyKey(self._dated), self._answered)
         except Unavailable:

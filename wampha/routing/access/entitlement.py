@@ -1,4 +1,4 @@
-"""Subscriptions and registrations that depend on a permission, and end with it."""
+"""Subscriptions and registrations that end when the session loses its permission for them."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from wampha.routing.sessions.session import Session
 
 
 class Entitlement(NamedTuple):
-    """A subscription or registration."""
+    """A session's subscription or registration, with a function that revokes it."""
 
     session: Session
     action: str  # "subscribe" or "register"
     match: str
     uri: str
-    take: Callable[[WampError], None]  # take it away and tell the session, unless it has given it up meanwhile
+    take: Callable[[WampError], None]  # revokes it and notifies the session, if the session still has it
 
 
 def may_serve(session: Session, procedure: str) -> bool:

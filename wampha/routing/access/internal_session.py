@@ -1,4 +1,4 @@
-"""Sessions of the router itself, without a client: they call users' procedures, e.g. an authenticator."""
+"""The router's own sessions, through which it calls authenticators and authorizers."""
 
 from __future__ import annotations
 
@@ -20,64 +20,62 @@ from wampha.routing.rpc.calls import Calls
 from wampha.routing.sessions.session import Session
 
 _EVERYTHING: Final = Permissions([Permission(uri="", match="prefix", allow=frozenset(ACTIONS))])
-_GRANT: Final = Grant(ROUTER_AUTHID, "trusted", "internal", "internal")  # the role as Crossbar calls it
+_GRANT: Final = Grant(ROUTER_AUTHID, "trusted", "internal", "internal")  # Crossbar.io's name for this role
 
 
 class InternalSession(Unconnected):
-    """Calls procedures of one realm, on whatever node they are; `routing.ports.Client` of its own session."""
+    """The router's session in one realm. It calls procedures on any node, and acts as its own `Client`."""
 
     def __init__(self, realm: Realm, session_id: int) -> None:
-        """`session_id`: what callees see as the caller."""
+        """Callees see `session_id` as the caller."""
         self._realm: Final = realm
         self._requests: Final = itertools.count(1)
-        self._waiting: Final[dict[int, Callable[[ProcedureResult], None]]] = {}  # CALL.Request -> whom to tell
+        self._pending: Final[dict[int, Callable[[ProcedureResult], None]]] = {}  # key: CALL.Request
         self.session: Final = Session(
             session_id=session_id, realm=realm.name, grant=_GRANT, permissions=_EVERYTHING, client=self
         )
 
     def call(
-        self, procedure: str, args: Sequence[Any], timeout_s: float, told: Callable[[ProcedureResult], None]
+        self, procedure: str, args: Sequence[Any], timeout_s: float, on_result: Callable[[ProcedureResult], None]
     ) -> None:
-        """Call a procedure; `told` is called once, with its first result or the URI of an error, perhaps at once.
+        """Call a procedure, and pass its first result or its error to `on_result`.
 
-        It is called within `timeout_s`, whatever becomes of the callee and its node.
+        `on_result` runs exactly once: possibly at once, and within `timeout_s` even if the callee or its node dies.
         """
         request = next(self._requests)
-        self._waiting[request] = told
-        # Who calls is told unasked, as by Crossbar: procedures that are for the router alone refuse all others.
+        self._pending[request] = on_result
+        # Disclose the caller, as Crossbar.io does, so that a procedure can reject callers other than the router.
         options = {"timeout": max(1, round(timeout_s / self._realm.timeout_unit_s)), "disclose_me": True}
         try:
             self._realm.dealer.call(self.session, Call(request, options, procedure, Payload.of(args)))
         except WampError as error:
-            self._tell(request, ProcedureResult(error=error.uri))
+            self._finish(request, ProcedureResult(error=error.uri))
 
     @property
     def waits(self) -> bool:
-        """Whether an answer is awaited."""
-        return bool(self._waiting)
-
-    # ---- the client of the session
+        """True if a call is pending."""
+        return bool(self._pending)
 
     def send(self, message: Any) -> None:
-        """A RESULT or an ERROR has come for one of the calls."""
+        """Handle the RESULT or ERROR for one of this session's calls."""
         if isinstance(message, Error):
-            self._tell(message.request, ProcedureResult(error=message.error, text=_text(message.payload)))
+            self._finish(message.request, ProcedureResult(error=message.error, text=_text(message.payload)))
             return
         try:
             args = message.payload.args()
         except Untranscodable:
-            self._tell(message.request, ProcedureResult(error=Unavailable.uri))
+            self._finish(message.request, ProcedureResult(error=Unavailable.uri))
         else:
-            self._tell(message.request, ProcedureResult(value=args[0] if args else None))
+            self._finish(message.request, ProcedureResult(value=args[0] if args else None))
 
-    def _tell(self, request: int, asked: ProcedureResult) -> None:
-        told = self._waiting.pop(request, None)
-        if told is not None:
-            told(asked)
+    def _finish(self, request: int, result: ProcedureResult) -> None:
+        on_result = self._pending.pop(request, None)
+        if on_result is not None:
+            on_result(result)
 
 
 def _text(payload: Payload) -> str | None:
-    """The first argument of an error, as text."""
+    """Return an error's first argument as a string, or None if it has none."""
     try:
         args = payload.args()
     except Untranscodable:
@@ -86,7 +84,7 @@ def _text(payload: Payload) -> str | None:
 
 
 class InternalSessions:
-    """Those of all realms, each made when it is first needed."""
+    """The router's own sessions, one for each realm, created on first use."""
 
     def __init__(self, *, realms: Realms, ids: Ids, calls: Calls, timeout_s: float) -> None:
         self._realms: Final = realms
@@ -95,30 +93,30 @@ class InternalSessions:
         self._timeout_s: Final = timeout_s
         self._by_realm: Final[dict[str, InternalSession]] = {}
 
-    def ask(self, ask: CallProcedure, told: Callable[[ProcedureResult], None]) -> None:
-        """Call the procedure; `told` is called once, within the time, perhaps before this returns."""
+    def ask(self, ask: CallProcedure, on_result: Callable[[ProcedureResult], None]) -> None:
+        """Call the procedure. `on_result` runs exactly once, within the timeout and possibly before this returns."""
         realm = self._realms.find(ask.realm)
         if realm is None:
-            told(ProcedureResult(error="wamp.error.no_such_realm"))
+            on_result(ProcedureResult(error="wamp.error.no_such_realm"))
             return
         internal_session = self._by_realm.get(ask.realm)
         if internal_session is None:
             internal_session = self._by_realm[ask.realm] = InternalSession(realm, self._ids.session())
-        internal_session.call(ask.procedure, ask.args, self._timeout_s, told)
+        internal_session.call(ask.procedure, ask.args, self._timeout_s, on_result)
 
     def waits(self, realm: str) -> bool:
-        """Whether an answer is awaited in the realm of this name."""
+        """Return True if the router has a pending call in this realm."""
         internal_session = self._by_realm.get(realm)
         return internal_session is not None and internal_session.waits
 
     def forget(self, realm: str) -> None:
-        """The realm is there no longer: errors answer what was asked there."""
+        """Close the router's session in a realm that was removed. Its pending calls fail."""
         internal_session = self._by_realm.pop(realm, None)
         if internal_session is not None:
             self._calls.caller_dismissed(internal_session.session)
             internal_session.session.open = False
 
     def reset(self) -> None:
-        """This node's incarnation has ended: errors answer what was asked, and new sessions ask what follows."""
+        """Close all the router's sessions and fail their pending calls. Called when this node's incarnation ends."""
         for realm in list(self._by_realm):
             self.forget(realm)

@@ -1,14 +1,14 @@
-"""The limits on failed logins.
+"""Enforces the rate limits on failed logins.
 
-Failures are counted in three token buckets: per name at an address, per address, and per name at all addresses. The
-last one slows down guessing from many addresses. It never applies to an address that has logged in under the name or
-has had no failure with it for a minute, so guessing locks no other address out.
+Failures count in three token buckets: per name at an address, per address, and per name at all addresses. The last one
+slows down guessing from many addresses. It never applies to an address that has logged in under the name, or has had no
+failure with it for a minute, so guessing locks no other address out.
 
-An attempt needs a *place* before the client learns its result. A bucket has as many places as it has failures left, and
-attempts get them in the order of arrival. So parallel guesses reveal no more than guesses in a row, even if a right
-answer is faster than a wrong one. An attempt without a place waits; only real failures get it rejected.
+An attempt needs a *place* (a slot) in each bucket before the client learns its result. A bucket has one place for each
+token left, and attempts get them in order of arrival. So parallel guesses reveal no more than sequential ones, even if
+a correct guess is answered faster. An attempt without a place is queued; only real failures get it rejected.
 
-Each authenticator has its own places. Logins that wait for an absent authenticator must not block its own login.
+Each authenticator has its own places, so that logins waiting for an absent authenticator cannot block its own login.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from wampha.auth.throttle import Known, SharedCounts, Throttle, Unshared
 from wampha.errors import SessionUnavailable, Unavailable
 from wampha.routing.ports import Ports
 
-_NAME_PER_MINUTE: Final = 10  # failures that expire
+_NAME_PER_MINUTE: Final = 10  # refill rates of the buckets
 _ADDRESS_PER_MINUTE: Final = 60
-_EVERYWHERE: Final = 3  # a name may fail at all addresses together as often as at this many
+_ALL_ADDRESSES_FACTOR: Final = 3  # a name's limit at all addresses is this many times its limit at one
 _FORGET_S: Final = 60.0  # how often buckets that are full again are dropped
-_POLL_S: Final = 0.02  # for places that other addresses or workers give up
+_POLL_S: Final = 0.02  # how often queued attempts look for places that other addresses or workers released
 
 _Queue = tuple[str, bytes]  # address, authenticator
 _Wake = Callable[[SessionUnavailable | None], None]
@@ -41,8 +41,8 @@ class Attempt:
         self.identity: Final = identity
         self.address: Final = address
         self.authenticator: Final = authenticator
-        self.places: list[bytes] = []  # empty while it waits
-        self.wake: _Wake | None = None  # while it waits
+        self.places: list[bytes] = []  # the buckets in which it holds a place; empty while queued
+        self.wake: _Wake | None = None  # set while the attempt is queued
 
 
 class LoginLimits:
@@ -54,18 +54,20 @@ class LoginLimits:
         burst = ports.limits.identity_failures_max
         self._names: Final = Throttle(burst=burst, per_minute=_NAME_PER_MINUTE)  # by (address, identity)
         self._recent: Final = Throttle(burst=1, per_minute=1)  # by (address, identity)
-        self._everywhere: Final = Throttle(burst=burst * _EVERYWHERE, per_minute=_NAME_PER_MINUTE * _EVERYWHERE)
+        self._everywhere: Final = Throttle(
+            burst=burst * _ALL_ADDRESSES_FACTOR, per_minute=_NAME_PER_MINUTE * _ALL_ADDRESSES_FACTOR
+        )
         self._addresses: Final = Throttle(burst=ports.limits.address_failures_max, per_minute=_ADDRESS_PER_MINUTE)
         self._known: Final = Known()  # (address, identity)
         self._forgotten_at = ports.clock.now()
         self._taken: Final[dict[bytes, int]] = {}  # places, by bucket
         self._waiting: Final[dict[_Queue, dict[bytes | None, dict[Attempt, None]]]] = {}  # by identity, oldest first
-        self._eager: Final[dict[str, dict[Attempt, Callable[[], None]]]] = {}  # by address; see `start_early`
+        self._early: Final[dict[str, dict[Attempt, Callable[[], None]]]] = {}  # by address; see `start_early`
         self._due: Final[set[_Queue]] = set()
         self._polling = False
         # Workers replace these three. `tell_failed` calls its last argument when all workers have counted the failure.
         self.shared: SharedCounts = Unshared()
-        self.tell_failed: Callable[[bytes | None, str, Callable[[], None]], None] = lambda _, __, told: told()
+        self.tell_failed: Callable[[bytes | None, str, Callable[[], None]], None] = lambda _, __, done: done()
         self.tell_proved: Callable[[bytes | None, str], None] = lambda identity, address: None
 
     # ---- attempts
@@ -76,7 +78,7 @@ class LoginLimits:
             raise self._rejection(wait_s)
 
     def admit(self, attempt: Attempt, wake: _Wake) -> None:
-        """Give the attempt its places, or queue it. Then `wake` gets None when it has them, or else its rejection."""
+        """Give the attempt its places, or queue it. A queued attempt's `wake` later gets None or its rejection."""
         queue = attempt.address, attempt.authenticator
         if attempt.identity in self._waiting.get(queue, ()) or self._take(attempt) is not None:
             attempt.wake = wake
@@ -86,15 +88,15 @@ class LoginLimits:
                 self._clock.call_later(_POLL_S, self._poll)
 
     def start_early(self, attempt: Attempt, start: Callable[[], None]) -> None:
-        """Call `start` if a login from the address succeeds while the attempt waits.
+        """Call `start` if another login from the same address succeeds while this attempt is queued.
 
-        It may then ask its authenticator and hold the result back. Otherwise a slow authenticator would get a fleet's
-        logins ten at a time, and the last ones would time out.
+        The attempt may then call its authenticator and hold the result back. Otherwise a slow authenticator would get a
+        fleet's logins ten at a time, and the last ones would time out.
         """
-        self._eager.setdefault(attempt.address, {})[attempt] = start
+        self._early.setdefault(attempt.address, {})[attempt] = start
 
     def end(self, attempt: Attempt, *, failed: bool) -> None:
-        """Count a failure, and give up the attempt's places or its position in the queue."""
+        """Release the attempt's places or remove it from the queue. If it `failed`, count the failure first."""
         if attempt.wake is not None:
             self._dequeue(attempt)
         if failed:
@@ -119,10 +121,10 @@ class LoginLimits:
                 throttle.forget(now)
 
     def know(self, identity: bytes | None, address: str) -> None:
-        """Note a successful login."""
+        """Record a successful login, and let queued attempts from its address start early."""
         if identity is not None:
             self._known.add((address, identity))
-        for start in self._eager.pop(address, {}).values():
+        for start in self._early.pop(address, {}).values():
             self._clock.call_later(0, start)
 
     # ---- places
@@ -139,7 +141,7 @@ class LoginLimits:
         return SessionUnavailable(Unavailable.uri, f"Too many attempts have failed; try again in {wait_s} s.")
 
     def _take(self, attempt: Attempt) -> Throttle | None:
-        """Take a place in each bucket, or return the one that has none."""
+        """Take a place in each bucket and return None. If a bucket has no free place, take none and return it."""
         identity, address, now = attempt.identity, attempt.address, self._clock.now()
         pair, at = (address, identity), b"%b %b" % (attempt.authenticator, address.encode())
         known = pair in self._known
@@ -200,18 +202,18 @@ class LoginLimits:
             if full is self._addresses:
                 break
         for attempt, wait_s in ready:
-            if (wake := attempt.wake) is not None:  # else it has ended meanwhile
+            if (wake := attempt.wake) is not None:  # None: the attempt has ended meanwhile
                 self._dequeue(attempt)
                 wake(self._rejection(wait_s) if wait_s else None)
 
     def _dequeue(self, attempt: Attempt) -> None:
         attempt.wake = None
         queue = attempt.address, attempt.authenticator
-        names, eager = self._waiting[queue], self._eager.get(attempt.address, {})
+        names, early_starts = self._waiting[queue], self._early.get(attempt.address, {})
         del names[attempt.identity][attempt]
         if not names[attempt.identity]:
             del names[attempt.identity]
         if not names:
             del self._waiting[queue]
-        if eager.pop(attempt, None) and not eager:
-            del self._eager[attempt.address]
+        if early_starts.pop(attempt, None) and not early_starts:
+            del self._early[attempt.address]

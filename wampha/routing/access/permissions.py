@@ -1,9 +1,9 @@
-"""Static permissions: what the roles of a realm may do, in Crossbar's words.
+"""Static permissions: what the roles of a realm may do, in Crossbar.io's terms.
 
-Denied unless allowed. Of all permissions that match a URI the one decides that covers least: `com.shop.admin` before
-`com.*.admin` before `com.*` before `*`. Where neither of two covers the other, as `com.*.read` and `com.secret.*`, both
-decide: what one of them refuses is refused, the session's identity is disclosed only if both say so, and the lower
-trustlevel holds. A pattern may be subscribed to or registered if this allows it for every URI that the pattern matches.
+Everything is denied unless a permission allows it. The narrowest matching permission decides: `com.shop.admin` before
+`com.*.admin` before `com.*` before `*`. If neither of two covers the other, like `com.*.read` and `com.secret.*`, both
+must allow the action and the disclosure, and the lower trustlevel applies. A role may subscribe to or register a
+pattern if it may do so for every URI that the pattern matches.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from wampha.names.patterns import PatternIndex, common
 from wampha.names.uri import EXACT, PREFIX, WILDCARD, is_reserved
 
 ACTIONS: Final = ("call", "register", "publish", "subscribe")
-_DOING: Final = {"publish": "publish to", "subscribe": "subscribe to"}  # in a sentence
-_DISCLOSED: Final = (("call", "caller"), ("publish", "publisher"))  # action -> who does it
-_OURS: Final = ("wamp.", "wampha.")
-_NOT_WITH_OURS: Final = ("register", "publish")  # no client does it with names of the router, whatever it may
-_VERDICTS_MAX: Final = 10_000  # verdicts remembered per role and action; more empty the memory
+_VERBS: Final = {"publish": "publish to", "subscribe": "subscribe to"}  # for error messages
+_DISCLOSED: Final = (("call", "caller"), ("publish", "publisher"))  # action -> its key under `disclose`
+_ROUTER_PREFIXES: Final = ("wamp.", "wampha.")
+_ROUTER_ONLY_ACTIONS: Final = ("register", "publish")  # clients can never do these with the router's URIs
+_VERDICTS_MAX: Final = 10_000  # cached per role and action; a full cache is cleared
 
 
 @dataclass(frozen=True, slots=True)
 class Permission:
-    """What a role may do with the URIs that match; `allow` and `disclose` hold some of `ACTIONS`."""
+    """The actions that a role may perform on the URIs that match. `allow` and `disclose` are subsets of `ACTIONS`."""
 
     uri: str
     match: str
@@ -37,7 +37,7 @@ class Permission:
 
     @classmethod
     def of(cls, permission: Any) -> Permission:
-        """From the configuration's `config.schema.Permission`."""
+        """Convert a `config.schema.Permission`."""
         return cls(
             uri=permission.uri,
             match=str(permission.match),
@@ -49,98 +49,101 @@ class Permission:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What a role may do with one URI, and what the router says of the session that does it."""
+    """The result of a permission check, with the details that the router adds to the event or invocation."""
 
     allowed: bool
-    disclose: bool = False  # the identity goes along, whether asked for or not
+    disclose: bool = False  # reveal the sender's identity, even if it did not ask for that
     trustlevel: int | None = None
 
 
-PLAIN: Final = Verdict(allowed=True)  # the one that adds nothing
+PLAIN: Final = Verdict(allowed=True)  # allowed, with no details added
 _REFUSED: Final = Verdict(allowed=False)
 
 
 class Rights(Protocol):
-    """What a session may do: `Permissions`, or what a procedure of the user's says (`authorizer.Authorization`)."""
+    """A session's permission checks: static `Permissions`, or an authorizer (`authorizer.Authorization`)."""
 
     def require(self, action: str, uri: str, options: Options = NO_OPTIONS) -> Verdict:
-        """Raise NotAuthorized unless the session may do `action` of `ACTIONS` with a concrete URI."""
+        """Raise NotAuthorized unless the session may perform `action`, one of `ACTIONS`, on this exact URI."""
 
     def require_pattern(self, action: str, match: str, pattern: str, options: Options = NO_OPTIONS) -> None:
-        """Raise NotAuthorized unless it may do `action` with everything that the pattern matches."""
+        """Raise NotAuthorized unless the session may perform `action` on every URI that the pattern matches."""
 
     def require_explicit(self, action: str, uri: str) -> None:
-        """Raise NotAuthorized unless a permission names this procedure of the router's own."""
+        """Raise NotAuthorized unless a permission specifically for the router's URIs allows `action`."""
 
     def may_receive(self, topic: str) -> bool:
-        """Whether it may get events on a concrete topic."""
+        """Return True if the session may receive events on this exact topic."""
 
 
 class Permissions:
-    """The permissions of one role; verdicts are remembered, so that the hot path asks one dictionary."""
+    """The static permissions of one role. Verdicts are cached, so a check on the hot path is one dict lookup."""
 
-    __slots__ = ("_depth", "_everywhere", "_filtered", "_index", "_stated", "_verdicts", "_who")
+    __slots__ = ("_by_pattern", "_depth", "_everywhere", "_filtered", "_index", "_subject", "_verdicts")
 
     def __init__(self, permissions: Iterable[Permission], *, role: str = "", filtered: bool = False) -> None:
-        """If a pattern is stated twice, the later statement holds. `role`: its name, for who is refused something.
+        """Of two permissions with the same pattern, the later one wins. `role` is the name for error messages.
 
-        `filtered`: a pattern may be subscribed to though some topics that match may not; whoever delivers events asks
-        `may_receive` then.
+        With `filtered`, the role may subscribe to a pattern that matches some denied topics. The broker must then call
+        `may_receive` for each event.
         """
         self._index: Final[PatternIndex[Permission]] = PatternIndex()
-        self._stated: Final = {(each.match, each.uri): each for each in permissions}
-        for permission in self._stated.values():
+        self._by_pattern: Final = {(each.match, each.uri): each for each in permissions}
+        for permission in self._by_pattern.values():
             self._index.add(permission.match, permission.uri, permission)
-        # action -> what holds for every URI, if only one pattern is stated, and everything matches it
+        # action -> the verdict for all URIs, if the only permission matches everything
         self._everywhere: Final[dict[str, Verdict]] = (
             {action: verdict_of(tuple(self._index), action) for action in ACTIONS}
-            if [*self._stated] == [(PREFIX, "")]
+            if [*self._by_pattern] == [(PREFIX, "")]
             else {}
         )
-        self._depth: Final = max((uri.count(".") + 1 for match, uri in self._stated if match == WILDCARD), default=0)
+        self._depth: Final = max(
+            (uri.count(".") + 1 for match, uri in self._by_pattern if match == WILDCARD), default=0
+        )
         self._filtered: Final = filtered
-        self._who: Final = f"Role {role!r}" if role else "This session's role"
+        self._subject: Final = f"Role {role!r}" if role else "This session's role"
         self._verdicts: Final[dict[str, dict[str, Verdict]]] = {action: {} for action in ACTIONS}
 
     def same_as(self, other: Permissions | Authorizer) -> bool:
-        """Whether the other says the same."""
-        return isinstance(other, Permissions) and self._stated == other._stated and self._filtered == other._filtered
+        """Return True if `other` has the same permissions and the same `filtered` setting."""
+        return (
+            isinstance(other, Permissions)
+            and self._by_pattern == other._by_pattern
+            and self._filtered == other._filtered
+        )
 
     def require(self, action: str, uri: str, options: Options = NO_OPTIONS) -> Verdict:
-        """Raise NotAuthorized unless the role may do `action` of `ACTIONS` with a concrete URI.
+        """Return the verdict for `action` on this exact URI, or raise NotAuthorized. `options` is ignored.
 
-        Returns `PLAIN` itself if the router has nothing to add. `options` of the message are for authorizers.
+        Callers may compare the verdict with `PLAIN` by identity.
         """
         verdict = self._verdicts[action].get(uri)
         if verdict is None:
             verdict = self._decide(action, uri)
         if verdict is _REFUSED:
-            raise NotAuthorized(f"{self._who} may not {_DOING.get(action, action)} {uri!r}.")
+            raise NotAuthorized(f"{self._subject} may not {_VERBS.get(action, action)} {uri!r}.")
         return verdict
 
     def may_receive(self, topic: str) -> bool:
-        """Whether the role may get events on a concrete topic."""
         return (self._verdicts["subscribe"].get(topic) or self._decide("subscribe", topic)) is not _REFUSED
 
     def require_pattern(self, action: str, match: str, pattern: str, options: Options = NO_OPTIONS) -> None:
-        """Raise NotAuthorized unless the role may do `action` with everything that the pattern matches."""
         if match == EXACT:
             self.require(action, pattern)
         elif not self.judge(action, match, pattern, mostly=self._filtered and action == "subscribe")[0]:
-            raise NotAuthorized(
-                f"{self._who} may not {_DOING.get(action, action)} everything that {match} pattern {pattern!r} matches."
-            )
+            verb = _VERBS.get(action, action)
+            raise NotAuthorized(f"{self._subject} may not {verb} everything that {match} pattern {pattern!r} matches.")
 
     def judge(
         self, action: str, match: str, pattern: str, *, mostly: bool = False
     ) -> tuple[bool, Sequence[Permission]]:
-        """Whether the role may do `action` with everything that matches, and the permissions that decide it.
+        """Check `action` for all URIs that match the pattern. Return (allowed, the deciding permissions).
 
-        If it may not, they are those for some of the URIs; none if no permission matches these. `mostly`: URIs do not
-        matter for which a permission decides that covers only a part of the pattern.
+        For a denial, these are the permissions that deny some of the URIs, or none if no permission matches them. With
+        `mostly`, ignore permissions that cover only a part of the pattern.
         """
         whole = common(match, pattern, match, pattern, self._depth)
-        assert whole is not None, "a pattern meets itself"
+        assert whole is not None, "a pattern overlaps itself"
         deciding = self._index.narrowest(whole)
         if not _allow(deciding, action):
             return False, deciding
@@ -149,7 +152,7 @@ class Permissions:
                 if action in each.allow:
                     continue
                 part = common(each.match, each.uri, match, pattern, self._depth)
-                if part is None or (action in _NOT_WITH_OURS and is_reserved(part)):
+                if part is None or (action in _ROUTER_ONLY_ACTIONS and is_reserved(part)):
                     continue
                 inside = self._index.narrowest(part)
                 if not _allow(inside, action):
@@ -157,15 +160,15 @@ class Permissions:
         return True, deciding
 
     def require_explicit(self, action: str, uri: str) -> None:
-        """Raise NotAuthorized unless a permission that was meant for the router's own procedures allows `action`.
+        """Raise NotAuthorized unless a permission that starts with `wamp.` or `wampha.` allows `action`.
 
-        Its pattern begins below a reserved name: who may call everything may not yet end other sessions.
+        A general permission is not enough: a role that may call everything may still not kill other sessions.
         """
         deciding = self._index.narrowest(uri)
-        if not _allow(deciding, action) or not any(_beginning(each).startswith(_OURS) for each in deciding):
-            meant = f"{uri.partition('.')[0]}.*"
+        if not _allow(deciding, action) or not any(_prefix_of(each).startswith(_ROUTER_PREFIXES) for each in deciding):
+            suggested = f"{uri.partition('.')[0]}.*"
             raise NotAuthorized(
-                f"To {action} {uri!r}, a role needs a permission that was meant for it, as for '{meant}'."
+                f"To {action} {uri!r}, a role needs an explicit permission, such as one for '{suggested}'."
             )
 
     def _decide(self, action: str, uri: str) -> Verdict:
@@ -185,7 +188,7 @@ def _allow(deciding: Sequence[Permission], action: str) -> bool:
 
 
 def verdict_of(deciding: Sequence[Permission], action: str) -> Verdict:
-    """What follows from the permissions that decide together."""
+    """Combine the deciding permissions into one verdict for `action`."""
     if len(deciding) == 1:
         (only,) = deciding
         if action not in only.allow:
@@ -199,13 +202,13 @@ def verdict_of(deciding: Sequence[Permission], action: str) -> Verdict:
     return PLAIN if not disclose and trustlevel is None else Verdict(True, disclose, trustlevel)
 
 
-def _beginning(permission: Permission) -> str:
-    """What everything begins with that the permission matches."""
+def _prefix_of(permission: Permission) -> str:
+    """Return the prefix that all URIs matching the permission share."""
     return _literal(permission.uri) if permission.match == WILDCARD else permission.uri
 
 
 def _literal(wildcard: str) -> str:
-    """What every match of a wildcard pattern begins with."""
+    """Return the part of a wildcard pattern before its first wildcard."""
     components = wildcard.split(".")
     if "" not in components:
         return wildcard
@@ -214,11 +217,10 @@ def _literal(wildcard: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Authorizer:
-    """A procedure of the user's that decides instead (`authorizer.py`)."""
+    """The settings of a role's authorizer, a procedure that replaces static permissions (`authorizer.py`)."""
 
     procedure: str
-    cache_s: float = 60.0  # how long a decision holds that may be cached
+    cache_s: float = 60.0  # how long a cacheable decision stays valid
 
     def same_as(self, other: Permissions | Authorizer) -> bool:
-        """Whether the other is the same."""
         return self == other

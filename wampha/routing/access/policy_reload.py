@@ -1,9 +1,8 @@
-"""Changed permissions: what a reload of the configuration means for sessions that are there.
+"""Applies changed permissions and principals to open sessions after a configuration reload.
 
-A session ends if its realm or role is there no longer, or its principal is not as it was. One whose role may do
-something else keeps its id, and loses what its role may not have any more, as if the meta API had taken it away; also
-what it has asked for and not got yet, and the events and calls that are queued for it (`recall.py`).
-All others notice nothing.
+A session ends if its realm or role was removed, or its principal changed. If only its role's permissions changed, the
+session stays and loses the subscriptions and registrations that are now forbidden, including pending ones. Its queued
+events and calls for those are removed too (`recall.py`). Other sessions are not affected.
 """
 
 from __future__ import annotations
@@ -27,15 +26,15 @@ from wampha.routing.sessions.session import Session
 
 CLOSE_REALM: Final = "wamp.close.close_realm"
 NO_SUCH_ROLE: Final = "wamp.error.no_such_role"
-_LOOKED_AT_MAX: Final = 500  # subscriptions and registrations per reactor turn: some 10 ms if all are taken away
-_EXAMINED_MAX: Final = 10_000  # queued messages after which further sessions wait for the next turn: some 40 ms
-_ASKED_MAX: Final = 100  # of which authorizers are asked at once
-_NOTHING: Final = Permissions(())
-_KNOWN_MAX: Final = 10_000  # answers of permissions that are remembered while one looks; more empty the memory
+_LOOKED_AT_MAX: Final = 500  # entitlements checked per event-loop iteration: about 10 ms if all are revoked
+_EXAMINED_MAX: Final = 10_000  # queued messages examined per event-loop iteration: about 40 ms
+_ASKED_MAX: Final = 100  # concurrent authorizer calls
+_NO_PERMISSIONS: Final = Permissions(())
+_KNOWN_MAX: Final = 10_000  # results cached during one pass; a full cache is cleared
 
 
 class PolicyReload:
-    """One per node."""
+    """Rechecks a node's sessions after a reload, in batches that keep the event loop responsive."""
 
     def __init__(
         self,
@@ -47,121 +46,117 @@ class PolicyReload:
         session_killer: SessionKiller,
         clock: Clock,
     ) -> None:
-        """`sessions` are those of the node."""
         self._sessions: Final = sessions
         self._realms: Final = realms
         self._authentication: Final = authentication
         self._revalidation: Final = revalidation
         self._session_killer: Final = session_killer
         self._clock: Final = clock
-        self._holdings: Final[deque[Iterator[Entitlement]]] = deque()  # that have not been looked at
-        self._told: Final[deque[Entitlement]] = deque()  # that an authorizer was asked about, and has answered
-        self._asked = 0  # that it has not answered
-        self._looking = False  # in this turn or a later one
+        self._unchecked: Final[deque[Iterator[Entitlement]]] = deque()
+        self._to_recheck: Final[deque[Entitlement]] = deque()  # their authorizer has answered
+        self._pending_calls = 0  # entitlements that wait for an authorizer
+        self._checking = False  # a `_check_batch` is scheduled
         self._recalls: Final[dict[Session, bool]] = {}  # sessions whose queues are unchecked -> lost a registration
-        self._endings: Final[dict[Session, Ending]] = {}  # those among them that end afterwards
-        self._recalling = False  # in a later turn
-        self._known: Final[dict[tuple[Permissions, str, str, str], NotAuthorized | None]] = {}
+        self._endings: Final[dict[Session, Ending]] = {}  # sessions that end after their queues are checked
+        self._recalling = False  # a `_recall_batch` is scheduled
+        self._refusals: Final[dict[tuple[Permissions, str, str, str], NotAuthorized | None]] = {}
 
     def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
-        """The configuration has changed; these are the realms with their roles of which something else is said.
-
-        No decision of an authorizer outlives this.
-        """
+        """Apply a reload, and discard all cached authorizer decisions. `changed` maps realms to their changed roles."""
         for session in self._sessions.values():
             if isinstance(session.permissions, Authorization):
                 session.permissions.purge()
         for realm, roles in changed.items():
-            for session in self._present(realm):
+            for session in self._open_sessions(realm):
                 if session.authrole in roles:
-                    self._check_queues(session, self._judge(realm, session))
+                    self._check_queues(session, self._update_permissions(realm, session))
         listeners = self._revalidation.changed()
         for session in self._sessions.values() if listeners else ():
-            if session.listener_auth in listeners and (end := self._judge_principal(session)) is not None:
+            if session.listener_auth in listeners and (end := self._check_principal(session)) is not None:
                 self._check_queues(session, end)
         for realm, roles in changed.items():
             if realm.open:
-                self._holdings.append(_of_roles(realm.entitlements(), frozenset(roles)))
+                self._unchecked.append(_of_roles(realm.entitlements(), frozenset(roles)))
         self._start()
 
     def arrive(self, realm: Realm, session: Session, resume: Callable[[], None]) -> None:
         """Apply this node's configuration to a session from another node. `resume` sends WELCOME and the queue."""
-        end = self._judge(realm, session) or self._judge_principal(session)
+        end = self._update_permissions(realm, session) or self._check_principal(session)
         recall(session, realm.dealer.callees, unregistered=False)
         resume()
         if end is not None:
             self._session_killer.expel([(session, end)])
         elif isinstance(session.permissions, Permissions):
-            self._holdings.append(realm.entitlements(session))
+            self._unchecked.append(realm.entitlements(session))
             self._start()
 
     def ask_again(self, realm: Realm, sessions: Iterable[Session]) -> None:
         """Ask the authorizer about the sessions' subscriptions and registrations, and revoke those that it denies."""
-        self._holdings.extend(realm.entitlements(session) for session in sessions)
+        self._unchecked.extend(realm.entitlements(session) for session in sessions)
         self._start()
 
-    def _judge_principal(self, session: Session) -> Ending | None:
-        """Return why the session must end if its principal has changed."""
+    def _check_principal(self, session: Session) -> Ending | None:
+        """If the session's principal has changed, remove its permissions and return the reason to end it."""
         if self._revalidation.is_valid(session):
             return None
-        session.permissions = _NOTHING
+        session.permissions = _NO_PERMISSIONS
         return _ended(NO_SUCH_PRINCIPAL, GONE)
 
-    def _present(self, realm: Realm) -> list[Session]:
-        """Its sessions, but for those that are still on their way here."""
+    def _open_sessions(self, realm: Realm) -> list[Session]:
+        """Return the realm's sessions, except those that are still migrating to this node."""
         return [session for session in realm.sessions if self._sessions.get(session.id) is session]
 
-    def _judge(self, realm: Realm, session: Session) -> Ending | None:
-        """Let the present permissions of its role be the session's; why it must end if there are none."""
-        session.permissions = _NOTHING
+    def _update_permissions(self, realm: Realm, session: Session) -> Ending | None:
+        """Give the session its role's current permissions. If its realm or role is gone, return why it must end."""
+        session.permissions = _NO_PERMISSIONS
         if not realm.open:
-            return _ended(CLOSE_REALM, f"Realm {realm.name!r} is closed: the configuration has it no longer.")
+            return _ended(CLOSE_REALM, f"Realm {realm.name!r} is closed: it was removed from the configuration.")
         try:
             session.permissions = self._authentication.permissions(realm, session.id, session.grant, session.client)
         except SessionRefused as refused:
             return _ended(refused.reason, f"{refused} The configuration has changed.")
         return None
 
-    # ---- what they have
+    # ---- subscriptions and registrations
 
     def _start(self) -> None:
-        if not self._looking:
-            self._look_at_some()
+        if not self._checking:
+            self._check_batch()
         elif not self._recalling:
-            self._recall_some()
+            self._recall_batch()
 
-    def _look_at_some(self) -> None:
-        self._looking = False
+    def _check_batch(self) -> None:
+        self._checking = False
         for _ in range(_LOOKED_AT_MAX):
-            if self._asked >= _ASKED_MAX and not self._told:
-                break  # an answer goes on
-            entitlement = self._told.popleft() if self._told else self._next()
+            if self._pending_calls >= _ASKED_MAX and not self._to_recheck:
+                break  # `_answered` continues
+            entitlement = self._to_recheck.popleft() if self._to_recheck else self._next()
             if entitlement is None:
-                self._known.clear()
+                self._refusals.clear()
                 break
-            self._look(entitlement)
+            self._check(entitlement)
         else:
-            self._looking = True
-            self._clock.call_later(0, self._look_at_some)
+            self._checking = True
+            self._clock.call_later(0, self._check_batch)
         if not self._recalling:
-            self._recall_some()
+            self._recall_batch()
 
     def _next(self) -> Entitlement | None:
-        while self._holdings:
-            entitlement = next(self._holdings[0], None)
+        while self._unchecked:
+            entitlement = next(self._unchecked[0], None)
             if entitlement is not None:
                 return entitlement
-            self._holdings.popleft()
+            self._unchecked.popleft()
         return None
 
-    def _look(self, entitlement: Entitlement) -> None:
+    def _check(self, entitlement: Entitlement) -> None:
         session = entitlement.session
         if not session.open or session in self._endings:
             return
         try:
             refused = self._refusal(entitlement)
         except AwaitingAuthorization as awaiting:
-            self._asked += 1
+            self._pending_calls += 1
             awaiting.awaited.then(lambda: self._answered(entitlement))
         else:
             if refused is not None:
@@ -170,27 +165,23 @@ class PolicyReload:
 
     def _refusal(self, entitlement: Entitlement) -> NotAuthorized | None:
         """What its permissions say; of those of the configuration it is remembered. May raise AwaitingAuthorization."""
-        permissions, action, match, uri = (
-            entitlement.session.permissions,
-            entitlement.action,
-            entitlement.match,
-            entitlement.uri,
-        )
+        session, action, match, uri, _ = entitlement
+        permissions = session.permissions
         if not isinstance(permissions, Permissions):
             return _refusal(permissions, action, match, uri)
         key = (permissions, action, match, uri)
-        if key not in self._known:
-            if len(self._known) >= _KNOWN_MAX:
-                self._known.clear()
-            self._known[key] = _refusal(permissions, action, match, uri)
-        return self._known[key]
+        if key not in self._refusals:
+            if len(self._refusals) >= _KNOWN_MAX:
+                self._refusals.clear()
+            self._refusals[key] = _refusal(permissions, action, match, uri)
+        return self._refusals[key]
 
     def _answered(self, entitlement: Entitlement) -> None:
-        self._asked -= 1
-        self._told.append(entitlement)
-        if not self._looking:
-            self._looking = True
-            self._clock.call_later(0, self._look_at_some)
+        self._pending_calls -= 1
+        self._to_recheck.append(entitlement)
+        if not self._checking:
+            self._checking = True
+            self._clock.call_later(0, self._check_batch)
 
     # ---- queued messages
 
@@ -199,7 +190,7 @@ class PolicyReload:
         if end is not None:
             self._endings.setdefault(session, end)
 
-    def _recall_some(self) -> None:
+    def _recall_batch(self) -> None:
         examined, ended = 0, []
         for session in list(self._recalls):
             if examined > _EXAMINED_MAX:
@@ -212,15 +203,16 @@ class PolicyReload:
                     ended.append((session, end))
         self._recalling = bool(self._recalls)
         if self._recalling:
-            self._clock.call_later(0, self._recall_some)
+            self._clock.call_later(0, self._recall_batch)
         self._session_killer.expel(ended)
 
 
-def _of_roles(holdings: Iterator[Entitlement], roles: Collection[str]) -> Iterator[Entitlement]:
-    return (entitlement for entitlement in holdings if entitlement.session.authrole in roles)
+def _of_roles(entitlements: Iterator[Entitlement], roles: Collection[str]) -> Iterator[Entitlement]:
+    return (entitlement for entitlement in entitlements if entitlement.session.authrole in roles)
 
 
 def _refusal(permissions: Rights, action: str, match: str, uri: str) -> NotAuthorized | None:
+    """Return the error if the entitlement is now forbidden. May raise AwaitingAuthorization."""
     try:
         permissions.require_pattern(action, match, uri)
     except NotAuthorized as refused:
@@ -228,5 +220,5 @@ def _refusal(permissions: Rights, action: str, match: str, uri: str) -> NotAutho
     return None
 
 
-def _ended(reason: str, sentence: str) -> Ending:
-    return Ending(EndReason.EXPELLED, reason, sentence)
+def _ended(reason: str, message: str) -> Ending:
+    return Ending(EndReason.EXPELLED, reason, message)

@@ -1,7 +1,7 @@
-"""The rate limit of a session: so many messages at once, and so many per second in the long run.
+"""Limits a session's message rate, with a burst allowance.
 
-A message that finds it empty waits at its connection, and what stands behind it is not read (`errors.RetryLater`): the
-client's own system makes it slower, and nothing is lost or overtaken.
+When a message exceeds the limit, the router stops reading from the connection (`errors.RetryLater`). TCP backpressure
+then slows the client down, and no message is lost or reordered.
 """
 
 from __future__ import annotations
@@ -12,32 +12,32 @@ from wampha.errors import TooFast
 from wampha.metrics import Counters
 from wampha.routing.ports import Cancellable, Clock, Outbox
 
-_PORTION_S: Final = 0.05  # who has to wait waits for so many messages' worth, so that each does not cost a timer
-_ROUNDING: Final = 1e-6  # of an interval, so that nobody waits for the last digit of a sum
+_BATCH_S: Final = 0.05  # a paused session waits for this much allowance, so that not every message needs a timer
+_ROUNDING: Final = 1e-6  # in intervals; keeps floating-point error from delaying a message
 
 
 class RateLimiter:
-    """One session's; it keeps a timer only while a message waits.
+    """One session's rate limiter. It has a timer only while a message waits.
 
-    Each message is due one interval behind the one before, or now if that is later. It may come before it is due, but
-    not by more than all messages but one of a burst take.
+    Each message is due one interval after the previous one, or now if that is later. It may arrive up to `burst - 1`
+    intervals early.
     """
 
-    __slots__ = ("_clock", "_counters", "_due", "_early_max", "_interval", "_outbox", "_portion", "_timer")
+    __slots__ = ("_batch", "_clock", "_counters", "_due", "_early_max", "_interval", "_outbox", "_timer")
 
     def __init__(self, *, per_s: float, burst: int, clock: Clock, outbox: Outbox, counters: Counters) -> None:
-        """`per_s`: messages per second, above 0; `burst`: messages at once."""
+        """`per_s` is the sustained rate and must be positive. `burst` is the number of messages allowed at once."""
         self._clock: Final = clock
         self._outbox: Final = outbox
         self._counters: Final = counters
         self._interval: Final = 1.0 / per_s
         self._early_max: Final = (burst - 1 + _ROUNDING) * self._interval
-        self._portion: Final = min(burst, max(1.0, per_s * _PORTION_S))
-        self._due = clock.now()  # of the next message
+        self._batch: Final = min(burst, max(1.0, per_s * _BATCH_S))
+        self._due = clock.now()  # when the next message is due
         self._timer: Cancellable | None = None
 
     def take(self) -> None:
-        """Count one message; raises TooFast if it has to wait."""
+        """Count one message. Raise TooFast if it must wait."""
         now = self._clock.now()
         early = self._due - now
         if early > self._early_max:
@@ -45,21 +45,21 @@ class RateLimiter:
         self._due = max(self._due, now) + self._interval
 
     def give_back(self) -> None:
-        """The message that was counted waits for something else, and will be counted when it comes again."""
+        """Undo `take` for a message that must wait for another reason. Its retry counts again."""
         self._due -= self._interval
 
     def release(self) -> None:
-        """It holds no longer, or the session has ended: if a message waits, its connection goes on."""
+        """Resume a paused connection. Called when the limit is replaced or the session ends."""
         if self._timer is not None:
             self._timer.cancel()
-            self._go_on()
+            self._unblock()
 
     def _wait(self, seconds: float) -> NoReturn:
         if self._timer is None:
             self._counters.add("sessions_throttled")
-            self._timer = self._clock.call_later(seconds + (self._portion - 1.0) * self._interval, self._go_on)
+            self._timer = self._clock.call_later(seconds + (self._batch - 1.0) * self._interval, self._unblock)
         raise TooFast(self)
 
-    def _go_on(self) -> None:
+    def _unblock(self) -> None:
         self._timer = None
         self._outbox.unblock(self)

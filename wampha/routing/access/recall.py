@@ -1,7 +1,7 @@
-"""Recalling the queued events and calls that a session may no longer receive.
+"""Removes the queued events and calls that a session may no longer receive.
 
 The router checks permissions before it queues a message. The message may then wait for a session to be resumed, for a
-slow client, or for a long-poll request. This module decides what to remove; `Client.recall` reaches the queues.
+slow client, or for a long-poll request. This module decides what to remove, and `Client.recall` removes it.
 """
 
 from __future__ import annotations
@@ -40,9 +40,8 @@ def recall(session: Session, callees: Callees, *, unregistered: bool) -> int:
     for request, work in list(session.invocations.items()):
         if request not in session.invocations:
             continue
-        if "progress" in work.invocation_details and forbidden_call(
-            work.registration, work.invocation_details.get("procedure")
-        ):
+        details = work.invocation_details
+        if "progress" in details and forbidden_call(work.registration, details.get("procedure")):
             callees.cancel_progressive(session, work)
         elif (request, work.registration) in recalled:
             callees.reroute_unsent(session, (request,))

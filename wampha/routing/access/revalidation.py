@@ -1,7 +1,7 @@
-"""Changed principals: whether who was let in would be let in again by what the listeners have now.
+"""Checks whether a session's login is still valid, after a reload or when the session is resumed.
 
-A session is judged by the listener or path that let it in. A client can resume it only where the same login would
-work. After a move to another node, the listener or path at which it was resumed judges it.
+The listener or path that admitted a session does the check. A client can resume the session only where the same login
+would work. After a move to another node, the listener or path that resumed the session takes over.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from wampha.routing.sessions.session import Session
 from wampha.state.session_updates import Evidence
 
 NO_SUCH_PRINCIPAL: Final = "wamp.error.no_such_principal"
-GONE: Final = "Who was let in here is not known any more, or not as then: the configuration has changed."
+GONE: Final = "This session's login is no longer valid, because the configuration has changed. Log in again."
 _NOT_HERE: Final = (
     "This session cannot be resumed here: this listener or path does not accept its login. "
     "Resume it where it logged in, or open a new session."
@@ -28,25 +28,23 @@ _NOT_HERE: Final = (
 
 
 class Revalidation:
-    """One per node."""
+    """Tracks which of a node's listeners have changed their authentication methods."""
 
     def __init__(self, listener_auths: Sequence[ListenerAuth]) -> None:
-        """`listener_auths`: one for each listener; more may follow."""
+        """`listener_auths` has one entry for each listener or path, and may grow."""
         self._listener_auths: Final = listener_auths
-        self._judged: dict[ListenerAuth, int] = {}  # doorway -> edition by which its sessions were judged
+        self._checked: dict[ListenerAuth, int] = {}  # the edition of each at the last call of `changed`
 
     def changed(self) -> Collection[ListenerAuth]:
-        """The listeners that have let in others since this was asked for the last time."""
-        present = {listener_auth: listener_auth.edition for listener_auth in self._listener_auths}
-        changed = {
-            listener_auth for listener_auth, edition in present.items() if self._judged.get(listener_auth, 1) != edition
-        }
-        self._judged = present
+        """Return the listeners whose methods were replaced since the last call."""
+        editions = {listener_auth: listener_auth.edition for listener_auth in self._listener_auths}
+        changed = {auth for auth, edition in editions.items() if self._checked.get(auth, 1) != edition}
+        self._checked = editions
         return changed
 
     @staticmethod
     def is_valid(session: Session) -> bool:
-        """Whether the principal of a session is as it was."""
+        """Return True if the session's principal is unchanged since its login."""
         return session.listener_auth is None or is_grant_valid(session.grant, session.realm, session.listener_auth)
 
 
@@ -61,35 +59,35 @@ def check_resume(session: Session, listener_auth: ListenerAuth) -> None:
 
 
 def readmit(
-    grant: Grant, realm: str, token: str, shown: Evidence | None, listener_auth: ListenerAuth
+    grant: Grant, realm: str, token: str, sent: Evidence | None, listener_auth: ListenerAuth
 ) -> tuple[Grant, ListenerAuth | None]:
-    """Return the grant of another node's session, and the listener that judges it here. Raises SessionRefused.
+    """Return the grant of a session from another node, and the listener that revalidates it. Raises SessionRefused.
 
-    `shown` is the evidence of its token. An older node sends none; then the session is accepted as it is.
+    `sent` is the evidence for its token. An older node sends none; then the session is accepted as it is.
     """
-    if shown is None:
+    if sent is None:
         return grant, None
-    proved = Proved(shown.method, shown.name, b"")
-    standing = listener_auth.matching_digest(proved, realm, matches_evidence(token, shown.proof))
-    if standing is None or authenticator_of(token) not in (b"", listener_auth.authenticators.get(shown.method)):
+    proved = Proved(sent.method, sent.name, b"")
+    digest = listener_auth.matching_digest(proved, realm, matches_evidence(token, sent.proof))
+    if digest is None or authenticator_of(token) not in (b"", listener_auth.authenticators.get(sent.method)):
         raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
-    proved = msgspec.structs.replace(proved, standing=standing)
+    proved = msgspec.structs.replace(proved, standing=digest)
     return msgspec.structs.replace(grant, proved=proved), listener_auth
 
 
 def authenticator_digest(session: Session) -> bytes:
-    """Return the digest of the authenticator that admitted the session, or nothing."""
+    """Return the digest of the authenticator that admitted the session, or b"" if none did."""
     proved, listener_auth = session.grant.proved, session.listener_auth
     return b"" if proved is None or listener_auth is None else listener_auth.authenticators.get(proved.method, b"")
 
 
 def is_grant_valid(grant: Grant, realm: str, listener_auth: ListenerAuth) -> bool:
-    """Whether this would be granted again."""
+    """Return True if the login behind this grant would still succeed at this listener."""
     proved = grant.proved
     return proved is None or listener_auth.matching_digest(proved, realm, matches_digest(proved.standing)) is not None
 
 
 def evidence_of(grant: Grant, token: str) -> Evidence | None:
-    """What a token says of by what its session was let in; None if nobody asks."""
+    """Return the evidence that ties a resume token to its session's login. None if that is never revalidated."""
     proved = grant.proved
     return None if proved is None else Evidence(proved.method, proved.name, evidence(token, proved.standing))

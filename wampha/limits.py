@@ -416,14 +416,14 @@ class SessionLimits(NamedTuple):
         return cls(*(own.get(name, getattr(limits, name)) for name in RoleLimits.model_fields))
 
 
-class PresentLimits(Limits):
+class LiveLimits(Limits):
     """The limits of a running node, shared by all its parts. A reload updates this object in place (see `LIVE`)."""
 
     @classmethod
-    def of(cls, limits: Limits) -> PresentLimits:
+    def of(cls, limits: Limits) -> LiveLimits:
         return cls.model_construct(**dict(limits))
 
-    def become(self, limits: Limits) -> None:
+    def replace(self, limits: Limits) -> None:
         """Replace all limits at once."""
         self.__dict__.update(limits.__dict__)
 

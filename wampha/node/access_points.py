@@ -9,7 +9,7 @@ from wampha.auth.listener_methods import ListenerAuth, listener_auth
 from wampha.config.authentication import Auth
 from wampha.config.paths import LongPollPath, WebSocketPath
 from wampha.config.schema import ListenerSettings, Settings
-from wampha.limits import ConnectionLimits, Limits, PresentLimits, overridden
+from wampha.limits import ConnectionLimits, Limits, LiveLimits, overridden
 from wampha.logger import Logger
 from wampha.tls import Expiry
 from wampha.transport.browsers import Origins
@@ -64,7 +64,7 @@ class AccessPoint:
         self.origins: Final = Origins(access.origins)
         self.compression: Final = access.compression
         self.get_status: Final = access.get_status
-        self.limits: Final = PresentLimits.of(overridden(limits, *access.limits))
+        self.limits: Final = LiveLimits.of(overridden(limits, *access.limits))
         self.changed: Callable[[Limits], None] = lambda _: None  # called after each reload
         self._key: Final = key
 
@@ -78,7 +78,7 @@ class AccessPoint:
             if other is not None:
                 self.listener_auth.become(other)
             self.origins.replace(access.origins)
-            self.limits.become(overridden(limits, *access.limits))
+            self.limits.replace(overridden(limits, *access.limits))
             self.changed(self.limits)
 
         return apply

@@ -25,7 +25,7 @@ from wampha.config.load import ConfigFile
 from wampha.config.schema import Settings
 from wampha.errors import StartError
 from wampha.ledger.pysyncobj_adapter import Options
-from wampha.limits import PresentLimits
+from wampha.limits import LiveLimits
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.names.uri import Ids
@@ -93,7 +93,7 @@ class Node:
         as on a standalone node; all members must use the same value. `machine`, `options` and `clock` are for tests.
         """
         self.settings = settings  # currently in effect; `reload` replaces them
-        self._limits: Final = PresentLimits.of(settings.limits)
+        self._limits: Final = LiveLimits.of(settings.limits)
         self.counters: Final = Counters(MonotonicClock())  # the clock only measures durations for metrics
         self.reactor_lag: Final = ReactorLag(self.counters)
         self.new_connections: Final = NewConnections()

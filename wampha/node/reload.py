@@ -21,7 +21,7 @@ from wampha.config.difference import Difference, differences, merged
 from wampha.config.load import ConfigFile
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
-from wampha.limits import PresentLimits
+from wampha.limits import LiveLimits
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.node.access_points import AccessPoints
@@ -227,7 +227,7 @@ def _link_certificates(encryption: Encryption, settings: Settings) -> Callable[[
 
 def live_parts(
     *,
-    limits: PresentLimits,
+    limits: LiveLimits,
     level: str,
     logs: Logs | None,
     access_points: AccessPoints,
@@ -241,7 +241,7 @@ def live_parts(
     `level` is the initial log level. `as_node` returns the whole node's settings, given those of a worker.
     """
     return (
-        lambda settings: lambda: limits.become(settings.limits),
+        lambda settings: lambda: limits.replace(settings.limits),
         *((LogLevelPart(level, logs).prepare,) if logs else ()),
         *((partial(_link_certificates, encryption),) if encryption else ()),
         *((lambda settings: _voters(links, settings),) if links else ()),

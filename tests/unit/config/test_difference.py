@@ -12,7 +12,7 @@ import pytest
 import wampha
 from wampha.config.difference import differences, merged
 from wampha.config.schema import SECRETS, Settings
-from wampha.limits import LIVE, Limits, PresentLimits
+from wampha.limits import LIVE, Limits, LiveLimits
 
 TICKET = {"ticket": "first secret", "role": "user"}
 BEFORE: dict[str, Any] = {
@@ -155,9 +155,9 @@ def test_the_keys_of_secrets_are_known() -> None:
 
 
 def test_replacing_live_limits_updates_the_shared_object() -> None:
-    shared = PresentLimits.of(Limits(meta_list_max=1))
+    shared = LiveLimits.of(Limits(meta_list_max=1))
     seen: Limits = shared
-    shared.become(Limits(meta_list_max=2, gathers_max=3))
+    shared.replace(Limits(meta_list_max=2, gathers_max=3))
     assert (seen.meta_list_max, seen.gathers_max) == (2, 3)
     assert seen.model_dump() == Limits(meta_list_max=2, gathers_max=3).model_dump()
 

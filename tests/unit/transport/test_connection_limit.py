@@ -10,7 +10,7 @@ from twisted.logger import capturedLogs, formatEvent
 
 from tests.support.core import RecordedAudit
 from tests.support.transports import Bench, websocket_request
-from wampha.limits import Limits, PresentLimits
+from wampha.limits import Limits, LiveLimits
 from wampha.metrics import Counters
 from wampha.transport import connection_limits as module
 from wampha.transport.connection_limits import CROWDED, FULL, ConnectionLimit
@@ -88,13 +88,13 @@ def test_addresses_are_unlimited_by_default_and_forgotten_after_closing() -> Non
 
 
 def test_changed_limits_apply_at_once() -> None:
-    limits = PresentLimits.of(Limits())
+    limits = LiveLimits.of(Limits())
     clients = ConnectionLimit(limits=limits, counters=Counters())
     for _ in range(3):
         clients.enter(v4("192.0.2.1"))
-    limits.become(Limits(address_connections_max=2))
+    limits.replace(Limits(address_connections_max=2))
     assert clients.enter(v4("192.0.2.1")) == CROWDED
-    limits.become(Limits(connections_max=3))
+    limits.replace(Limits(connections_max=3))
     assert clients.enter(v4("192.0.2.2")) == FULL
 
 

@@ -441,7 +441,7 @@ class ListenerSettings(Section):
     )
 
     @property
-    def lets_in(self) -> bool:
+    def has_auth(self) -> bool:
         """True if the listener's own `auth` has an authentication method."""
         return any(method for name, method in self.auth if name != "reasons")
 
@@ -449,7 +449,7 @@ class ListenerSettings(Section):
     def websocket_paths(self) -> tuple[str, ...]:
         """The paths of type websocket. If there are none, the default paths that no other entry uses."""
         named = tuple(section.path for section in self.paths if section.type == "websocket")
-        if named or "websocket" not in self.protocols or not self.lets_in:
+        if named or "websocket" not in self.protocols or not self.has_auth:
             return named
         taken = {section.path for section in self.paths}
         return tuple(path for path in PATHS if path not in taken)
@@ -483,7 +483,7 @@ class ListenerSettings(Section):
             return self
         kind = self.endpoint.partition(":")[0]
         uses_http_header = proxies.header != PROXY_PROTOCOL
-        if uses_http_header and "rawsocket" in self.protocols and self.lets_in:
+        if uses_http_header and "rawsocket" in self.protocols and self.has_auth:
             raise ValueError(
                 f"has trusted_proxies with header: {proxies.header}, but RawSocket has no HTTP headers; set "
                 f"protocols: [websocket], or header: {PROXY_PROTOCOL}"

@@ -109,7 +109,7 @@ class ClientListeners:
         own = services.pop(None)
         return Listener(
             endpoint_string=listener.endpoint,
-            protocols=listener.protocols if listener.lets_in else (),
+            protocols=listener.protocols if listener.has_auth else (),
             service=own,
             descriptors=self._descriptors,
             connection_limit=self.connection_limit,

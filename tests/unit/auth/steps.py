@@ -1,4 +1,4 @@
-"""Drives a method's steps as a router would, without one."""
+"""Runs an authentication method's steps without a router."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from wampha.errors import SessionRefused
 
 
 def chance(start: int = 1) -> RandomSource:
-    """Bytes that count, so that a test can tell them apart."""
+    """Return a fake random source whose bytes count up, so that a test can tell them apart."""
     count = iter(range(start, 256))
     return RandomSource(lambda length: bytes([next(count)] * length), lambda: "2026-11-25T00:00:00.000+00:00")
 
@@ -34,20 +34,20 @@ def claim(authid: str | None = "joe", realm: str = "realm1", **extra: Any) -> Lo
 
 
 class Talk:
-    """One client's authentication."""
+    """One client's login."""
 
     def __init__(self, steps: Steps) -> None:
         self.worked = 0
         self._steps = steps
 
     def challenge(self) -> SendChallenge:
-        """The first step, which is a challenge."""
+        """Run the first step, which must be a challenge."""
         step = next(self._steps)
         assert isinstance(step, SendChallenge)
         return step
 
     def grant(self, signature: str, **extra: Any) -> Grant:
-        """Answer the challenge; what follows is calculated and must end in a grant."""
+        """Answer the challenge, run any calculations, and return the grant."""
         value: Any = Authenticate(signature, extra)
         while True:
             try:
@@ -60,7 +60,7 @@ class Talk:
             value = step.run()
 
     def refused(self, signature: str, **extra: Any) -> str:
-        """Answer the challenge, which must end in the one refusal; returns its sentence."""
+        """Answer the challenge, expect the generic rejection, and return its message."""
         with pytest.raises(SessionRefused) as caught:
             self.grant(signature, **extra)
         assert caught.value.reason == AUTHENTICATION_FAILED

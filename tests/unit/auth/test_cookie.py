@@ -1,4 +1,4 @@
-"""Method `cookie`: who has proved something by another method is known again, as long as the principal is the same."""
+"""The `cookie` method admits the user of an earlier login while the principal is unchanged."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def ticket(**holders: TicketHolder) -> Ticket:
 
 
 def again(name: str = "joe", as_was: TicketHolder = JOE, method: str = "ticket", **more: Any) -> LoginRequest:
-    """The claim of a browser that was let in before, when the principal was `as_was`."""
+    """Return the request of a browser that logged in earlier, when its principal was `as_was`."""
     identity = Identity("realm1", name, method, evidence(COOKIE.value, stable_digest(as_was)))
     return msgspec.structs.replace(claim(None), cookie=COOKIE, identity=identity, **more)
 
@@ -40,7 +40,7 @@ def granted(steps: Steps) -> Grant:
     return grant
 
 
-def test_a_browser_is_known_again_without_a_challenge() -> None:
+def test_a_cookie_logs_in_without_a_challenge() -> None:
     by = Cookie({"ticket": ticket(joe=JOE).source})
     grant = granted(by.steps(again(), chance()))
     assert (grant.authid, grant.authrole, grant.authmethod, grant.authprovider) == ("joe", "user", "cookie", "static")
@@ -63,12 +63,12 @@ def test_a_browser_is_known_again_without_a_challenge() -> None:
     ],
     ids=["gone", "another-role", "another-secret", "another-realm", "renamed"],
 )
-def test_a_principal_that_has_gone_or_changed_is_not_known_again(now: dict[str, TicketHolder]) -> None:
+def test_a_removed_or_changed_principal_is_rejected(now: dict[str, TicketHolder]) -> None:
     with pytest.raises(SessionRefused):
         next(Cookie({"ticket": ticket(**now).source}).steps(again(), chance()))
 
 
-def test_what_was_proved_with_another_cookie_or_by_a_method_that_has_gone_is_worth_nothing() -> None:
+def test_evidence_for_another_cookie_or_a_removed_method_is_rejected() -> None:
     by = Cookie({"ticket": ticket(joe=JOE).source})
     other = msgspec.structs.replace(again(), cookie=BrowserCookie("d" * 24, 60.0))
     for each in (other, again(method="wampcra"), msgspec.structs.replace(again(), authid="eva"), claim("joe")):
@@ -76,8 +76,8 @@ def test_what_was_proved_with_another_cookie_or_by_a_method_that_has_gone_is_wor
             next(by.steps(each, chance()))
 
 
-def test_an_authenticator_is_asked_again_and_may_say_no() -> None:
-    """It gets no ticket, and sees that a cookie stands for it."""
+def test_the_authenticator_is_called_again_and_may_deny() -> None:
+    """The authenticator gets `cookie: true` instead of a ticket."""
     by = Cookie({"ticket": Dynamic("com.auth", None, TicketHolder)})
     steps = by.steps(again(as_was=TicketHolder("user")), chance())
     ask = next(steps)
@@ -95,7 +95,7 @@ def test_an_authenticator_is_asked_again_and_may_say_no() -> None:
             steps.send(answer)
 
 
-def test_the_method_is_passed_over_while_the_cookie_is_not_known_and_followed_by_the_next_one() -> None:
+def test_an_unknown_cookie_falls_back_to_the_next_method() -> None:
     methods = {METHOD: Cookie({"ticket": ticket().source}), "anonymous": Anonymous("guest"), "ticket": ticket()}
     listener_auth = ListenerAuth(methods)
     assert listener_auth.choose(["cookie", "ticket"]) is methods["ticket"]

@@ -1,4 +1,4 @@
-"""Method `cryptosign`: advanced profile, "Cryptosign-based Authentication", with its test vectors."""
+"""The `cryptosign` method, with the specification's test vectors."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def sign(key: Ed25519PrivateKey, challenge: str) -> str:
 
 
 @pytest.mark.parametrize("authid", ["joe", None])
-def test_who_signs_by_a_known_key_is_let_in_with_or_without_a_name(authid: str | None) -> None:
+def test_a_known_key_logs_in_with_or_without_an_authid(authid: str | None) -> None:
     talking = talk(authid)
     extra = talking.challenge().extra
     assert extra["channel_binding"] is None
@@ -91,14 +91,14 @@ def test_the_specification_s_signatures_are_accepted(
 
 
 def bound(key: Ed25519PrivateKey, channel: bytes, binding: str = "tls-exporter") -> LoginRequest:
-    """The claim of a client that wants its proof bound to this channel."""
+    """Return the request of a client that binds its signature to this channel."""
     made = claim(pubkey=public(key).hex(), channel_binding=binding)
     return msgspec.structs.replace(made, connection=SimpleNamespace(channel_data={binding: channel}.__getitem__))
 
 
 @pytest.mark.parametrize(("binding", "mine"), [("tls-unique", b"finished" + b"1" * 4), ("tls-exporter", b"1" * 32)])
-def test_a_proof_that_is_bound_to_one_channel_is_worth_nothing_on_another_one(binding: str, mine: bytes) -> None:
-    """As a man in the middle would pass it on: he has another channel to the router than the client has to him."""
+def test_a_signature_for_another_channel_is_rejected(binding: str, mine: bytes) -> None:
+    """A man in the middle has one channel to the client and a different one to the router."""
     identity = hashlib.sha256(mine).digest() if binding == "tls-unique" else mine
     for other, right in ((mine, True), (bytes(len(mine)), False), (mine[:-1] + b"2", False)):
         talking = Talk(method(KEY).steps(bound(KEY, other, binding), chance()))
@@ -112,14 +112,14 @@ def test_a_proof_that_is_bound_to_one_channel_is_worth_nothing_on_another_one(bi
 
 
 @pytest.mark.parametrize("nothing", [None, "", False])
-def test_who_says_that_he_wants_no_channel_binding_has_none_and_hears_the_same(nothing: Any) -> None:
+def test_an_empty_channel_binding_means_none_and_is_echoed(nothing: Any) -> None:
     talking = Talk(method(KEY).steps(claim(pubkey=public(KEY).hex(), channel_binding=nothing), chance()))
     extra = talking.challenge().extra
     assert extra["channel_binding"] == nothing
     assert talking.grant(sign(KEY, extra["challenge"])).authid == "joe"
 
 
-def test_who_wants_a_channel_binding_where_there_is_none_is_refused_and_told_so() -> None:
+def test_an_unavailable_channel_binding_is_rejected_with_its_cause() -> None:
     for pubkey in (KEY, OTHER):
         with pytest.raises(SessionRefused, match="channel binding is not available: the connection does not use TLS"):
             next(method(KEY).steps(claim(pubkey=public(pubkey).hex(), channel_binding="tls-unique"), chance()))
@@ -135,7 +135,7 @@ def test_a_signature_of_another_challenge_is_refused() -> None:
     talking.refused(sign(KEY, former))
 
 
-def test_wrong_keys_strangers_and_nonsense_get_the_same_answer() -> None:
+def test_wrong_keys_unknown_users_and_garbage_get_the_same_error() -> None:
     answers = []
     for authid, key, by in (("joe", KEY, OTHER), ("joe", OTHER, OTHER), ("nobody", KEY, KEY), (None, OTHER, OTHER)):
         talking = talk(authid, key)

@@ -1,4 +1,4 @@
-"""Whether who was let in would be let in again: of each method what must be as it was, and what need not."""
+"""The changes to a principal that invalidate its sessions, for each method."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ DYNAMIC = {"type": "dynamic", "authenticator": "com.auth"}
 
 
 def listener(method: str, joe: Any = None, /, **section: Any) -> ListenerAuth:
-    """One that has this method, and joe as one of its principals if he is given."""
+    """Return a listener with this method, and with joe as a principal if he is given."""
     if joe is not None:
         section |= {"users" if method == "wampcra" else "principals": {"joe": joe, "eva": EVA[method]}}
     return listener_auth(Auth.model_validate({method: section}), b"k" * 32)
@@ -40,7 +40,7 @@ STATIC = [("ticket", TICKET), ("wampcra", USER), ("scram", VERIFIER), ("cryptosi
 
 
 def proved(by: ListenerAuth, method: str) -> Proved:
-    """What joe has proved to a listener, by the standing that he has there."""
+    """Return joe's `Proved` record with his digest at this listener."""
     (standing,) = by._methods[method].standings("joe", "realm1")
     return Proved(method, "joe", standing)
 
@@ -50,7 +50,7 @@ def stands(proof: Proved, by: ListenerAuth, realm: str = "realm1") -> bool:
 
 
 @pytest.mark.parametrize(("method", "joe"), STATIC)
-def test_a_principal_that_is_as_it_was_stands_and_one_that_has_gone_or_changed_does_not(method: str, joe: Any) -> None:
+def test_only_an_unchanged_principal_stays_valid(method: str, joe: Any) -> None:
     before = proved(listener(method, joe), method)
     assert stands(before, listener(method, dict(joe)))
     changed = {
@@ -76,12 +76,12 @@ def test_a_principal_that_is_as_it_was_stands_and_one_that_has_gone_or_changed_d
         ("tls", FINGERPRINTS, {"certificate-sha256": "d" * 64}),
     ],
 )
-def test_another_key_beside_the_one_that_was_used_changes_nothing(method: str, joe: Any, more: Any) -> None:
+def test_adding_another_key_keeps_the_login_valid(method: str, joe: Any, more: Any) -> None:
     before = proved(listener(method, joe), method)
     assert stands(before, listener(method, {**joe, **more}))
 
 
-def test_anonymous_clients_stand_as_long_as_they_would_get_the_same_role() -> None:
+def test_anonymous_sessions_stay_valid_while_their_role_is_unchanged() -> None:
     steps = listener("anonymous", role="guest")._methods["anonymous"].steps(claim(), chance())
     with pytest.raises(StopIteration) as end:
         next(steps)
@@ -93,7 +93,7 @@ def test_anonymous_clients_stand_as_long_as_they_would_get_the_same_role() -> No
 
 
 @pytest.mark.parametrize("method", ["anonymous", "ticket", "tls"])
-def test_whom_an_authenticator_let_in_stands_as_long_as_there_is_one(method: str) -> None:
+def test_dynamic_logins_stay_valid_while_the_method_has_an_authenticator(method: str) -> None:
     client = msgspec.structs.replace(claim(), certificate=Certificate("a" * 40, "b" * 64, "Joe"))
     steps = listener(method, **DYNAMIC)._methods[method].steps(client, chance())
     step: Any = next(steps)
@@ -109,7 +109,7 @@ def test_whom_an_authenticator_let_in_stands_as_long_as_there_is_one(method: str
     assert not stands(before, static)
 
 
-def test_evidence_fits_one_secret_and_one_standing() -> None:
+def test_evidence_matches_one_secret_and_one_digest() -> None:
     proof = evidence("token", b"standing")
     assert matches_evidence("token", proof)(b"standing")
     assert not matches_evidence("token", proof)(b"another")

@@ -1,4 +1,4 @@
-"""Principals that an authenticator knows: its answers, sensible or not."""
+"""Valid and invalid responses of a dynamic authenticator."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from wampha.errors import LoginFailed, SessionRefused
 
 
 class Talk:
-    """One authentication with an authenticator that the test plays."""
+    """One login, in which the test plays the authenticator."""
 
     def __init__(self, steps: Steps) -> None:
         self.steps = steps
@@ -50,14 +50,14 @@ class Talk:
         return msgspec.structs.replace(granted, standing=b"", proved=None)
 
     def denied(self, value: Any) -> tuple[str, str, str]:
-        """What the client is told: URI and sentence; and the cause that the log gets."""
+        """Return the client's error URI and message, and the cause for the log."""
         with pytest.raises(SessionRefused) as caught:
             self.steps.send(value)
         assert isinstance(caught.value, LoginFailed), "or whoever guesses is never made to wait"
         return caught.value.reason, str(caught.value), caught.value.cause
 
     def refused(self, value: Any) -> str:
-        """The cause that the log gets; the client is told nothing of it."""
+        """Expect the generic rejection, and return the cause for the log."""
         with pytest.raises(SessionRefused) as caught:
             self.steps.send(value)
         assert caught.value.reason == AUTHENTICATION_FAILED
@@ -87,7 +87,7 @@ def test_the_authenticator_of_tickets_gets_the_ticket_and_decides() -> None:
     assert talk.end(ProcedureResult("user")) == Grant("joe", "user", "ticket", "dynamic")
 
 
-def test_an_answer_may_rename_the_client_send_it_elsewhere_and_tell_it_more() -> None:
+def test_a_response_may_set_authid_realm_and_extra() -> None:
     answer = {"role": "admin", "authid": "root", "realm": "realm2", "extra": {"a": [1, b"2"]}, "unknown": 1}
     grant = Grant("root", "admin", "ticket", "dynamic", authextra={"a": [1, b"2"]})
     assert ticket().end(ProcedureResult(answer)) == grant.within("realm2")
@@ -103,7 +103,7 @@ def test_a_client_gets_the_authid_of_the_router_only_if_the_authenticator_names_
         assert "the router's authid" in talk.refused(ProcedureResult("user"))
 
 
-def test_what_only_some_serializers_know_reaches_the_client_in_the_form_that_all_do() -> None:
+def test_extra_is_converted_to_portable_values() -> None:
     extra = {"born": datetime.date(2026, 1, 2), "many": {3}, "big": 2**70}
     assert ticket().end(ProcedureResult({"role": "user", "extra": extra})).authextra == {
         "born": "2026-01-02",
@@ -112,7 +112,7 @@ def test_what_only_some_serializers_know_reaches_the_client_in_the_form_that_all
     }
 
 
-def test_a_client_without_authid_or_realm_is_who_the_authenticator_says() -> None:
+def test_the_authenticator_supplies_a_missing_authid_and_realm() -> None:
     by = Ticket(Dynamic("com.auth", "auth.realm", TicketHolder))
     for more in ({"authid": "tom", "realm": "realm2"}, {}):
         talk = Talk(by.steps(claim(None, realm=""), chance()))
@@ -128,14 +128,14 @@ def test_a_client_without_authid_or_realm_is_who_the_authenticator_says() -> Non
 @pytest.mark.parametrize(
     "uri", ["com.example.expired", "wamp.error.authentication_failed", "wamp.error.no_such_principal"]
 )
-def test_who_is_refused_by_an_error_that_was_chosen_is_told_it(uri: str) -> None:
+def test_a_deliberate_error_reaches_the_client(uri: str) -> None:
     reason, sentence, cause = ticket().denied(ProcedureResult(error=uri, text="The ticket has expired." + "!" * 1000))
     assert (reason, sentence[:24]) == (uri, "The ticket has expired.!")
     assert len(sentence) == 500
     assert uri in cause
 
 
-def test_a_text_that_may_be_about_something_else_stays_in_the_log() -> None:
+def test_the_text_of_an_ambiguous_error_goes_only_to_the_log() -> None:
     uri, secret = "wamp.error.not_authorized", "may not call com.secret"
     reason, sentence, cause = ticket().denied(ProcedureResult(error=uri, text=secret))
     assert (reason, secret in sentence, secret in cause) == (uri, False, True)
@@ -148,7 +148,7 @@ def test_a_text_that_may_be_about_something_else_stays_in_the_log() -> None:
         "thruway.error.invocation_exception",
     ],
 )
-def test_what_a_crash_says_is_for_the_log(uri: str) -> None:
+def test_the_text_of_a_crash_goes_only_to_the_log(uri: str) -> None:
     assert ticket().refused(ProcedureResult(error=uri, text="no table users")).endswith(f"{uri}: no table users")
 
 
@@ -166,7 +166,7 @@ def test_what_a_crash_says_is_for_the_log(uri: str) -> None:
         (ProcedureResult({"role": "user", "keylen": 10**9}), "invalid response"),
     ],
 )
-def test_errors_and_nonsense_let_nobody_in(asked: ProcedureResult, cause: str) -> None:
+def test_errors_and_invalid_responses_reject_the_client(asked: ProcedureResult, cause: str) -> None:
     assert cause in ticket().refused(asked)
 
 
@@ -179,7 +179,7 @@ def test_an_anonymous_client_is_shown_to_the_authenticator_first() -> None:
     assert talk.end(ProcedureResult("guest")) == Grant("01" * 8, "guest", "anonymous", "dynamic")
 
 
-def test_a_secret_of_the_authenticator_s_is_what_the_challenge_is_signed_by() -> None:
+def test_wampcra_uses_the_returned_secret() -> None:
     talk = Talk(WampCra(Dynamic("com.auth", None, SecretHolder)).steps(claim(), chance()))
     step = talk.send(ProcedureResult({"role": "user", "secret": "abc", "salt": "s", "iterations": 10, "keylen": 16}))
     assert (step.extra["salt"], step.extra["iterations"], step.extra["keylen"]) == ("s", 10, 16)
@@ -205,20 +205,20 @@ METHODS = {
         {"role": "user", "secret": "", "kdf": "md5", "salt": "YQ==", "stored-key": "00" * 32, "server-key": "00" * 32},
     ],
 )
-def test_an_answer_without_what_the_method_needs_lets_nobody_in(method: str, said: Any) -> None:
+def test_a_response_without_credentials_rejects_the_client(method: str, said: Any) -> None:
     by, extra = METHODS[method]
     assert "invalid response" in Talk(by.steps(claim(**extra), chance())).refused(ProcedureResult(said))
 
 
 @pytest.mark.parametrize("word", ["argon2id-13", "argon2id13"])
-def test_a_verifier_of_the_authenticator_s_becomes_the_challenge(word: str) -> None:
+def test_scram_uses_the_returned_verifier(word: str) -> None:
     said = {"role": "user", "kdf": word, "salt": "YQ==", "iterations": 4, "memory": 512}
     talk = Talk(METHODS["scram"][0].steps(claim(nonce="abc"), chance()))
     step = talk.send(ProcedureResult({**said, "stored-key": "00" * 32, "server-key": "00" * 32}))
     assert (step.extra["kdf"], step.extra["memory"], step.extra["salt"]) == ("argon2id-13", 512, "YQ==")
 
 
-def test_a_verifier_as_crossbar_has_it_has_a_hexadecimal_salt() -> None:
+def test_a_crossbar_verifier_has_a_hex_salt() -> None:
     salt = bytes(range(16))
     said = {"role": "user", "kdf": "pbkdf2", "salt": salt.hex(), "iterations": 4, "memory": 512}
     talk = Talk(METHODS["scram"][0].steps(claim(nonce="abc"), chance()))
@@ -227,7 +227,7 @@ def test_a_verifier_as_crossbar_has_it_has_a_hexadecimal_salt() -> None:
     assert "memory" not in extra, "which Autobahn|Python takes for a number of argon2id"
 
 
-def test_a_client_may_leave_it_to_the_authenticator_which_key_is_its() -> None:
+def test_a_client_may_omit_its_public_key() -> None:
     key = Ed25519PrivateKey.from_private_bytes(b"k" * 32)
     keys = ["00" * 32, key.public_key().public_bytes_raw().hex()]
     for signer, right in ((key, True), (Ed25519PrivateKey.from_private_bytes(b"x" * 32), False)):
@@ -237,6 +237,6 @@ def test_a_client_may_leave_it_to_the_authenticator_which_key_is_its() -> None:
         assert talk.end(answer).authid == "joe" if right else talk.refused(answer) == "wrong signature"
 
 
-def test_a_key_of_the_authenticator_s_is_the_one_that_must_have_signed() -> None:
+def test_cryptosign_requires_a_returned_key() -> None:
     talk = Talk(METHODS["cryptosign"][0].steps(claim(pubkey="00" * 32), chance()))
     assert talk.send(ProcedureResult({"role": "user", "pubkey": "00" * 32})).method == "cryptosign"

@@ -1,4 +1,4 @@
-"""Which method lets a client in: the first of its own list that the listener accepts."""
+"""A client gets the first method in its HELLO that the listener accepts."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ def test_the_client_s_order_decides(offered: list[str] | None, chosen: object) -
 
 
 @pytest.mark.parametrize("offered", [["wampcra"], ["tls", "cookie"]])
-def test_who_offers_nothing_that_is_accepted_is_told_what_is(offered: list[str]) -> None:
+def test_the_error_lists_the_accepted_methods(offered: list[str]) -> None:
     with pytest.raises(SessionRefused, match="accepted: anonymous, ticket"):
         LISTENER_AUTH.choose(offered)
 
 
-def test_an_anonymous_client_gets_a_name_of_its_own_and_the_role() -> None:
+def test_an_anonymous_client_gets_a_random_authid_and_the_role() -> None:
     steps = ANONYMOUS.steps(claim("admin"), chance())
     with pytest.raises(StopIteration) as end:
         next(steps)

@@ -1,4 +1,4 @@
-"""Whom a method knows, and what it costs to find out."""
+"""Looking up a principal takes equally long for known and unknown authids."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from wampha.auth.wampcra import METHOD, SecretHolder
 
 
 @pytest.mark.parametrize("authid", ["joe", "nobody"])
-def test_a_stranger_is_made_for_those_who_are_known_too(authid: str) -> None:
-    """Else the time of a refusal tells who exists: it was 25 us shorter (`python -m bench.logins`)."""
+def test_a_decoy_is_also_built_for_known_users(authid: str) -> None:
+    """Otherwise the rejection of a known user is 25 us faster, and reveals it (`python -m bench.logins`)."""
     made: list[str] = []
 
     class Recording(SecretHolder, frozen=True):

@@ -1,4 +1,4 @@
-"""Method `wamp-scram`: the specification's example (that of RFC 7677), and Autobahn|Python's own form."""
+"""The `wamp-scram` method: the example of RFC 7677, and Autobahn|Python's variant."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ CHANNEL = b"\0finished, \xff"
 
 
 class Client:
-    """A client by the specification; `bare`: as Autobahn|Python does it."""
+    """A client that follows the specification, or Autobahn|Python if `bare`."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class Client:
         binding: str | None = None,
         **extra: Any,
     ) -> None:
-        """`binding`: the kind of channel binding, for a channel whose data is CHANNEL."""
+        """`binding` is the channel binding type. The channel's data is CHANNEL."""
         self.authid, self.password, self.bare, self.binding = authid, password, bare, binding
         self.nonce = "abcdEFGH"
         claimed = claim(authid, **{"nonce": self.nonce, "channel_binding": binding, **extra})
@@ -61,7 +61,7 @@ class Client:
         self.message = ""
 
     def sign(self, challenge: SendChallenge, header: str | None = None, data: bytes = CHANNEL) -> str:
-        """The proof; `header` and `data` are what it is bound to, else what was asked for."""
+        """Return the proof. It is bound to `header` and `data`, or else to the requested binding."""
         extra = challenge.extra
         name = self.authid if self.bare else self.authid.replace("=", "=3D").replace(",", "=2C")
         binding = "" if self.bare else "biws"
@@ -78,9 +78,7 @@ class Client:
 
 @pytest.mark.parametrize("bare", [False, True])
 @pytest.mark.parametrize(("authid", "password"), [("joe", "pencil"), ("a,b=c", "pen")])
-def test_who_knows_the_password_is_let_in_and_sees_that_the_router_knows_it(
-    authid: str, password: str, bare: bool
-) -> None:
+def test_client_and_router_authenticate_each_other(authid: str, password: str, bare: bool) -> None:
     client = Client(authid, password, bare)
     challenge = client.talk.challenge()
     assert challenge.method == "wamp-scram"
@@ -106,7 +104,7 @@ def test_an_answer_that_names_another_nonce_is_refused() -> None:
 
 
 @pytest.mark.parametrize("signature", ["", "x", "é", base64.b64encode(b"short").decode(), "A" * 44])
-def test_nonsense_wrong_passwords_and_strangers_get_the_same_answer(signature: str) -> None:
+def test_garbage_wrong_passwords_and_unknown_users_get_the_same_error(signature: str) -> None:
     clients = [Client(), Client("nobody")]
     for client in clients:
         client.talk.challenge()
@@ -125,13 +123,13 @@ KINDS = ["tls-unique", "tls-exporter", "tls-server-end-point"]
 
 
 def shown(kind: Any, data: bytes = CHANNEL) -> dict[str, Any]:
-    """What AUTHENTICATE says of the channel."""
+    """Return the channel binding fields of AUTHENTICATE."""
     return {"channel_binding": kind, "cbind_data": base64.b64encode(data).decode()}
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize(("authid", "password"), [("joe", "pencil"), ("a,b=c", "pen")])
-def test_a_proof_that_is_bound_to_the_channel_lets_in(kind: str, authid: str, password: str) -> None:
+def test_a_proof_bound_to_the_channel_is_accepted(kind: str, authid: str, password: str) -> None:
     client = Client(authid, password, binding=kind)
     grant = client.talk.grant(client.sign(client.talk.challenge()), **shown(kind))
     proof = base64.b64encode(hmac.digest(client.server_key, client.message.encode(), "sha256")).decode()
@@ -140,7 +138,7 @@ def test_a_proof_that_is_bound_to_the_channel_lets_in(kind: str, authid: str, pa
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_proof_for_another_channel_or_none_is_refused(kind: str) -> None:
-    """Also if what AUTHENTICATE shows beside it is right: somebody in between may write there what he likes."""
+    """This holds even if the binding data in AUTHENTICATE is right, because a man in the middle can forge that."""
     other = b"another channel"
     for header, data, answer in [
         (None, other, shown(kind, other)),  # the client's channel to a man in the middle
@@ -161,19 +159,19 @@ def test_a_proof_for_another_channel_or_none_is_refused(kind: str) -> None:
 
 
 @pytest.mark.parametrize("nothing", [None, "", False])
-def test_who_says_that_he_wants_no_channel_binding_gets_in_without(nothing: Any) -> None:
+def test_an_empty_channel_binding_means_none(nothing: Any) -> None:
     client = Client(binding=nothing)
     assert client.talk.grant(client.sign(client.talk.challenge())).authid == "joe"
 
 
-def test_who_has_asked_for_no_channel_binding_has_none() -> None:
-    """Somebody in between has taken it out of HELLO: the client's proof is bound, and is worth nothing."""
+def test_a_bound_proof_fails_if_hello_asked_for_no_binding() -> None:
+    """A man in the middle has removed the binding from HELLO."""
     for answer in ({}, shown("tls-unique"), shown(None)):
         client = Client()
         client.talk.refused(client.sign(client.talk.challenge(), "p=tls-unique,,"), **answer)
 
 
-def test_who_wants_a_channel_binding_that_cannot_be_is_refused_and_told_so() -> None:
+def test_an_unavailable_channel_binding_is_rejected_with_its_cause() -> None:
     for authid in ("joe", "nobody"):
         with pytest.raises(SessionRefused, match="channel binding is not available: the connection does not use TLS"):
             Client(authid, channel_binding="tls-unique").talk.challenge()
@@ -183,7 +181,7 @@ def test_who_wants_a_channel_binding_that_cannot_be_is_refused_and_told_so() -> 
 
 
 def word(method: str, authid: str = "joe", **known: bool) -> str:
-    """How the KDF is called in the challenge of a principal with argon2id, or of a stranger."""
+    """Return the KDF's name in the challenge for an argon2id principal or a decoy."""
     holder = msgspec.structs.replace(verifier("pencil"), kdf=ARGON2ID, memory=64)
     claimed = msgspec.structs.replace(claim(authid, nonce="abc"), **known)
     steps = Scram(Principals({"joe": holder}, b"k" * 32, Verifier), method).steps(claimed, chance())
@@ -191,7 +189,7 @@ def word(method: str, authid: str = "joe", **known: bool) -> str:
     return kdf
 
 
-def test_each_method_has_its_own_word_for_argon2id() -> None:
+def test_each_method_has_its_own_name_for_argon2id() -> None:
     for authid in ("joe", "nobody"):
         assert word("wamp-scram", authid) == "argon2id13"
         assert word("scram", authid) == "argon2id-13"
@@ -199,7 +197,7 @@ def test_each_method_has_its_own_word_for_argon2id() -> None:
 
 
 @given(st.binary(min_size=32, max_size=32))
-def test_no_guess_is_a_proof(proof: bytes) -> None:
+def test_random_proofs_are_rejected(proof: bytes) -> None:
     client = Client()
     client.talk.challenge()
     client.talk.refused(base64.b64encode(proof).decode())

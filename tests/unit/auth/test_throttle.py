@@ -1,4 +1,4 @@
-"""Who fails too often waits; nobody else notices; memory is bounded."""
+"""The token buckets for failed logins."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_a_burst_is_free_and_then_one_attempt_per_refill() -> None:
     assert throttle.wait_s("eva", 6.0) == 0
 
 
-def test_all_is_forgiven_in_time() -> None:
+def test_failures_expire() -> None:
     throttle = Throttle(burst=3, per_minute=10)
     for _ in range(50):
         throttle.failed("joe", 0.0)
@@ -33,7 +33,7 @@ def test_all_is_forgiven_in_time() -> None:
     assert len(throttle) == 0
 
 
-def test_zero_means_never() -> None:
+def test_a_burst_of_zero_disables_the_limit() -> None:
     throttle = Throttle(burst=0, per_minute=10)
     for _ in range(1000):
         throttle.failed("joe", 0.0)
@@ -50,7 +50,7 @@ def test_memory_is_bounded() -> None:
 
 
 @given(st.lists(st.floats(0, 5), max_size=200))
-def test_no_pattern_of_attempts_gets_more_looked_at_than_the_rate_allows(pauses: list[float]) -> None:
+def test_no_pattern_of_attempts_exceeds_the_rate(pauses: list[float]) -> None:
     throttle, now, looked_at = Throttle(burst=5, per_minute=10), 0.0, 0
     for pause in pauses:
         now += pause
@@ -60,7 +60,7 @@ def test_no_pattern_of_attempts_gets_more_looked_at_than_the_rate_allows(pauses:
     assert looked_at <= 5 + now / 6 + 1
 
 
-def test_who_is_known_is_heard_for_a_second_burst_which_others_pay_for() -> None:
+def test_a_known_client_gets_a_second_burst_from_the_same_bucket() -> None:
     throttle = Throttle(burst=3, per_minute=60)
     for _ in range(10):
         throttle.failed("here", 0.0)
@@ -73,7 +73,7 @@ def test_who_is_known_is_heard_for_a_second_burst_which_others_pay_for() -> None
 
 
 @given(st.lists(st.tuples(st.floats(0, 2), st.booleans()), max_size=200))
-def test_known_names_get_one_burst_more_looked_at_and_no_higher_rate(attempts: list[tuple[float, bool]]) -> None:
+def test_known_names_get_one_extra_burst_but_no_higher_rate(attempts: list[tuple[float, bool]]) -> None:
     throttle, now, looked_at, strangers = Throttle(burst=5, per_minute=60), 0.0, 0, 0
     for pause, known in attempts:
         now += pause
@@ -85,7 +85,7 @@ def test_known_names_get_one_burst_more_looked_at_and_no_higher_rate(attempts: l
     assert strangers <= 5 + now + 1
 
 
-def test_who_logged_in_longest_ago_is_forgotten() -> None:
+def test_the_oldest_known_login_is_dropped() -> None:
     known = Known()
     for number in range(_KNOWN_MAX):
         known.add(number)
@@ -109,7 +109,7 @@ def test_who_logged_in_longest_ago_is_forgotten() -> None:
         ("a name", "a name"),
     ],
 )
-def test_a_household_has_one_bucket(address: str, home: str) -> None:
+def test_addresses_in_one_ipv6_network_share_a_bucket(address: str, home: str) -> None:
     assert rate_limit_key(address) == home
 
 
@@ -121,5 +121,5 @@ def test_a_household_has_one_bucket(address: str, home: str) -> None:
         ("::1", "0:0:0:0:1::", "0:0:0:1::"),
     ],
 )
-def test_a_household_is_a_network_however_its_zeros_are_written(address: str, same: str, other: str) -> None:
+def test_the_key_ignores_how_ipv6_zeros_are_written(address: str, same: str, other: str) -> None:
     assert rate_limit_key(address) == rate_limit_key(same) != rate_limit_key(other)

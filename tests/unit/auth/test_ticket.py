@@ -1,4 +1,4 @@
-"""Method `ticket`: advanced profile, "Ticket-based Authentication"."""
+"""The `ticket` method."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def talk(authid: str | None = "joe", realm: str = "realm1") -> Talk:
     return talk
 
 
-def test_the_right_ticket_is_let_in_under_its_role() -> None:
+def test_the_right_ticket_gets_its_role() -> None:
     grant = talk().grant("secret!!!")
     assert (grant.authid, grant.authrole, grant.authmethod, grant.authprovider) == ("joe", "user", "ticket", "static")
 
@@ -45,32 +45,32 @@ def test_wrong_tickets_and_unknown_names_get_the_same_answer(said: str) -> None:
     assert all_equal(talk(authid).refused(said) for authid in ("joe", "nobody", "tom"))
 
 
-def test_who_gives_no_authid_is_told_so() -> None:
+def test_a_missing_authid_is_reported() -> None:
     with pytest.raises(SessionRefused, match="needs an authid in HELLO"):
         talk(None).challenge()
 
 
-def test_a_principal_of_one_realm_is_sent_there_whatever_it_asks_for() -> None:
+def test_a_principal_with_a_realm_always_joins_that_realm() -> None:
     talk("tom").refused("joe's")
     for realm in ("realm1", "realm2", ""):
         assert talk("tom", realm).grant("tom's").realm == "realm2"
 
 
-def test_the_client_s_own_words_come_back_unless_they_are_many() -> None:
+def test_authextra_is_echoed_unless_it_is_large() -> None:
     for extra, returned in (({"a": [1]}, {"a": [1]}), ({"a": "x" * RETURNED_BYTES_MAX}, {})):
         talking = Talk(Ticket(HOLDERS).steps(claim("tom", **extra), chance()))
         talking.challenge()
         assert talking.grant("tom's").authextra == returned
 
 
-def test_an_unknown_name_costs_what_some_known_one_does() -> None:
+def test_an_unknown_name_costs_as_much_as_a_known_one() -> None:
     worked = {authid: talk(authid) for authid in (f"stranger{number}" for number in range(20))}
     for talking in worked.values():
         talking.refused("x")
     assert {talking.worked for talking in worked.values()} == {0, 1}
 
 
-def test_a_hash_that_cannot_be_read_lets_nobody_in() -> None:
+def test_an_invalid_hash_rejects_every_ticket() -> None:
     assert verify(b"geheim", HASH)
     assert not verify(b"geheim", "$argon2id$nonsense")
     assert not verify(b"other", HASH)

@@ -1,4 +1,4 @@
-"""Method `tls`: a certificate that TLS has checked names a principal."""
+"""The `tls` method: a verified client certificate identifies the principal."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def granted(by: Tls, client: LoginRequest) -> Grant:
 
 @pytest.mark.parametrize("fingerprint", ["a" * 40, "b" * 64])
 @pytest.mark.parametrize("authid", [None, "joe", "eva"])
-def test_either_fingerprint_says_who_it_is_whatever_name_is_given(fingerprint: str, authid: str | None) -> None:
+def test_either_fingerprint_identifies_the_principal_whatever_the_authid(fingerprint: str, authid: str | None) -> None:
     by = Tls((CertificateHolder("joe", "user", frozenset({fingerprint})),))
     assert granted(by, shown(authid)) == Grant("joe", "user", "tls", "static")
 
@@ -41,13 +41,13 @@ def test_either_fingerprint_says_who_it_is_whatever_name_is_given(fingerprint: s
     [shown(certificate=None), shown(certificate=Certificate("c" * 40, "c" * 64, "Joe"))],
     ids=["no certificate", "another certificate"],
 )
-def test_everybody_else_is_refused(client: LoginRequest) -> None:
+def test_other_clients_are_rejected(client: LoginRequest) -> None:
     by = Tls((CertificateHolder("joe", "user", frozenset({"b" * 64})),))
     with pytest.raises(SessionRefused):
         next(by.steps(client, chance()))
 
 
-def test_a_principal_of_one_realm_is_sent_there_whatever_it_asks_for() -> None:
+def test_a_principal_with_a_realm_always_joins_that_realm() -> None:
     by = Tls((CertificateHolder("joe", "user", frozenset({"b" * 64}), realm="realm2"),))
     with pytest.raises(StopIteration) as end:
         next(by.steps(shown(), chance()))
@@ -74,6 +74,6 @@ def test_only_the_authenticator_can_choose_another_name(claimed: str, answer: ob
     assert end.value.value.authid == authid
 
 
-def test_without_a_certificate_nobody_is_asked() -> None:
+def test_without_a_certificate_the_authenticator_is_not_called() -> None:
     with pytest.raises(SessionRefused):
         next(PresentedCertificate(Dynamic("com.auth", None, TicketHolder)).steps(claim(), chance()))

@@ -1,4 +1,4 @@
-"""Method `wampcra`: advanced profile, "Challenge Response Authentication"; signed as Autobahn's clients do."""
+"""The `wampcra` method, with signatures made as Autobahn's clients make them."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def talk(authid: str | None, start: int = 1) -> Talk:
     return Talk(WampCra(HOLDERS).steps(claim(authid), chance(start)))
 
 
-def test_the_challenge_says_who_joins_what() -> None:
+def test_the_challenge_describes_the_session() -> None:
     said = json.loads(talk("joe").challenge().extra["challenge"])
     assert said.pop("nonce") == "01" * 32
     assert said == {
@@ -46,21 +46,21 @@ def test_the_challenge_says_who_joins_what() -> None:
     }
 
 
-def test_who_signs_by_the_secret_is_let_in() -> None:
+def test_a_signature_with_the_secret_is_accepted() -> None:
     talking = talk("joe")
     grant = talking.grant(sign("secret2", talking.challenge().extra["challenge"]))
     assert (grant.authid, grant.authrole, grant.authmethod) == ("joe", "user", "wampcra")
 
 
 @pytest.mark.parametrize("authid", ["peter", "paul"])
-def test_a_salted_password_is_derived_by_the_client_whichever_the_router_has(authid: str) -> None:
+def test_the_salted_secret_may_be_the_password_or_the_derived_key(authid: str) -> None:
     talking = talk(authid)
     extra = talking.challenge().extra
     key = derive_key("password", extra["salt"], extra["iterations"], extra["keylen"]).decode()
     assert talking.grant(sign(key, extra["challenge"])).authid == authid
 
 
-def test_every_refusal_costs_the_same_whoever_is_meant_and_whatever_is_kept() -> None:
+def test_all_rejections_cost_the_same() -> None:
     salted = [f"stranger{number}" for number in range(20) if "salt" in talk(f"stranger{number}").challenge().extra]
     for authid in ("peter", "paul", salted[0]):
         talking = talk(authid)
@@ -77,14 +77,14 @@ def test_a_signature_of_another_challenge_is_refused() -> None:
 
 
 @pytest.mark.parametrize("signature", ["", "x", "\ud800"])
-def test_nonsense_and_strangers_get_the_same_answer(signature: str) -> None:
+def test_garbage_and_unknown_users_get_the_same_error(signature: str) -> None:
     talks = [talk("joe"), talk("nobody")]
     for talking in talks:
         talking.challenge()
     assert all_equal(talking.refused(signature) for talking in talks)
 
 
-def test_a_stranger_is_shown_the_same_salt_each_time() -> None:
+def test_a_decoy_always_has_the_same_salt() -> None:
     strangers = [f"stranger{number}" for number in range(20)]
     first, again = ([talk(authid).challenge().extra.get("salt") for authid in strangers] for _ in range(2))
     salts = [salt for salt in first if salt]
@@ -92,11 +92,11 @@ def test_a_stranger_is_shown_the_same_salt_each_time() -> None:
     assert 0 < len(salts) < 20
 
 
-def test_a_stranger_s_secret_cannot_be_guessed_from_what_is_known() -> None:
+def test_the_secret_of_a_decoy_cannot_be_guessed() -> None:
     talking = talk("nobody")
     talking.refused(sign("", talking.challenge().extra["challenge"]))
 
 
-def test_who_gives_no_authid_is_refused() -> None:
+def test_a_missing_authid_is_rejected() -> None:
     with pytest.raises(SessionRefused):
         talk(None).challenge()

@@ -1,4 +1,4 @@
-"""Unusual payloads: what clients of each format get of them, and what is refused to the sender alone."""
+"""Unusual payloads: how each format receives them, and which ones fail only their request."""
 
 from __future__ import annotations
 
@@ -67,12 +67,12 @@ CARRIED: list[tuple[Family, Any, Any, Any, Any]] = [
 
 
 def written(family: Family, message: Any) -> bytes:
-    """As client libraries write it; in JSON with escapes, and NaN as Python has it."""
+    """Serialize as client libraries do: in JSON with escapes, and with Python's NaN."""
     return json.dumps(message).encode() if family is JSON else ENCODE[family](message)
 
 
 def received(message: Publish | Call | Yield | Error, family: Family) -> list[Any]:
-    """The payload as an Autobahn client of that format reads it."""
+    """Return the payload as an Autobahn client with that format reads it."""
     [seen] = CLIENTS[family].unserialize(Wire()[family].encode(Event(1, 2, NO_OPTIONS, message.payload)))
     elements: list[Any] = seen[4:]
     return elements
@@ -87,14 +87,14 @@ def test_each_value_has_one_form_in_each_format(source: Family, sent: Any, JSON:
 
 
 @pytest.mark.parametrize("source", [MSGPACK, CBOR])
-def test_nan_is_null_to_browsers_alone(source: Family) -> None:
+def test_nan_becomes_null_only_in_json(source: Family) -> None:
     for data in (written(source, [16, 1, {}, "a.topic", [NAN]]), written(JSON, [16, 1, {}, "a.topic", [NAN]])):
         message = Wire()[source if data[0] != ord("[") else JSON].parse(data)
         assert received(message, JSON) == [[None]]
         assert all(math.isnan(received(message, family)[0][0]) for family in (MSGPACK, CBOR))
 
 
-def test_half_a_pair_of_surrogates_is_handed_on_as_it_came() -> None:
+def test_a_lone_surrogate_is_forwarded_unchanged() -> None:
     tail = b'[ "\\uD83D" ] , {"\\\\ud83d": "\\ud83d\\ude00"} ]'
     message = Wire()[JSON].parse(b'[16, 1, {}, "a.topic", ' + tail)
     assert Wire()[JSON].encode(Event(1, 2, NO_OPTIONS, message.payload)) == (
@@ -127,7 +127,7 @@ REFUSED: list[tuple[Family, bytes, str]] = [
 
 
 def with_payload(family: Family, head: list[Any], payload: bytes) -> bytes:
-    """The message whose payload is these bytes: two elements if there stands an empty list before a map."""
+    """Build a message with these payload bytes. An empty list before a map counts as two elements."""
     data = ENCODE[family](head)
     if family is JSON:
         return data[:-1] + b"," + payload + b"]"
@@ -136,9 +136,7 @@ def with_payload(family: Family, head: list[Any], payload: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(("family", "payload", "sentence"), REFUSED)
-def test_what_nobody_can_be_given_is_refused_for_this_request_alone(
-    family: Family, payload: bytes, sentence: str
-) -> None:
+def test_an_undeliverable_payload_fails_only_its_request(family: Family, payload: bytes, sentence: str) -> None:
     for head, kind in [
         ([16, 7, {"_x": 1}, "a.topic"], Publish),
         ([48, 7, {"_x": 1}, "a.procedure"], Call),
@@ -185,7 +183,7 @@ def test_unusual_forms_of_cbor_may_have_unusual_payloads() -> None:
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_values_of_options_take_their_form_for_json(family: Family) -> None:
+def test_option_values_are_converted_to_their_json_form(family: Family) -> None:
     if family is JSON:
         data = b'[16, 1, {"_x": NaN, "_y": ["\\ud83d"], "_z": 18446744073709551616}, "a"]'
         expected = {"_y": ["\ufffd"], "_z": "18446744073709551616"}
@@ -197,7 +195,7 @@ def test_values_of_options_take_their_form_for_json(family: Family) -> None:
 
 
 @pytest.mark.parametrize("family", [MSGPACK, CBOR])
-def test_who_opens_a_session_may_say_anything_about_himself(family: Family) -> None:
+def test_hello_may_contain_unusual_values(family: Family) -> None:
     extra = {1: {None: b"\1"}, "when": NOON} if family is CBOR else {1: {None: b"\1"}}
     hello = Wire().parse(family, [1, "realm1", {"roles": {"caller": {}}, "authextra": extra}])
     assert hello.authextra["1"] == {"null": b"\1"}
@@ -205,6 +203,6 @@ def test_who_opens_a_session_may_say_anything_about_himself(family: Family) -> N
 
 
 @pytest.mark.parametrize("head", ["bc", "bd", "be"])
-def test_a_map_of_no_known_length_is_malformed_behind_strange_keys_too(head: str) -> None:
+def test_a_malformed_indefinite_map_is_detected_after_unusual_keys(head: str) -> None:
     with pytest.raises(ProtocolViolation, match="not valid CBOR"):
         Wire()[CBOR].parse(bytes.fromhex("86 10 01 a0 61 61 81 a1 01 02") + bytes.fromhex(head))

@@ -1,4 +1,4 @@
-"""Short messages that would take long to read: keys that collide, and numbers that are expensive to make."""
+"""Short messages that would be slow to parse: colliding keys and expensive numbers."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ ENCODE = {Family.MSGPACK: msgpack.packb, Family.CBOR: cbor2.dumps}
 
 
 def map_of(family: Family, keys: Iterable[Any]) -> bytes:
-    """A map from each of these keys to 0, written without a dict."""
+    """Serialize a map from these keys to 0, without building a dict."""
     pairs = [ENCODE[family](key) + b"\0" for key in keys]
     return (b"\xba" if family is Family.CBOR else b"\xdf") + len(pairs).to_bytes(4, "big") + b"".join(pairs)
 
 
 def holding(family: Family, message: list[Any], item: bytes) -> bytes:
-    """The message with these bytes in the place of its value "here"."""
+    """Return the message with these bytes in place of its value "here"."""
     return bytes(ENCODE[family](message).replace(ENCODE[family]("here"), item))
 
 
@@ -61,7 +61,7 @@ def test_many_ordinary_keys_pass(family: Family) -> None:
         assert len(read.payload.args()[0]) == len(keys)
 
 
-def test_members_of_a_set_are_judged_likewise() -> None:
+def test_set_members_have_the_same_limit() -> None:
     members = [number * PRIME for number in range(101)]
     data = cbor2.dumps([16, 1, {}, "a.topic", [cbor2.CBORTag(258, members)]])
     assert "keys of the same hash" in Wire().refusal(Family.CBOR, data)
@@ -70,7 +70,7 @@ def test_members_of_a_set_are_judged_likewise() -> None:
 
 
 @pytest.mark.parametrize("family", [Family.MSGPACK, Family.CBOR])
-def test_binary_keys_pass_since_their_hashes_are_secret(family: Family) -> None:
+def test_binary_keys_pass_because_their_hashes_are_randomized(family: Family) -> None:
     payload = Wire().parse(family, [16, 1, {}, "a.topic", [{b"k": 1}]]).payload
     assert payload.args() == [{b"k": 1}]
 
@@ -85,7 +85,7 @@ def test_fractions_of_long_integers_are_refused(number: Any) -> None:
 
 @pytest.mark.parametrize("value", [1, "1", [1], [1, "2"], [1, [2]], [1, 2, 3], [1, 1.5], [10**30, 1], b"\0\1"], ids=str)
 @pytest.mark.parametrize("tag", [4, 5])
-def test_what_is_no_fraction_is_refused(value: Any, tag: int) -> None:
+def test_an_invalid_fraction_is_refused(value: Any, tag: int) -> None:
     refusal = Wire().refusal(Family.CBOR, cbor2.dumps([16, 1, {}, "a.topic", [cbor2.CBORTag(tag, value)]]))
     assert "fraction" in refusal or "bigfloat" in refusal
 

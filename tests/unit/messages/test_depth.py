@@ -1,4 +1,4 @@
-"""The nesting bound: exact, the same in all families, and cheap to know."""
+"""The nesting limit is exact, equal in all formats, and cheap to check."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_tree_depth_is_that_of_the_naive_recursion(tree: Any, depth_max: int) ->
 
 @settings(max_examples=300)
 @given(TREES, st.integers(0, 6))
-def test_messagepack_that_is_deep_always_may_be_deep(tree: Any, depth_max: int) -> None:
+def test_the_messagepack_shortcut_never_misses_deep_data(tree: Any, depth_max: int) -> None:
     if naive_depth(tree) > depth_max:
         assert msgpack_may_exceed(msgspec.msgpack.encode(tree), depth_max)
 
@@ -58,7 +58,7 @@ def test_every_way_to_open_a_messagepack_container_counts(opening: str) -> None:
     assert "deeper than 64" in Wire().refusal(Family.MSGPACK, publish(Family.MSGPACK, args=args + inner + b"\x00"))
 
 
-def test_a_deep_tree_is_judged_without_recursion() -> None:
+def test_a_deep_tree_is_checked_without_recursion() -> None:
     tree: Any = []
     for _ in range(100_000):
         tree = [tree]
@@ -89,7 +89,7 @@ def publish(family: Family, *, args: bytes = b"", kwargs: bytes = b"", options: 
 
 @pytest.mark.parametrize("depth_max", [4, 64, 256])
 @pytest.mark.parametrize("family", FAMILIES)
-def test_the_bound_is_exact_for_args_kwargs_and_options(family: Family, depth_max: int) -> None:
+def test_the_limit_is_exact_for_args_kwargs_and_options(family: Family, depth_max: int) -> None:
     empty_list = {Family.JSON: b"[]", Family.MSGPACK: b"\x90", Family.CBOR: b"\x80"}[family]
     wire = Wire(depth_max)
     for depth, refused in ((depth_max, False), (depth_max + 1, True)):
@@ -128,7 +128,7 @@ def test_broad_payloads_are_not_deep(family: Family) -> None:
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_the_bound_holds_for_what_opens_a_session(family: Family) -> None:
+def test_the_limit_applies_to_session_messages(family: Family) -> None:
     for depth, refused in ((60, False), (70, True)):
         extra: Any = {}
         for _ in range(depth):
@@ -150,7 +150,7 @@ def test_cbor_tags_count_as_nesting() -> None:
         assert Wire()[Family.CBOR].parse(publish(Family.CBOR, args=args)).payload.data == args
 
 
-def test_maps_with_strange_keys_nest_as_deep_as_others() -> None:
+def test_maps_with_unusual_keys_have_the_same_limit() -> None:
     for depth, refused in ((63, False), (64, True)):
         data = publish(Family.CBOR, args=b"\x81" + b"\xa1\x01" * depth + b"\x00")
         if refused:
@@ -161,21 +161,21 @@ def test_maps_with_strange_keys_nest_as_deep_as_others() -> None:
 
 @pytest.mark.parametrize("signs", [0, 1, 15, 16, 17, 500])
 @pytest.mark.parametrize("length", [100, 16_384, 16_385, 100_000])
-def test_signs_are_counted_alike_in_short_and_long_texts(signs: int, length: int) -> None:
+def test_count_of_agrees_for_short_and_long_texts(signs: int, length: int) -> None:
     data = b"".join(b"," + b"x" * (length // 600) for _ in range(signs)).ljust(length, b"x")
     assert count_of(b",", data) == data.count(b",") == signs
 
 
 @pytest.mark.parametrize("piece", range(1, 12))
-def test_strings_are_left_out_wherever_a_long_text_is_cut(monkeypatch: pytest.MonkeyPatch, piece: int) -> None:
+def test_strings_are_removed_wherever_a_chunk_ends(monkeypatch: pytest.MonkeyPatch, piece: int) -> None:
     monkeypatch.setattr(validation, "_CHUNK_BYTES", piece)
     text = rb'[1,"a\\",{"b\"[":"\\\"{","c":[]}," \\\\",""]'
     assert json.loads(text) == [1, "a\\", {'b"[': '\\"{', "c": []}, " \\\\", ""]
     assert json_structure(text) == b"[1,,{:,:[]},,]"
 
 
-def test_the_strings_of_a_long_message_are_passed_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """For its elements, its depth and its integers."""
+def test_the_strings_of_a_long_message_are_scanned_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One scan serves the checks of elements, depth and integers."""
     passes = []
     monkeypatch.setattr(reading, "json_structure", lambda data: passes.append(len(data)) or json_structure(data))
     text = json.dumps([48, 1, {}, "a.b", [{"a": ["[" * 500]}] * 3000]).encode()

@@ -1,4 +1,4 @@
-"""The bound of elements: exact, the same in all families, and judged before anything is built."""
+"""The element limit is exact, equal in all formats, and checked before decoding."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def test_millions_of_empty_maps_are_refused_and_counted_before_they_take_memory(
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_the_bound_is_exact_for_args_and_for_what_opens_a_session(family: Family) -> None:
+def test_the_limit_is_exact_for_args_and_session_messages(family: Family) -> None:
     wire = Wire(limits=Limits(message_elements_max=1000))
     roles = {"caller": {"features": {"call_timeout": True}}}
     for refused, count in ((False, 0), (True, 1)):

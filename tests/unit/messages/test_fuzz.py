@@ -1,4 +1,4 @@
-"""Any bytes at all give a message or a `ProtocolViolation`, and what was accepted can be delivered to every client."""
+"""Any input gives a message or a `ProtocolViolation`, and every client can receive an accepted message."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def mutated(data: bytes, chance: random.Random) -> bytes:
 
 
 def judge(wire: Wire, family: Family, data: bytes) -> bool:
-    """Whether the bytes were a message; anything but a message or a violation is an error of ours."""
+    """Return True if the bytes are a message. Any exception other than a violation is a bug."""
     try:
         message = wire[family].parse(data)
     except ProtocolViolation as refused:

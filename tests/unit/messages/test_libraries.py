@@ -1,4 +1,4 @@
-"""What the wire relies on in cbor2, msgpack and msgspec, and no version of them has to keep."""
+"""Behaviour of cbor2, msgpack and msgspec that we rely on, and that a new version may change."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_a_node_does_not_start_with_a_library_that_builds_maps_of_any_keys(monke
         Wire()
 
 
-def test_a_node_does_not_start_with_a_cbor2_of_other_words(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_does_not_start_if_cbor2_changes_its_error_text(monkeypatch: pytest.MonkeyPatch) -> None:
     def loads(data: bytes, **rules: Any) -> Any:
         raise cbor2.CBORDecodeError("map key, or too many containers")
 
@@ -36,7 +36,7 @@ def test_a_node_does_not_start_with_a_cbor2_of_other_words(monkeypatch: pytest.M
 
 
 def test_msgspec_skips_raw_elements_as_the_readers_expect() -> None:
-    """They check UTF-8, depth and keys by themselves, and rely on it for the grammar."""
+    """The readers check UTF-8, depth and keys themselves, and rely on msgspec for the syntax."""
     raw = msgspec.json.Decoder(list[msgspec.Raw]).decode
     assert [bytes(item) for item in raw(b'[ "\xff" ,{"a": [1e999]} ]')] == [b'"\xff"', b'{"a": [1e999]}']
     for malformed in (b"[01]", b"[NaN]", b'["\\x"]', b'["\\ud800"]', b"[1,]", b"[{1:2}]"):
@@ -48,7 +48,7 @@ def test_msgspec_skips_raw_elements_as_the_readers_expect() -> None:
         packed(b"\x91\xc1")
 
 
-def test_msgspec_writes_what_json_has_not_as_javascript_does() -> None:
+def test_msgspec_writes_values_outside_json_as_javascript_does() -> None:
     assert msgspec.json.encode([float("nan"), float("-inf")]) == b"[null,null]"
     assert msgspec.json.encode(2**70) == str(2**70).encode()
     with pytest.raises(OverflowError):

@@ -1,6 +1,6 @@
-"""What Autobahn's parser reads is read here, and means the same; where that is not so, a reason says why.
+"""Our parser accepts what Autobahn's accepts, with the same meaning, except for listed differences.
 
-Crossbar reads by that parser, and Autobahn's clients write for it. A new version of it that reads more shows up here.
+Crossbar.io uses that parser, and Autobahn's clients write for it. These tests notice if a new version accepts more.
 """
 
 from __future__ import annotations
@@ -71,13 +71,13 @@ WIRE = Wire()
 
 
 def with_options(message: list[Any], options: dict[str, Any]) -> list[Any]:
-    """The message with these in its first map, which is that of its options."""
+    """Return the message with these entries added to its options."""
     at = next(at for at, element in enumerate(message) if type(element) is dict)
     return [*message[:at], {**message[at], **options}, *message[at + 1 :]]
 
 
 def shapes(name: str) -> Iterator[list[Any]]:
-    """The message cut short, with another value at each place, with more elements, and with each option."""
+    """Yield variants of the message: truncated, with each element replaced, extended, and with each option."""
     whole = MESSAGES[name]
     for at in range(1, len(whole) + 1):
         yield whole[:at]
@@ -89,7 +89,7 @@ def shapes(name: str) -> Iterator[list[Any]]:
 
 
 def judge(family: Family, message: list[Any]) -> str | None:
-    """What the router refuses though Autobahn reads it, as its sentence; both must agree about what they read."""
+    """Return our error message if only Autobahn accepts the message. If both do, the results must agree."""
     data = AUTOBAHN[family]._serializer.serialize(message)
     try:
         [theirs] = AUTOBAHN[family].unserialize(data)
@@ -107,20 +107,20 @@ def judge(family: Family, message: list[Any]) -> str | None:
 
 
 def known(sentence: str | None) -> str | None:
-    """The difference that the sentence tells of."""
+    """Return the listed difference that this error message belongs to."""
     if sentence is None:
         return None
     return next((difference for difference in DIFFERENCES if re.search(difference, sentence)), f"unknown: {sentence}")
 
 
-def test_each_shape_that_autobahn_reads_is_read_or_has_its_reason() -> None:
+def test_each_shape_that_autobahn_accepts_is_accepted_or_listed() -> None:
     met = {known(judge(family, shape)) for name in MESSAGES for shape in shapes(name) for family in FAMILIES}
     assert met == {None, *DIFFERENCES}
 
 
 @st.composite
 def odd_messages(draw: st.DrawFn) -> list[Any]:
-    """Several changes at once."""
+    """Generate messages with several changes at once."""
     name = draw(st.sampled_from(sorted(MESSAGES)))
     values = st.sampled_from(VALUES)
     message = with_options(MESSAGES[name], draw(st.dictionaries(st.sampled_from(OPTIONS[name]), values, max_size=2)))
@@ -132,13 +132,13 @@ def odd_messages(draw: st.DrawFn) -> list[Any]:
 @pytest.mark.slow
 @settings(max_examples=500)
 @given(family=st.sampled_from(FAMILIES), message=odd_messages())
-def test_shapes_with_several_changes_are_read_likewise(family: Family, message: list[Any]) -> None:
+def test_shapes_with_several_changes_are_accepted_or_listed(family: Family, message: list[Any]) -> None:
     assert known(judge(family, message)) in {None, *DIFFERENCES}
 
 
 @pytest.mark.parametrize("family", FAMILIES)
 @pytest.mark.parametrize("name", ["ERROR", "PUBLISH", "CALL", "YIELD"])
-def test_null_in_the_place_of_arguments_is_none_and_does_not_travel_on(family: Family, name: str) -> None:
+def test_null_arguments_count_as_absent_and_are_not_forwarded(family: Family, name: str) -> None:
     *head, args, kwargs = MESSAGES[name]
     for written, read in [
         ([None, kwargs], [[], kwargs]),

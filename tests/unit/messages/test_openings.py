@@ -1,4 +1,4 @@
-"""HELLO: read once for all clients that say the same, unless it is about one of them."""
+"""Identical HELLOs are parsed once, unless they contain data about one client."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def hello(**details: Any) -> bytes:
 
 @pytest.fixture
 def read(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
-    """The HELLOs that were read, and not remembered."""
+    """Return the list of HELLOs that were parsed rather than taken from the cache."""
     seen: list[Any] = []
     original = openings.read
 
@@ -48,14 +48,14 @@ def test_the_same_hello_is_read_once(read: list[Any]) -> None:
     [{"authid": "joe"}, {"authextra": {"pubkey": "ab"}}, {"resume-session": 7, "resume-token": "a:b"}],
     ids=["authid", "authextra", "token"],
 )
-def test_what_one_client_says_of_itself_is_not_kept(details: dict[str, Any], read: list[Any]) -> None:
+def test_a_hello_with_client_data_is_not_cached(details: dict[str, Any], read: list[Any]) -> None:
     wire = Wire()
     for _ in range(2):
         wire[Family.JSON].parse(hello(**details))
     assert len(read) == 2
 
 
-def test_few_and_short_ones_are_remembered(read: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cache_limits_count_and_length(read: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(serializers, "_HELLOS_MAX", 3)
     wire = Wire()
     for number in (1, 2, 3, 4, 1):
@@ -83,7 +83,7 @@ def test_roles_that_are_not_known_are_ignored() -> None:
     ],
     ids=["realm", "roles"],
 )
-def test_a_realm_that_is_no_uri_has_an_error_of_its_own(message: list[Any], reason: str) -> None:
+def test_an_invalid_realm_uri_has_its_own_error(message: list[Any], reason: str) -> None:
     with pytest.raises(ProtocolViolation, match="HELLO cannot be read") as refused:
         Wire()[Family.JSON].parse(json.dumps(message).encode())
     assert refused.value.uri == reason

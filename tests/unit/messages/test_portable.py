@@ -1,4 +1,4 @@
-"""What opens a session is read in the form that each serializer can write."""
+"""Session messages are converted to values that every serializer can write."""
 
 from __future__ import annotations
 
@@ -43,5 +43,5 @@ def told(read: Any, value: Any) -> str:
 @pytest.mark.slow
 @settings(max_examples=300)
 @given(_VALUES)
-def test_the_short_way_leads_to_the_same(value: Any) -> None:
+def test_the_shortcut_gives_the_same_result(value: Any) -> None:
     assert told(portable, value) == told(by_way_of_json, value)

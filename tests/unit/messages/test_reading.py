@@ -1,4 +1,4 @@
-"""Messages that clients may send, in each family."""
+"""Parsing valid client messages in each format."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_messages_without_payload_are_read(wire: Wire, family: Family) -> None:
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_messages_of_a_sessions_start_and_end_are_autobahns(wire: Wire, family: Family) -> None:
+def test_session_messages_use_autobahn_classes(wire: Wire, family: Family) -> None:
     hello = wire.parse(family, [1, "realm1", {"roles": {"caller": {"features": {"caller_identification": True}}}}])
     assert isinstance(hello, autobahn_message.Hello)
     assert (hello.realm, list(hello.roles)) == ("realm1", ["caller"])
@@ -102,7 +102,7 @@ def test_the_same_small_options_are_decoded_once(wire: Wire, family: Family) -> 
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_remembered_options_are_bounded(wire: Wire, family: Family) -> None:
+def test_the_options_cache_is_limited(wire: Wire, family: Family) -> None:
     for number in range(3000):
         assert wire.parse(family, [16, 7, {"_n": number}, "a"]).options == {"_n": number}
     reader = wire[family]._read.__self__
@@ -111,7 +111,7 @@ def test_remembered_options_are_bounded(wire: Wire, family: Family) -> None:
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_endless_lists_of_receivers_are_cut_where_the_broker_refuses_them(wire: Wire, family: Family) -> None:
+def test_overlong_receiver_lists_are_truncated(wire: Wire, family: Family) -> None:
     longest = Limits().publish_receivers_max
     for entries, kept in ((longest, longest), (longest + 1, longest + 1), (longest + 2, longest + 1)):
         options = wire.parse(family, [16, 7, {"exclude": [5] * entries, "_own": [5] * entries}, "a"]).options
@@ -129,7 +129,7 @@ def test_options_are_bounded_in_bytes(wire: Wire, family: Family) -> None:
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_what_opens_and_ends_a_session_is_bounded_likewise(wire: Wire, family: Family) -> None:
+def test_session_messages_have_a_size_limit(wire: Wire, family: Family) -> None:
     longest = Limits().options_bytes_max
     for large in (
         lambda text: [1, "realm1", {"roles": {"caller": {}}, "authid": text}],
@@ -143,7 +143,7 @@ def test_what_opens_and_ends_a_session_is_bounded_likewise(wire: Wire, family: F
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_a_client_can_say_who_it_is_however_low_the_bound(family: Family) -> None:
+def test_a_low_options_limit_still_allows_hello(family: Family) -> None:
     wire = Wire(limits=Limits(options_bytes_max=1024))
     assert wire.parse(family, [1, "realm1", {"roles": {"caller": {}}, "authextra": {"x": "x" * 15_000}}]).authextra
     with pytest.raises(ProtocolViolation, match="HELLO has more than 16384 bytes"):
@@ -161,7 +161,7 @@ def test_session_ids_in_lists_may_be_whole_floats(wire: Wire, family: Family) ->
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_a_binary_value_may_stand_for_the_arguments_if_enc_algo_says_so(wire: Wire, family: Family) -> None:
+def test_a_binary_value_may_replace_the_arguments_with_enc_algo(wire: Wire, family: Family) -> None:
     sealed = "\0AQI=" if family is Family.JSON else b"\1\2"
     options = {"enc_algo": "x_mine", "enc_key": "k", "enc_serializer": "cbor"}
     for head in ([16, 7, options, "a"], [48, 7, options, "a"], [70, 7, options], [8, 68, 7, options, "a.e"]):
@@ -185,7 +185,7 @@ def test_features_that_autobahn_does_not_know_are_kept(wire: Wire, family: Famil
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_options_are_remembered_per_type_of_message(wire: Wire, family: Family) -> None:
+def test_options_are_cached_per_message_type(wire: Wire, family: Family) -> None:
     assert wire.parse(family, [32, 7, {"match": "prefix"}, "a"]).options == {"match": "prefix"}
     assert wire.parse(family, [48, 7, {"match": 1}, "a"]).options == {"match": 1}
     with pytest.raises(ProtocolViolation, match="match"):
@@ -207,7 +207,7 @@ def test_unknown_options_are_kept(wire: Wire, family: Family) -> None:
 
 @pytest.mark.parametrize("family", FAMILIES)
 @pytest.mark.parametrize("code", [16, 48])
-def test_what_only_routers_say_about_sessions_is_dropped(wire: Wire, family: Family, code: int) -> None:
+def test_identity_options_from_clients_are_dropped(wire: Wire, family: Family, code: int) -> None:
     forged = {
         "caller": 1,
         "caller_authid": "root",
@@ -246,7 +246,7 @@ def test_json_may_be_spaced_out(wire: Wire) -> None:
     assert message == Publish(7, {"acknowledge": True}, "a", Payload(Family.JSON, 2, b'[ 1 ],{"a": 2 }'))
 
 
-def test_long_digits_and_nul_in_json_are_read_where_clients_can(wire: Wire) -> None:
+def test_long_digits_and_nul_in_json_are_accepted_if_clients_can_read_them(wire: Wire) -> None:
     for args in (
         b"[" + b"9" * 4300 + b"]",
         b'["' + b"9" * 9000 + b'"]',
@@ -282,7 +282,7 @@ def test_cbor_payload_is_verbatim_even_when_unusual(wire: Wire) -> None:
     assert wire[Family.CBOR].parse(bytes.fromhex("85 10 07 a0 61 61") + args).payload.data == args
 
 
-def test_cbor_payload_may_hold_what_marks_its_end(wire: Wire) -> None:
+def test_a_cbor_payload_may_contain_the_sentinel(wire: Wire) -> None:
     payload = ENCODE[Family.CBOR]([1.1, 1.1])
     assert wire[Family.CBOR].parse(bytes.fromhex("85 10 07 a0 61 61") + payload).payload.data == payload
     with pytest.raises(ProtocolViolation):
@@ -296,7 +296,7 @@ def test_binary_and_huge_arguments_are_kept(wire: Wire, family: Family) -> None:
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_autobahns_own_path_gives_a_list_and_knows_the_kind_of_frame(wire: Wire, family: Family) -> None:
+def test_unserialize_returns_a_list_and_checks_the_frame_type(wire: Wire, family: Family) -> None:
     data = ENCODE[family]([32, 7, {}, "a"])
     serializer = wire[family]
     assert serializer.unserialize(data, serializer.BINARY) == [Subscribe(7, {}, "a")]

@@ -1,4 +1,4 @@
-"""What clients must not send: each ends in one `ProtocolViolation` with a sentence for the client."""
+"""Each invalid message raises one `ProtocolViolation` that explains the error."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ WRONG: list[tuple[Any, str]] = [
 
 @pytest.mark.parametrize("family", FAMILIES)
 @pytest.mark.parametrize(("message", "sentence"), WRONG, ids=[str(message)[:60] for message, _ in WRONG])
-def test_a_wrong_message_is_refused_with_a_sentence(family: Family, message: Any, sentence: str) -> None:
+def test_an_invalid_message_is_refused_with_an_explanation(family: Family, message: Any, sentence: str) -> None:
     wire = Wire()
     with pytest.raises(ProtocolViolation) as refused:
         wire.parse(family, message)
@@ -192,7 +192,7 @@ def refuses(family: Family, data: bytes, sentence: str) -> None:
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_sentences_are_short_whatever_arrives(family: Family) -> None:
+def test_error_messages_are_short_for_any_input(family: Family) -> None:
     for message in (
         [16, "x" * 10_000, {}, "a"],
         [1, "r", {"roles": {"x" * 10_000: {}}}],
@@ -204,7 +204,7 @@ def test_sentences_are_short_whatever_arrives(family: Family) -> None:
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_every_cut_of_a_message_is_refused(family: Family) -> None:
+def test_every_truncated_message_is_refused(family: Family) -> None:
     wire = Wire()
     data = ENCODE[family]([16, 300, {"_x": [1, {"y": 70_000}]}, "a.topic", ["text", 2**40, 1.5, None], {"k": [{}]}])
     for end in range(len(data)):

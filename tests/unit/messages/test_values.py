@@ -1,4 +1,4 @@
-"""Payloads that cross between serializer families, and those that cannot."""
+"""Converting payloads between serialization formats."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def args_in(family: Family, data: bytes) -> Any:
 
 @pytest.mark.parametrize("source", FAMILIES)
 @pytest.mark.parametrize("target", FAMILIES)
-def test_args_and_kwargs_cross(source: Family, target: Family) -> None:
+def test_args_and_kwargs_are_converted(source: Family, target: Family) -> None:
     args = [None, True, -1, 2**63, 1.5, "ü\0", [], {"k": [{}]}, b"", b"\0\xff"]
     kwargs = {"": 1, "kw": b"x"}
     payload = Payload.of(args, kwargs)
@@ -34,7 +34,7 @@ def test_args_and_kwargs_cross(source: Family, target: Family) -> None:
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_no_payload_is_nothing_in_every_family(family: Family) -> None:
+def test_an_empty_payload_is_empty_in_every_format(family: Family) -> None:
     assert NOTHING.data_in(family) == b""
     assert (NOTHING.args(), NOTHING.kwargs(), NOTHING.elements()) == ([], {}, [])
 

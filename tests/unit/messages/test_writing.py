@@ -1,4 +1,4 @@
-"""Messages of the router, read by a client that is Autobahn."""
+"""An Autobahn client can read the router's messages."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ CLIENTS = {
 
 
 def received(family: Family, message: Any) -> Any:
-    """The message as an Autobahn client sees it."""
+    """Return the message as an Autobahn client parses it."""
     data = Wire()[family].encode(message)
     [seen] = CLIENTS[family]().unserialize(data, family is not Family.JSON)
     return seen
@@ -105,7 +105,7 @@ def test_any_family_reaches_any_family(source: Family, family: Family) -> None:
     assert (seen.args, seen.kwargs) == (ARGS, KWARGS)
 
 
-def test_the_tail_of_the_same_family_is_untouched() -> None:
+def test_a_payload_in_the_same_format_is_unchanged() -> None:
     wire = Wire()
     json = Payload(Family.JSON, 2, b'[ 1e999 ],{"a" : 1}')
     assert wire[Family.JSON].encode(model.Event(1, 2, NO_OPTIONS, json)) == b'[36,1,2,{},[ 1e999 ],{"a" : 1}]'
@@ -123,7 +123,7 @@ def test_binary_in_details_follows_the_family() -> None:
     assert cbor2.loads(wire[Family.CBOR].encode(event))[3] == event.details
 
 
-def test_what_the_receivers_family_cannot_express_is_a_named_exception() -> None:
+def test_an_unconvertible_payload_raises_untranscodable() -> None:
     endless = Payload(Family.CBOR, 1, cbor2.dumps([10**5000]))
     with pytest.raises(Untranscodable):
         Wire()[Family.JSON].encode(model.Event(1, 2, NO_OPTIONS, endless))

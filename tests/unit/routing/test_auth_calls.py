@@ -1,4 +1,4 @@
-"""Logins wait for an authenticator that is not there, is lost, or has no place for them; and not for ever."""
+"""Logins wait a limited time for an authenticator that is absent, lost or busy."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ YES = Payload.of(["user"])
 
 
 def authenticator(node: Node, realm: str = "realm1", procedure: str = AUTHENTICATOR, **options: object) -> Peer:
-    """One that has registered; who has waited for it is asked about in the same moment, but not before."""
+    """Register an authenticator. Queued logins reach it at that moment, and not before."""
     peer = node.join(realm=realm)
     peer.register(procedure, **options)
     node.tick()
@@ -24,12 +24,12 @@ def authenticator(node: Node, realm: str = "realm1", procedure: str = AUTHENTICA
 
 
 def let_in(guest: Guest, by: Peer) -> None:
-    """The authenticator, which has been asked, says yes."""
+    """Approve the authenticator's pending call."""
     by.result(asked(by).request, YES)
     assert isinstance(guest.one(), Welcome)
 
 
-def test_who_comes_before_the_authenticator_is_let_in_when_it_has_come(node: Node) -> None:
+def test_a_login_waits_until_the_authenticator_registers(node: Node) -> None:
     guest = Guest(node)
     assert not guest.sent_away()
     node.clock.advance(3.0)
@@ -37,7 +37,7 @@ def test_who_comes_before_the_authenticator_is_let_in_when_it_has_come(node: Nod
     assert (node.counters["questions_waited"], node.counters["authentications_failed"]) == (1, 0)
 
 
-def test_a_pattern_that_covers_it_will_do(node: Node) -> None:
+def test_a_pattern_registration_also_serves_queued_logins(node: Node) -> None:
     guest = Guest(node)
     let_in(guest, authenticator(node, procedure="com.example.", match="prefix"))
 
@@ -47,7 +47,7 @@ def test_an_authenticator_in_a_realm_of_its_own_is_waited_for_too(node: Node) ->
     let_in(guest, authenticator(node, "realm2"))
 
 
-def test_who_has_waited_in_vain_is_sent_away_to_try_again_and_has_not_failed(node: Node) -> None:
+def test_a_login_that_times_out_may_retry_and_is_no_failure(node: Node) -> None:
     guests = Guest(node), Guest(node, "nowhere")
     node.run(9.9)
     assert not any(guest.sent_away() for guest in guests)
@@ -61,7 +61,7 @@ def test_who_has_waited_in_vain_is_sent_away_to_try_again_and_has_not_failed(nod
     assert node.clock.pending() == 0
 
 
-def test_logins_may_wait_for_it_more_shortly_than_for_its_answer() -> None:
+def test_the_queue_timeout_may_be_shorter_than_the_call_timeout() -> None:
     node = Node(limits=Limits(authenticator_wait_s=2.0, authenticator_timeout_s=5.0))
     guest = Guest(node)
     node.run(1.9)
@@ -77,14 +77,14 @@ def test_logins_may_wait_for_it_more_shortly_than_for_its_answer() -> None:
     assert isinstance(guest.one(), Welcome)
 
 
-def test_a_pause_of_the_node_is_not_the_authenticator_s_fault(node: Node) -> None:
+def test_a_node_pause_does_not_count_toward_the_timeout(node: Node) -> None:
     guest = Guest(node)
     node.clock.stand_still(8.0)
     assert not guest.sent_away()
     let_in(guest, authenticator(node))
 
 
-def test_an_authenticator_that_is_lost_with_the_question_is_waited_for(node: Node) -> None:
+def test_a_login_waits_if_the_authenticator_is_lost_during_the_call(node: Node) -> None:
     first = authenticator(node)
     guest = Guest(node)
     asked(first)
@@ -94,7 +94,7 @@ def test_an_authenticator_that_is_lost_with_the_question_is_waited_for(node: Nod
     let_in(guest, authenticator(node))
 
 
-def test_if_there_are_several_another_one_is_asked_at_once(node: Node) -> None:
+def test_another_callee_is_called_at_once(node: Node) -> None:
     peers = [authenticator(node, invoke="roundrobin") for _ in range(2)]
     guest = Guest(node)
     first, second = sorted(peers, key=lambda peer: not peer.client.sent)
@@ -104,7 +104,7 @@ def test_if_there_are_several_another_one_is_asked_at_once(node: Node) -> None:
     let_in(guest, second)
 
 
-def test_a_question_that_kills_whoever_is_asked_does_not_kill_them_all(node: Node) -> None:
+def test_a_call_that_crashes_its_callees_is_not_retried_for_ever(node: Node) -> None:
     peers = [authenticator(node, invoke="roundrobin") for _ in range(5)]
     guest = Guest(node)
     killed = 0
@@ -120,7 +120,7 @@ def test_a_question_that_kills_whoever_is_asked_does_not_kill_them_all(node: Nod
 
 
 @pytest.mark.parametrize("error", ["wamp.error.unavailable", "wamp.error.no_such_procedure", "wamp.error.timeout"])
-def test_an_authenticator_that_lacks_something_itself_does_not_say_no(node: Node, error: str) -> None:
+def test_an_authenticator_whose_own_call_fails_does_not_deny(node: Node, error: str) -> None:
     peer = authenticator(node)
     guest = Guest(node)
     peer.error(asked(peer).request, error)
@@ -131,7 +131,7 @@ def test_an_authenticator_that_lacks_something_itself_does_not_say_no(node: Node
     assert peer.take() == [], "nobody waits any more"
 
 
-def test_an_authenticator_that_lacked_something_is_asked_again_in_a_moment(node: Node) -> None:
+def test_such_an_authenticator_is_retried_soon(node: Node) -> None:
     peer = authenticator(node)
     guest = Guest(node)
     peer.error(asked(peer).request, "wamp.error.unavailable")
@@ -142,7 +142,7 @@ def test_an_authenticator_that_lacked_something_is_asked_again_in_a_moment(node:
     assert node.counters["questions_waited"] == 1
 
 
-def test_who_finds_no_place_has_his_turn_when_one_is_free(node: Node) -> None:
+def test_a_queued_login_gets_the_next_free_slot(node: Node) -> None:
     peer = authenticator(node, concurrency=1)
     guests = [Guest(node) for _ in range(3)]
     for guest in guests:
@@ -151,7 +151,7 @@ def test_who_finds_no_place_has_his_turn_when_one_is_free(node: Node) -> None:
     assert node.counters["questions_waited"] == 2
 
 
-def test_who_leaves_while_it_is_asked_about_makes_room_for_the_next_one(node: Node) -> None:
+def test_a_client_that_leaves_during_the_call_frees_its_slot(node: Node) -> None:
     peer = authenticator(node, concurrency=1)
     gone, guest = Guest(node), Guest(node)
     gone.client_handler.lost()
@@ -160,7 +160,7 @@ def test_who_leaves_while_it_is_asked_about_makes_room_for_the_next_one(node: No
     let_in(guest, peer)
 
 
-def test_a_place_that_another_node_s_question_had_is_found_free() -> None:
+def test_a_slot_that_another_node_released_is_found() -> None:
     cluster = Cluster("a", "b")
     peer = cluster["b"].join()
     peer.register(AUTHENTICATOR, concurrency=1)
@@ -176,7 +176,7 @@ def test_a_place_that_another_node_s_question_had_is_found_free() -> None:
     assert isinstance(there.one(), Welcome)
 
 
-def test_a_no_is_one_answer_too_after_which_others_have_their_turn(node: Node) -> None:
+def test_a_denial_also_lets_the_next_login_proceed(node: Node) -> None:
     peer = authenticator(node, concurrency=1)
     refused, guest = Guest(node), Guest(node)
     peer.error(asked(peer).request, "com.example.no")
@@ -185,7 +185,7 @@ def test_a_no_is_one_answer_too_after_which_others_have_their_turn(node: Node) -
     let_in(guest, peer)
 
 
-def test_logins_that_wait_are_bounded_and_who_goes_makes_room() -> None:
+def test_queued_logins_are_limited_and_leaving_frees_a_place() -> None:
     node = Node(limits=Limits(logins_waiting_max=2))
     guests = [Guest(node) for _ in range(3)]
     assert [guest.sent_away() for guest in guests] == [False, False, True]
@@ -196,7 +196,7 @@ def test_logins_that_wait_are_bounded_and_who_goes_makes_room() -> None:
     assert [type(message) for message in peer.take()] == [Invocation] * 2
 
 
-def test_who_has_gone_is_not_asked_about(node: Node) -> None:
+def test_a_client_that_left_causes_no_call(node: Node) -> None:
     guest = Guest(node)
     guest.client_handler.lost()
     assert authenticator(node).take() == []
@@ -212,7 +212,7 @@ def test_a_node_that_serves_again_asks_again(node: Node) -> None:
     let_in(guest, peer)
 
 
-def test_rule_4_who_waits_at_a_fenced_node_may_try_elsewhere(node: Node) -> None:
+def test_rule_4_logins_queued_at_a_fenced_node_may_retry_elsewhere(node: Node) -> None:
     guest = Guest(node)
     node.ledger.owner = Owner(node.owner.name, 99)
     node.router.fenced("the node was declared dead")
@@ -220,7 +220,7 @@ def test_rule_4_who_waits_at_a_fenced_node_may_try_elsewhere(node: Node) -> None
     assert node.clock.pending() == 0
 
 
-def test_an_authenticator_whose_node_has_died_is_waited_for_on_whatever_node_it_comes_back() -> None:
+def test_a_login_waits_until_the_authenticator_fails_over_to_another_node() -> None:
     cluster = Cluster("a", "b", "c")
     first = cluster["b"].join()
     first.register(AUTHENTICATOR)
@@ -241,8 +241,8 @@ def test_an_authenticator_whose_node_has_died_is_waited_for_on_whatever_node_it_
     assert [type(guest.one()) for guest in guests] == [Welcome] * 2
 
 
-def test_a_callee_that_may_not_know_of_its_registration_is_not_asked_yet() -> None:
-    """Rule 22: it is told when every node that may serve has applied it."""
+def test_a_callee_that_may_not_know_of_its_registration_is_not_called_yet() -> None:
+    """Rule 22: the callee gets REGISTERED once every node that may serve has applied the entry."""
     cluster = Cluster("a", "b")
     guest = Guest(cluster["a"])
     peer = cluster["b"].join()
@@ -257,7 +257,7 @@ def test_a_callee_that_may_not_know_of_its_registration_is_not_asked_yet() -> No
     assert not guest.sent_away()
 
 
-def test_a_real_no_is_still_one(node: Node) -> None:
+def test_a_real_denial_still_rejects(node: Node) -> None:
     guest = Guest(node)
     peer = authenticator(node)
     peer.error(asked(peer).request, "com.example.no")

@@ -1,4 +1,4 @@
-"""What is noted of who comes in: failures make wait, and the audit log gets one event each, without secrets."""
+"""Failed logins are rate limited, and each login gets one audit event without secrets."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def attempt(
     realm: str | None = "realm1",
     by: ListenerAuth = LISTENER_AUTH,
 ) -> Any:
-    """The last message that a client gets which says this ticket; None if it may try again, and is not told more."""
+    """Log in with this ticket. Return the last message, or None if the connection closed for a retry."""
     client = RecorderClient()
     client_handler = node.router.connected(client, by)
     client_handler.receive(hello(realm, authmethods=[method], authid=authid))
@@ -52,7 +52,7 @@ def attempt(
     return None if isinstance(client.sent[-1], SentBack) else client.sent[-1]
 
 
-def test_who_fails_too_often_by_name_waits_even_with_the_right_secret() -> None:
+def test_a_throttled_name_is_rejected_even_with_the_right_secret() -> None:
     node = Node(limits=Limits(identity_failures_max=3))
     for _ in range(3):
         assert attempt(node, "wrong").reason == "wamp.error.authentication_failed"
@@ -65,7 +65,7 @@ def test_who_fails_too_often_by_name_waits_even_with_the_right_secret() -> None:
     assert isinstance(attempt(node, "right"), Welcome)
 
 
-def test_who_has_many_challenges_at_a_time_may_not_guess_more_often() -> None:
+def test_parallel_challenges_allow_no_extra_guesses() -> None:
     node = Node(limits=Limits(identity_failures_max=3))
     clients = [RecorderClient() for _ in range(20)]
     client_handlers = [node.router.connected(client, LISTENER_AUTH) for client in clients]
@@ -78,14 +78,14 @@ def test_who_has_many_challenges_at_a_time_may_not_guess_more_often() -> None:
     assert node.counters["authentications_throttled"] == 17
 
 
-def test_who_guesses_cannot_begin_anew_in_another_realm() -> None:
+def test_another_realm_does_not_reset_the_failure_count() -> None:
     listener_auth = ListenerAuth({"ticket": Ticket(HOLDERS)}, sending=["ticket"])
     node = Node(limits=Limits(identity_failures_max=3))
     answers = [attempt(node, "wrong", realm=realm, by=listener_auth) for realm in ("realm1", "x", "y", "z")]
     assert [answer and answer.reason for answer in answers] == ["wamp.error.authentication_failed"] * 3 + [None]
 
 
-def test_a_principal_of_one_realm_is_sent_there_whatever_it_asks_for() -> None:
+def test_a_principal_with_a_realm_always_joins_that_realm() -> None:
     holders = Principals({"tom": TicketHolder("user", "realm1", "right")}, b"k" * 32, TicketHolder)
     listener_auth = ListenerAuth({"ticket": Ticket(holders), "anonymous": Anonymous("user")}, sending=["ticket"])
     node = Node()
@@ -99,7 +99,7 @@ def test_a_principal_of_one_realm_is_sent_there_whatever_it_asks_for() -> None:
     assert attempt(node, "", method="anonymous", realm=None, by=listener_auth).reason == "wamp.error.no_such_realm"
 
 
-def test_a_listener_may_refuse_in_the_words_of_crossbar() -> None:
+def test_a_listener_may_use_crossbars_abort_reasons() -> None:
     reasons = {"wamp.error.authentication_failed": "wamp.error.not_authorized"}
     listener_auth = ListenerAuth({"ticket": Ticket(HOLDERS)}, reasons=reasons)
     node = Node()
@@ -107,7 +107,7 @@ def test_a_listener_may_refuse_in_the_words_of_crossbar() -> None:
     assert node.counters["authentications_failed"] == 1
 
 
-def test_who_fails_too_often_from_one_address_waits_under_any_name_and_anonymous_clients_do_not() -> None:
+def test_a_throttled_address_blocks_all_names_but_not_anonymous_clients() -> None:
     node = Node(limits=Limits(identity_failures_max=0, address_failures_max=5))
     for number in range(5):
         attempt(node, "wrong", f"guess{number}")
@@ -116,7 +116,7 @@ def test_who_fails_too_often_from_one_address_waits_under_any_name_and_anonymous
     assert node.counters["authentications_throttled"] == 1
 
 
-def test_who_has_logged_in_from_an_address_is_heard_there_though_a_hundred_others_fail() -> None:
+def test_a_known_user_logs_in_although_a_hundred_others_fail_at_its_address() -> None:
     node = Node()
     assert isinstance(attempt(node, "right"), Welcome)
     for number in range(100):
@@ -127,7 +127,7 @@ def test_who_has_logged_in_from_an_address_is_heard_there_though_a_hundred_other
     assert attempt(node, "right", "anna") is None
 
 
-def test_who_has_an_account_cannot_guess_faster_at_others_nor_keep_those_out_who_are_known() -> None:
+def test_an_account_does_not_help_to_guess_faster_or_to_lock_out_known_users() -> None:
     node = Node(limits=Limits(identity_failures_max=3, address_failures_max=5))
     for authid in ("joe", "mallory"):
         assert isinstance(attempt(node, "right", authid, by=BOTH), Welcome)
@@ -139,7 +139,7 @@ def test_who_has_an_account_cannot_guess_faster_at_others_nor_keep_those_out_who
     assert isinstance(attempt(node, "right", by=BOTH), Welcome)
 
 
-def test_to_come_in_without_a_proof_makes_no_name_known() -> None:
+def test_a_login_without_credentials_makes_no_name_known() -> None:
     node = Node(limits=Limits(address_failures_max=2))
     assert isinstance(attempt(node, "", method="anonymous"), Welcome)  # says that it is joe
     for number in range(2):
@@ -147,7 +147,7 @@ def test_to_come_in_without_a_proof_makes_no_name_known() -> None:
     assert attempt(node, "right") is None
 
 
-def test_visitors_whom_an_authenticator_sends_to_the_login_page_keep_nobody_out() -> None:
+def test_visitors_redirected_to_a_login_page_lock_no_one_out() -> None:
     asked = ListenerAuth(
         {"ticket": Ticket(Dynamic("com.example.authenticate", None, TicketHolder))}, authenticators={"ticket": b"1"}
     )
@@ -206,7 +206,7 @@ def test_the_audit_log_gets_one_event_each_and_no_secret() -> None:
     assert "right" not in str(node.audit) and "wr0ng" not in str(node.audit) and "content" not in str(node.audit)
 
 
-def test_each_failure_is_told_to_the_audit_log_whatever_it_is() -> None:
+def test_every_failure_is_audited() -> None:
     node = Node(limits=Limits(identity_failures_max=1))
     attempt(node, "wrong")
     attempt(node, "right")
@@ -231,7 +231,7 @@ def test_each_failure_is_told_to_the_audit_log_whatever_it_is() -> None:
     assert node.counters["authentications_failed"] == 1, "the others prove nothing about secrets"
 
 
-def test_whom_somebody_kills_is_told_to_the_audit_log() -> None:
+def test_a_kill_is_audited() -> None:
     node = Node(permissions=[ALL, MEANT], attends=True)
     killer, victim = node.join(), node.join()
     killer.ask("wamp.session.kill", victim.session, reason="com.enough")
@@ -242,7 +242,7 @@ def test_whom_somebody_kills_is_told_to_the_audit_log() -> None:
     assert node.audit[-1][1]["reason"] == "com.enough"
 
 
-def test_a_name_of_a_stranger_takes_no_more_memory_than_another_one() -> None:
+def test_a_long_unknown_name_takes_no_extra_memory() -> None:
     node = Node()
     for name in ("x" * 100_000, "\ud800" * 100_000):
         attempt(node, "wrong", name)

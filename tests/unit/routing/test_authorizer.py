@@ -1,4 +1,4 @@
-"""Roles that an authorizer decides about: yes, no, nonsense or silence; and nothing is overtaken meanwhile."""
+"""Dynamic authorizers: approval, denial, invalid responses, timeouts, and message order."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ AUTHORIZE = "com.example.authorize"
 
 
 class Bench:
-    """One session's authorization, and an authorizer that the test plays."""
+    """One session's authorization. The test plays the authorizer."""
 
     def __init__(self, cache_s: float = 60.0) -> None:
         self.clock, self.counters, self.outbox = FakeClock(), Counters(), RecorderOutbox()
@@ -53,7 +53,7 @@ class Bench:
         )
 
     def awaits(self, action: str = "call", uri: str = "a.b", **options: Any) -> Any:
-        """What the message waits for."""
+        """Return the decision that the message waits for."""
         with pytest.raises(AwaitingAuthorization) as caught:
             self.authorization.require(action, uri, options)
         return caught.value.awaited
@@ -80,7 +80,7 @@ def test_the_authorizer_is_called_as_crossbar_calls_it() -> None:
     assert question.ask == CallProcedure("realm1", AUTHORIZE, (subject, "com.topic", "publish", options))
 
 
-def test_a_pattern_is_asked_about_as_such() -> None:
+def test_the_authorizer_gets_the_match_policy_of_a_pattern() -> None:
     bench = Bench()
     with pytest.raises(AwaitingAuthorization):
         bench.authorization.require_pattern("subscribe", "prefix", "com.", {"get_retained": True})
@@ -88,7 +88,7 @@ def test_a_pattern_is_asked_about_as_such() -> None:
 
 
 @pytest.mark.parametrize("answer", [True, {"allow": True}, {"allow": True, "cache": False, "more": 1}])
-def test_yes_holds_for_the_message_that_waited_and_for_no_other(answer: Any) -> None:
+def test_an_uncached_approval_covers_only_the_waiting_message(answer: Any) -> None:
     bench = Bench()
     awaited = bench.awaits()
     bench.answer(answer)
@@ -97,7 +97,7 @@ def test_yes_holds_for_the_message_that_waited_and_for_no_other(answer: Any) -> 
     bench.awaits()
 
 
-def test_yes_that_may_be_cached_holds_for_its_time_unless_purged() -> None:
+def test_a_cached_approval_lasts_until_it_expires_or_is_purged() -> None:
     bench = Bench(cache_s=10.0)
     bench.awaits()
     bench.answer({"allow": True, "cache": True})
@@ -110,7 +110,7 @@ def test_yes_that_may_be_cached_holds_for_its_time_unless_purged() -> None:
     bench.awaits()
 
 
-def test_disclosure_is_the_authorizer_s_to_say() -> None:
+def test_the_authorizer_decides_disclosure() -> None:
     bench = Bench()
     bench.awaits()
     bench.answer({"allow": True, "disclose": True})
@@ -118,7 +118,7 @@ def test_disclosure_is_the_authorizer_s_to_say() -> None:
 
 
 @pytest.mark.parametrize("answer", [False, {"allow": False}, {"allow": False, "cache": True}])
-def test_no_is_no(answer: Any) -> None:
+def test_false_denies(answer: Any) -> None:
     bench = Bench()
     bench.awaits()
     bench.answer(answer)
@@ -128,7 +128,7 @@ def test_no_is_no(answer: Any) -> None:
     assert bench.counters["authorizations_failed"] == 0
 
 
-def test_no_may_be_said_by_an_error() -> None:
+def test_an_error_may_deny() -> None:
     bench = Bench()
     bench.awaits()
     bench.answer(error="wamp.error.not_authorized")
@@ -139,7 +139,7 @@ def test_no_may_be_said_by_an_error() -> None:
 
 
 @pytest.mark.parametrize("value", [None, 1, "yes", "true", [], {}, {"allow": "yes"}, {"allow": 1}, {"allow": None}])
-def test_after_nonsense_the_message_is_refused_as_one_of_which_nobody_could_say(value: Any) -> None:
+def test_an_invalid_response_gives_authorization_failed(value: Any) -> None:
     bench = Bench()
     bench.awaits()
     bench.answer(value)
@@ -155,7 +155,7 @@ def test_after_nonsense_the_message_is_refused_as_one_of_which_nobody_could_say(
 @pytest.mark.parametrize(
     ("text", "told"), [(None, ""), ("authorize() takes 3 arguments", ": authorize() takes 3 arguments")]
 )
-def test_an_error_in_place_of_a_decision_is_no_decision_and_told_to_the_audit_log(text: str | None, told: str) -> None:
+def test_an_unexpected_error_gives_authorization_failed_and_is_audited(text: str | None, told: str) -> None:
     bench = Bench()
     bench.awaits()
     bench.answer(error="com.example.broken", text=text)
@@ -165,7 +165,7 @@ def test_an_error_in_place_of_a_decision_is_no_decision_and_told_to_the_audit_lo
     assert fields["why"] == f"the authorizer answered com.example.broken{told}"
 
 
-def test_if_nobody_can_say_the_message_is_refused_as_such_and_the_next_ones_do_not_wait_for_an_authorizer() -> None:
+def test_after_a_timeout_the_next_messages_do_not_wait_for_the_authorizer() -> None:
     bench = Bench()
     for patient in (True, False):
         bench.awaits()
@@ -179,7 +179,7 @@ def test_if_nobody_can_say_the_message_is_refused_as_such_and_the_next_ones_do_n
     assert bench.asked[0].may_wait, "it is there again"
 
 
-def test_an_answer_that_nobody_fetches_is_worth_nothing_later() -> None:
+def test_an_unused_decision_expires() -> None:
     bench = Bench()
     bench.awaits()
     bench.answer(True)
@@ -187,13 +187,13 @@ def test_an_answer_that_nobody_fetches_is_worth_nothing_later() -> None:
     bench.awaits()
 
 
-def test_two_that_wait_for_the_same_ask_once() -> None:
+def test_two_waiting_messages_share_one_call() -> None:
     bench = Bench()
     assert bench.awaits() is bench.awaits()
     assert len(bench.asked) == bench.counters["authorizations_asked"] == 1
 
 
-def test_remembered_decisions_are_bounded() -> None:
+def test_the_decision_cache_is_limited() -> None:
     bench = Bench()
     for number in range(_VERDICTS_MAX + 1):
         bench.awaits("call", f"a.b{number}")
@@ -254,7 +254,7 @@ def test_a_message_waits_for_an_authorizer_that_comes_back(node: Node) -> None:
     assert peer.one().error == "wamp.error.no_such_procedure"
 
 
-def test_without_an_authorizer_nobody_may_do_anything(node: Node) -> None:
+def test_without_an_authorizer_everything_is_refused(node: Node) -> None:
     peer = node.join(role="asked")
     held(peer, lambda: peer.call("a.b"))
     node.clock.advance(5.1)
@@ -298,7 +298,7 @@ def test_a_meta_procedure_refuses_progressive_calls_before_it_asks_again(node: N
 PURGES = Permission("wampha.authorizer.purge", "exact", frozenset(("call",)))
 
 
-def test_decisions_are_forgotten_on_every_node_when_somebody_says_so() -> None:
+def test_a_purge_clears_decisions_on_every_node() -> None:
     roles = {"asked": Authorizer(AUTHORIZE, 60.0)}
     cluster = Cluster("a", "b", roles=roles, permissions=[ALL, PURGES])
     admin = cluster["a"].join()
@@ -339,8 +339,8 @@ def test_decisions_are_forgotten_on_every_node_when_somebody_says_so() -> None:
     assert questions(asked["b"]) == 1
 
 
-def test_who_may_only_call_everything_may_not_have_decisions_forgotten() -> None:
-    """What changes something for others needs a permission that was meant for it."""
+def test_a_purge_needs_an_explicit_permission() -> None:
+    """A general permission to call does not cover procedures that affect other sessions."""
     peer = Node().join()
     peer.ask("wampha.authorizer.purge")
     assert peer.one().error == "wamp.error.not_authorized"

@@ -1,4 +1,4 @@
-"""Browsers that are known again, on every node, until they log out."""
+"""A login cookie works on every node until its user logs out."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Browser:
         by: ListenerAuth = LISTENER_AUTH,
         **details: Any,
     ) -> None:
-        """Come in by the cookie if that is possible, else by the ticket of `authid`."""
+        """Log in with the cookie if possible, or else with the ticket of `authid`."""
         self.client = RecorderClient()
         self.client.brought = cookie
         self.client_handler = node.router.connected(self.client, by)
@@ -64,7 +64,7 @@ class Browser:
         self.client_handler.receive(autobahn.Goodbye(LOGOUT))
 
 
-def test_who_was_let_in_once_is_known_again_on_every_node() -> None:
+def test_a_cookie_works_on_every_node() -> None:
     cluster = Cluster("a", "b")
     assert isinstance(Browser(cluster["a"]).last, Abort), "nobody knows the cookie, and there is no authid"
     assert Browser(cluster["a"], authid="joe").method == "ticket"
@@ -79,7 +79,7 @@ def test_who_was_let_in_once_is_known_again_on_every_node() -> None:
     assert FIRST.value not in str(cluster["a"].audit) + str(cluster["b"].audit) + str(cluster.log.entries)
 
 
-def test_who_is_sent_to_a_realm_is_known_again_if_it_asks_as_before() -> None:
+def test_a_cookie_works_for_a_redirected_client_that_asks_for_the_same_realm() -> None:
     tickets = Ticket(Principals({"tom": TicketHolder("user", "realm1", "right")}, b"k" * 32, TicketHolder))
     by = ListenerAuth({"ticket": tickets, METHOD: Cookie({"ticket": tickets.source})}, sending=["ticket", METHOD])
     for cookie, realm in ((FIRST, "nowhere"), (SECOND, None)):
@@ -161,7 +161,7 @@ def test_a_cookie_is_known_in_its_realm_only() -> None:
     assert Browser(node).method == "cookie", "and that one has changed nothing"
 
 
-def test_logging_out_ends_the_other_sessions_of_the_browser_and_lets_nobody_in_again() -> None:
+def test_a_logout_ends_the_browsers_other_sessions_and_invalidates_the_cookie() -> None:
     cluster = Cluster("a", "b")
     first = Browser(cluster["a"], authid="joe")
     cluster.settle()
@@ -180,8 +180,8 @@ def test_logging_out_ends_the_other_sessions_of_the_browser_and_lets_nobody_in_a
     assert cluster["a"].counters["cookies_forgotten"] == 1
 
 
-def test_who_logs_out_at_a_node_alone_is_told_once_and_may_say_hello_again() -> None:
-    """Its log decides at once, while the GOODBYE is being handled."""
+def test_a_logout_on_a_standalone_node_sends_one_goodbye_and_allows_another_hello() -> None:
+    """A standalone node commits at once, while it is still handling the GOODBYE."""
     node = Node()
     first, second = Browser(node, authid="joe"), Browser(node)
     first.log_out()
@@ -211,7 +211,7 @@ def test_a_session_that_was_resumed_at_another_node_ends_with_its_user_s_logout(
         assert not node.router.session_manager._cookies._by_session
 
 
-def test_who_has_proved_it_once_more_in_the_same_browser_can_log_out_there() -> None:
+def test_a_second_login_in_the_same_browser_can_log_out() -> None:
     node = Node()
     first, second = Browser(node, authid="joe"), Browser(node, authid="joe", methods=("ticket",))
     assert second.method == "ticket"
@@ -220,7 +220,7 @@ def test_who_has_proved_it_once_more_in_the_same_browser_can_log_out_there() -> 
     assert isinstance(Browser(node).last, Abort)
 
 
-def test_a_logout_meets_who_is_on_the_way_in_by_the_cookie() -> None:
+def test_a_logout_stops_a_cookie_login_in_progress() -> None:
     cluster = Cluster("a", "b")
     first = Browser(cluster["a"], authid="joe")
     cluster.settle()
@@ -239,7 +239,7 @@ def test_an_ordinary_goodbye_is_no_logout() -> None:
     assert Browser(node).method == "cookie"
 
 
-def test_a_kill_that_says_so_logs_its_user_out() -> None:
+def test_a_kill_with_the_logout_reason_logs_out() -> None:
     cluster = Cluster("a", "b", attends=True, permissions=[ALL, MEANT])
     Browser(cluster["a"], authid="joe")
     cluster.attend()
@@ -261,7 +261,7 @@ def test_another_user_on_the_same_cookie_ends_it() -> None:
     assert isinstance(Browser(node).last, Abort), "and it stays so: the next request brings another cookie"
 
 
-def test_a_cookie_whose_principal_has_changed_is_followed_by_the_next_method_and_ends() -> None:
+def test_a_changed_principal_invalidates_the_cookie_and_falls_back_to_the_next_method() -> None:
     node = Node()
     Browser(node, authid="joe")
     changed = Ticket(Principals({"joe": TicketHolder("user", ticket="new")}, b"k" * 32, TicketHolder))
@@ -275,7 +275,7 @@ def test_a_cookie_whose_principal_has_changed_is_followed_by_the_next_method_and
     assert not node.router.session_manager.knows_cookie(FIRST.value)
 
 
-def test_a_logout_that_is_lost_is_stated_again_until_it_has_taken_effect() -> None:
+def test_a_lost_logout_is_proposed_again() -> None:
     cluster = Cluster("a", "b")
     browser, node = Browser(cluster["a"], authid="joe"), cluster["a"]
     cluster.settle()
@@ -293,7 +293,7 @@ def test_a_logout_that_is_lost_is_stated_again_until_it_has_taken_effect() -> No
     assert isinstance(Browser(cluster["b"]).last, Abort)
 
 
-def test_a_cookie_that_could_not_be_remembered_is_no_harm() -> None:
+def test_a_lost_remember_cookie_is_harmless() -> None:
     cluster = Cluster("a")
     browser, node = Browser(cluster["a"], authid="joe"), cluster["a"]
     command, told = node.ledger.forget()
@@ -303,7 +303,7 @@ def test_a_cookie_that_could_not_be_remembered_is_no_harm() -> None:
     assert Browser(node, authid="joe").method == "ticket"
 
 
-def test_a_cookie_ends_in_time_and_only_the_leader_counts_it() -> None:
+def test_cookies_expire_by_the_leaders_clock() -> None:
     cluster = Cluster("a", "b")
     Browser(cluster["b"], authid="joe")
     cluster.settle()
@@ -325,7 +325,7 @@ def test_a_cookie_ends_in_time_and_only_the_leader_counts_it() -> None:
     assert len(cluster["a"].ledger.proposed) == counted, "without cookies no time is counted"
 
 
-def test_logouts_that_wait_are_bounded() -> None:
+def test_pending_logouts_are_limited() -> None:
     cluster = Cluster("a", limits=Limits(cookies_max=2))
     for letter in "abc":
         Browser(cluster["a"], BrowserCookie(letter * 24, 60.0), authid="joe").log_out()
@@ -334,7 +334,7 @@ def test_logouts_that_wait_are_bounded() -> None:
     assert len(cluster["a"].ledger.tables.cookies) == 2
 
 
-def test_nothing_is_held_of_sessions_that_are_over() -> None:
+def test_ended_sessions_leave_no_state() -> None:
     node = Node()
     browsers = [Browser(node, authid="joe"), Browser(node)]
     for browser in browsers:

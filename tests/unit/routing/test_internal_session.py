@@ -1,4 +1,4 @@
-"""An authenticator on this node or another one: what it is asked, and what becomes of its answer."""
+"""Calling an authenticator on this node or another one, and handling its response."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def listener_auth(realm: str | None = None) -> ListenerAuth:
 
 
 class Guest:
-    """A client that has said its ticket."""
+    """A client that has sent its ticket."""
 
     def __init__(self, node: Node, realm: str | None = None, ticket: str = "secret") -> None:
         self.client = RecorderClient()
@@ -39,14 +39,14 @@ class Guest:
         return message
 
     def refused(self, reason: str = "wamp.error.authentication_failed") -> str:
-        """The sentence that the client gets."""
+        """Return the error message that the client gets."""
         abort = self.one()
         assert isinstance(abort, Abort)
         assert abort.reason == reason
         return str(abort.details["message"])
 
     def sent_away(self) -> bool:
-        """Whether the connection has ended without a word, so that the client tries again."""
+        """Return True if the connection closed without ABORT, so that the client retries."""
         assert all(isinstance(message, SentBack) for message in self.client.take())
         return self.client.finished
 
@@ -78,14 +78,14 @@ def test_the_authenticator_is_called_as_crossbar_calls_it(node: Node, authentica
     assert welcome.session == details["session"]
 
 
-def test_an_error_of_the_authenticator_is_a_no_in_its_words(node: Node, authenticator: Peer) -> None:
+def test_an_authenticators_error_reaches_the_client(node: Node, authenticator: Peer) -> None:
     guest = Guest(node)
     authenticator.error(asked(authenticator).request, "com.example.no", Payload.of(["Not today.", 7]))
     assert guest.refused("com.example.no") == "Not today."
     assert node.counters["authentications_failed"] == 1
 
 
-def test_a_crash_of_the_authenticator_is_a_no_without_its_words(node: Node, authenticator: Peer) -> None:
+def test_an_authenticators_crash_is_hidden_from_the_client(node: Node, authenticator: Peer) -> None:
     guest = Guest(node)
     authenticator.error(asked(authenticator).request, "wamp.error.runtime_error", Payload.of(["no table users"]))
     assert "table" not in guest.refused()
@@ -98,7 +98,7 @@ def test_an_authenticator_may_say_that_there_is_no_such_realm(node: Node, authen
     assert guest.refused("wamp.error.no_such_realm") == "No such tenant."
 
 
-def test_who_needs_an_authenticator_that_never_answers_may_try_again(node: Node, authenticator: Peer) -> None:
+def test_a_client_may_retry_if_the_authenticator_never_answers(node: Node, authenticator: Peer) -> None:
     guest = Guest(node)
     node.clock.advance(4.9)
     assert not guest.sent_away()
@@ -109,7 +109,7 @@ def test_who_needs_an_authenticator_that_never_answers_may_try_again(node: Node,
     assert (node.router.sessions(), node.counters["hello_refused"]) == (1, 1)
 
 
-def test_who_goes_meanwhile_leaves_nothing(node: Node, authenticator: Peer) -> None:
+def test_a_client_that_leaves_during_the_call_leaves_no_state(node: Node, authenticator: Peer) -> None:
     guest = Guest(node)
     guest.client_handler.lost()
     authenticator.result(asked(authenticator).request, Payload.of(["user"]))
@@ -118,7 +118,7 @@ def test_who_goes_meanwhile_leaves_nothing(node: Node, authenticator: Peer) -> N
     assert node.counters["calls"] == node.counters["calls_ended"] == 1
 
 
-def test_many_are_asked_about_at_once_and_each_gets_its_own_answer(node: Node, authenticator: Peer) -> None:
+def test_concurrent_calls_each_get_their_own_response(node: Node, authenticator: Peer) -> None:
     guests = [Guest(node, ticket=str(number)) for number in range(10)]
     invocations = authenticator.take()
     for invocation in reversed(invocations):
@@ -143,7 +143,7 @@ def test_an_authenticator_on_another_node_is_called() -> None:
     assert isinstance(guest.one(), Welcome)
 
 
-def test_rule_4_a_fenced_node_lets_nobody_in_by_what_it_asked_before(node: Node, authenticator: Peer) -> None:
+def test_rule_4_a_fenced_node_ignores_earlier_approvals(node: Node, authenticator: Peer) -> None:
     guest = Guest(node)
     invocation = asked(authenticator)
     node.ledger.owner = Owner(node.owner.name, 99)

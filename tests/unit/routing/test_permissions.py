@@ -1,4 +1,4 @@
-"""Static permissions of roles, in Crossbar's words."""
+"""The static permissions of roles."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from wampha.routing.sessions.slow_policy import SlowPolicy
 
 
 def permissions(*stated: tuple[str, str, str]) -> Permissions:
-    """From (match, uri, actions separated by spaces)."""
+    """Build permissions from (match, uri, space-separated actions)."""
     return Permissions(Permission(uri, match, frozenset(allow.split())) for match, uri, allow in stated)
 
 
@@ -33,7 +33,7 @@ def may_pattern(permissions: Permissions, match: str, pattern: str) -> bool:
     return True
 
 
-def test_what_is_not_stated_is_denied() -> None:
+def test_everything_is_denied_by_default() -> None:
     assert not any(may(permissions(), action, "com.topic") for action in ACTIONS)
 
 
@@ -42,7 +42,7 @@ def test_each_action_is_allowed_by_itself() -> None:
     assert [action for action in ACTIONS if may(rules, action, "com.topic")] == ["publish"]
 
 
-def test_a_single_permission_for_everything_says_what_it_says_among_others() -> None:
+def test_the_shortcut_for_a_single_catch_all_permission_gives_the_same_verdicts() -> None:
     everything = Permission("", "prefix", frozenset(("call", "publish")), frozenset(("call",)), trustlevel=None)
     alone = Permissions([everything])
     among = Permissions([everything, Permission("com.other", "exact", frozenset())])
@@ -54,7 +54,7 @@ def test_a_single_permission_for_everything_says_what_it_says_among_others() -> 
     assert not may(alone, "register", "com.x")
 
 
-def test_the_permission_that_covers_least_decides() -> None:
+def test_the_narrowest_permission_decides() -> None:
     rules = permissions(
         ("prefix", "", "call"),
         ("prefix", "com.", "call publish"),
@@ -84,7 +84,7 @@ def test_where_neither_permission_covers_the_other_refusal_wins(turned: bool) ->
         assert may(rules, "call", "com.secret.write") is (other == "call")
 
 
-def test_where_neither_permission_covers_the_other_less_is_said_of_the_session() -> None:
+def test_overlapping_permissions_give_the_least_disclosure_and_trust() -> None:
     call = frozenset(("call",))
     rules = Permissions(
         (
@@ -97,7 +97,7 @@ def test_where_neither_permission_covers_the_other_less_is_said_of_the_session()
     assert rules.require("call", "com.open.read") == Verdict(allowed=True, disclose=True, trustlevel=5)
 
 
-def test_procedures_that_change_something_need_one_of_those_that_decide_to_be_meant_for_them() -> None:
+def test_procedures_that_change_state_need_an_explicit_deciding_permission() -> None:
     everything, ours = ("prefix", "", "call"), ("prefix", "wamp.", "call")
     kill = "wamp.session.kill"
     permissions(everything, ours, ("wildcard", ".session.kill", "call")).require_explicit("call", kill)
@@ -108,7 +108,7 @@ def test_procedures_that_change_something_need_one_of_those_that_decide_to_be_me
             permissions(*stated).require_explicit("call", kill)
 
 
-def test_who_is_refused_reads_which_role_it_has() -> None:
+def test_a_denial_names_the_role() -> None:
     rules = Permissions([], role="guest")
     with pytest.raises(NotAuthorized, match=r"^Role 'guest' may not call 'com\.add'\.$"):
         rules.require("call", "com.add")
@@ -116,7 +116,7 @@ def test_who_is_refused_reads_which_role_it_has() -> None:
         rules.require_pattern("subscribe", "prefix", "com")
 
 
-def test_the_later_statement_of_one_pattern_holds() -> None:
+def test_the_later_permission_for_a_pattern_wins() -> None:
     assert not may(permissions(("exact", "a", "call"), ("exact", "a", "")), "call", "a")
 
 
@@ -206,14 +206,14 @@ def test_a_wider_denial_gives_way_to_the_more_specific_permission() -> None:
     assert not may_pattern(rules, "prefix", "")
 
 
-def test_what_is_refused_with_names_of_the_router_does_not_matter_to_who_registers_a_pattern() -> None:
+def test_denials_of_router_uris_do_not_block_a_pattern_registration() -> None:
     rules = permissions(("prefix", "", "register subscribe"), ("prefix", "wamp.", "subscribe"))
     rules.require_pattern("register", "prefix", "")
     with pytest.raises(NotAuthorized):
         permissions(("prefix", "", "subscribe"), ("prefix", "wamp.", "")).require_pattern("subscribe", "prefix", "")
 
 
-def test_memory_of_verdicts_is_bounded() -> None:
+def test_the_verdict_cache_is_limited() -> None:
     rules = permissions(("prefix", "", "call"))
     for number in range(25_000):
         rules.require("call", f"p{number}")

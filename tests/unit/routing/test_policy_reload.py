@@ -1,4 +1,4 @@
-"""A change of the configuration: who goes, who loses something, and who notices nothing."""
+"""After a reload, some sessions end, some lose subscriptions or registrations, and the rest are unaffected."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def node(**options: Any) -> Node:
 
 
 def denied(peer: Peer) -> None:
-    """The session may not subscribe to this."""
+    """Assert that the session may not subscribe to this topic."""
     peer.subscribe("com.secret.x")
     assert peer.one().error == NOT_AUTHORIZED
 
@@ -62,7 +62,7 @@ def denied(peer: Peer) -> None:
 # ---- a role that may do less
 
 
-def test_a_subscription_that_the_role_may_not_have_any_more_is_revoked_and_nobody_else_notices() -> None:
+def test_a_forbidden_subscription_is_revoked_without_affecting_others() -> None:
     one = node()
     user, other = one.join(features=REVOCABLE), one.join(role="other", features=REVOCABLE)
     secret, plain = user.subscribed("com.secret.x"), user.subscribed("com.plain.x")
@@ -80,7 +80,7 @@ def test_a_subscription_that_the_role_may_not_have_any_more_is_revoked_and_nobod
     denied(user)
 
 
-def test_a_registration_likewise_and_a_call_of_it_finds_nobody() -> None:
+def test_a_forbidden_registration_is_revoked_and_gets_no_calls() -> None:
     one = node()
     user, other = one.join(features=REVOCABLE), one.join(role="other")
     registration = user.registered("com.secret.x")
@@ -106,7 +106,7 @@ def test_a_pattern_is_revoked_as_soon_as_it_is_not_covered_as_a_whole() -> None:
     assert user.one().subscription == below
 
 
-def test_what_waits_for_the_cluster_is_refused() -> None:
+def test_pending_requests_are_refused() -> None:
     one = node()
     user = one.join()
     one.ledger.hold = True
@@ -126,7 +126,7 @@ def test_what_waits_for_the_cluster_is_refused() -> None:
     assert not list(one.ledger.tables.registrations)
 
 
-def test_who_may_more_can_do_it_at_once_and_keeps_the_session() -> None:
+def test_new_permissions_apply_at_once_to_open_sessions() -> None:
     one = node()
     one.router.reconfigure([realm1([allowed("com.plain.")])])
     user = one.join()
@@ -135,7 +135,7 @@ def test_who_may_more_can_do_it_at_once_and_keeps_the_session() -> None:
     assert user.subscribed("com.secret.x")
 
 
-def test_verdicts_that_were_remembered_are_not_any_more() -> None:
+def test_cached_verdicts_are_discarded() -> None:
     one = node()
     user = one.join()
     user.publish("com.secret.x", acknowledge=True)
@@ -145,7 +145,7 @@ def test_verdicts_that_were_remembered_are_not_any_more() -> None:
     assert user.one().error == NOT_AUTHORIZED
 
 
-def test_a_role_that_stays_as_it_was_keeps_what_it_remembers() -> None:
+def test_an_unchanged_role_keeps_its_cache() -> None:
     one = node()
     user = one.join()
     before = one.router._sessions[user.session].permissions
@@ -153,7 +153,7 @@ def test_a_role_that_stays_as_it_was_keeps_what_it_remembers() -> None:
     assert one.router._sessions[user.session].permissions is before
 
 
-def test_a_detached_session_is_told_when_it_comes_back() -> None:
+def test_a_detached_session_is_notified_when_it_resumes() -> None:
     one = node()
     one.router.reconfigure([realm1(resumption=ResumptionRules(30.0, 100_000, 10))])
     user = one.join(features=REVOCABLE, resumable=True)
@@ -166,7 +166,7 @@ def test_a_detached_session_is_told_when_it_comes_back() -> None:
     assert back.opening[1].details["subscription"] == subscription
 
 
-def test_very_many_are_looked_at_some_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_entitlements_are_checked_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(policy_reload, "_LOOKED_AT_MAX", 10)
     one = node()
     users = [one.join(features=REVOCABLE) for _ in range(5)]
@@ -179,7 +179,7 @@ def test_very_many_are_looked_at_some_at_a_time(monkeypatch: pytest.MonkeyPatch)
     assert sum(len(user.take()) for user in users) == 15
 
 
-def test_what_is_remembered_while_one_looks_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cache_of_refusals_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(policy_reload, "_KNOWN_MAX", 3)
     one = node()
     user = one.join(features=REVOCABLE)
@@ -192,7 +192,7 @@ def test_what_is_remembered_while_one_looks_is_bounded(monkeypatch: pytest.Monke
 # ---- a role or realm that is there no longer
 
 
-def test_a_session_whose_role_is_gone_is_sent_away_with_a_sentence() -> None:
+def test_a_session_whose_role_is_gone_ends_with_a_message() -> None:
     one = node()
     user, other = one.join(), one.join(role="other")
     one.router.reconfigure([realm1(None)])
@@ -227,7 +227,7 @@ def test_a_realm_that_is_gone_closes_with_all_that_is_in_it() -> None:
     assert stays.take() == []
 
 
-def test_a_detached_session_of_a_realm_that_is_gone_ends() -> None:
+def test_a_detached_session_of_a_removed_realm_ends() -> None:
     one = node()
     one.router.reconfigure([realm1(resumption=ResumptionRules(30.0, 100_000, 10)), RealmRules("realm2", {})])
     user = one.join(resumable=True)
@@ -246,7 +246,7 @@ def test_a_realm_that_comes_back_is_open_again() -> None:
     assert one.join().subscribed("com.x")
 
 
-def test_a_new_realm_has_all_that_others_have() -> None:
+def test_a_new_realm_has_all_features() -> None:
     one = node()
     one.router.reconfigure([realm1(), RealmRules("fresh", {"user": Permissions((ALL,))})])
     user, other = one.join(realm="fresh"), one.join(realm="fresh")
@@ -283,7 +283,7 @@ def test_another_node_that_still_has_the_realm_goes_on() -> None:
 
 
 class Asking:
-    """A node whose role `user` asks an authorizer, which the test plays."""
+    """A node whose role `user` has an authorizer, which the test plays."""
 
     def __init__(self) -> None:
         self.node = node()
@@ -294,7 +294,7 @@ class Asking:
         self.user = self.node.join(features=REVOCABLE)
 
     def asked(self) -> list[str]:
-        """The URIs about which it is asked now; it stays silent."""
+        """Return the URIs of the authorizer's new calls, without answering them."""
         return [each.payload.args()[1] for each in self.authorizer.client.sent]
 
     def answer(self, allow: bool, *, cache: bool = True) -> None:
@@ -316,7 +316,7 @@ def test_a_decision_does_not_outlive_a_change_of_the_configuration() -> None:
     assert asking.asked() == ["com.x"]
 
 
-def test_a_decision_that_was_awaited_meanwhile_is_asked_for_again() -> None:
+def test_a_pending_decision_is_requested_again() -> None:
     asking = Asking()
     with pytest.raises(AwaitingAuthorization):
         asking.user.publish("com.x")
@@ -376,7 +376,7 @@ def test_the_other_rules_of_a_realm_hold_from_the_next_message_on() -> None:
     assert user.one().error == "wamp.error.invalid_uri"
 
 
-def test_who_waits_for_its_end_may_do_nothing_any_more(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_session_that_is_about_to_end_has_no_permissions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kill, "_EXPELLED_MAX", 1)
     one = node()
     first, second = one.join(), one.join()
@@ -392,7 +392,7 @@ def test_who_waits_for_its_end_may_do_nothing_any_more(monkeypatch: pytest.Monke
 
 
 def moved(there: RealmRules) -> tuple[list[Any], Cluster]:
-    """What a session is sent that had two subscriptions and comes back at a node where these rules hold."""
+    """Resume a session with two subscriptions at a node with these rules, and return its messages."""
     resumption = ResumptionRules(30.0, 100_000, 10)
     cluster = Cluster("a", "b", attends=True)
     cluster["a"].router.reconfigure([realm1(resumption=resumption)])
@@ -411,7 +411,7 @@ def moved(there: RealmRules) -> tuple[list[Any], Cluster]:
     return back.take(), cluster
 
 
-def test_a_session_that_comes_from_another_node_has_what_its_role_may_have_here() -> None:
+def test_a_migrated_session_keeps_only_what_its_role_allows_here() -> None:
     resumption = ResumptionRules(30.0, 100_000, 10)
     (welcome, revoked), cluster = moved(realm1([allowed("com.plain.")], resumption=resumption))
     assert isinstance(welcome, Welcome) and isinstance(revoked, SubscriptionRevoked)
@@ -420,7 +420,7 @@ def test_a_session_that_comes_from_another_node_has_what_its_role_may_have_here(
     assert cluster["b"].router.sessions() == 2
 
 
-def test_and_is_not_taken_if_its_role_is_not_there() -> None:
+def test_a_migration_is_refused_if_the_role_is_missing() -> None:
     sent, cluster = moved(realm1(None, resumption=ResumptionRules(30.0, 100_000, 10)))
     assert not any(isinstance(each, Welcome) for each in sent)
     assert cluster["b"].router.sessions() == 0

@@ -1,4 +1,4 @@
-"""How fast a session may send: nothing is lost or overtaken, and nobody else waits."""
+"""A session's message rate limit loses and reorders nothing, and slows no other session."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def node(per_s: float = 10, burst: int = 3, **options: Any) -> Node:
 
 
 def sent(peer: Peer) -> int:
-    """How many publications the session can send now."""
+    """Return how many publications the session can send now."""
     for count in range(100_000):
         try:
             peer.publish("a.topic", acknowledge=True)
@@ -47,7 +47,7 @@ def test_a_session_sends_its_burst_at_once_and_then_so_many_per_second() -> None
     assert router.counters["sessions_throttled"] == 5
 
 
-def test_who_waits_is_let_go_on_when_its_time_has_come_and_no_sooner() -> None:
+def test_a_throttled_session_resumes_exactly_on_time() -> None:
     router = node()
     peer, other = router.join(), router.join()
     sent(peer)
@@ -62,7 +62,7 @@ def test_who_waits_is_let_go_on_when_its_time_has_come_and_no_sooner() -> None:
     assert sent(other) == 3
 
 
-def test_a_fast_session_waits_for_a_portion_and_not_for_each_message() -> None:
+def test_a_fast_session_waits_once_per_batch() -> None:
     router = node(per_s=1000, burst=500)
     peer = router.join()
     sent(peer)
@@ -105,7 +105,7 @@ def test_nothing_is_left_of_a_session_that_ends_while_it_waits() -> None:
     assert router.clock.pending() == 0
 
 
-def test_who_is_killed_while_it_waits_is_read_on_and_its_goodbye_with_it() -> None:
+def test_a_session_killed_while_throttled_is_read_again_including_its_goodbye() -> None:
     router = node(per_s=0.01)
     peer = router.join()
     sent(peer)
@@ -133,12 +133,12 @@ def test_a_role_may_have_limits_of_its_own() -> None:
 
 
 def reconfigure(router: Node, role_limits: Mapping[str, RoleLimits]) -> None:
-    """The configuration says this from now on."""
+    """Apply these limits to the realm."""
     realm = router.router._realms["realm1"]
     realm.adapt(replace(realm.rules, role_limits=role_limits))
 
 
-def test_other_limits_hold_at_once_and_who_waits_goes_on() -> None:
+def test_new_limits_apply_at_once_and_resume_throttled_sessions() -> None:
     router = node()
     peer = router.join()
     sent(peer)

@@ -1,4 +1,4 @@
-"""Sessions of principals that have gone or have changed end, wherever they are, and nobody gets in by what was."""
+"""Sessions end on every node when their principal is removed or changed, and cannot be resumed."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def listener(principals: Any = None, **methods: Any) -> ListenerAuth:
 
 
 class Client:
-    """Somebody who has said HELLO at a listener, the first one of a node if none is given."""
+    """A client that has sent HELLO to a listener, by default the node's first one."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class Client:
         return self.last
 
     def back(self, node: Node, at: ListenerAuth | None = None) -> Client:
-        """The same client with another connection to its session."""
+        """Resume the session on a new connection."""
         details = self.welcome.details
         return Client(node, None, at=at, resume_session=self.welcome.session, resume_token=details["resume_token"])
 
@@ -79,7 +79,7 @@ def rules(node: Node) -> list[RealmRules]:
 
 
 def change(node: Node, principals: Any = None, **methods: Any) -> None:
-    """The configuration of a node has other principals from now on."""
+    """Replace the principals in a node's configuration."""
     node.listener_auths[0].become(listener(principals, **methods))
     node.router.reconfigure(rules(node))
 
@@ -94,7 +94,7 @@ def cluster() -> Cluster:
 
 
 @pytest.mark.parametrize("changed", CHANGES.values(), ids=CHANGES)
-def test_a_session_ends_whose_principal_is_not_as_it_was_and_nobody_else_s(cluster: Cluster, changed: Any) -> None:
+def test_only_the_sessions_of_a_changed_principal_end(cluster: Cluster, changed: Any) -> None:
     node = cluster["a"]
     joe, eva = Client(node), Client(node, "eva", "eva's")
     change(node, changed)
@@ -107,16 +107,14 @@ def test_a_session_ends_whose_principal_is_not_as_it_was_and_nobody_else_s(clust
     assert (fields["authid"], fields["reason"]) == ("joe", NO_SUCH_PRINCIPAL)
 
 
-def test_a_change_that_does_not_concern_it_leaves_a_session_alone(cluster: Cluster) -> None:
+def test_an_unrelated_change_keeps_the_session(cluster: Cluster) -> None:
     joe = Client(cluster["a"])
     change(cluster["a"], {"joe": JOE, "new": EVA}, wampcra={"users": {"joe": {"secret": "s", "role": "user"}}})
     assert isinstance(joe.last, Welcome)
 
 
 @pytest.mark.parametrize("changed", ["another ticket", "another role"])
-def test_who_still_is_authenticating_tries_again_and_is_judged_by_the_new_principals(
-    cluster: Cluster, changed: str
-) -> None:
+def test_a_login_in_progress_retries_with_the_new_principals(cluster: Cluster, changed: str) -> None:
     node = cluster["a"]
     joe = Client(node, ticket="")
     assert isinstance(joe.last, Challenge)
@@ -130,7 +128,7 @@ def test_who_still_is_authenticating_tries_again_and_is_judged_by_the_new_princi
         assert isinstance(again.last, Abort) and again.last.reason == "wamp.error.authentication_failed"
 
 
-def test_a_listener_that_still_has_the_principal_is_no_excuse_for_another_one(cluster: Cluster) -> None:
+def test_the_same_principal_at_another_listener_does_not_keep_the_session(cluster: Cluster) -> None:
     node = cluster["a"]
     node.listener_auths.append(listener())
     here, there = Client(node), Client(node, at=node.listener_auths[1])
@@ -152,7 +150,7 @@ def test_a_session_without_connection_ends_too_and_cannot_be_resumed(cluster: Cl
 
 
 @pytest.mark.parametrize("changed", CHANGES.values(), ids=CHANGES)
-def test_a_session_is_not_taken_by_a_node_where_its_principal_is_not_as_it_was(cluster: Cluster, changed: Any) -> None:
+def test_a_node_with_a_changed_principal_refuses_the_migration(cluster: Cluster, changed: Any) -> None:
     joe = Client(cluster["a"], resumable=True)
     run(cluster)
     joe.client_handler.lost()
@@ -168,7 +166,7 @@ def test_a_session_is_not_taken_by_a_node_where_its_principal_is_not_as_it_was(c
     assert isinstance(back.last, Goodbye) and back.last.reason == NO_SUCH_PRINCIPAL
 
 
-def test_a_session_that_has_moved_is_judged_like_those_of_its_new_node(cluster: Cluster) -> None:
+def test_a_migrated_session_is_revalidated_by_its_new_node(cluster: Cluster) -> None:
     joe = Client(cluster["a"], resumable=True)
     run(cluster)
     moved = joe.back(cluster["b"])
@@ -184,7 +182,7 @@ def test_a_session_that_has_moved_is_judged_like_those_of_its_new_node(cluster: 
 
 
 @pytest.mark.parametrize("changed", CHANGES.values(), ids=CHANGES)
-def test_a_session_that_lands_while_the_configuration_changes_ends(cluster: Cluster, changed: Any) -> None:
+def test_a_session_that_migrates_during_a_reload_ends(cluster: Cluster, changed: Any) -> None:
     joe = Client(cluster["a"], resumable=True)
     run(cluster)
     joe.client_handler.lost()
@@ -202,9 +200,7 @@ def test_a_session_that_lands_while_the_configuration_changes_ends(cluster: Clus
 
 
 @pytest.mark.parametrize("changed", CHANGES.values(), ids=CHANGES)
-def test_a_session_of_a_dead_node_is_not_revived_for_a_principal_that_is_not_as_it_was(
-    cluster: Cluster, changed: Any
-) -> None:
+def test_a_dead_nodes_session_is_not_recovered_if_its_principal_changed(cluster: Cluster, changed: Any) -> None:
     joe, eva = Client(cluster["a"], resumable=True), Client(cluster["a"], "eva", "eva's", resumable=True)
     reported(cluster)
     cluster.die("a")
@@ -239,8 +235,8 @@ def test_a_token_works_only_at_a_path_that_accepts_its_login(cluster: Cluster, w
     assert resumed.welcome.session == joe.welcome.session
 
 
-def test_what_is_told_other_nodes_and_the_log_gives_no_secret_away(cluster: Cluster) -> None:
-    """Whoever reads it cannot try out tickets."""
+def test_messages_to_other_nodes_and_the_log_reveal_no_secret(cluster: Cluster) -> None:
+    """A reader of them cannot test guessed tickets."""
     joe = Client(cluster["a"], resumable=True)
     standing = next(iter(cluster["a"].listener_auths[0]._methods["ticket"].standings("joe", "realm1")))
     run(cluster)
@@ -263,9 +259,7 @@ def test_what_is_told_other_nodes_and_the_log_gives_no_secret_away(cluster: Clus
 
 
 @pytest.mark.parametrize("changed", CHANGES.values(), ids=CHANGES)
-def test_who_came_by_a_cookie_ends_with_the_principal_and_the_cookie_opens_nothing(
-    cluster: Cluster, changed: Any
-) -> None:
+def test_a_cookie_session_ends_with_its_principal_and_the_cookie_stops_working(cluster: Cluster, changed: Any) -> None:
     first = Client(cluster["a"], cookie=COOKIE)
     run(cluster)
     second = Client(cluster["b"], None, cookie=COOKIE)
@@ -278,7 +272,7 @@ def test_who_came_by_a_cookie_ends_with_the_principal_and_the_cookie_opens_nothi
         assert isinstance(Client(cluster[name], None, cookie=COOKIE).last, Abort)
 
 
-def test_very_many_end_in_some_turns_and_may_do_nothing_meanwhile(cluster: Cluster) -> None:
+def test_many_sessions_end_in_batches_and_have_no_permissions_meanwhile(cluster: Cluster) -> None:
     node = cluster["a"]
     clients = [Client(node) for _ in range(900)]
     change(node, CHANGES["gone"])

@@ -29,7 +29,7 @@ class Anonymous:
         return Grant(authid, self._role, METHOD, STATIC, request.returned_extra(), proved=self._proved)
         yield  # a generator, like all methods
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
         return (self._proved.standing,)
 
 
@@ -47,5 +47,5 @@ class Presented:
         grant = Grant(lookup.name, principal.role, METHOD, self._source.provider, lookup.extra, proved=proved)
         return grant.within(principal.realm)
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        return self._source.standings(name, realm)
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
+        return self._source.current_digests(name, realm)

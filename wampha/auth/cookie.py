@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import msgspec
 
 from wampha.auth.digests import matches_evidence, stable_digest
 from wampha.auth.principals import PrincipalSource
-from wampha.auth.steps import Grant, LoginRequest, Proved, RandomSource, Steps, login_failed
+from wampha.auth.steps import Grant, LoginRequest, Method, Proved, RandomSource, Steps, login_failed
 from wampha.errors import SessionRefused, SessionUnavailable
 
 METHOD: Final = "cookie"
@@ -46,26 +46,16 @@ class Cookie:
         matches = matches_evidence(request.cookie.value, identity.proof)
         if not lookup.known or not matches(stable_digest(lookup.principal)):
             raise login_failed("the cookie's principal was removed or changed")
-        first = next(iter(source.standings(identity.name, lookup.principal.realm or request.realm)))
+        first = next(iter(source.current_digests(identity.name, lookup.principal.realm or request.realm)))
         proved = Proved(identity.authmethod, identity.name, first)
         principal = lookup.principal
         reported = (identity.authmethod, METHOD) if self._reports_first_method else (METHOD, source.provider)
         grant = Grant(lookup.name, principal.role, *reported, lookup.extra, proved=proved)
         return grant.within(principal.realm)
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
         """Return no digests: the method of the original login revalidates these sessions."""
         return ()
-
-
-class Method(Protocol):
-    """An authentication method."""
-
-    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
-        """Return the steps of one client's login. They start when the generator is first resumed."""
-
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return the digests with which this principal's sessions stay valid under the current configuration."""
 
 
 class CookieFirst:
@@ -83,7 +73,7 @@ class CookieFirst:
         except SessionRefused:
             return (yield from self.other.steps(request, rng))
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
         return ()
 
 

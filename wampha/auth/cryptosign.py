@@ -46,7 +46,7 @@ class KeyHolder(Holder, frozen=True):
         """Return the same shape for all principals, because their challenges look alike."""
         return KeyHolder("", ())
 
-    def standings(self) -> tuple[bytes, ...]:
+    def current_digests(self) -> tuple[bytes, ...]:
         return tuple(stable_digest(self.with_only(key)) for key in self.keys)
 
     def with_only(self, key: bytes) -> KeyHolder:
@@ -121,8 +121,8 @@ class Cryptosign:
         grant = Grant(lookup.name, principal.role, METHOD, provider, extra, stable_digest(principal), proved)
         return grant.within(principal.realm)
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        return self.source.standings(name, realm)
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
+        return self.source.current_digests(name, realm)
 
 
 def _channel_id(request: LoginRequest, binding: Any) -> bytes:

@@ -27,7 +27,7 @@ DigestMatcher = Callable[[bytes], bool]  # returns True for the digest of the or
 class Holder(msgspec.Struct, frozen=True):
     """The base class of principals: users who hold a secret, key or certificate."""
 
-    def standings(self) -> tuple[bytes, ...]:
+    def current_digests(self) -> tuple[bytes, ...]:
         """Return the principal's digests: one for each credential that is enough to log in."""
         return (stable_digest(self),)
 

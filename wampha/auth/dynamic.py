@@ -130,7 +130,7 @@ class Dynamic(Generic[P]):
     def digest(self, principal: P) -> bytes:
         return DYNAMIC_DIGEST
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
         """Return the shared digest: these sessions stay valid as long as the method uses an authenticator."""
         return (DYNAMIC_DIGEST,)
 

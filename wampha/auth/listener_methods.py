@@ -9,13 +9,12 @@ from typing import Any, Final, TypeVar
 from wampha.auth import anonymous, cookie, cryptosign, dynamic, scram, ticket, tls, wampcra
 from wampha.auth.anonymous import Anonymous, Presented
 from wampha.auth.cookie import Cookie, CookieFirst
-from wampha.auth.cookie import Method as Method  # noqa: PLC0414 - exported
 from wampha.auth.cryptosign import Cryptosign, KeyHolder, KeyHolders
 from wampha.auth.digests import DigestMatcher, stable_digest
 from wampha.auth.dynamic import Dynamic
 from wampha.auth.principals import Principal, Principals, PrincipalSource
 from wampha.auth.scram import Scram, Verifier
-from wampha.auth.steps import AUTHENTICATION_FAILED, Proved
+from wampha.auth.steps import AUTHENTICATION_FAILED, Method, Proved
 from wampha.auth.ticket import Ticket, TicketHolder
 from wampha.auth.tls import CertificateHolder, PresentedCertificate, Tls
 from wampha.auth.wampcra import Salt, SecretHolder, WampCra
@@ -53,14 +52,14 @@ class ListenerAuth:
         self._reasons = reasons
         self.edition = 1  # incremented whenever the methods are replaced
 
-    def become(self, other: ListenerAuth) -> None:
+    def replace(self, other: ListenerAuth) -> None:
         """Take over the methods of `other`. They apply to every later HELLO."""
         self._methods = other._methods
         self.authenticators, self._redirecting, self._reasons = other.authenticators, other._redirecting, other._reasons
         self.edition += 1
 
     @property
-    def asks(self) -> bool:
+    def has_authenticator(self) -> bool:
         """True if any method calls an authenticator."""
         return bool(self.authenticators)
 
@@ -84,7 +83,7 @@ class ListenerAuth:
     def matching_digest(self, proved: Proved, realm: str, matches: DigestMatcher) -> bytes | None:
         """Return the principal's current digest that `matches` accepts, or None if its login is no longer valid."""
         method = self._methods.get(proved.method)
-        digests = () if method is None else method.standings(proved.name, realm)
+        digests = () if method is None else method.current_digests(proved.name, realm)
         return next(filter(matches, digests), None)
 
     def choose(self, authmethods: Sequence[str] | None, recognised: bool = False) -> Method:

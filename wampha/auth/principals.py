@@ -49,7 +49,7 @@ class Principal(Shaped, Protocol):
     def realm(self) -> str | None:
         """The realm that the principal always joins, whatever HELLO asks for. None: any realm that has its role."""
 
-    def standings(self) -> tuple[bytes, ...]:
+    def current_digests(self) -> tuple[bytes, ...]:
         """See `digests.Holder`."""
 
     @classmethod
@@ -99,7 +99,7 @@ class PrincipalSource(Protocol[P]):
     def digest(self, principal: P) -> bytes:
         """Return the digest to store for a principal that has just logged in."""
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
         """Return the digests with which this principal's sessions stay valid. Calls no authenticator."""
 
 
@@ -129,9 +129,9 @@ class Principals(Generic[P]):
     def digest(self, principal: P) -> bytes:
         return stable_digest(principal)
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
         principal = self.known(name, realm)
-        return () if principal is None else principal.standings()
+        return () if principal is None else principal.current_digests()
 
     def known(self, authid: str, realm: str) -> P | None:
         """Return the principal with this authid, if it may join the realm."""

@@ -159,8 +159,8 @@ class Scram:
         extra = {"nonce": nonce, "salt": verifier.salt, "kdf": kdf, "iterations": verifier.iterations}
         return extra if verifier.memory is None else {**extra, "memory": verifier.memory}
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        return self.source.standings(name, realm)
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
+        return self.source.current_digests(name, realm)
 
 
 def in_base64(salt: str) -> str:

@@ -10,7 +10,7 @@ Methods use no clock, socket or thread, so a test can drive them directly.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -184,6 +184,16 @@ class RealmGrant(Grant, frozen=True, kw_only=True):
 
 Step = SendChallenge | Compute | CallProcedure
 Steps = Generator[Step, Any, Grant]
+
+
+class Method(Protocol):
+    """An authentication method."""
+
+    def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
+        """Return the steps of one client's login. They start when the generator is first resumed."""
+
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
+        """Return the digests with which this principal's sessions stay valid under the current configuration."""
 
 
 def login_failed(cause: str = "") -> SessionRefused:

@@ -83,8 +83,8 @@ class Ticket:
         grant = Grant(lookup.name, holder.role, METHOD, self.source.provider, extra, stable_digest(holder), proved)
         return grant.within(holder.realm)
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        return self.source.standings(name, realm)
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
+        return self.source.current_digests(name, realm)
 
 
 def hashed(ticket: str, salt: bytes) -> str:

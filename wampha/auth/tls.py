@@ -20,7 +20,7 @@ class CertificateHolder(Holder, frozen=True):
     fingerprints: frozenset[str]  # SHA-1 or SHA-256, in lower-case hex
     realm: str | None = None
 
-    def standings(self) -> tuple[bytes, ...]:
+    def current_digests(self) -> tuple[bytes, ...]:
         return tuple(map(self.digest_for, sorted(self.fingerprints)))
 
     def digest_for(self, fingerprint: str) -> bytes:
@@ -47,9 +47,9 @@ class Tls:
         raise login_failed("unknown certificate")
         yield  # a generator, like all methods
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
         holder = self._by_authid.get(name)
-        return () if holder is None or holder.realm not in (None, realm) else holder.standings()
+        return () if holder is None or holder.realm not in (None, realm) else holder.current_digests()
 
 
 class PresentedCertificate:
@@ -69,5 +69,5 @@ class PresentedCertificate:
         grant = Grant(authid, principal.role, METHOD, self._source.provider, lookup.extra, proved=proved)
         return grant.within(principal.realm)
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        return self._source.standings(name, realm)
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
+        return self._source.current_digests(name, realm)

@@ -108,8 +108,8 @@ class WampCra:
         grant = Grant(authid, holder.role, METHOD, self.source.provider, lookup.extra, stable_digest(holder), proved)
         return grant.within(holder.realm)
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
-        return self.source.standings(name, realm)
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
+        return self.source.current_digests(name, realm)
 
 
 def derived(password: str, salt: Salt) -> str:

@@ -16,8 +16,8 @@ from typing import Any, Final, Protocol
 import attrs
 from twisted.internet import defer
 
-from wampha.auth.listener_methods import ListenerAuth, Method
-from wampha.auth.steps import Grant, LoginRequest, RandomSource, Steps
+from wampha.auth.listener_methods import ListenerAuth
+from wampha.auth.steps import Grant, LoginRequest, Method, RandomSource, Steps
 from wampha.components.processes import ChildProcesses
 from wampha.errors import SessionRefused
 from wampha.routing.access.auth_procedures import COMPONENT
@@ -53,7 +53,7 @@ class _FixedLogin:
         return self._grant
         yield  # a generator, like all methods
 
-    def standings(self, name: str, realm: str) -> Iterable[bytes]:
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
         """Return nothing: a change of identity restarts the component, so its session needs no recheck."""
         return ()
 

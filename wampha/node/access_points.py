@@ -76,7 +76,7 @@ class AccessPoint:
         def apply() -> None:
             self.auth = access.auth
             if other is not None:
-                self.listener_auth.become(other)
+                self.listener_auth.replace(other)
             self.origins.replace(access.origins)
             self.limits.replace(overridden(limits, *access.limits))
             self.changed(self.limits)

@@ -27,14 +27,14 @@ from wampha.config.authentication import Auth
 from wampha.config.schema import Settings
 from wampha.logger import Logger
 from wampha.node.access_points import access_settings
-from wampha.routing.access.decoy_exchange import DecoyExchange
+from wampha.routing.access.decoy_exchange import AdoptableKey, DecoyExchange
 from wampha.routing.ports import Clock
 
 FILE: Final = "decoy.key"
 _DATE_BYTES: Final = 8
 _KEY_BYTES: Final = 32
 
-Exchange = Callable[[bytes, Callable[[bytes], None]], DecoyExchange]
+Exchange = Callable[[bytes, AdoptableKey], DecoyExchange]
 
 
 class DecoyKey:
@@ -74,13 +74,13 @@ class DecoyKey:
                     error=error,
                 )
         self.value[:] = dated[_DATE_BYTES:]
-        self._exchange = exchange(dated, self._adopt)
+        self._exchange = exchange(dated, self)
 
     def stop(self) -> None:
         if self._exchange is not None:
             self._exchange.stop()
 
-    def _adopt(self, dated: bytes) -> None:
+    def adopt(self, dated: bytes) -> None:
         self.value[:] = dated[_DATE_BYTES:]
         if self._path is not None:
             with contextlib.suppress(OSError):  # the next start adopts it again

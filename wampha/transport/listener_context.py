@@ -124,4 +124,4 @@ class Service:
     @property
     def exposes_requests(self) -> bool:
         """Return True if connections must keep their request headers, for authenticators or for the router."""
-        return self.listener_auth.asks or self.router.needs_connection_details
+        return self.listener_auth.has_authenticator or self.router.needs_connection_details

@@ -41,7 +41,7 @@ STATIC = [("ticket", TICKET), ("wampcra", USER), ("scram", VERIFIER), ("cryptosi
 
 def proved(by: ListenerAuth, method: str) -> Proved:
     """Return joe's `Proved` record with his digest at this listener."""
-    (standing,) = by._methods[method].standings("joe", "realm1")
+    (standing,) = by._methods[method].current_digests("joe", "realm1")
     return Proved(method, "joe", standing)
 
 

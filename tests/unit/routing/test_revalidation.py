@@ -80,7 +80,7 @@ def rules(node: Node) -> list[RealmRules]:
 
 def change(node: Node, principals: Any = None, **methods: Any) -> None:
     """Replace the principals in a node's configuration."""
-    node.listener_auths[0].become(listener(principals, **methods))
+    node.listener_auths[0].replace(listener(principals, **methods))
     node.router.reconfigure(rules(node))
 
 
@@ -238,7 +238,7 @@ def test_a_token_works_only_at_a_path_that_accepts_its_login(cluster: Cluster, w
 def test_messages_to_other_nodes_and_the_log_reveal_no_secret(cluster: Cluster) -> None:
     """A reader of them cannot test guessed tickets."""
     joe = Client(cluster["a"], resumable=True)
-    standing = next(iter(cluster["a"].listener_auths[0]._methods["ticket"].standings("joe", "realm1")))
+    standing = next(iter(cluster["a"].listener_auths[0]._methods["ticket"].current_digests("joe", "realm1")))
     run(cluster)
     seen: list[Any] = []
     for node in cluster.nodes.values():

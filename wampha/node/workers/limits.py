@@ -98,7 +98,7 @@ class CommonLimits:
         self._failed: list[tuple[bytes | None, str, Callable[[], None]]] = []
         self._succeeded: dict[tuple[bytes | None, str], None] = {}
         connections.shared = logins.shared = counts
-        logins.tell_failed, logins.tell_proved = self._note_failed, self._note_succeeded
+        logins.report_failure, logins.report_success = self._note_failed, self._note_succeeded
         cluster_queries.answer(FailedLogins, self._on_failed, answers=bool)
         cluster_queries.answer(SuccessfulLogins, self._on_successful, answers=bool)
         clock.call_later(REPORT_S, self._report)
@@ -147,5 +147,5 @@ class CommonLimits:
 
     def _on_successful(self, request: SuccessfulLogins) -> bool:
         for identity, address in request.who:
-            self._logins.know(identity, address)
+            self._logins.record_success(identity, address)
         return True

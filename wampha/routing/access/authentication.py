@@ -129,8 +129,8 @@ class Authentication:
             identity, address = self.origin(request)
             if grant.authmethod in (ANONYMOUS, TLS):  # these do not check the name in HELLO
                 identity = None
-            self.limits.know(identity, address)
-            self.limits.tell_proved(identity, address)
+            self.limits.record_success(identity, address)
+            self.limits.report_success(identity, address)
         fields = {
             "realm": session.realm,
             "session": request.session,

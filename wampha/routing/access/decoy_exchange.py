@@ -6,8 +6,7 @@ Of two nodes that join together, the later one in the log sees the earlier one.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
@@ -23,14 +22,19 @@ class OfferDecoyKey(Question, frozen=True, tag="OfferDecoyKey"):
     dated: bytes  # creation time, then the key, so the oldest sorts first
 
 
+class AdoptableKey(Protocol):
+    def adopt(self, dated: bytes) -> None:
+        """Replace this node's decoy key with an older one from another node."""
+
+
 class DecoyExchange:
     """Offers this node's decoy key to the other nodes, and adopts an older key from them."""
 
     def __init__(
-        self, dated: bytes, adopt: Callable[[bytes], None], *, ledger: Ledger, queries: ClusterQueries, clock: Clock
+        self, dated: bytes, key: AdoptableKey, *, ledger: Ledger, queries: ClusterQueries, clock: Clock
     ) -> None:
         self._dated = dated
-        self._adopt: Final = adopt
+        self._key: Final = key
         self._ledger: Final = ledger
         self._queries: Final = queries
         self._clock: Final = clock
@@ -59,5 +63,5 @@ class DecoyExchange:
     def _compare(self, dated: bytes) -> bytes:
         if len(dated) == len(self._dated) and dated < self._dated:
             self._dated = dated
-            self._adopt(dated)
+            self._key.adopt(dated)
         return self._dated

@@ -29,6 +29,7 @@ _POLL_S: Final = 0.02  # how often queued attempts look for places that other ad
 
 _Queue = tuple[str, bytes]  # address, authenticator
 _Wake = Callable[[SessionUnavailable | None], None]
+_ReportFailure = Callable[[bytes | None, str, Callable[[], None]], None]
 
 
 class Attempt:
@@ -65,10 +66,10 @@ class LoginLimits:
         self._early: Final[dict[str, dict[Attempt, Callable[[], None]]]] = {}  # by address; see `start_early`
         self._due: Final[set[_Queue]] = set()
         self._polling = False
-        # Workers replace these three. `tell_failed` calls its last argument when all workers have counted the failure.
+        # Workers replace these three. `report_failure` calls its last argument when all workers have counted the failure.
         self.shared: SharedCounts = Unshared()
-        self.tell_failed: Callable[[bytes | None, str, Callable[[], None]], None] = lambda _, __, done: done()
-        self.tell_proved: Callable[[bytes | None, str], None] = lambda identity, address: None
+        self.report_failure: Callable[[bytes | None, str, Callable[[], None]], None] = lambda _, __, done: done()
+        self.report_success: Callable[[bytes | None, str], None] = lambda identity, address: None
 
     # ---- attempts
 
@@ -101,7 +102,7 @@ class LoginLimits:
             self._dequeue(attempt)
         if failed:
             self.count(attempt.identity, attempt.address)
-            self.tell_failed(attempt.identity, attempt.address, partial(self._release, attempt))
+            self.report_failure(attempt.identity, attempt.address, partial(self._release, attempt))
         else:
             self._release(attempt)
 
@@ -120,7 +121,7 @@ class LoginLimits:
             for throttle in (self._names, self._recent, self._everywhere, self._addresses):
                 throttle.forget(now)
 
-    def know(self, identity: bytes | None, address: str) -> None:
+    def record_success(self, identity: bytes | None, address: str) -> None:
         """Record a successful login, and let queued attempts from its address start early."""
         if identity is not None:
             self._known.add((address, identity))

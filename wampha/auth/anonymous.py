@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from wampha.auth.digests import stable_digest
-from wampha.auth.principals import STATIC, PrincipalSource
+from wampha.auth.principals import STATIC, SourceMethod
 from wampha.auth.steps import Grant, LoginRequest, Proved, RandomSource, Steps
 
 METHOD: Final = "anonymous"
@@ -33,19 +33,13 @@ class Anonymous:
         return (self._proved.standing,)
 
 
-class Presented:
+class Presented(SourceMethod[Any]):
     """Admits the clients that an authenticator approves. The router itself checks no credentials."""
-
-    def __init__(self, source: PrincipalSource[Any]) -> None:
-        self._source: Final = source
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         """Call the authenticator with a random authid, which the client keeps unless the response names another."""
         named = msgspec.structs.replace(request, authid=rng.bytes(8).hex())
-        lookup = yield from self._source.find(named, METHOD)
-        principal, proved = lookup.principal, Proved(METHOD, "", self._source.digest(lookup.principal))
-        grant = Grant(lookup.name, principal.role, METHOD, self._source.provider, lookup.extra, proved=proved)
+        lookup = yield from self.source.find(named, METHOD)
+        principal, proved = lookup.principal, Proved(METHOD, "", self.source.digest(lookup.principal))
+        grant = Grant(lookup.name, principal.role, METHOD, self.source.provider, lookup.extra, proved=proved)
         return grant.within(principal.realm)
-
-    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        return self._source.current_digests(name, realm)

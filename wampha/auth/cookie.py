@@ -10,6 +10,7 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+import attrs
 import msgspec
 
 from wampha.auth.digests import matches_evidence, stable_digest
@@ -22,16 +23,12 @@ LOGOUT: Final = "wamp.close.logout"  # a GOODBYE or kill with this reason invali
 _DIGEST_BYTES: Final = 16
 
 
+@attrs.define(eq=False, repr=False)
 class Cookie:
     """Admits a browser whose cookie comes from an earlier login with another of the listener's methods."""
 
-    def __init__(self, sources: Mapping[str, PrincipalSource[Any]], *, reports_first_method: bool = False) -> None:
-        """`sources` has the principals of each method that supports cookie logins.
-
-        With `reports_first_method`, WELCOME names the original method and the provider `cookie`, as in Crossbar.io.
-        """
-        self._sources: Final = sources
-        self._reports_first_method: Final = reports_first_method
+    _sources: Mapping[str, PrincipalSource[Any]]  # for each method that supports cookie logins
+    _reports_first_method: bool = False  # WELCOME names the original method and provider `cookie`, like Crossbar.io
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         """Look up the cookie's principal, and check that it has not changed since the original login."""
@@ -58,12 +55,12 @@ class Cookie:
         return ()
 
 
+@attrs.define(eq=False, repr=False)
 class CookieFirst:
     """A method that tries the cookie, and falls back to the next method that the client offered."""
 
-    def __init__(self, cookie: Method, other: Method) -> None:
-        self._cookie: Final = cookie
-        self.other: Final = other
+    _cookie: Method
+    other: Method
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         try:

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from wampha.auth.decoys import Decoys
 from wampha.auth.digests import Holder, stable_digest
-from wampha.auth.principals import STATIC, AuthenticatorResponse, PrincipalLookup, Principals, PrincipalSource
+from wampha.auth.principals import STATIC, AuthenticatorResponse, PrincipalLookup, Principals, SourceMethod
 from wampha.auth.steps import (
     CHANNEL_BINDINGS,
     TLS_UNIQUE,
@@ -83,11 +83,8 @@ class KeyHolders(Principals[KeyHolder]):
         return (yield from super().find(named, method, **more))
 
 
-class Cryptosign:
+class Cryptosign(SourceMethod[KeyHolder]):
     """Admits a client that signs the challenge with one of its principal's keys."""
-
-    def __init__(self, source: PrincipalSource[KeyHolder]) -> None:
-        self.source: Final = source
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         """Have the client sign 32 random bytes, XORed with the TLS channel's id if it asks for a channel binding."""
@@ -120,9 +117,6 @@ class Cryptosign:
         provider, extra = self.source.provider, lookup.extra
         grant = Grant(lookup.name, principal.role, METHOD, provider, extra, stable_digest(principal), proved)
         return grant.within(principal.realm)
-
-    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        return self.source.current_digests(name, realm)
 
 
 def _channel_id(request: LoginRequest, binding: Any) -> bytes:

@@ -15,8 +15,9 @@ Decoys imitate the principals that the authenticator has returned so far.
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable
-from typing import Any, Final, Generic
+from typing import Any, ClassVar, Final, Generic
 
+import attrs
 import msgspec
 
 from wampha.auth.decoys import Decoys
@@ -60,21 +61,16 @@ _AMBIGUOUS: Final = frozenset(
 _CRASHES: Final = frozenset(("thruway.error.invocation_exception",))
 
 
+@attrs.define(eq=False, repr=False)
 class Dynamic(Generic[P]):
     """A source of principals that calls an authenticator."""
 
-    provider: Final = DYNAMIC
-
-    def __init__(self, procedure: str, realm: str | None, kind: type[P], key: bytes | None = None) -> None:
-        """`realm` is where the procedure is registered; None means the realm that the client asks for.
-
-        `kind` is the method's class of principals. `key` is the decoy key; without it, no decoys are made.
-        """
-        self._procedure: Final = procedure
-        self._realm: Final = realm
-        self._kind: Final = kind
-        self._key: Final = key
-        self._decoys: Final[dict[str, Decoys[P]]] = {}  # by the realm of the authenticator
+    provider: ClassVar[str] = DYNAMIC
+    _procedure: str
+    _realm: str | None  # where the procedure is registered; None: the realm that the client asks for
+    _kind: type[P]  # the method's class of principals
+    _key: bytes | None = None  # the decoy key; without it, no decoys are made
+    _decoys: dict[str, Decoys[P]] = attrs.field(factory=dict, init=False)  # by the authenticator's realm
 
     def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
         """Call the authenticator, adding `more` to `details`. Return a principal or decoy, or raise SessionRefused."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Mapping
 from typing import Annotated, Any, Final, Generic, NamedTuple, Protocol, Self, TypeVar
 
+import attrs
 import msgspec
 
 from wampha.auth.decoys import Decoys, Shaped
@@ -103,8 +104,18 @@ class PrincipalSource(Protocol[P]):
         """Return the digests with which this principal's sessions stay valid. Calls no authenticator."""
 
 
+@attrs.define(eq=False, repr=False)
+class SourceMethod(Generic[P]):
+    """The base class of methods that get their principals from a `PrincipalSource`."""
+
+    source: PrincipalSource[P]
+
+    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
+        return self.source.current_digests(name, realm)
+
+
 class Principals(Generic[P]):
-    """One method's principals from the configuration, by authid."""
+    """The principals that the configuration lists for a method, by authid."""
 
     provider: Final = STATIC
 

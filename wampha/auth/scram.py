@@ -11,14 +11,15 @@ import binascii
 import hashlib
 import hmac
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+import attrs
 import msgspec
 
 from wampha.auth.decoys import Decoys
 from wampha.auth.digests import Holder, stable_digest
-from wampha.auth.principals import AuthenticatorResponse, PrincipalSource
+from wampha.auth.principals import AuthenticatorResponse, SourceMethod
 from wampha.auth.steps import (
     CHANNEL_BINDINGS,
     TLS_SERVER_END_POINT,
@@ -118,13 +119,11 @@ class _Binding(NamedTuple):
         return base64.b64encode(f"p={self.kind},,".encode() + self.data).decode()
 
 
-class Scram:
+@attrs.define(eq=False, repr=False)
+class Scram(SourceMethod[Verifier]):
     """Admits a client that proves it knows the password. The router in turn proves that it knows the verifier."""
 
-    def __init__(self, source: PrincipalSource[Verifier], method: str) -> None:
-        """`method` is one of `METHODS`."""
-        self.source: Final = source
-        self._method: Final = method
+    _method: str  # one of `METHODS`
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         """Exchange nonces and check the client's proof. The grant's `authextra` carries the router's proof."""
@@ -158,9 +157,6 @@ class Scram:
             kdf = _WAMP_ARGON2ID
         extra = {"nonce": nonce, "salt": verifier.salt, "kdf": kdf, "iterations": verifier.iterations}
         return extra if verifier.memory is None else {**extra, "memory": verifier.memory}
-
-    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        return self.source.current_digests(name, realm)
 
 
 def in_base64(salt: str) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hmac
-from collections.abc import Iterable
 from typing import ClassVar, Final
 
 from cryptography.exceptions import InvalidKey
@@ -11,7 +10,7 @@ from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 from wampha.auth.decoys import Decoys
 from wampha.auth.digests import Holder, stable_digest
-from wampha.auth.principals import STATIC, AuthenticatorResponse, PrincipalSource
+from wampha.auth.principals import STATIC, AuthenticatorResponse, SourceMethod
 from wampha.auth.steps import (
     Authenticate,
     Compute,
@@ -56,11 +55,8 @@ class TicketHolder(Holder, frozen=True):
         return cls(response.role, response.realm)
 
 
-class Ticket:
+class Ticket(SourceMethod[TicketHolder]):
     """Admits a client that sends its principal's ticket."""
-
-    def __init__(self, source: PrincipalSource[TicketHolder]) -> None:
-        self.source: Final = source
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         """Ask the client for its ticket. Compare it here, unless an authenticator does that."""
@@ -82,9 +78,6 @@ class Ticket:
         extra = request.returned_extra() if static else lookup.extra
         grant = Grant(lookup.name, holder.role, METHOD, self.source.provider, extra, stable_digest(holder), proved)
         return grant.within(holder.realm)
-
-    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        return self.source.current_digests(name, realm)
 
 
 def hashed(ticket: str, salt: bytes) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from wampha.auth.digests import Holder, stable_digest
-from wampha.auth.principals import STATIC, PrincipalSource
+from wampha.auth.principals import STATIC, SourceMethod
 from wampha.auth.steps import Grant, LoginRequest, Proved, RandomSource, Steps, login_failed
 
 METHOD: Final = "tls"
@@ -52,22 +52,16 @@ class Tls:
         return () if holder is None or holder.realm not in (None, realm) else holder.current_digests()
 
 
-class PresentedCertificate:
+class PresentedCertificate(SourceMethod[Any]):
     """Admits a client if an authenticator approves its certificate, which it gets in `details.transport`."""
-
-    def __init__(self, source: PrincipalSource[Any]) -> None:
-        self._source: Final = source
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         """Call the authenticator. The authid is the one it returns, else the common name, else the fingerprint."""
         certificate = request.certificate
         if certificate is None:
             raise login_failed("no client certificate")
-        lookup = yield from self._source.find(request, METHOD)
+        lookup = yield from self.source.find(request, METHOD)
         authid = (None if lookup.claimed else lookup.authid) or certificate.common_name or certificate.sha256
-        principal, proved = lookup.principal, Proved(METHOD, "", self._source.digest(lookup.principal))
-        grant = Grant(authid, principal.role, METHOD, self._source.provider, lookup.extra, proved=proved)
+        principal, proved = lookup.principal, Proved(METHOD, "", self.source.digest(lookup.principal))
+        grant = Grant(authid, principal.role, METHOD, self.source.provider, lookup.extra, proved=proved)
         return grant.within(principal.realm)
-
-    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        return self._source.current_digests(name, realm)

@@ -10,7 +10,6 @@ import base64
 import hashlib
 import hmac
 import json
-from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
@@ -18,7 +17,7 @@ import msgspec
 
 from wampha.auth.decoys import Decoys
 from wampha.auth.digests import Holder, stable_digest
-from wampha.auth.principals import AuthenticatorResponse, PrincipalSource
+from wampha.auth.principals import AuthenticatorResponse, SourceMethod
 from wampha.auth.steps import (
     Authenticate,
     Compute,
@@ -73,11 +72,8 @@ class SecretHolder(Holder, frozen=True):
         return cls(response.role, response.secret, response.realm, salted)
 
 
-class WampCra:
+class WampCra(SourceMethod[SecretHolder]):
     """Admits a client that signs the challenge with its principal's secret."""
-
-    def __init__(self, source: PrincipalSource[SecretHolder]) -> None:
-        self.source: Final = source
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         lookup = yield from self.source.find(request, METHOD)
@@ -107,9 +103,6 @@ class WampCra:
         proved = Proved(METHOD, request.authid or authid, self.source.digest(holder))
         grant = Grant(authid, holder.role, METHOD, self.source.provider, lookup.extra, stable_digest(holder), proved)
         return grant.within(holder.realm)
-
-    def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        return self.source.current_digests(name, realm)
 
 
 def derived(password: str, salt: Salt) -> str:

@@ -45,7 +45,7 @@ def load(family: Family, data: bytes, *, depth_max: int = 600) -> Any:
         try:
             return _msgpack_decode(data)
         except ValueError:  # a timestamp outside the range of Python's datetime
-            return load_untrusted(family, data, depth_max=depth_max)
+            pass
     return load_untrusted(family, data, depth_max=depth_max)
 
 

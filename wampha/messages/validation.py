@@ -36,7 +36,7 @@ _ROUTER_ONLY: Final[Mapping[int, str]] = {
 
 
 class Element(NamedTuple):
-    """One element of a message: its name in the specification, the expected type, and the check for it."""
+    """An element of a message: its name in the specification, the expected type, and the check for it."""
 
     name: str
     expected: str

@@ -103,7 +103,7 @@ def test_a_lone_surrogate_is_forwarded_unchanged() -> None:
     assert received(message, CBOR) == [["\ufffd"], {"\\ud83d": "\U0001f600"}]
 
 
-# (written in, Arguments and what follows as they stand in the message, what its sender is told)
+# (format, the serialized payload, the error message for its sender)
 REFUSED: list[tuple[Family, bytes, str]] = [
     (JSON, b'["\\u0000***"]', "a JSON string begins with NUL, which marks binary in WAMP, but no base64 follows."),
     (JSON, b'["\\u0000AQI"]', "a JSON string begins with NUL"),

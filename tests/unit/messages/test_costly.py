@@ -17,7 +17,7 @@ from wampha.errors import ProtocolViolation
 from wampha.messages.payload import Family
 
 LONG = 2**4096
-PRIME = 2**61 - 1  # the hash of a number in Python is its remainder by it
+PRIME = 2**61 - 1  # Python hashes a number modulo this
 MANY = 15_000  # if each is compared with all before it, that takes seconds
 ENCODE = {Family.MSGPACK: msgpack.packb, Family.CBOR: cbor2.dumps}
 

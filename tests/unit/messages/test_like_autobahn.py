@@ -19,7 +19,7 @@ from wampha.errors import ProtocolViolation
 from wampha.messages.options import _KNOWN
 from wampha.messages.payload import Family
 
-# What Autobahn reads and the router refuses: by which sentence, and why.
+# Messages that Autobahn accepts and the router refuses: our error message, and the reason.
 DIFFERENCES = {
     r"\.Options\.(disclose_me|disclose_caller|progress|force_reregister|_repeatable) must be true or false": (
         "Autobahn's parser does not look at the option, or takes 1 for true; the specification wants a boolean, and "
@@ -34,7 +34,7 @@ DIFFERENCES = {
     r"^ERROR\.REQUEST\.Type must be 68": "a router sends no request but INVOCATION, so nothing else can be answered",
 }
 
-# Each message that a client may send, with all that may be in it.
+# Every message that a client may send, with all its optional parts.
 MESSAGES: dict[str, list[Any]] = {
     "HELLO": [1, "realm1", {"roles": {"caller": {"features": {"call_timeout": True}}}}],
     "ABORT": [3, {}, "a.reason"],

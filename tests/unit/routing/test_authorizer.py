@@ -44,7 +44,7 @@ class Bench:
             session=7,
             grant=Grant("joe", "user", "ticket", "static", {"a": 1}),
             client=RecorderClient(),
-            questions=SimpleNamespace(ask=self.asked.append),  # type: ignore[arg-type]
+            auth_calls=SimpleNamespace(ask=self.asked.append),  # type: ignore[arg-type]
             outbox=self.outbox,
             timeout_s=5.0,
             clock=self.clock,
@@ -344,3 +344,10 @@ def test_a_purge_needs_an_explicit_permission() -> None:
     peer = Node().join()
     peer.ask("wampha.authorizer.purge")
     assert peer.one().error == "wamp.error.not_authorized"
+
+
+def test_reprs_show_the_state_and_no_arguments() -> None:
+    bench = Bench()
+    bench.awaits("publish", "com.secret")
+    assert repr(bench.authorization).endswith("cached=0 pending=1>")
+    assert repr(bench.asked[0]) == f"<AuthCall {AUTHORIZE} running>"

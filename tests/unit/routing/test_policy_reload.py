@@ -189,7 +189,7 @@ def test_the_cache_of_refusals_is_limited(monkeypatch: pytest.MonkeyPatch) -> No
     assert len(user.take()) == 9
 
 
-# ---- a role or realm that is there no longer
+# ---- a removed role or realm
 
 
 def test_a_session_whose_role_is_gone_ends_with_a_message() -> None:

@@ -62,7 +62,7 @@ _OnResult = Callable[[ProcedureResult], None]
 
 
 class AuthCall:
-    """One call of an authenticator or authorizer. `on_result` runs once, unless the call is withdrawn first."""
+    """A call of an authenticator or authorizer. `on_result` runs once, unless the call is withdrawn first."""
 
     __slots__ = ("_on_result", "ask", "error", "is_login", "losses", "may_wait", "open", "queues", "seen", "timer")
 

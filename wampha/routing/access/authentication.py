@@ -115,7 +115,7 @@ class Authentication:
             session=session,
             grant=grant,
             client=client,
-            questions=self.questions,
+            auth_calls=self.questions,
             outbox=self._outbox,
             timeout_s=self._timeout_s,
             clock=self._clock,

@@ -15,8 +15,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+import attrs
 import msgspec
 
 from wampha.auth.steps import CallProcedure, Grant, ProcedureResult
@@ -76,46 +77,31 @@ class _CachedVerdict(NamedTuple):
     known: bool = True  # False: the authorizer failed
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class Authorization:
     """The permissions of one session whose role has an authorizer. Implements `Rights`."""
 
-    def __init__(
-        self,
-        *,
-        authorizer: Authorizer,
-        realm: str,
-        session: int,
-        grant: Grant,
-        client: Client,
-        questions: AuthCalls,
-        outbox: Outbox,
-        timeout_s: float,
-        clock: Clock,
-        counters: Counters,
-        audit: Audit,
-    ) -> None:
-        """A decision that may not be cached expires after `timeout_s`, if its message has not used it by then."""
-        self._authorizer: Final = authorizer
-        self._realm: Final = realm
-        self._subject: Final = {
-            "realm": realm,
-            "session": session,
-            "authid": grant.authid,
-            "authrole": grant.authrole,
-            "authmethod": grant.authmethod,
-            "authprovider": grant.authprovider,
-        }
-        self._authextra: Final = dict(grant.authextra)
-        self._client: Final = client
-        self._auth_calls: Final = questions
-        self._outbox: Final = outbox
-        self._timeout_s: Final = timeout_s
-        self._clock: Final = clock
-        self._counters: Final = counters
-        self._audit: Final = audit
-        self._verdicts: Final[dict[_Key, _CachedVerdict]] = {}
-        self._awaited: Final[dict[_Key, Decision]] = {}
-        self._was_unavailable = False  # if the last call found no authorizer, the next ones are not queued
+    _authorizer: Authorizer
+    _realm: str
+    _session: int
+    _grant: Grant
+    _client: Client
+    _auth_calls: AuthCalls
+    _outbox: Outbox
+    _timeout_s: float  # how long an uncacheable decision waits for its message to use it
+    _clock: Clock
+    _counters: Counters
+    _audit: Audit
+    _verdicts: dict[_Key, _CachedVerdict] = attrs.field(factory=dict, init=False)
+    _awaited: dict[_Key, Decision] = attrs.field(factory=dict, init=False)
+    _was_unavailable: bool = False  # if the last call found no authorizer, the next ones are not queued
+
+    def __repr__(self) -> str:
+        return f"<Authorization session={self._session} cached={len(self._verdicts)} pending={len(self._awaited)}>"
+
+    def _subject(self) -> dict[str, Any]:
+        identity = {name: getattr(self._grant, name) for name in ("authid", "authrole", "authmethod", "authprovider")}
+        return {"realm": self._realm, "session": self._session, **identity}
 
     def require(self, action: str, uri: str, options: Options = NO_OPTIONS) -> Verdict:
         """Like `Permissions.require`, but raise AwaitingAuthorization until the authorizer has answered."""
@@ -160,7 +146,8 @@ class Authorization:
             call_options = {name: value for name, value in options.items() if name != "match"}
             if key.match != EXACT:
                 call_options["match"] = key.match
-            subject = {**self._subject, "authextra": self._authextra, "transport": self._client.connection_details()}
+            extra, transport = dict(self._grant.authextra), self._client.connection_details()
+            subject = {**self._subject(), "authextra": extra, "transport": transport}
             args = (subject, key.uri, key.action, call_options)
             step = CallProcedure(self._realm, self._authorizer.procedure, args)
             answered = partial(self._on_result, key, decision)
@@ -181,7 +168,7 @@ class Authorization:
         known = not isinstance(response, str)
         if isinstance(response, str):
             self._counters.add("authorizations_failed")
-            fields = {**self._subject, "procedure": self._authorizer.procedure, "action": key.action, "uri": key.uri}
+            fields = {**self._subject(), "procedure": self._authorizer.procedure, "action": key.action, "uri": key.uri}
             self._audit.record("authorizer_failed", {**fields, "why": response})
             response = _Response(allow=False)
         if len(self._verdicts) >= _VERDICTS_MAX:

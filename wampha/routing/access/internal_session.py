@@ -6,6 +6,8 @@ import itertools
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+import attrs
+
 from wampha.auth.principals import ROUTER_AUTHID
 from wampha.auth.steps import CallProcedure, Grant, ProcedureResult
 from wampha.errors import Unavailable, WampError
@@ -83,15 +85,15 @@ def _text(payload: Payload) -> str | None:
     return None if not args or args[0] is None else str(args[0])
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class InternalSessions:
     """The router's own sessions, one for each realm, created on first use."""
 
-    def __init__(self, *, realms: Realms, ids: Ids, calls: Calls, timeout_s: float) -> None:
-        self._realms: Final = realms
-        self._ids: Final = ids
-        self._calls: Final = calls
-        self._timeout_s: Final = timeout_s
-        self._by_realm: Final[dict[str, InternalSession]] = {}
+    _realms: Realms
+    _ids: Ids
+    _calls: Calls
+    _timeout_s: float
+    _by_realm: dict[str, InternalSession] = attrs.field(factory=dict, init=False)
 
     def ask(self, ask: CallProcedure, on_result: Callable[[ProcedureResult], None]) -> None:
         """Call the procedure. `on_result` runs exactly once, within the timeout and possibly before this returns."""

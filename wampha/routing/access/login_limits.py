@@ -33,7 +33,7 @@ _ReportFailure = Callable[[bytes | None, str, Callable[[], None]], None]
 
 
 class Attempt:
-    """One check of a client's credentials."""
+    """A single check of a client's credentials."""
 
     __slots__ = ("address", "authenticator", "identity", "places", "wake")
 
@@ -66,9 +66,9 @@ class LoginLimits:
         self._early: Final[dict[str, dict[Attempt, Callable[[], None]]]] = {}  # by address; see `start_early`
         self._due: Final[set[_Queue]] = set()
         self._polling = False
-        # Workers replace these three. `report_failure` calls its last argument when all workers have counted the failure.
+        # Workers replace these three. `report_failure` calls `done` when all workers have counted the failure.
         self.shared: SharedCounts = Unshared()
-        self.report_failure: Callable[[bytes | None, str, Callable[[], None]], None] = lambda _, __, done: done()
+        self.report_failure: _ReportFailure = lambda identity, address, done: done()
         self.report_success: Callable[[bytes | None, str], None] = lambda identity, address: None
 
     # ---- attempts

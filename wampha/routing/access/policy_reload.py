@@ -11,6 +11,8 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final
 
+import attrs
+
 from wampha.errors import AwaitingAuthorization, NotAuthorized, SessionRefused
 from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.authorizer import Authorization
@@ -33,33 +35,24 @@ _NO_PERMISSIONS: Final = Permissions(())
 _KNOWN_MAX: Final = 10_000  # results cached during one pass; a full cache is cleared
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class PolicyReload:
     """Rechecks a node's sessions after a reload, in batches that keep the event loop responsive."""
 
-    def __init__(
-        self,
-        *,
-        sessions: Mapping[int, Session],
-        realms: Mapping[str, Realm],
-        authentication: Authentication,
-        revalidation: Revalidation,
-        session_killer: SessionKiller,
-        clock: Clock,
-    ) -> None:
-        self._sessions: Final = sessions
-        self._realms: Final = realms
-        self._authentication: Final = authentication
-        self._revalidation: Final = revalidation
-        self._session_killer: Final = session_killer
-        self._clock: Final = clock
-        self._unchecked: Final[deque[Iterator[Entitlement]]] = deque()
-        self._to_recheck: Final[deque[Entitlement]] = deque()  # their authorizer has answered
-        self._pending_calls = 0  # entitlements that wait for an authorizer
-        self._checking = False  # a `_check_batch` is scheduled
-        self._recalls: Final[dict[Session, bool]] = {}  # sessions whose queues are unchecked -> lost a registration
-        self._endings: Final[dict[Session, Ending]] = {}  # sessions that end after their queues are checked
-        self._recalling = False  # a `_recall_batch` is scheduled
-        self._refusals: Final[dict[tuple[Permissions, str, str, str], NotAuthorized | None]] = {}
+    _sessions: Mapping[int, Session]
+    _realms: Mapping[str, Realm]
+    _authentication: Authentication
+    _revalidation: Revalidation
+    _session_killer: SessionKiller
+    _clock: Clock
+    _unchecked: deque[Iterator[Entitlement]] = attrs.Factory(deque)
+    _to_recheck: deque[Entitlement] = attrs.Factory(deque)  # their authorizer has answered
+    _pending_calls: int = 0  # entitlements that wait for an authorizer
+    _checking: bool = False  # a `_check_batch` is scheduled
+    _recalls: dict[Session, bool] = attrs.Factory(dict)  # sessions with unchecked queues -> lost a registration
+    _endings: dict[Session, Ending] = attrs.Factory(dict)  # sessions that end after their queues are checked
+    _recalling: bool = False  # a `_recall_batch` is scheduled
+    _refusals: dict[tuple[Permissions, str, str, str], NotAuthorized | None] = attrs.Factory(dict)
 
     def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
         """Apply a reload, and discard all cached authorizer decisions. `changed` maps realms to their changed roles."""
@@ -164,16 +157,16 @@ class PolicyReload:
                 self._recalls[session] = entitlement.action == "register" or self._recalls.get(session, False)
 
     def _refusal(self, entitlement: Entitlement) -> NotAuthorized | None:
-        """What its permissions say; of those of the configuration it is remembered. May raise AwaitingAuthorization."""
+        """Return the error if the entitlement is now forbidden. May raise AwaitingAuthorization."""
         session, action, match, uri, _ = entitlement
         permissions = session.permissions
         if not isinstance(permissions, Permissions):
-            return _refusal(permissions, action, match, uri)
+            return _check_permission(permissions, action, match, uri)
         key = (permissions, action, match, uri)
         if key not in self._refusals:
             if len(self._refusals) >= _KNOWN_MAX:
                 self._refusals.clear()
-            self._refusals[key] = _refusal(permissions, action, match, uri)
+            self._refusals[key] = _check_permission(permissions, action, match, uri)
         return self._refusals[key]
 
     def _answered(self, entitlement: Entitlement) -> None:
@@ -211,7 +204,7 @@ def _of_roles(entitlements: Iterator[Entitlement], roles: Collection[str]) -> It
     return (entitlement for entitlement in entitlements if entitlement.session.authrole in roles)
 
 
-def _refusal(permissions: Rights, action: str, match: str, uri: str) -> NotAuthorized | None:
+def _check_permission(permissions: Rights, action: str, match: str, uri: str) -> NotAuthorized | None:
     """Return the error if the entitlement is now forbidden. May raise AwaitingAuthorization."""
     try:
         permissions.require_pattern(action, match, uri)

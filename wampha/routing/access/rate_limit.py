@@ -17,7 +17,7 @@ _ROUNDING: Final = 1e-6  # in intervals; keeps floating-point error from delayin
 
 
 class RateLimiter:
-    """One session's rate limiter. It has a timer only while a message waits.
+    """A session's rate limiter. It has a timer only while a message waits.
 
     Each message is due one interval after the previous one, or now if that is later. It may arrive up to `burst - 1`
     intervals early.

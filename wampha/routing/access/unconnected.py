@@ -21,16 +21,20 @@ class Unconnected(Client):
     def group(self) -> None:
         """Always None: this client has no subscriptions, so no events are framed for it."""
 
-    def send_frames(self, frames: list[bytes]) -> None: ...
+    def send_frames(self, frames: list[bytes]) -> None:
+        pass
 
     def recall(self, unwanted: Unwanted) -> int:
         return 0
 
-    def failed(self) -> None: ...
+    def failed(self) -> None:
+        pass
 
-    def finish(self) -> None: ...
+    def finish(self) -> None:
+        pass
 
-    def close_for_reconnect(self, message: str, *, clean: bool) -> None: ...
+    def close_for_reconnect(self, message: str, *, clean: bool) -> None:
+        pass
 
     def certificate(self) -> None:
         return None

@@ -1,4 +1,4 @@
-"""The status page in a real browser: with traffic, in trouble, on a phone, in the dark, and with hostile names."""
+"""The dashboard in a real browser: with traffic, with failures, on a phone, in dark mode, and with hostile names."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.watched import Watched
 READY = "document.querySelector('#verdict').className === 'verdict good'"
 EVENTS = "document.querySelectorAll('#tiles dd')[2].innerText"
 HOSTILE = "<img src=x onerror=\"document.title='owned'\"><script>document.title='owned'</script>"
-# A reader needs 4.5 (WCAG 2, AA) between text and what is behind it.
+# WCAG 2 (AA) requires a contrast ratio of 4.5 between text and its background.
 CONTRAST = """(() => {
   const part = (value) => { const v = value / 255; return v <= 0.04045 ? v / 12.92 : ((v + 0.055) / 1.055) ** 2.4; };
   const canvas = new OffscreenCanvas(1, 1).getContext("2d", { willReadFrequently: true });
@@ -41,7 +41,7 @@ CONTRAST = """(() => {
   };
   const bad = [];
   for (const element of document.querySelectorAll("h1, h2, h3, p, dt, dd, small, span, th, td, a, li, time")) {
-    if (!element.innerText || !element.offsetWidth || element.closest(".unseen, .skip, .uplot")) continue;
+    if (!element.innerText || !element.offsetWidth || element.closest(".visually-hidden, .skip, .uplot")) continue;
     const [one, other] = [light(getComputedStyle(element).color), light(behind(element))].sort((a, b) => b - a);
     const ratio = (one + 0.05) / (other + 0.05);
     if (ratio < 4.5) bad.push(`${ratio.toFixed(2)} ${element.tagName} ${element.innerText}`);
@@ -53,25 +53,25 @@ CONTRAST = """(() => {
 @pytest.fixture(scope="module")
 def _browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[], AbstractContextManager[Page]]]:
     if program() is None:
-        sentence = f"the status page is not tested: there is no Chromium; {HOW}"
+        message = f"the dashboard is not tested: there is no Chromium; {HOW}"
         if os.environ.get("CI"):
-            pytest.fail(sentence)
-        pytest.skip(sentence)
+            pytest.fail(message)
+        pytest.skip(message)
     with browser(tmp_path_factory.mktemp("browser")) as tab:
         yield tab
 
 
 @pytest.fixture
 def page(_browser: Callable[[], AbstractContextManager[Page]]) -> Iterator[Page]:
-    """A tab in which nothing may go wrong."""
+    """A browser tab. The test fails if the tab reports an error."""
     with _browser() as page:
         yield page
-        page.value("1")  # what has happened since
+        page.value("1")  # collect pending browser events
         assert page.complaints == []
 
 
 class Traffic:
-    """A publisher at one node, a subscriber at another, until the end."""
+    """Publishes from one node to a subscriber on another while the context is open."""
 
     def __init__(self, watched: Watched) -> None:
         self._subscriber = watched.cluster["b"].session()
@@ -110,9 +110,9 @@ def test_it_shows_the_cluster_and_what_clients_do(watched: Watched, page: Page) 
         page.show(url(watched))
         page.wait_for(READY)
         page.wait_for(f"parseFloat({EVENTS}) > 1")
-        words = page.value("document.body.innerText")
+        text = page.value("document.body.innerText")
         assert cards(page) == ["a", "b", "c"]
-        assert "All 3 nodes are ready" in words and "leads in term" in words and "cluster test" in words
+        assert "All 3 nodes are ready" in text and "is leader in term" in text and "cluster test" in text
         assert page.value("document.querySelectorAll('.badge.leader').length") == 1
         assert page.value("document.querySelectorAll('#links td span.good').length") == 6
         assert page.value("[...document.querySelectorAll('#events li.election')].length") >= 1
@@ -128,14 +128,14 @@ def test_it_shows_the_cluster_and_what_clients_do(watched: Watched, page: Page) 
     assert page.value("document.title") == "test \u2013 wampha"
 
 
-def test_a_node_that_stands_still_is_named_and_one_that_is_away_too(watched: Watched, page: Page) -> None:
+def test_a_paused_node_is_shown_as_unavailable(watched: Watched, page: Page) -> None:
     page.show(url(watched))
     page.wait_for(READY)
     watched.cluster["b"].pause()
     try:
         page.wait_for("document.querySelector('[data-node=b] .badge.bad') !== null")
         page.wait_for("document.querySelector('#verdict').className === 'verdict warn'")
-        assert "look at b" in page.value("document.querySelector('#verdict').innerText")
+        assert "check b" in page.value("document.querySelector('#verdict').innerText")
         assert cards(page) == ["a", "c", "b"]
         page.wait_for("document.querySelectorAll('#links .bad').length >= 1")
     finally:
@@ -147,10 +147,10 @@ def test_a_node_that_stands_still_is_named_and_one_that_is_away_too(watched: Wat
 def test_a_client_that_does_not_read_is_shown(watched: Watched, page: Page) -> None:
     page.show(url(watched), 360, 740)
     page.wait_for(READY)
-    assert "Every client reads" in page.value("document.querySelector('#slow').innerText")
+    assert "No slow clients" in page.value("document.querySelector('#slow').innerText")
     with watched.cluster["a"].session() as publisher, watched.cluster["c"].session("rawsocket", "msgpack") as slow:
         slow.subscribe("test.page.slow")
-        for _ in range(12):  # more than the system's buffers hold, less than it is cut for
+        for _ in range(12):  # more than the system's buffers hold, less than the queue limit
             publisher.publish("test.page.slow", ["x" * 2**20])
         page.wait_for("document.querySelector('#slow table').innerText.includes('MiB')")  # they come one by one
         node, clients, waits, _ = page.value(
@@ -158,9 +158,9 @@ def test_a_client_that_does_not_read_is_shown(watched: Watched, page: Page) -> N
         )
         assert (node, clients) == ("c", "1") and "MiB" in waits
         assert page.value("document.documentElement.scrollWidth") == 360
-        for _ in range(16):  # now it is cut
+        for _ in range(16):  # exceeds the queue limit
             publisher.publish("test.page.slow", ["x" * 2**20])
-        page.wait_for("document.querySelector('#losses').innerText.includes('clients cut: too much waited for them')")
+        page.wait_for("document.querySelector('#losses').innerText.includes('clients disconnected: queue full')")
     page.wait_for("document.querySelector('#slow table') === null")
 
 
@@ -168,14 +168,14 @@ ROWS = "[...document.querySelectorAll('#list tbody tr')].map(row => [...row.chil
 
 
 def choose(page: Page, place: str, value: str) -> None:
-    """Choose or type, as somebody does."""
+    """Set a form field, and fire the event that a user's input would fire."""
     page.value(
         f"(() => {{ const place = document.querySelector('#{place}'); place.value = {json.dumps(value)};"
         "place.dispatchEvent(new Event(place.tagName === 'SELECT' ? 'change' : 'input')); })()"
     )
 
 
-def test_who_and_what_there_is_where_that_may_be_shown(watched: Watched, page: Page) -> None:
+def test_the_lists_are_shown_only_with_show_clients(watched: Watched, page: Page) -> None:
     with watched.cluster["b"].session() as alice, watched.cluster["c"].session() as other:
         alice.subscribe("com.example.\u0639\u0631\u0628\u064a")
         other.register("com.example.<script>")
@@ -216,7 +216,7 @@ def test_its_plots_begin_before_it_was_opened(watched: Watched, page: Page) -> N
 
 
 @pytest.mark.parametrize("dark", [False, True])
-def test_it_can_be_read_on_a_phone_by_day_and_by_night(watched: Watched, page: Page, dark: bool) -> None:
+def test_it_is_readable_on_a_phone_in_light_and_dark_mode(watched: Watched, page: Page, dark: bool) -> None:
     page.show(url(watched), 360, 740, dark=dark)
     page.wait_for(READY)
     page.wait_for("document.querySelectorAll('.plot canvas').length === 4")
@@ -227,7 +227,7 @@ def test_it_can_be_read_on_a_phone_by_day_and_by_night(watched: Watched, page: P
     assert page.value(CONTRAST) == []
 
 
-def test_it_says_things_to_who_cannot_see_it(watched: Watched, page: Page) -> None:
+def test_it_supports_screen_readers(watched: Watched, page: Page) -> None:
     page.show(url(watched))
     page.wait_for(READY)
     page.wait_for("document.querySelectorAll('.plot canvas').length === 4")
@@ -242,7 +242,7 @@ def test_it_says_things_to_who_cannot_see_it(watched: Watched, page: Page) -> No
     assert page.value(f"[...document.querySelectorAll('section')].every(part => {named})")
 
 
-def test_names_and_reasons_are_text_whatever_they_hold(watched: Watched, page: Page) -> None:
+def test_names_and_reasons_are_never_rendered_as_markup(watched: Watched, page: Page) -> None:
     real = watched.get("a", "/status").json
 
     def hostile(where: str) -> dict[str, Any] | None:
@@ -287,13 +287,13 @@ def test_names_and_reasons_are_text_whatever_they_hold(watched: Watched, page: P
     assert "onerror" in page.value("document.querySelector('#nodes').innerText"), "it is shown as it is"
 
 
-def test_when_its_node_does_not_answer_it_says_so_and_goes_on(watched: Watched, page: Page) -> None:
+def test_it_reports_a_failed_refresh_and_recovers(watched: Watched, page: Page) -> None:
     page.show(url(watched))
     page.wait_for(READY)
     gone = [True]
     page.intercept(lambda where: {} if gone and where.endswith("/status") else None)
     page.wait_for("!document.querySelector('#banner').hidden")
-    assert "has not answered" in page.value("document.querySelector('#banner').innerText")
+    assert "has not responded" in page.value("document.querySelector('#banner').innerText")
     assert len(cards(page)) == 3, "what was known is still there"
     gone.clear()
     page.wait_for(f"document.querySelector('#banner').hidden && {READY}")

@@ -1,52 +1,51 @@
-// The status page: asks /status every two seconds and shows it. Whatever comes from there is put in as text, never as
-// markup.
+// The dashboard: fetches /status every two seconds and renders it. Its data is inserted as text, never as markup.
 import { showLists } from "./lists.js";
-import { bytes, count, duration, element, milliseconds, rate } from "./words.js";
+import { bytes, count, duration, element, milliseconds, rate } from "./format.js";
 
 const POLL_MS = 2000;
-const PATIENCE_MS = 6000;
-const SPAN_S = 600; // that is plotted
+const TIMEOUT_MS = 6000;
+const SPAN_S = 600; // time range of the plots
 const EVENTS_SHOWN = 60;
 const STEPS = [1, 2, 5].flatMap((step) => Array.from({ length: 9 }, (_, power) => step * 10 ** power)).sort((a, b) => a - b);
 const PALETTE = ["#6366f1", "#14b8a6", "#f59e0b", "#ec4899", "#3b82f6", "#84cc16", "#a855f7", "#ef4444"];
 const LOSSES = [
-  ["events_dropped_newest", "events not queued for slow clients"],
-  ["events_dropped_oldest", "events taken out of slow clients' queues"],
-  ["resumable_events_dropped", "events for clients that are away"],
-  ["events_undeliverable", "events that a client could not be sent"],
-  ["clients_cut_slow", "clients cut: too much waited for them"],
-  ["clients_cut_crowded", "clients cut: too much waited for all"],
-  ["clients_cut_silent", "clients cut: no sign of life"],
+  ["events_dropped_newest", "new events dropped for slow clients"],
+  ["events_dropped_oldest", "queued events dropped for slow clients"],
+  ["resumable_events_dropped", "events dropped for detached sessions"],
+  ["events_undeliverable", "undeliverable events"],
+  ["clients_cut_slow", "clients disconnected: queue full"],
+  ["clients_cut_crowded", "clients disconnected: total queue limit"],
+  ["clients_cut_silent", "clients disconnected: unresponsive"],
   ["link_frames_lost", "messages lost between nodes"],
   ["publishes_refused_silently", "publications refused"],
   ["requests_refused", "requests refused"],
   ["hello_refused", "sessions refused"],
-  ["authentications_failed", "failed authentications"],
-  ["authentications_throttled", "clients refused: too many failures"],
-  ["protocol_violations", "clients that broke the protocol"],
+  ["authentications_failed", "failed logins"],
+  ["authentications_throttled", "logins refused: too many failures"],
+  ["protocol_violations", "protocol violations"],
   ["connections_refused_suspended", "connections refused: not serving"],
-  ["connections_refused_full", "connections refused: no room"],
+  ["connections_refused_full", "connections refused: too many open files"],
   ["calls_timed_out", "calls that timed out"],
-  ["leases_lost", "suspensions of a node"],
+  ["leases_lost", "node suspensions"],
   ["fences", "nodes fenced"],
-  ["turns_long", "turns of the reactor above 100 ms"],
+  ["turns_long", "event-loop iterations over 100 ms"],
 ];
 const DROPPED = ["events_dropped_newest", "events_dropped_oldest", "resumable_events_dropped", "events_undeliverable"];
-const GONE = { down: "was declared dead", left: "left the cluster", succeeded: "was replaced by its next life" };
-const STAGES = { serving: "serves", suspended: "is suspended", draining: "sends its clients away", leaving: "leaves", joining: "joins" };
+const GONE = { down: "was declared dead", left: "left the cluster", succeeded: "restarted or rejoined" };
+const STAGES = { serving: "is serving", suspended: "is suspended", draining: "is draining", leaving: "is leaving", joining: "is joining" };
 
 const $ = (id) => document.getElementById(id);
 
-const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
+const timeOfDay = (ms) => new Date(ms).toLocaleTimeString("en-GB");
 const sum = (values) => values.reduce((total, value) => total + (value || 0), 0);
-const listed = (names) => names.join(names.length === 2 ? " and " : ", ");
+const joinNames = (names) => names.join(names.length === 2 ? " and " : ", ");
 
-// ---- what changes per second
+// ---- rates
 
-const former = new Map(); // node -> its report before, and the rates since
+const previous = new Map(); // node name -> its last report and the rates computed for it
 
 function ratesOf(report) {
-  const before = former.get(report.name);
+  const before = previous.get(report.name);
   const fresh = { report, rates: null };
   if (before) {
     const seconds = report.uptime_s - before.report.uptime_s;
@@ -59,7 +58,7 @@ function ratesOf(report) {
       }
     }
   }
-  former.set(report.name, fresh);
+  previous.set(report.name, fresh);
   return fresh.rates;
 }
 
@@ -79,27 +78,27 @@ function colourOf(name) {
 }
 
 class Plot {
-  constructor(id, words) {
-    this.place = $(id);
-    this.words = words;
+  constructor(id, format) {
+    this.container = $(id);
+    this.format = format;
     this.times = [];
     this.series = new Map(); // label -> { colour, values }
     this.plot = null;
-    this.told = ""; // the last values
-    this.place.setAttribute("role", "img");
-    new ResizeObserver(() => this.plot && this.plot.setSize(this.size())).observe(this.place);
+    this.description = ""; // the latest values, for screen readers
+    this.container.setAttribute("role", "img");
+    new ResizeObserver(() => this.plot && this.plot.setSize(this.size())).observe(this.container);
   }
 
   size() {
-    return { width: Math.max(200, this.place.clientWidth), height: 160 };
+    return { width: Math.max(200, this.container.clientWidth), height: 160 };
   }
 
   add(time, values) {
-    let anew = false;
+    let seriesChanged = false;
     for (const [label, colour] of values.map(([name, , paint]) => [name, paint])) {
       if (!this.series.has(label)) {
         this.series.set(label, { colour, values: this.times.map(() => null) });
-        anew = true;
+        seriesChanged = true;
       }
     }
     this.times.push(time);
@@ -112,36 +111,36 @@ class Plot {
     for (const [label, line] of [...this.series]) {
       if (!now.has(label) && line.values.every((value) => value === null)) {
         this.series.delete(label);
-        anew = true;
+        seriesChanged = true;
       }
     }
-    this.told = values.map(([label, value]) => `${label}: ${this.words(value)}`).join(", ");
-    this.tell();
-    if (anew || !this.plot) this.draw();
+    this.description = values.map(([label, value]) => `${label}: ${this.format(value)}`).join(", ");
+    this.updateAriaLabel();
+    if (seriesChanged || !this.plot) this.draw();
     else this.plot.setData(this.data());
-    this.point();
+    this.updateLegend();
   }
 
-  // Put [time, values] before all that is there.
-  precede(points) {
-    const former = points.filter(([time]) => !this.times.length || time < this.times[0]);
-    for (const [label, , colour] of former.flatMap(([, values]) => values)) {
+  // Insert [time, values] pairs before the existing data.
+  prepend(points) {
+    const earlier = points.filter(([time]) => !this.times.length || time < this.times[0]);
+    for (const [label, , colour] of earlier.flatMap(([, values]) => values)) {
       if (!this.series.has(label)) this.series.set(label, { colour, values: this.times.map(() => null) });
     }
-    const values = former.map(([, each]) => new Map(each.map(([label, value]) => [label, value])));
-    this.times.unshift(...former.map(([time]) => time));
+    const values = earlier.map(([, each]) => new Map(each.map(([label, value]) => [label, value])));
+    this.times.unshift(...earlier.map(([time]) => time));
     for (const [label, line] of this.series) line.values.unshift(...values.map((each) => each.get(label) ?? null));
-    if (former.length) this.draw();
-    this.tell();
+    if (earlier.length) this.draw();
+    this.updateAriaLabel();
   }
 
-  // What somebody hears who does not see it.
-  tell() {
-    this.place.setAttribute("aria-label", `${this.told}; plotted since ${clock(this.times[0] * 1000)}`);
+  // Describe the plot for screen readers.
+  updateAriaLabel() {
+    this.container.setAttribute("aria-label", `${this.description}; plotted since ${timeOfDay(this.times[0] * 1000)}`);
   }
 
-  // Without a pointer in the plot the legend tells the last values.
-  point() {
+  // Show the latest values in the legend, unless the pointer is over the plot.
+  updateLegend() {
     if (this.plot.cursor.left === undefined || this.plot.cursor.left < 0) this.plot.setLegend({ idx: this.times.length - 1 });
   }
 
@@ -160,28 +159,28 @@ class Plot {
       {
         ...this.size(),
         padding: [8, 24, 0, 0],
-        hooks: { setCursor: [() => this.plot && this.point()] },
+        hooks: { setCursor: [() => this.plot && this.updateLegend()] },
         cursor: { drag: { x: false, y: false }, points: { size: 7 } },
         legend: { live: true, markers: { fill: (_, index) => (index ? lines[index - 1][1].colour : "") } },
         scales: { y: { range: (_, __, most) => [0, Math.max(4, (most || 0) * 1.15)] } },
         axes: [
-          { ...axis, size: 26, space: 70, values: (_, times) => times.map((time) => clock(time * 1000)) },
-          { ...axis, size: 52, incrs: STEPS, values: (_, values) => values.map((value) => this.words(value)) },
+          { ...axis, size: 26, space: 70, values: (_, times) => times.map((time) => timeOfDay(time * 1000)) },
+          { ...axis, size: 52, incrs: STEPS, values: (_, values) => values.map((value) => this.format(value)) },
         ],
         series: [
-          { label: "time", value: (_, time) => (time ? clock(time * 1000) : "") },
+          { label: "time", value: (_, time) => (time ? timeOfDay(time * 1000) : "") },
           ...lines.map(([label, { colour }]) => ({
             label,
             stroke: colour,
             width: 2,
             fill: lines.length === 1 ? `${colour}22` : undefined,
             points: { show: false },
-            value: (_, value) => this.words(value),
+            value: (_, value) => this.format(value),
           })),
         ],
       },
       this.data(),
-      this.place,
+      this.container,
     );
   }
 }
@@ -196,7 +195,7 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
   for (const plot of Object.values(plots)) if (plot.plot) plot.draw();
 });
 
-// What each plot shows of nodes at one moment.
+// Return each plot's [label, value, colour] entries for one point in time.
 function pointsOf(nodes) {
   const each = (value) => nodes.map((node) => [node.name, value(node), colourOf(node.name)]);
   return {
@@ -215,72 +214,72 @@ function plot(nodes, atMs) {
   for (const [name, values] of Object.entries(pointsOf(nodes))) plots[name].add(atMs / 1000, values);
 }
 
-// ---- what was before this page was opened
+// ---- history from before the dashboard was opened
 
-function formerNode(name, [atMs, sessions, behind, busy, counters], before) {
+function nodeFromSample(name, [atMs, sessions, behind, busy, counters], before) {
   const node = { name, sessions, lag: behind, barrier_lag: 0, rates: null };
-  if (before && busy >= before[3]) { // else it has been started again
+  if (before && busy >= before[3]) { // otherwise the node has restarted
     const seconds = (atMs - before[0]) / 1000;
-    const rates = ["events_delivered", "publications", "calls"].map((each, place) => [each, (counters[place] - before[4][place]) / seconds]);
+    const rates = ["events_delivered", "publications", "calls"].map((each, index) => [each, (counters[index] - before[4][index]) / seconds]);
     node.rates = { busy: (busy - before[3]) / seconds, ...Object.fromEntries(rates) };
   }
   return node;
 }
 
 async function plotHistory() {
-  const answer = await fetch("history", { cache: "no-store", signal: AbortSignal.timeout(PATIENCE_MS) });
-  if (!answer.ok) throw new Error(`HTTP ${answer.status}`);
+  const response = await fetch("history", { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (!response.ok) throw new Error(`HTTP ${response.status}`);
   const moments = new Map(); // time -> nodes
-  for (const [name, samples] of Object.entries((await answer.json()).nodes)) {
-    samples.forEach((sample, place) => {
+  for (const [name, samples] of Object.entries((await response.json()).nodes)) {
+    samples.forEach((sample, index) => {
       const time = sample[0] / 1000;
       if (!moments.has(time)) moments.set(time, []);
-      moments.get(time).push(formerNode(name, sample, samples[place - 1]));
+      moments.get(time).push(nodeFromSample(name, sample, samples[index - 1]));
     });
   }
   const points = [...moments].sort(([one], [other]) => one - other).map(([time, nodes]) => [time, pointsOf(nodes)]);
-  for (const name of Object.keys(plots)) plots[name].precede(points.map(([time, values]) => [time, values[name]]));
+  for (const name of Object.keys(plots)) plots[name].prepend(points.map(([time, values]) => [time, values[name]]));
 }
 
 // ---- the parts of the page
 
-function verdict(overview, nodes, absent) {
+function renderSummary(overview, nodes, absent) {
   const ready = nodes.filter((node) => node.ready);
   const votes = overview.voters.length ? overview.voters : nodes.map((node) => node.name);
   const voting = ready.filter((node) => votes.includes(node.name));
   const all = nodes.length + absent.length;
-  const troubled = [...nodes.filter((node) => !node.ready).map((node) => node.name), ...absent];
+  const notReady = [...nodes.filter((node) => !node.ready).map((node) => node.name), ...absent];
   let kind = "good";
-  let words = all === 1 ? "This node is ready" : `All ${all} nodes are ready`;
-  if (troubled.length) {
+  let text = all === 1 ? "This node is ready" : `All ${all} nodes are ready`;
+  if (notReady.length) {
     kind = voting.length * 2 > votes.length ? "warn" : "bad";
-    words = `${ready.length} of ${all} nodes are ready: look at ${listed(troubled)}`;
+    text = `${ready.length} of ${all} nodes are ready: check ${joinNames(notReady)}`;
   } else if (overview.leader && nodes.length > 1) {
-    words += ` · ${overview.leader} leads in term ${overview.term}`;
+    text += ` · ${overview.leader} is leader in term ${overview.term}`;
   }
-  const place = $("verdict");
-  place.className = `verdict ${kind}`;
-  const span = place.lastElementChild;
-  if (span.textContent !== words) span.textContent = words; // said aloud only when it changes
+  const container = $("verdict");
+  container.className = `verdict ${kind}`;
+  const span = container.lastElementChild;
+  if (span.textContent !== text) span.textContent = text; // screen readers announce every assignment
   document.title = `${kind === "good" ? "" : "⚠ "}${overview.cluster || overview.node} – wampha`;
 }
 
-// What `wampha status` says, too.
-function undecided(overview, absent) {
+// Show why the cluster has no quorum, as `wampha status` does.
+function renderQuorumWarning(overview, absent) {
   const runs = (name) => overview.nodes.some((node) => node.links[name]?.up);
   const voters = absent.filter((name) => overview.voters.includes(name) && !runs(name));
-  const advice = voters.length ? `. Start ${listed(voters)}, or mend the network between the nodes.` : ".";
-  const words = overview.undecided ? `${overview.undecided[0].toUpperCase()}${overview.undecided.slice(1)}${advice}` : "";
-  const place = $("undecided");
-  if (place.textContent !== words) place.textContent = words; // said aloud only when it changes
-  place.hidden = !words;
+  const advice = voters.length ? `. Start ${joinNames(voters)}, or fix the network between the nodes.` : ".";
+  const text = overview.undecided ? `${overview.undecided[0].toUpperCase()}${overview.undecided.slice(1)}${advice}` : "";
+  const container = $("undecided");
+  if (container.textContent !== text) container.textContent = text; // screen readers announce every assignment
+  container.hidden = !text;
 }
 
 function tile(name, value, unit) {
   return element("div", {}, element("dt", {}, name), element("dd", {}, value, unit ? element("small", {}, unit) : null));
 }
 
-function tiles(nodes, absent) {
+function renderTiles(nodes, absent) {
   const dropped = nodes.some((node) => node.rates) ? sum(DROPPED.map((name) => rateOfAll(nodes, name))) : null;
   $("tiles").replaceChildren(
     tile("Nodes ready", nodes.filter((node) => node.ready).length, `of ${nodes.length + absent.length}`),
@@ -297,22 +296,22 @@ function fact(name, value) {
   return element("div", {}, element("dt", {}, name), element("dd", {}, value));
 }
 
-// Those that run at the node, or should; the nodes of an earlier version have none.
+// List the components that run on the node, or should. Older nodes report no components.
 function components(node) {
   const here = Object.entries(node.components || {}).filter(([, component]) => component.state !== "stopped");
-  const words = here.map(([name, { state, restarts }]) => {
+  const text = here.map(([name, { state, restarts }]) => {
     const about = [state === "running" ? "" : state, restarts ? `${count(restarts)} restarts` : ""].filter(Boolean);
     return about.length ? `${name} (${about.join(", ")})` : name;
   });
-  return words.length ? [fact("Components", words.join(", "))] : [];
+  return text.length ? [fact("Components", text.join(", "))] : [];
 }
 
-function badge(words, kind) {
-  return element("span", { class: `badge ${kind}` }, words);
+function badge(text, kind) {
+  return element("span", { class: `badge ${kind}` }, text);
 }
 
-// A page that only its own machine can open is one of this machine, if this page is.
-function pageOf(node, overview) {
+// Return the URL of another node's dashboard. A loopback URL is usable only if this page is on loopback too.
+function dashboardUrl(node, overview) {
   if (!node.page || node.name === overview.node) return null;
   let url;
   try {
@@ -328,11 +327,11 @@ function pageOf(node, overview) {
 function card(node, overview) {
   const kind = node.ready ? "good" : node.serving ? "warn" : "bad";
   const leads = node.name === overview.leader && node.serving;
-  const page = pageOf(node, overview);
-  const made = element(
+  const page = dashboardUrl(node, overview);
+  const article = element(
     "article",
     { class: "node", "data-node": node.name },
-    element("h3", {}, page ? element("a", { href: page, title: "This node's own page" }, node.name) : node.name, leads ? badge("leader", "leader") : null, badge(node.stage, kind), badge(node.role, "")),
+    element("h3", {}, page ? element("a", { href: page, title: "Open this node's dashboard" }, node.name) : node.name, leads ? badge("leader", "leader") : null, badge(node.stage, kind), badge(node.role, "")),
     node.reasons.length ? element("p", { class: `reason ${node.ready ? "warn" : kind}` }, node.reasons.join("; ")) : null,
     element(
       "dl",
@@ -342,33 +341,33 @@ function card(node, overview) {
       fact("Calls / s", rate(rateOf(node, "calls"))),
       fact("Term", count(node.term)),
       fact("Applied", count(node.applied)),
-      fact("Behind", count(node.lag + node.barrier_lag)),
+      fact("Lag", count(node.lag + node.barrier_lag)),
       fact("Memory", bytes(node.resident_bytes)),
-      fact("Up for", duration(node.uptime_s)),
+      fact("Uptime", duration(node.uptime_s)),
       fact("Version", node.version),
       ...(node.workers ? [fact("Workers", node.workers)] : []),
       ...components(node),
     ),
   );
-  made.style.setProperty("--colour", colourOf(node.name));
-  return made;
+  article.style.setProperty("--colour", colourOf(node.name));
+  return article;
 }
 
-function silentCard(name, overview) {
+function absentCard(name, overview) {
   const known = overview.missing.includes(name);
-  const words = known ? "it did not answer in time" : "it is no member of the cluster at the moment";
+  const text = known ? "did not respond in time" : "currently not a member of the cluster";
   return element(
     "article",
     { class: "node", "data-node": name },
-    element("h3", {}, name, badge(known ? "silent" : "away", "bad")),
-    element("p", { class: "reason bad" }, words),
+    element("h3", {}, name, badge(known ? "unresponsive" : "absent", "bad")),
+    element("p", { class: "reason bad" }, text),
   );
 }
 
-function links(nodes) {
+function renderLinks(nodes) {
   const names = [...new Set(nodes.flatMap((node) => [node.name, ...Object.keys(node.links)]))].sort();
   if (names.length < 2) {
-    $("links").replaceChildren(element("p", { class: "none" }, "This node is on its own."));
+    $("links").replaceChildren(element("p", { class: "none" }, "A standalone node has no links."));
     return;
   }
   const rows = nodes.map((node) =>
@@ -383,7 +382,7 @@ function links(nodes) {
     element(
       "table",
       {},
-      element("caption", { class: "unseen" }, "Round trip, and what waits, from each node to each other"),
+      element("caption", { class: "visually-hidden" }, "Round-trip time and queued bytes for each link"),
       element("thead", {}, element("tr", {}, element("th", { scope: "col" }, "from \\ to"), ...names.map((name) => element("th", { scope: "col" }, name)))),
       element("tbody", {}, ...rows),
     ),
@@ -394,56 +393,56 @@ function link(node, name) {
   const found = node.links[name];
   if (!found) return [element("span", { class: "none" }, "·")];
   if (!found.up) return [element("span", { class: "bad" }, "✕ down")];
-  const waits = found.queue_bytes ? element("small", {}, ` ${bytes(found.queue_bytes)} wait`) : null;
+  const waits = found.queue_bytes ? element("small", {}, ` ${bytes(found.queue_bytes)} queued`) : null;
   return [element("span", { class: found.behind ? "warn" : "good" }, milliseconds(found.round_trip_s)), waits].filter(Boolean);
 }
 
-function losses(nodes) {
-  const found = LOSSES.map(([name, words]) => [words, sum(nodes.map((node) => node.counters[name])), rateOfAll(nodes, name)]);
+function renderLosses(nodes) {
+  const found = LOSSES.map(([name, text]) => [text, sum(nodes.map((node) => node.counters[name])), rateOfAll(nodes, name)]);
   const rows = found.filter(([, total]) => total);
   if (!rows.length) {
-    $("losses").replaceChildren(element("p", { class: "none" }, "Nothing since the nodes were started."));
+    $("losses").replaceChildren(element("p", { class: "none" }, "None since the nodes started."));
     return;
   }
   $("losses").replaceChildren(
     element(
       "table",
       {},
-      element("thead", {}, element("tr", {}, element("th", { scope: "col" }, "what"), element("th", { scope: "col", class: "number" }, "in all"), element("th", { scope: "col", class: "number" }, "per second"))),
-      element("tbody", {}, ...rows.map(([words, total, now]) =>
-        element("tr", {}, element("th", { scope: "row" }, words), element("td", { class: "number" }, count(total)), element("td", { class: `number ${now ? "warn" : "none"}` }, rate(now))))),
+      element("thead", {}, element("tr", {}, element("th", { scope: "col" }, "type"), element("th", { scope: "col", class: "number" }, "total"), element("th", { scope: "col", class: "number" }, "per second"))),
+      element("tbody", {}, ...rows.map(([text, total, now]) =>
+        element("tr", {}, element("th", { scope: "row" }, text), element("td", { class: "number" }, count(total)), element("td", { class: `number ${now ? "warn" : "none"}` }, rate(now))))),
     ),
   );
 }
 
-function slow(nodes) {
+function renderSlowClients(nodes) {
   const some = nodes.filter((node) => node.slow.clients);
   if (!some.length) {
-    $("slow").replaceChildren(element("p", { class: "none" }, "Every client reads what it is sent."));
+    $("slow").replaceChildren(element("p", { class: "none" }, "No slow clients."));
     return;
   }
   $("slow").replaceChildren(
     element(
       "table",
       {},
-      element("thead", {}, element("tr", {}, element("th", { scope: "col" }, "node"), element("th", { scope: "col", class: "number" }, "clients"), element("th", { scope: "col", class: "number" }, "wait for all"), element("th", { scope: "col", class: "number" }, "for the slowest"))),
+      element("thead", {}, element("tr", {}, element("th", { scope: "col" }, "node"), element("th", { scope: "col", class: "number" }, "clients"), element("th", { scope: "col", class: "number" }, "total queued"), element("th", { scope: "col", class: "number" }, "largest queue"))),
       element("tbody", {}, ...some.map((node) =>
         element("tr", {}, element("th", { scope: "row" }, node.name), element("td", { class: "number warn" }, count(node.slow.clients)), element("td", { class: "number" }, bytes(node.slow.bytes)), element("td", { class: "number" }, bytes(node.slow.largest_bytes[0]))))),
     ),
   );
 }
 
-function told(event, node) {
-  if (event.kind === "leader") return { key: `leader ${event.name} ${event.term}`, election: true, words: `${event.name} was elected in term ${event.term}` };
-  if (event.kind === "up") return { key: `up ${event.name}`, words: `${event.name} came up` };
-  if (event.kind === "gone") return { key: `gone ${event.name}`, words: `${event.name} ${GONE[event.reason] || event.reason}` };
-  if (event.kind === "fenced") return { key: `fenced ${node}`, words: `${node} was fenced: ${event.reason}` };
-  return { key: `stage ${node} ${event.stage}`, words: `${node} ${STAGES[event.stage] || event.stage}` };
+function describeEvent(event, node) {
+  if (event.kind === "leader") return { key: `leader ${event.name} ${event.term}`, election: true, text: `${event.name} was elected in term ${event.term}` };
+  if (event.kind === "up") return { key: `up ${event.name}`, text: `${event.name} came up` };
+  if (event.kind === "gone") return { key: `gone ${event.name}`, text: `${event.name} ${GONE[event.reason] || event.reason}` };
+  if (event.kind === "fenced") return { key: `fenced ${node}`, text: `${node} was fenced: ${event.reason}` };
+  return { key: `stage ${node} ${event.stage}`, text: `${node} ${STAGES[event.stage] || event.stage}` };
 }
 
-// Most is told by every node: the same within a few seconds is one event.
-function events(nodes) {
-  const all = nodes.flatMap((node) => node.events.map((event) => ({ at: event.at_ms, ...told(event, node.name) })));
+// Every node reports most events, so merge equal events that occur within five seconds.
+function renderEvents(nodes) {
+  const all = nodes.flatMap((node) => node.events.map((event) => ({ at: event.at_ms, ...describeEvent(event, node.name) })));
   const seen = new Map();
   const lines = [];
   for (const event of all.sort((one, other) => one.at - other.at)) {
@@ -452,50 +451,50 @@ function events(nodes) {
   }
   const shown = lines.reverse().slice(0, EVENTS_SHOWN);
   const list = element("ol", { class: "log", tabindex: "0", "aria-label": "Events, newest first" }, ...shown.map((event) =>
-    element("li", { class: event.election ? "election" : undefined }, element("time", { datetime: new Date(event.at).toISOString() }, clock(event.at)), element("span", {}, event.words))));
-  if (list.textContent !== $("events").textContent) $("events").replaceChildren(list); // keeps the place where it is read
+    element("li", { class: event.election ? "election" : undefined }, element("time", { datetime: new Date(event.at).toISOString() }, timeOfDay(event.at)), element("span", {}, event.text))));
+  if (list.textContent !== $("events").textContent) $("events").replaceChildren(list); // preserves the scroll position
 }
 
-function show(overview) {
+function render(overview) {
   const nodes = overview.nodes.map((report) => ({ ...report, rates: ratesOf(report) }));
   const names = nodes.map((node) => node.name);
   const absent = [...new Set([...overview.voters, ...overview.missing])].filter((name) => !names.includes(name)).sort();
   for (const name of [...overview.voters, ...names]) colourOf(name);
-  $("cluster").textContent = overview.cluster ? `cluster ${overview.cluster}` : `node ${overview.node}, on its own`;
-  verdict(overview, nodes, absent);
-  undecided(overview, absent);
-  tiles(nodes, absent);
+  $("cluster").textContent = overview.cluster ? `cluster ${overview.cluster}` : `standalone node ${overview.node}`;
+  renderSummary(overview, nodes, absent);
+  renderQuorumWarning(overview, absent);
+  renderTiles(nodes, absent);
   plot(nodes, overview.at_ms);
-  $("nodes").replaceChildren(...nodes.map((node) => card(node, overview)), ...absent.map((name) => silentCard(name, overview)));
-  links(nodes);
-  losses(nodes);
-  slow(nodes);
-  events(nodes);
+  $("nodes").replaceChildren(...nodes.map((node) => card(node, overview)), ...absent.map((name) => absentCard(name, overview)));
+  renderLinks(nodes);
+  renderLosses(nodes);
+  renderSlowClients(nodes);
+  renderEvents(nodes);
   showLists(overview);
-  $("seen").textContent = `As node ${overview.node} sees it, at ${clock(overview.at_ms)}${overview.partial ? `; no answer from ${listed(overview.missing)}` : ""}. Version ${overview.version}.`;
+  $("seen").textContent = `As seen by node ${overview.node} at ${timeOfDay(overview.at_ms)}${overview.partial ? `; no response from ${joinNames(overview.missing)}` : ""}. Version ${overview.version}.`;
 }
 
-// ---- asking
+// ---- polling
 
-let answeredAt = Date.now();
+let respondedAt = Date.now();
 
 async function poll() {
   const banner = $("banner");
   try {
-    const answer = await fetch("status", { cache: "no-store", signal: AbortSignal.timeout(PATIENCE_MS) });
-    if (!answer.ok) throw new Error(`HTTP ${answer.status}`);
-    const overview = await answer.json();
+    const response = await fetch("status", { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+    if (!response.ok) throw new Error(`HTTP ${response.status}`);
+    const overview = await response.json();
     const isFirst = !plots.sessions.times.length;
-    answeredAt = Date.now();
+    respondedAt = Date.now();
     banner.hidden = true;
-    show(overview);
+    render(overview);
     if (isFirst) plotHistory().catch((error) => console.warn("no history:", error));
   } catch (error) {
     console.warn("no status:", error);
-    banner.textContent = `The node that serves this page has not answered for ${duration((Date.now() - answeredAt) / 1000)}. What is shown is old; another node's page may know more.`;
+    banner.textContent = `The node that serves this dashboard has not responded for ${duration((Date.now() - respondedAt) / 1000)}. The data below is outdated. Try another node's dashboard.`;
     banner.hidden = false;
     $("verdict").className = "verdict bad";
-    $("verdict").lastElementChild.textContent = "No answer";
+    $("verdict").lastElementChild.textContent = "No response";
   }
   setTimeout(poll, POLL_MS);
 }

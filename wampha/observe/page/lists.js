@@ -1,21 +1,21 @@
-// Sessions, topics and procedures: asked for only while they are shown, and a hundred at a time.
-import { bytes, count, duration, element } from "./words.js";
+// The lists of sessions, topics and procedures. Only the visible list is fetched, with at most 100 rows.
+import { bytes, count, duration, element } from "./format.js";
 
-const EVERY_MS = 4000;
-const TYPING_MS = 300; // without a key until it is searched
-const PATIENCE_MS = 10000;
+const REFRESH_MS = 4000;
+const DEBOUNCE_MS = 300; // pause in typing that starts a search
+const TIMEOUT_MS = 10000;
 const $ = (id) => document.getElementById(id);
 
-const who = (sessions, all) => {
+const sessionNames = (sessions, all) => {
   const named = sessions.map((each) => `${each.authid || each.session} (${each.node})`);
   return [...named, ...(all > named.length ? [`${count(all - named.length)} more`] : [])].join(", ");
 };
 const pattern = (row) => (row.match === "exact" ? "" : row.match);
-// An address without its kind, as in tcp4:192.0.2.1:50000.
-const address = (peer) => peer.replace(/^tcp[46]:/, "") || "away";
+// Strip the prefix from an address like tcp4:192.0.2.1:50000.
+const address = (peer) => peer.replace(/^tcp[46]:/, "") || "detached";
 const since = (ms, now) => (ms === null ? "?" : duration(Math.max(0, (now - ms) / 1000)));
 
-// What stands in each column: its name, the value, and whether it is a number.
+// Each column is [name, function that returns the value, true if it is a number].
 const KINDS = {
   sessions: {
     sorts: { since: "newest first", waits: "slowest first", authid: "by authid", role: "by role", realm: "by realm", node: "by node" },
@@ -25,8 +25,8 @@ const KINDS = {
       ["realm", (row) => row.realm],
       ["from", (row) => address(row.peer)],
       ["node", (row) => row.node],
-      ["since", (row, now) => since(row.since_ms, now), true],
-      ["waits", (row) => (row.waiting_bytes === null ? "?" : bytes(row.waiting_bytes)), true],
+      ["age", (row, now) => since(row.since_ms, now), true],
+      ["queued", (row) => (row.waiting_bytes === null ? "?" : bytes(row.waiting_bytes)), true],
       ["session", (row) => row.session, true],
     ],
   },
@@ -36,7 +36,7 @@ const KINDS = {
       ["topic", (row) => row.uri],
       ["match", pattern],
       ["realm", (row) => row.realm],
-      ["who", (row) => who(row.subscribers, row.count)],
+      ["sessions", (row) => sessionNames(row.subscribers, row.count)],
       ["subscribers", (row) => count(row.count), true],
     ],
   },
@@ -47,17 +47,17 @@ const KINDS = {
       ["match", pattern],
       ["realm", (row) => row.realm],
       ["policy", (row) => row.policy],
-      ["who", (row) => who(row.callees, row.count)],
+      ["sessions", (row) => sessionNames(row.callees, row.count)],
       ["callees", (row) => count(row.count), true],
     ],
   },
 };
 
 let timer = null;
-let asked = 0; // number of the last question: an answer to an earlier one comes too late
+let latestRequest = 0; // identifies the latest request, so that older responses are ignored
 
-function options(place, words) {
-  place.replaceChildren(...Object.entries(words).map(([value, text]) => element("option", { value }, text)));
+function options(select, labels) {
+  select.replaceChildren(...Object.entries(labels).map(([value, text]) => element("option", { value }, text)));
 }
 
 function table(kind, rows, now) {
@@ -67,55 +67,55 @@ function table(kind, rows, now) {
     element(
       "tr",
       {},
-      ...columns.map(([name, value, isNumber], place) => {
-        const words = element("bdi", {}, value(row, now)); // a name in Arabic turns nothing around it
-        return place ? element("td", { "data-name": name, class: isNumber ? "number" : undefined }, words) : element("th", { scope: "row" }, words);
+      ...columns.map(([name, value, isNumber], index) => {
+        const cell = element("bdi", {}, value(row, now)); // isolates right-to-left names from the surrounding text
+        return index ? element("td", { "data-name": name, class: isNumber ? "number" : undefined }, cell) : element("th", { scope: "row" }, cell);
       }),
     ),
   );
   return element("table", {}, element("thead", {}, element("tr", {}, ...head)), element("tbody", {}, ...lines));
 }
 
-async function ask() {
+async function refresh() {
   clearTimeout(timer);
-  const number = ++asked;
+  const number = ++latestRequest;
   const kind = $("list-kind").value;
   const query = new URLSearchParams({ search: $("list-search").value, sort: $("list-sort").value });
-  let words;
+  let summary;
   try {
-    const answer = await fetch(`${kind}?${query}`, { cache: "no-store", signal: AbortSignal.timeout(PATIENCE_MS) });
-    if (!answer.ok) throw new Error(await answer.text());
-    const found = await answer.json();
-    if (number !== asked) return;
+    const response = await fetch(`${kind}?${query}`, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+    if (!response.ok) throw new Error(await response.text());
+    const found = await response.json();
+    if (number !== latestRequest) return;
     const rows = found[kind];
-    const made = rows.length ? table(kind, rows, Date.now()) : element("p", { class: "none" }, `There are no such ${kind}.`);
-    if (made.textContent !== $("list").textContent) $("list").replaceChildren(made); // keeps what somebody has marked
+    const content = rows.length ? table(kind, rows, Date.now()) : element("p", { class: "none" }, `No ${kind} found.`);
+    if (content.textContent !== $("list").textContent) $("list").replaceChildren(content); // preserves the user's text selection
     const more = found.count - rows.length;
-    words = `${count(found.count)} in all${more ? `, of which ${count(rows.length)} are shown: search for the others` : ""}`;
-    if (found.missing.length) words += `; not all is known, since ${found.missing.join(", ")} did not answer`;
+    summary = `${count(found.count)} in total${more ? `; showing ${count(rows.length)}, use the search to find others` : ""}`;
+    if (found.missing.length) summary += `; incomplete, because ${found.missing.join(", ")} did not answer`;
   } catch (error) {
-    if (number !== asked) return;
-    words = `This list is old: ${error.message}`;
+    if (number !== latestRequest) return;
+    summary = `Refresh failed, list outdated: ${error.message}`;
   }
-  if ($("list-more").textContent !== words) $("list-more").textContent = words;
-  timer = setTimeout(ask, EVERY_MS);
+  if ($("list-more").textContent !== summary) $("list-more").textContent = summary;
+  timer = setTimeout(refresh, REFRESH_MS);
 }
 
-function choose() {
+function selectList() {
   options($("list-sort"), KINDS[$("list-kind").value].sorts);
-  ask();
+  refresh();
 }
 
-export function showLists(overview) {
-  $("lists-hidden").hidden = Boolean(overview.clients_shown);
-  if (!overview.clients_shown || !$("lists").hidden) return;
+export function showLists(status) {
+  $("lists-hidden").hidden = Boolean(status.clients_shown);
+  if (!status.clients_shown || !$("lists").hidden) return;
   $("lists").hidden = false;
   options($("list-kind"), { sessions: "Sessions", topics: "Topics", procedures: "Procedures" });
-  $("list-kind").addEventListener("change", choose);
-  $("list-sort").addEventListener("change", ask);
+  $("list-kind").addEventListener("change", selectList);
+  $("list-sort").addEventListener("change", refresh);
   $("list-search").addEventListener("input", () => {
     clearTimeout(timer);
-    timer = setTimeout(ask, TYPING_MS);
+    timer = setTimeout(refresh, DEBOUNCE_MS);
   });
-  choose();
+  selectList();
 }

@@ -1,13 +1,13 @@
-// Elements and words: whatever comes from a node is put in as text, never as markup.
+// Creates DOM elements and formats values. Data from nodes is always inserted as text, never as markup.
 export function element(tag, props = {}, ...children) {
-  const made = document.createElement(tag);
+  const created = document.createElement(tag);
   for (const [key, value] of Object.entries(props)) {
     if (value === undefined || value === null) continue;
-    if (key === "class") made.className = value;
-    else made.setAttribute(key, value);
+    if (key === "class") created.className = value;
+    else created.setAttribute(key, value);
   }
-  made.append(...children.filter((child) => child !== null).map((child) => (child instanceof Node ? child : String(child))));
-  return made;
+  created.append(...children.filter((child) => child !== null).map((child) => (child instanceof Node ? child : String(child))));
+  return created;
 }
 
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });

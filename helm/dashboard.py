@@ -1,20 +1,20 @@
-"""The Grafana dashboard as a table of plots; `helm/generate.py` writes it to the chart's files.
+"""The Grafana dashboard as a table of panels; `helm/generate.py` writes it to the chart's files.
 
-`$job` is the cluster and `$instance` the nodes that are chosen above the plots.
+`$job` is the cluster and `$instance` the selected nodes.
 """
 
 from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-CHOSEN: Final = '{job="$job",instance=~"$instance"}'
+SELECTED: Final = '{job="$job",instance=~"$instance"}'
 CLUSTER: Final = '{job="$job"}'
 COLUMNS: Final = 24
 HEIGHT: Final = 7
 
 
 class Plot(NamedTuple):
-    """One panel: queries by legend."""
+    """A Grafana panel. `queries` maps each legend to a PromQL query."""
 
     title: str
     unit: str
@@ -25,20 +25,20 @@ class Plot(NamedTuple):
 
 
 def _rate(name: str, by: str = "instance") -> str:
-    return f"sum by ({by}) (rate({name}{CHOSEN}[$__rate_interval]))"
+    return f"sum by ({by}) (rate({name}{SELECTED}[$__rate_interval]))"
 
 
 def _quantile(name: str, share: float, by: str = "le") -> str:
-    return f"histogram_quantile({share}, sum by ({by}) (rate({name}_bucket{CHOSEN}[$__rate_interval])))"
+    return f"histogram_quantile({share}, sum by ({by}) (rate({name}_bucket{SELECTED}[$__rate_interval])))"
 
 
 def _lost(name: str) -> str:
     return f"sum(increase({name}{CLUSTER}[$__range]))"
 
 
-def _sessions(chosen: str) -> str:
-    # A node without sessions has no such series, and is shown as one with none.
-    return f"(wampha_sessions{chosen} or 0 * wampha_ready{chosen})"
+def _sessions(selector: str) -> str:
+    # A node without sessions has no such series, so show 0 for it.
+    return f"(wampha_sessions{selector} or 0 * wampha_ready{selector})"
 
 
 def _state(name: str, text: str, query: str) -> Plot:
@@ -46,22 +46,26 @@ def _state(name: str, text: str, query: str) -> Plot:
 
 
 ROWS: Final[dict[str, tuple[Plot, ...]]] = {
-    "Is it well?": (
-        _state("nodes ready", "Nodes to which clients are sent.", f"sum(wampha_ready{CLUSTER})"),
+    "Health": (
+        _state("nodes ready", "Nodes that are ready for new clients.", f"sum(wampha_ready{CLUSTER})"),
         _state(
-            "nodes not serving", "Without a lease; should be 0.", f"count(wampha_serving{CLUSTER} == 0) or vector(0)"
+            "nodes not serving",
+            "Nodes without a lease. Should be 0.",
+            f"count(wampha_serving{CLUSTER} == 0) or vector(0)",
         ),
         _state("leaders", "Should be 1.", f"sum(wampha_raft_is_leader{CLUSTER})"),
-        _state("sessions", "Of all nodes.", f"sum{_sessions(CLUSTER)}"),
-        _state("events lost", "In the time shown.", _lost("wampha_events_dropped_total")),
-        _state("gaps", "Losses between nodes, likewise.", _lost("wampha_link_gaps_total")),
+        _state("sessions", "Sessions on all nodes.", f"sum{_sessions(CLUSTER)}"),
+        _state("events dropped", "Events dropped in the selected time range.", _lost("wampha_events_dropped_total")),
+        _state(
+            "link gaps", "Message losses between nodes in the selected time range.", _lost("wampha_link_gaps_total")
+        ),
     ),
     "Traffic": (
-        Plot("sessions", "short", {"{{instance}}": f"sum by (instance) {_sessions(CHOSEN)}"}),
+        Plot("sessions", "short", {"{{instance}}": f"sum by (instance) {_sessions(SELECTED)}"}),
         Plot("messages received by type", "ops", {"{{type}}": _rate("wampha_messages_received_total", "type")}),
         Plot("events delivered", "ops", {"{{instance}}": _rate("wampha_events_delivered_total")}),
         Plot(
-            "sessions that come and go",
+            "sessions opened and closed",
             "ops",
             {
                 "opened": _rate("wampha_sessions_opened_total", "job"),
@@ -74,7 +78,7 @@ ROWS: Final[dict[str, tuple[Plot, ...]]] = {
             "s",
             {
                 "median": _quantile("wampha_call_duration_seconds", 0.5),
-                "99 %": _quantile("wampha_call_duration_seconds", 0.99),
+                "p99": _quantile("wampha_call_duration_seconds", 0.99),
             },
         ),
         Plot(
@@ -82,43 +86,45 @@ ROWS: Final[dict[str, tuple[Plot, ...]]] = {
             "short",
             {
                 "median": _quantile("wampha_publish_fanout", 0.5),
-                "99 %": _quantile("wampha_publish_fanout", 0.99),
+                "p99": _quantile("wampha_publish_fanout", 0.99),
             },
         ),
         Plot("requests refused", "ops", {"{{instance}}": _rate("wampha_requests_refused_total")}),
         Plot("failed authentications by method", "ops", {"{{method}}": _rate("wampha_auth_failures_total", "method")}),
     ),
-    "Clients that do not read": (
+    "Slow clients": (
         Plot("events dropped by reason", "ops", {"{{reason}}": _rate("wampha_events_dropped_total", "reason")}),
-        Plot("slow clients", "short", {"{{instance}}": f"wampha_slow_clients{CHOSEN}"}),
-        Plot("bytes that wait for them", "bytes", {"{{instance}}": f"wampha_slow_clients_bytes{CHOSEN}"}),
+        Plot("slow clients", "short", {"{{instance}}": f"wampha_slow_clients{SELECTED}"}),
+        Plot("bytes queued for slow clients", "bytes", {"{{instance}}": f"wampha_slow_clients_bytes{SELECTED}"}),
     ),
     "Cluster": (
-        Plot("leader", "none", {"{{instance}}": f"wampha_raft_is_leader{CHOSEN}"}),
+        Plot("leader", "none", {"{{instance}}": f"wampha_raft_is_leader{SELECTED}"}),
         Plot(
-            "changes of leader",
+            "leader changes",
             "short",
-            {"{{instance}}": f"increase(wampha_raft_leader_changes_total{CHOSEN}[$__rate_interval])"},
+            {"{{instance}}": f"increase(wampha_raft_leader_changes_total{SELECTED}[$__rate_interval])"},
         ),
-        Plot("lease left", "s", {"{{instance}}": f"wampha_lease_left_seconds{CHOSEN}"}),
-        Plot("entries not applied", "short", {"{{instance}}": f"wampha_raft_commit_lag_entries{CHOSEN}"}),
+        Plot("lease time left", "s", {"{{instance}}": f"wampha_lease_left_seconds{SELECTED}"}),
+        Plot("log entries not applied", "short", {"{{instance}}": f"wampha_raft_commit_lag_entries{SELECTED}"}),
         Plot(
-            "entries not known to be everywhere", "short", {"{{instance}}": f"wampha_raft_barrier_lag_entries{CHOSEN}"}
+            "log entries not confirmed by all nodes",
+            "short",
+            {"{{instance}}": f"wampha_raft_barrier_lag_entries{SELECTED}"},
         ),
         Plot(
             "routes and registrations",
             "short",
             {
-                "routes": f"max(wampha_routes{CHOSEN})",
-                "registrations": f"max(wampha_registrations{CHOSEN})",
+                "routes": f"max(wampha_routes{SELECTED})",
+                "registrations": f"max(wampha_registrations{SELECTED})",
             },
         ),
     ),
     "Links between nodes": (
-        Plot("round trip, 99 %", "s", {"to {{peer}}": _quantile("wampha_link_rtt_seconds", 0.99, "le, peer")}),
-        Plot("bytes that wait", "bytes", {"{{instance}} to {{peer}}": f"wampha_link_queue_bytes{CHOSEN}"}),
+        Plot("round-trip time, p99", "s", {"to {{peer}}": _quantile("wampha_link_rtt_seconds", 0.99, "le, peer")}),
+        Plot("bytes queued", "bytes", {"{{instance}} to {{peer}}": f"wampha_link_queue_bytes{SELECTED}"}),
         Plot(
-            "lost, resumed, gaps",
+            "link losses, resumes and gaps",
             "short",
             {
                 "lost": _rate("wampha_link_losses_total", "job"),
@@ -129,27 +135,31 @@ ROWS: Final[dict[str, tuple[Plot, ...]]] = {
     ),
     "Processes": (
         Plot(
-            "turns of the reactor, 99 %",
+            "event-loop iteration time, p99",
             "s",
             {"{{instance}}": _quantile("wampha_reactor_lag_seconds", 0.99, "le, instance")},
         ),
-        Plot("CPU", "percentunit", {"{{instance}}": f"rate(process_cpu_seconds_total{CHOSEN}[$__rate_interval])"}),
-        Plot("memory", "bytes", {"{{instance}}": f"process_resident_memory_bytes{CHOSEN}"}),
-        Plot("open files", "short", {"{{instance}}": f"process_open_fds{CHOSEN}"}),
-        Plot("turns longer than 100 ms", "ops", {"{{instance}}": _rate("wampha_turns_long_total")}),
+        Plot("CPU", "percentunit", {"{{instance}}": f"rate(process_cpu_seconds_total{SELECTED}[$__rate_interval])"}),
+        Plot("memory", "bytes", {"{{instance}}": f"process_resident_memory_bytes{SELECTED}"}),
+        Plot("open files", "short", {"{{instance}}": f"process_open_fds{SELECTED}"}),
+        Plot("event-loop iterations over 100 ms", "ops", {"{{instance}}": _rate("wampha_turns_long_total")}),
         Plot(
-            "certificates end in",
+            "certificates expire in",
             "s",
-            {"{{instance}} {{use}}": f"wampha_certificate_expiry_timestamp_seconds{CHOSEN} - time()"},
+            {"{{instance}} {{use}}": f"wampha_certificate_expiry_timestamp_seconds{SELECTED} - time()"},
         ),
-        Plot("nodes with another configuration", "short", {"{{instance}}": f"wampha_config_differing_nodes{CHOSEN}"}),
-        Plot("versions", "short", {"{{version}}": f"count by (version) (wampha_build_info{CHOSEN})"}),
+        Plot(
+            "nodes with a different configuration",
+            "short",
+            {"{{instance}}": f"wampha_config_differing_nodes{SELECTED}"},
+        ),
+        Plot("versions", "short", {"{{version}}": f"count by (version) (wampha_build_info{SELECTED})"}),
     ),
 }
 
 
 def dashboard() -> dict[str, Any]:
-    """The dashboard as Grafana imports it."""
+    """Return the dashboard in Grafana's import format."""
     panels: list[dict[str, Any]] = []
     x = y = 0
     for row, plots in ROWS.items():
@@ -165,7 +175,7 @@ def dashboard() -> dict[str, Any]:
     return {
         "uid": "wampha",
         "title": "wampha",
-        "description": "A cluster of WAMP routers. What each alarm means: docs/guide/operations.md.",
+        "description": "A cluster of WAMP routers. The alerts are explained in docs/guide/operations.md.",
         "tags": ["wamp"],
         "schemaVersion": 39,
         "editable": True,

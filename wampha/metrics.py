@@ -1,4 +1,4 @@
-"""Counters and histograms: plain numbers, whose names stand in one catalogue. `observe/` exports them to Prometheus."""
+"""Defines all counters and histograms, and stores them as plain numbers. `observe/` exports them to Prometheus."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, Protocol
 
 
 class HistogramSpec(NamedTuple):
-    """What a distribution is of, and the upper ends of its ranges; greater values have one more."""
+    """A histogram's help text and the upper limits of its buckets. One more bucket takes all larger values."""
 
     text: str
     bounds: tuple[float, ...]
@@ -21,71 +21,69 @@ SMALL: Final = 32
 
 MEASURES: Final[Mapping[str, HistogramSpec]] = {
     "publish_fanout": HistogramSpec(
-        "subscribers of this node that each publication reached, from any node, the router's own included",
+        "local subscribers reached per publication, including publications from other nodes and from the router",
         (0, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000, 20_000, 50_000, 100_000),
     ),
     "call_duration_seconds": HistogramSpec(
-        "from each CALL of a session of this node to any end, by when the reactor's turns began",
+        "time from a local session's CALL to any outcome, measured between the starts of event-loop iterations",
         (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0),
     ),
     "raft_commit_seconds": HistogramSpec(
-        "from each command that this node proposed to its known outcome",
+        "time from this node proposing a command until it knows the outcome",
         (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0),
     ),
     "raft_applied_everywhere_seconds": HistogramSpec(
-        "from an entry of the log being applied here until every node that may serve has applied it; one at a time",
+        "time from applying a log entry here until all lease holders have applied it; samples one entry at a time",
         (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0),
     ),
     "raft_apply_seconds": HistogramSpec(
-        "to apply one entry of the log; of those applied in one turn the mean", (0.00003, *_TURN_S[:-2])
+        "time to apply one log entry, averaged over each batch", (0.00003, *_TURN_S[:-2])
     ),
     "lease_round_trip_seconds": HistogramSpec(
-        "from a ping of this node to the leader's answer, its lease", (*ROUND_TRIP_S[2:], 2.0)
+        "time from this node's ping until the leader's response renews its lease", (*ROUND_TRIP_S[2:], 2.0)
     ),
 }
 
 
-# Counters that need not be counted beside a distribution: the sum of its values, or how many there were.
+# Counters that are derived from a distribution: SUMS from the sum of its values, COUNTS from their number.
 SUMS: Final = {"events_delivered": "publish_fanout"}
 COUNTS: Final = {"calls_ended": "call_duration_seconds"}
 
 
 class Distribution:
-    """Counts of values by range, and their sum."""
+    """A histogram: the number of values per bucket, and their sum."""
 
     __slots__ = ("bounds", "counts", "sum")
 
     def __init__(self, bounds: tuple[float, ...]) -> None:
         self.bounds: Final = bounds
-        self.counts: Final = [0] * (len(bounds) + 1)  # values up to each bound and above the one before it
+        self.counts: Final = [0] * (len(bounds) + 1)  # per bucket, not cumulative
         self.sum = 0.0
 
     def add(self, value: float) -> None:
-        """Take one more value."""
         self.counts[bisect_left(self.bounds, value)] += 1
         self.sum += value
 
     def add_batch(self, total: float, count: int) -> None:
-        """Take so many values at once, of which only the sum is known, as equal ones."""
+        """Add `count` values of which only the sum is known. Each counts as their mean."""
         self.counts[bisect_left(self.bounds, total / count)] += count
         self.sum += total
 
     def reading(self) -> tuple[list[int], float]:
-        """The counts by range, and the sum."""
+        """Return the count of each bucket, and the sum of all values."""
         return self.counts, self.sum
 
 
 class IntegerDistribution(Distribution):
-    """Of whole numbers from 0, most of them small: those below `SMALL` are counted one by one, without a search."""
+    """A histogram of mostly small, non-negative integers. Those below `SMALL` can be counted without a search."""
 
     __slots__ = ("small",)
 
     def __init__(self, bounds: tuple[float, ...]) -> None:
         super().__init__(bounds)
-        self.small: Final = [0] * SMALL  # for the hot path, which adds 1 at the place of the number
+        self.small: Final = [0] * SMALL  # the hot path increments `small[number]` directly
 
     def reading(self) -> tuple[list[int], float]:
-        """Likewise, with the small numbers."""
         counts, total = list(self.counts), self.sum
         for number, count in enumerate(self.small):
             counts[bisect_left(self.bounds, number)] += count
@@ -98,152 +96,163 @@ class IntegerDistribution(Distribution):
 
 CATALOGUE: Final[Mapping[str, str]] = {
     # configuration
-    "config_reloads": "times the configuration was read again and taken over, as far as it may change",
-    "config_reload_failures": "times it was read again and could not be used: nothing has changed",
-    "config_differences": "times nodes ran different configurations for longer than 10 s",
-    "component_ends": "times a component, or a program behind a path, ended though nobody had told it to",
-    # realms of templates
-    "dynamic_realms_opened": "realms of a template that came to be on this node",
-    "dynamic_realms_closed": "those of which this node had no session any more, and that it has forgotten",
-    "dynamic_realms_refused": "clients refused since dynamic_realms_max realms of templates were there",
+    "config_reloads": "configuration reloads that were applied, except for settings that need a restart",
+    "config_reload_failures": "configuration reloads that failed and changed nothing",
+    "config_differences": "times that nodes ran different configurations for more than 10 s",
+    "component_ends": "unexpected exits of a component, or of a program that serves a web path",
+    # template realms
+    "dynamic_realms_opened": "realms created from a template on this node",
+    "dynamic_realms_closed": "template realms removed after their last session on this node ended",
+    "dynamic_realms_refused": "clients refused because dynamic_realms_max was reached",
     # clients
-    "sessions_opened": "sessions that got WELCOME",
+    "sessions_opened": "sessions opened with WELCOME",
     "sessions_closed": "sessions that ended, for any reason",
-    "hello_refused": "HELLOs answered with ABORT, or by the end of the connection if the client may try again",
-    "work_refused": "clients refused because too many were being authenticated",
-    "protocol_violations": "connections closed because the client broke the protocol",
-    "requests_refused": "requests answered with ERROR by the router",
-    "publishes_refused_silently": "unacknowledged PUBLISH that was refused; WAMP sends no ERROR for it",
-    "clients_cut_slow": "clients cut because more than client_queue_bytes_max waited for them",
-    "clients_cut_crowded": "clients cut because more than clients_queue_bytes_max waited for all clients",
-    "clients_queue_full": "times that more than clients_queue_bytes_max waited for all clients",
-    "events_dropped_newest": "EVENTs not queued for a client that does not read (slow_clients: drop_newest)",
-    "events_dropped_oldest": "EVENTs taken out of the queue of a client that does not read (slow_clients: drop_oldest)",
-    "clients_paused": "times nothing was read from a client because a node that it sends to, or the log, was behind, "
-    "an authorizer was asked about its message, or it had sent its session_messages_per_s",
-    "authentications_failed": "clients that could not prove who they are",
-    "authentications_throttled": "clients refused unheard, since their authid or address had failed too often",
-    "cookies_remembered": "browsers that are known from now on, since their user was let in by another method",
-    "cookies_forgotten": "cookies that let nobody in any more, since their user has logged out or is another one",
-    "cookies_crowded_out": "cookies forgotten for lack of room (cookies_max), or since one user had too many",
-    "questions_waited": "times an authenticator or authorizer was needed that was not there, or took no more calls",
-    "logins_crowded_out": "clients sent away to try again, since logins_waiting_max waited for an authenticator",
-    "tls_handshakes_failed": "connections of clients that came to nothing in the TLS handshake",
-    "authorizations_asked": "times an authorizer was asked whether a session may do something",
-    "authorizations_failed": "authorizers' errors, nonsense, or no answer in time: taken for no",
-    "clients_cut_silent": "clients cut because neither they nor their systems gave a sign of life",
+    "hello_refused": "HELLOs refused with ABORT, or by closing the connection if the client may retry",
+    "work_refused": "clients refused because too many logins were in progress",
+    "protocol_violations": "connections closed because the client violated the protocol",
+    "requests_refused": "requests that the router answered with ERROR",
+    "publishes_refused_silently": "unacknowledged PUBLISH messages that were refused; WAMP sends no ERROR for them",
+    "clients_cut_slow": "clients disconnected because their queue exceeded client_queue_bytes_max",
+    "clients_cut_crowded": "clients disconnected because all client queues together exceeded clients_queue_bytes_max",
+    "clients_queue_full": "times that all client queues together exceeded clients_queue_bytes_max",
+    "events_dropped_newest": "new EVENTs dropped for a slow client (slow_clients: drop_newest)",
+    "events_dropped_oldest": "queued EVENTs dropped for a slow client (slow_clients: drop_oldest)",
+    "clients_paused": "times that reading from a client was paused: by backpressure from another node or the Raft "
+    "log, for an authorizer's answer, or by session_messages_per_s",
+    "authentications_failed": "failed logins",
+    "authentications_throttled": "logins refused unchecked, because the authid or address had too many failures",
+    "cookies_remembered": "login cookies stored after a login by another method",
+    "cookies_forgotten": "login cookies invalidated because the user logged out or another user logged in",
+    "cookies_crowded_out": "login cookies evicted because of cookies_max or the limit per user",
+    "questions_waited": "times that a needed authenticator or authorizer was not registered or was at its call limit",
+    "logins_crowded_out": "logins refused because logins_waiting_max logins were waiting for an authenticator",
+    "tls_handshakes_failed": "client connections that failed in the TLS handshake",
+    "authorizations_asked": "calls to an authorizer",
+    "authorizations_failed": "authorizer calls that failed, timed out or returned an invalid result; each counts as a "
+    "denial",
+    "clients_cut_silent": "clients disconnected because neither they nor their TCP connection responded",
     "opening_timeouts": "connections closed before the opening handshake was complete",
-    "close_timeouts": "connections dropped because the client did not answer our close within goodbye_timeout_s",
+    "close_timeouts": "connections aborted because the client did not confirm the close within goodbye_timeout_s",
     "hello_timeouts": "connections closed because no session was opened in time",
-    "logins_abandoned": "logins that were given up since the client had closed its connection before WELCOME",
+    "logins_abandoned": "logins canceled because the client disconnected before WELCOME",
     "undecided_refused": "connections whose first bytes were neither WebSocket nor RawSocket",
     "handshakes_refused": "opening handshakes answered with an error",
-    "web_requests": "HTTP requests to paths of listeners, but for most opening handshakes of WebSocket",
-    "web_requests_refused": "HTTP requests there that were refused because of a bound",
-    "web_requests_timed_out": "HTTP requests there whose client, or the server behind, did nothing for too long",
+    "web_requests": "HTTP requests to web paths of listeners, excluding most WebSocket handshakes",
+    "web_requests_refused": "HTTP requests to web paths that were refused because of a limit",
+    "web_requests_timed_out": "HTTP requests to web paths whose client or upstream server timed out",
     "messages_too_large": "messages above message_bytes_max",
     "messages_too_deep": "messages above nesting_depth_max",
     "messages_too_many_elements": "messages above message_elements_max",
-    "messages_malformed": "messages that no serializer could read",
-    "payloads_refused": "payloads that no receiver could be given, for a value in them; only their senders are told",
-    "messages_unsendable": "RESULT, INVOCATION, ERROR or reply that was larger than its receiver accepts",
+    "messages_malformed": "messages that could not be deserialized",
+    "payloads_refused": "payloads refused for a value that cannot be sent to any receiver; only the sender is notified",
+    "messages_unsendable": "RESULT, INVOCATION, ERROR or other replies that exceeded the receiver's size limit",
     "connections_refused_suspended": "connections closed at once because the node was not serving",
-    "turns_long": "turns of the reactor that lasted longer than 100 ms",
-    "standstills": "times the process was not run for longer than 100 ms, though something was due",
-    "connections_refused_max": "connections refused because there were connections_max",
-    "connections_refused_address": "connections refused because there were address_connections_max from that address",
-    "proxy_headers_refused": "connections and requests of trusted proxies that did not say who their client is",
-    "origins_refused": "WebSocket handshakes of pages whose origin the listener does not accept",
-    "sessions_throttled": "times nothing was read from a session because it had sent its session_messages_per_s",
-    "connections_refused_full": "connections closed at once because only descriptors_reserved open files were left",
-    # sessions that can be resumed
-    "sessions_detached": "sessions that lost their connection and wait to be resumed",
-    "sessions_resumed": "sessions that went on with another connection",
-    "sessions_moved": "sessions that went on at another node, since their client came back there",
-    "sessions_revived": "sessions of a dead node that went on here, with nothing but their identity",
-    "sessions_not_kept": "sessions that could have been resumed and ended, since too many waited",
-    "resumptions_refused": "HELLOs that wanted to resume a session, with a wrong or used token or too late",
-    "resumable_sessions_expired": "sessions that ended because nobody resumed them in time",
-    "resumable_sessions_overflowed": "sessions that ended because too much waited for them",
-    "resumable_events_dropped": "EVENTs that a session without a connection will not get (slow_clients: drop_...)",
+    "turns_long": "event-loop iterations longer than 100 ms",
+    "standstills": "times that the process woke up more than 100 ms late, because it got no CPU time",
+    "connections_refused_max": "connections refused because connections_max was reached",
+    "connections_refused_address": "connections refused because their address had reached address_connections_max",
+    "proxy_headers_refused": "connections and requests from trusted proxies that did not identify their client",
+    "origins_refused": "WebSocket handshakes refused because the listener does not allow their origin",
+    "sessions_throttled": "times that a session was throttled by session_messages_per_s",
+    "connections_refused_full": "connections closed at once because only descriptors_reserved file descriptors were "
+    "left",
+    # resumable sessions
+    "sessions_detached": "times that a resumable session lost its connection and was kept for resumption",
+    "sessions_resumed": "sessions resumed on a new connection",
+    "sessions_moved": "sessions that migrated to another node, because their client reconnected there",
+    "sessions_revived": "sessions of a dead node that were resumed on this node, keeping only their identity",
+    "sessions_not_kept": "resumable sessions that were ended because too many were detached already",
+    "resumptions_refused": "attempts to resume a session that came too late, or had a wrong or used token",
+    "resumable_sessions_expired": "detached sessions that ended because they were not resumed in time",
+    "resumable_sessions_overflowed": "resumable sessions that ended because their queue overflowed",
+    "resumable_events_dropped": "EVENTs dropped for a detached session (slow_clients: drop_newest or drop_oldest)",
     # routing
-    "publications": "PUBLISH accepted",
-    "events_delivered": "EVENTs queued to local subscribers",
-    "events_undeliverable": "EVENTs left out because the receiver could not be sent this payload",
-    "calls": "CALL accepted",
+    "publications": "PUBLISH messages accepted",
+    "events_delivered": "EVENTs queued for subscribers on this node",
+    "events_undeliverable": "EVENTs dropped because their payload could not be sent to the subscriber",
+    "calls": "CALL messages accepted",
     "calls_ended": "CALLs answered with RESULT or ERROR, or dropped because the caller left",
-    "yields": "YIELD of callees of this node",
-    "late_yields": "YIELD or ERROR for an invocation that had ended already, or that this session never got",
-    "late_parts": "CALLs that continue a progressive call which had ended already",
-    "progress_unwanted": "progressive YIELDs dropped because the call did not ask for them, or the callee cannot",
-    "calls_canceled": "calls ended by CANCEL, or interrupted by it",
-    "calls_rerouted": "calls that were offered to one more callee, since one had not taken them or was lost",
-    "calls_queued": "calls that waited for a callee whose `concurrency` was reached",
-    "calls_held": "calls of other nodes that waited for this node to serve again",
-    "calls_held_in_vain": "calls refused because it did not within call_held_s",
-    "callees_full": "times a call was not sent to a callee, since its `concurrency` was reached and it might not wait",
-    "call_attempts_reached": "calls refused because call_attempts_max callees had not taken them",
-    "callees_refused": "REGISTER refused because its procedure had CALLEES_MAX callees",
-    "registrations_revoked": "registrations taken from their callees, by force_reregister or otherwise",
-    "calls_timed_out": "calls ended because their `timeout` was over",
-    "events_kept": "events of this node's publishers that are retained, or in a history, on every node",
-    "events_not_kept": "PUBLISH refused because retained_topics_max or retained_bytes_max was reached",
-    "events_too_large_to_keep": "PUBLISH refused because it should be kept and is larger than kept_event_bytes_max",
-    "keeps_repeated": "times events to be kept were proposed again because it was not known whether they were applied",
-    "retained_events_omitted": "retained events not sent to a new subscriber: beyond retained_events_sent_max",
-    "subscriptions_revoked": "subscriptions taken from their subscribers: by the meta API, or since their role may not",
-    "meta_calls": "CALLs of procedures that the router itself answers",
-    "meta_calls_refused": "those of them that were answered with ERROR",
-    "gathers": "questions put to the nodes of the cluster",
-    "gathers_partial": "questions that some node did not answer in time",
-    "gathers_refused": "questions not put because gathers_max were open",
-    "gathers_late": "answers of other nodes to questions that were over",
-    "history_answers_cut": "answers to wamp.subscription.get_events that did not hold all events that were asked for",
-    "gathers_unanswerable": "questions of other nodes that this one does not know, or too much to answer then",
-    "rows_doubted": "rows that are proposed again because it is not known whether they were applied",
-    "wants_timed_out": "SUBSCRIBE, REGISTER, UNREGISTER or meta procedures that the cluster did not decide in time",
-    "marks_missed": "times that a session's end was told before its events had come, as its node's link is behind",
-    "reports_repeated": "reports of this node's sessions that are proposed again: it is not known what became of them",
-    "testaments_refused": "testaments refused because a bound of the testament, session or realm was reached",
-    "session_bounds_reached": "requests refused because a bound of the session was reached",
+    "yields": "YIELD messages from callees on this node",
+    "late_yields": "YIELD or ERROR messages for an invocation that had ended, or that the session never received",
+    "late_parts": "CALL messages that continued a progressive call after it had ended",
+    "progress_unwanted": "progressive YIELDs dropped because the call did not request them, or the callee does not "
+    "support them",
+    "calls_canceled": "calls ended or interrupted by CANCEL",
+    "calls_rerouted": "calls sent to another callee, because the previous one declined or was lost",
+    "calls_queued": "calls queued because the callee had reached its `concurrency`",
+    "calls_held": "calls from other nodes that were queued while this node was suspended",
+    "calls_held_in_vain": "queued calls refused because this node stayed suspended for longer than call_held_s",
+    "callees_full": "times that a call was not sent to a callee that had reached its `concurrency`, and could not be "
+    "queued",
+    "call_attempts_reached": "calls refused after call_attempts_max callees did not accept them",
+    "callees_refused": "REGISTER messages refused because the procedure already had CALLEES_MAX callees",
+    "registrations_revoked": "registrations revoked from their callees, for example by force_reregister",
+    "calls_timed_out": "calls ended by their `timeout`",
+    "events_kept": "events from this node's publishers that were stored on all nodes, as retained events or in a "
+    "history",
+    "events_not_kept": "PUBLISH messages refused because retained_topics_max or retained_bytes_max was reached",
+    "events_too_large_to_keep": "PUBLISH messages refused because the event to store exceeded kept_event_bytes_max",
+    "keeps_repeated": "times that events to store were proposed again, because the first outcome was unknown",
+    "retained_events_omitted": "retained events not sent to a new subscriber because of retained_events_sent_max",
+    "subscriptions_revoked": "subscriptions revoked by the meta API, or because the subscriber lost its permission",
+    "meta_calls": "calls to the router's own procedures",
+    "meta_calls_refused": "calls to the router's own procedures that were answered with ERROR",
+    "gathers": "cluster queries sent by this node",
+    "gathers_partial": "cluster queries that some node did not answer in time",
+    "gathers_refused": "cluster queries refused because gathers_max were pending",
+    "gathers_late": "answers from other nodes that arrived after their query had ended",
+    "history_answers_cut": "results of wamp.subscription.get_events that were truncated",
+    "gathers_unanswerable": "queries from other nodes that this node did not answer: unknown query, or too much to "
+    "answer",
+    "rows_doubted": "routes and registrations proposed again, because the first outcome was unknown",
+    "wants_timed_out": "SUBSCRIBE, REGISTER, UNREGISTER or meta calls that the cluster did not commit in time",
+    "marks_missed": "times that a session's end was announced before its last events arrived, because its node's link "
+    "lagged",
+    "reports_repeated": "reports about this node's sessions that were proposed again, because the first outcome was "
+    "unknown",
+    "testaments_refused": "testaments refused because of a limit per testament, session or realm",
+    "session_bounds_reached": "requests refused because a per-session limit was reached",
     "realm_bounds_reached": "requests refused because realm_topics_max or realm_procedures_max was reached",
     # ledger
-    "proposals": "routes and registrations proposed to the ledger, to be added or removed",
-    "reports": "reports of joined and ended sessions proposed to the ledger",
-    "proposals_unknown": "proposals whose outcome is not known",
-    "commands_stale": "commands refused by apply: a later one of the same incarnation was applied before",
-    "commands_dead": "commands refused by apply: their incarnation is not up",
-    "apply_failures": "commands that apply, or a node that was up, could not read; skipped on every node alike",
-    "versions_refused": "times this node ended its membership, since it was too old to read the log",
-    "invariants_violated": "times an invariant of the protocol did not hold and this node began without memory again",
-    "raft_leader_changes": "times this node learnt that another node leads, or the same one in a new term",
-    "elections_won": "times this node became the leader",
-    "control_frames_refused": "control frames of a peer that could not be read or must not be sent",
-    "log_conflicts": "times a leader contradicted what this node had committed; it was not followed",
-    "snapshots_refused": "snapshots of a leader that could not be installed",
-    "log_cuts_forced": "times the log was cut although a connected node still needed it; that node gets a snapshot",
-    "ledger_failures": "failures inside the ledger or a callback of it; logged, never raised",
-    "leases_lost": "times this node was suspended",
-    "fences": "times this node was fenced and drew a new incarnation",
+    "proposals": "proposals to add or remove a route or registration",
+    "reports": "proposals that report joined and ended sessions",
+    "proposals_unknown": "proposals whose outcome is unknown",
+    "commands_stale": "log commands ignored because a later command of the same incarnation was already applied",
+    "commands_dead": "log commands ignored because their incarnation is not up",
+    "apply_failures": "log commands that this node or another member could not read; all nodes skip them",
+    "versions_refused": "times that this node left the cluster because it was too old to read the Raft log",
+    "invariants_violated": "times that a protocol invariant was violated, so this node discarded its state and "
+    "rejoined",
+    "raft_leader_changes": "times that this node saw a new leader, or the same leader in a new term",
+    "elections_won": "times that this node became the leader",
+    "control_frames_refused": "control frames from a peer that were malformed or not allowed",
+    "log_conflicts": "times that a leader contradicted this node's committed entries and was rejected",
+    "snapshots_refused": "snapshots from a leader that could not be installed",
+    "log_cuts_forced": "times that the Raft log was truncated while a connected node still needed it; that node gets "
+    "a snapshot",
+    "ledger_failures": "errors in the ledger or its callbacks; they are logged and never raised",
+    "leases_lost": "times that this node lost its lease and was suspended",
+    "fences": "times that this node was fenced and started a new incarnation",
     # links
-    "lookups_given_up": "names of nodes that were looked up in vain, since the name service did not answer in time",
+    "lookups_given_up": "DNS lookups of node names that timed out",
     "link_connects": "links that completed their handshake",
     "link_losses": "links that were lost",
     "links_refused": "peers refused in the handshake",
-    "link_frames_refused": "frames of a peer that could not be read or were too large",
+    "link_frames_refused": "frames from a peer that were malformed or too large",
     "link_queue_resets": "links reset because link_queue_bytes_max was reached",
-    "link_resumes": "data links that went on after a cut where they had been cut, with nothing lost",
-    "link_gaps": "losses of frames between two living nodes that no resume could make good",
-    "link_frames_lost": "frames in those losses, as far as known; what a sender cannot know to have arrived is in",
+    "link_resumes": "data links that resumed after a disconnect without losing frames",
+    "link_gaps": "times that frames between two live nodes were lost and could not be resent",
+    "link_frames_lost": "known number of frames lost in link gaps, including those whose arrival the sender could not "
+    "confirm",
     "forwards_sent": "frames queued for other nodes",
     "forwards_received": "frames received from data links",
     "forwards_misaddressed": "frames dropped because they were addressed to another incarnation",
     "forwards_of_the_dead": "frames dropped because the incarnation that sent them is dead",
-    "forwards_unsendable": "frames dropped: too large, or no way to their node was there",
+    "forwards_unsendable": "frames dropped because they were too large, or their node was unreachable",
     # monitoring
     "monitoring_requests": "HTTP requests to the monitoring port and the admin socket",
-    "monitoring_connections_displaced": "connections to the monitoring port closed in favour of a new one",
-    "monitoring_requests_refused": "HTTP requests there with a body beyond the bound; their connections were closed",
+    "monitoring_connections_displaced": "connections to the monitoring port closed to make room for a new one",
+    "monitoring_requests_refused": "monitoring requests whose body was too large; their connections were closed",
 }
 
 
@@ -256,33 +265,32 @@ def _no_time() -> float:
 
 
 class Counters:
-    """Monotonic counts, and distributions, since the start of the process."""
+    """All counters and histograms of a process, since its start."""
 
     def __init__(self, clock: TimeSource | None = None) -> None:
         """`clock` only measures durations. Without it, every duration is 0."""
-        self.values: Final = dict.fromkeys(
-            CATALOGUE, 0
-        )  # for the hot path, which adds 1 without a call; read `self[name]`
+        # The hot path increments these directly. To read a counter, use `self[name]`.
+        self.values: Final = dict.fromkeys(CATALOGUE, 0)
         self.fanout: Final = IntegerDistribution(MEASURES["publish_fanout"].bounds)
         self.distributions: Final[Mapping[str, Distribution]] = {
             **{name: Distribution(measure.bounds) for name, measure in MEASURES.items()},
             "publish_fanout": self.fanout,
         }
         self.seconds: Final[Callable[[], float]] = clock.now if clock else _no_time
-        self.turn_began = 0.0  # by a clock like that: for the hot path, which reads none
+        self.turn_began = 0.0  # start of the current event-loop iteration; saves the hot path a clock read
 
     def add(self, name: str, amount: int = 1) -> None:
-        """Count `amount` more of `name`; a name outside the catalogue is a KeyError."""
+        """Increase a counter. Raises KeyError if `name` is not in `CATALOGUE`."""
         self.values[name] += amount
 
     def __getitem__(self, name: str) -> int:
-        return self.values[name] + self._measured(name)
+        return self.values[name] + self._derived(name)
 
     def snapshot(self) -> dict[str, int]:
-        """All counts by name, as a copy."""
+        """Return a copy of all counters by name."""
         return {**self.values, **{name: self[name] for name in (*SUMS, *COUNTS)}}
 
-    def _measured(self, name: str) -> int:
+    def _derived(self, name: str) -> int:
         if name in SUMS:
             return int(self.distributions[SUMS[name]].reading()[1])
         if name in COUNTS:

@@ -7,158 +7,158 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: no wampha node of this cluster answers Prometheus
-          action: See whether pods run; if they do, whether Prometheus may reach port 9180 (NetworkPolicy, PodMonitor's labels).
+          summary: Prometheus reaches no wampha node of this cluster
+          action: Check that the pods are running. If they are, check that Prometheus may reach port 9180 (NetworkPolicy, PodMonitor labels).
       - alert: WamphaNodeDown
         expr: up{job="wampha"} == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          action: See why its pod is not there. The others go on as long as more than half of the voters are; act before a second one goes.
+          summary: "{{ $labels.instance }} does not respond"
+          action: Find out why its pod is down. The cluster keeps working while a majority of the voters runs, so act before another one fails.
       - alert: WamphaNodesMissing
         expr: count by (job) (up{job="wampha"}) < 3
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: Prometheus finds only {{ $value }} of 3 nodes
-          action: See which pod has no address (kubectl get pods); mostly no machine has room for it.
+          action: Find the pod without an IP address (kubectl get pods). Usually no machine has enough resources for it.
       - alert: WamphaNoLeader
         expr: max by (job) (wampha_raft_has_leader{job="wampha"}) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: the cluster has no leader, so nodes are suspended and nothing can be subscribed or registered
-          action: More than half of the voters have to run and reach each other on port 8071; look at pods, NetworkPolicy and DNS.
+          summary: the cluster has no leader, so nodes are suspended and clients cannot subscribe or register
+          action: A majority of the voters must run and reach each other on port 8071. Check the pods, NetworkPolicy and DNS.
       - alert: WamphaNodeSuspended
         expr: wampha_serving{job="wampha"} == 0 or (wampha_ready{job="wampha"} == 0 unless wampha_raft_recovering{job="wampha"} == 1)
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} runs, but does not serve its clients"
-          action: Ask it why with /readyz?verbose on its port 9180; mostly it cannot reach the leader, starves for CPU, or finds its port taken.
+          action: Get the reason from /readyz?verbose on port 9180. Usually the node cannot reach the leader, lacks CPU time, or its port is in use.
       - alert: WamphaVoterRecovering
         expr: wampha_raft_recovering{job="wampha"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has restarted and may not vote yet"
-          action: It counts as failed until a majority without it is well; get the other voters to run, and restart none meanwhile.
+          action: This voter counts as failed until the other voters form a majority without it. Get them running, and restart no voter until then.
       - alert: WamphaLeaderChanges
         expr: increase(wampha_raft_leader_changes_total{job="wampha"}[15m]) > 5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has seen the leader change {{ $value | humanize }} times in 15 minutes"
-          action: Look for starved or paused nodes (limits of CPU, live migration) and for a lossy network; else raise cluster.election_timeout_s.
+          summary: "{{ $labels.instance }} saw {{ $value | humanize }} leader changes in 15 minutes"
+          action: Look for nodes that are paused or lack CPU time (CPU limits, live migration), and for packet loss. Otherwise raise cluster.election_timeout_s.
       - alert: WamphaCommitLag
         expr: wampha_raft_commit_lag_entries{job="wampha"} > 1000 or wampha_raft_barrier_lag_entries{job="wampha"} > 10000
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is {{ $value | humanize }} entries of the log behind"
-          action: Subscriptions and registrations wait for the slowest node; see which one lags and why (CPU, memory, its links).
+          summary: "{{ $labels.instance }} has a replication lag of {{ $value | humanize }} log entries"
+          action: Subscriptions and registrations wait for the slowest node. Find that node, and check its CPU, memory and links.
       - alert: WamphaNodeSlow
         expr: avg_over_time(wampha_raft_late{job="wampha"}[5m]) > 0.5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} gets the leader's answers late, or leads and is late itself"
-          action: Subscriptions and registrations of all clients wait for it; see its CPU, its memory and the network to the others.
+          summary: "{{ $labels.instance }} receives the leader's responses late, or is the leader and responds late"
+          action: This node delays subscriptions and registrations for all clients. Check its CPU, its memory and the network to the other nodes.
       - alert: WamphaFenced
         expr: increase(wampha_fences_total{job="wampha"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} was cut off so long that it ended all its sessions"
-          action: Its clients have come back elsewhere; find what paused it or its network for more than five seconds.
+          summary: "{{ $labels.instance }} was partitioned for so long that it ended all its sessions"
+          action: Its clients had to reconnect. Find out what paused the node or its network for more than five seconds.
       - alert: WamphaInvariantViolated
         expr: increase(wampha_invariants_violated_total{job="wampha"}[1h]) > 0 or increase(wampha_log_conflicts_total{job="wampha"}[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} found the cluster's state contradictory and began anew"
-          action: Keep the logs of all nodes and report them; this is a fault of wampha or of the machine.
+          summary: "{{ $labels.instance }} detected inconsistent cluster state"
+          action: Save the logs of all nodes and report the problem. It is a bug in wampha or a hardware fault.
       - alert: WamphaEventsDropped
         expr: sum by (job, instance, reason) (rate(wampha_events_dropped_total{job="wampha"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} drops {{ $value | humanize }} events per second ({{ $labels.reason }})"
-          action: By reason, drop_newest and drop_oldest are clients that read too slowly; undeliverable ones cannot read what is published.
+          action: Check the reason label. drop_newest and drop_oldest mean that clients read too slowly; undeliverable means that the payload cannot be sent to a subscriber.
       - alert: WamphaSlowClients
         expr: sum by (job, instance) (increase(wampha_slow_sessions_cut_total{job="wampha"}[10m])) > 10 or wampha_slow_clients{job="wampha"} > 100
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanize }} clients that do not read, or has cut them for it"
-          action: Find them in the log, and publish less to them, or let them read faster; limits.client_queue_bytes_max is how much waits for each.
+          summary: "{{ $labels.instance }} has {{ $value | humanize }} slow clients, or has disconnected that many"
+          action: Find the clients in the log, then publish less to them or make them read faster. limits.client_queue_bytes_max limits each client's queue.
       - alert: WamphaReactorLag
         expr: rate(wampha_turns_long_total{job="wampha"}[5m]) > 0.2 or rate(wampha_standstills_total{job="wampha"}[5m]) > 0.2
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is often busy, or not run, for more than 100 ms in one go"
-          action: Add observers, give it a whole CPU without a limit, or find who sends very large messages or asks for long lists.
+          summary: "the event loop of {{ $labels.instance }} is often blocked, or gets no CPU time, for more than 100 ms"
+          action: Add observers, give the node a whole CPU without a limit, or find the client that sends very large messages or requests long lists.
       - alert: WamphaLinkGaps
         expr: increase(wampha_link_gaps_total{job="wampha"}[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: events or calls were lost on the way between {{ $labels.instance }} and another node
-          action: A link was cut for longer than it can resume; look at the network between the nodes, and at their load.
+          summary: "events or calls were lost between {{ $labels.instance }} and another node"
+          action: A link was down for too long to resume. Check the network between the nodes, and their load.
       - alert: WamphaLinkDown
         expr: wampha_link_up{job="wampha"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no link to {{ $labels.peer }}"
-          action: If that node runs, the log of both says why they refuse each other; else it is on its way out.
+          action: If the peer is running, the logs of both nodes explain why the link is refused. Otherwise the cluster will soon remove the peer.
       - alert: WamphaLinksRefused
         expr: rate(wampha_links_refused_total{job="wampha"}[5m]) > 0.05
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses other nodes, or is refused"
-          action: The log says why; certificates that do not fit, voters or secrets that differ, or something else that speaks to port 8071.
+          summary: "{{ $labels.instance }} refuses links from other nodes, or its own links are refused"
+          action: See the log for the reason. Common causes are wrong certificates, different voter lists or secrets, and another program connecting to port 8071.
       - alert: WamphaCertificateExpires
         expr: wampha_certificate_expiry_timestamp_seconds{job="wampha"} - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "a certificate of {{ $labels.instance }} for {{ $labels.use }} ends in {{ $value | humanizeDuration }}"
-          action: Bring a new one into its file or secret; nodes that look at their files take it over, others with SIGHUP.
+          summary: "a certificate of {{ $labels.instance }} for {{ $labels.use }} expires in {{ $value | humanizeDuration }}"
+          action: Put a new certificate into its file or secret. Nodes that watch their files load it automatically; others need SIGHUP.
       - alert: WamphaConfigDiffers
         expr: max by (job) (wampha_config_differing_nodes{job="wampha"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: nodes of the cluster run different configurations
-          action: Clients are treated differently by where they come in; the log and wampha status say which nodes differ and in what.
+          action: Clients get different behaviour depending on their node. The log and wampha status show which nodes and settings differ.
       - alert: WamphaConfigRefused
         expr: increase(wampha_config_reload_failures_total{job="wampha"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its changed configuration and goes on with the old one"
-          action: Its log says what is wrong, with line and column; it would not start with that file either.
+          summary: "{{ $labels.instance }} cannot use its changed configuration and keeps the previous one"
+          action: Fix the error that its log shows, with line and column. The node could not restart with this file.
       - alert: WamphaFilesShort
         expr: process_open_fds{job="wampha"} / process_max_fds{job="wampha"} > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has opened {{ $value | humanizePercentage }} of the files that it may"
-          action: Each client takes one; add observers or raise the limit of open files before connections are refused.
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open-file limit"
+          action: Each client needs one file descriptor. Add observers or raise the open-file limit before the node refuses connections.
       - alert: WamphaClientsRefused
         expr: increase(wampha_connections_refused_full_total{job="wampha"}[10m]) > 0 or increase(wampha_connections_refused_max_total{job="wampha"}[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is full, and has refused {{ $value | humanize }} clients in 10 minutes"
-          action: Add observers, or raise what the log says is reached, the limit of open files or limits.connections_max.
+          action: Add observers, or raise the limit that the log names, which is the open-file limit or limits.connections_max.
       - alert: WamphaLogLost
         expr: wampha_log_lines_lost{job="wampha"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot write its log, and has lost {{ $value | humanize }} lines of it"
-          action: Make room on the disk of the log, or see what no longer reads it; the node goes on, and writes again by itself.
+          summary: "{{ $labels.instance }} cannot write its log, and has lost {{ $value | humanize }} lines"
+          action: Free space on the log's disk, or find the log reader that hangs. The node keeps serving, and resumes logging automatically.
       - alert: WamphaAuthFailures
         expr: sum by (job, instance, method) (rate(wampha_auth_failures_total{job="wampha"}[5m])) > 5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} clients per second fail to prove who they are by {{ $labels.method }} at {{ $labels.instance }}"
-          action: The audit log (wampha.audit) says who and from where; a client with an old secret, or somebody who guesses.
+          summary: "{{ $labels.instance }} has {{ $value | humanize }} failed logins per second with {{ $labels.method }}"
+          action: The audit log (wampha.audit) shows the authids and addresses. Look for a client with an old secret, or a password-guessing attack.

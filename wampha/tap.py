@@ -38,7 +38,7 @@ from wampha.node.signals import stop, stop_once, unblock_control_signals
 from wampha.node.systemd import Notifier, service_manager
 from wampha.node.terminal import Terminal, own_terminal
 from wampha.node.twistd_files import check_files, pass_to_workers, process_files
-from wampha.observe import log_file, system_log
+from wampha.observe import log_file, log_queue
 from wampha.observe.admin import Admin
 from wampha.observe.logs import Logs
 from wampha.observe.status import to_json_line
@@ -79,8 +79,8 @@ def makeService(options: Options) -> Service:  # noqa: N802 - the name that twis
     standard_files.open_missing()
     standard_files.escape_unencodable()
     standard_files.use_append_mode()
-    log_file.use()
-    system_log.use()
+    log_file.install()
+    log_queue.install_syslog()
     _check_writable(getattr(options, "parent", {}))
     file = _config_file(options)
     before = stat_fingerprints(file.files) if file else {}
@@ -194,8 +194,8 @@ class NodeService(Service):
         self._watch: FileWatch | None = None
         self._logs: Final = Logs(self._settings.log.level, self._settings.log.format, self._settings.node.name)
         if worker is not None:
-            self._logs.take_by_hand(worker.worker.log_levels)
-        self._logs.take_over()
+            self._logs.apply_level_overrides(worker.worker.log_levels)
+        self._logs.install()
         self._node: Any = None
         self._manager: Final = service_manager()
         self._notifier: Notifier | None = None
@@ -323,21 +323,30 @@ class NodeService(Service):
 
     def _make_admin(self, reactor: Any) -> Admin | None:
         """Open the admin socket if `node.run_dir` is set; with workers, only in the first. Raises StartError."""
-        folder = self._settings.node.run_dir
-        if folder is None or (self._worker is not None and not self._worker.is_first):
+        directory = self._settings.node.run_dir
+        if directory is None or (self._worker is not None and not self._worker.is_first):
             return None
         admin = Admin(
-            folder=Path(folder),
+            directory=Path(directory),
             routes={**self._node.monitor.routes(), **self._node.monitor.admin_routes()},
-            # Send SIGTERM, so that `wampha drain` and the signal share one code path.
-            drain=self._worker.stop_node if self._worker else lambda: os.kill(os.getpid(), signal.SIGTERM),
-            reload=self._worker.commands.reload if self._worker else self._reload_with_result,
+            node=self,
             level=self._worker.commands if self._worker else self._logs,
             counters=self._node.counters,
             reactor=reactor,
         )
         admin.listen()
         return admin
+
+    def drain(self) -> None:
+        """Stop the node, with all its workers. It uses SIGTERM, so `wampha drain` and the signal share one path."""
+        if self._worker:
+            self._worker.stop_node()
+        else:
+            os.kill(os.getpid(), signal.SIGTERM)
+
+    def reload(self) -> defer.Deferred[dict[str, Any]]:
+        """Reload the configuration in all workers, and fire with the report for the admin socket."""
+        return self._worker.commands.reload() if self._worker else self._reload_with_result()
 
     def _log_status(self) -> None:
         self._node.status_report.ask(

@@ -1,4 +1,4 @@
-"""Gauges of real nodes follow what clients and nodes do, there and back."""
+"""The gauges of real nodes rise and fall with the activity of clients and nodes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SERVING = (  # gauges of a node that serves, each above zero in any case
 
 
 def becomes(watched: Watched, name: str, metric: str, wanted: Callable[[float], bool], **labels: str) -> None:
-    """Wait until a gauge has a value that is wanted."""
+    """Wait until a gauge's value satisfies `wanted`."""
     found: list[float] = []
 
     def right() -> bool:
@@ -32,7 +32,7 @@ def becomes(watched: Watched, name: str, metric: str, wanted: Callable[[float], 
     eventually(right, 10.0, f"another value of {metric}", lambda: str(found[-5:]))
 
 
-def test_a_node_that_serves_tells_more_than_nothing(watched: Watched) -> None:
+def test_the_gauges_of_a_serving_node_are_positive(watched: Watched) -> None:
     earlier = watched.metrics("a")
     assert [name for name in SERVING if not value(earlier, name) > 0] == []
     assert value(earlier, "wampha_nodes") == 3
@@ -47,7 +47,7 @@ def test_a_node_that_serves_tells_more_than_nothing(watched: Watched) -> None:
         assert value(later, name) > value(earlier, name), name
 
 
-def test_what_clients_have_is_counted_while_they_have_it(watched: Watched) -> None:
+def test_connections_routes_and_registrations_are_counted_while_they_exist(watched: Watched) -> None:
     before = watched.metrics("a")
     gauges = ("wampha_connections", "wampha_routes", "wampha_registrations")
     with watched.cluster["a"].session() as session, watched.cluster["b"].session() as elsewhere:
@@ -60,7 +60,7 @@ def test_what_clients_have_is_counted_while_they_have_it(watched: Watched) -> No
         becomes(watched, "a", name, value(before, name).__eq__)
 
 
-def test_sessions_that_wait_for_their_client_and_what_waits_for_them(watched: Watched) -> None:
+def test_detached_sessions_and_their_queues_are_counted(watched: Watched) -> None:
     node = watched.cluster["a"]
     session = Session(node.port, "websocket", "json", RESUMABLE_REALM, details={"resumable": True})
     session.subscribe("test.gauges.detached")
@@ -70,11 +70,11 @@ def test_sessions_that_wait_for_their_client_and_what_waits_for_them(watched: Wa
     with Session(node.port, "rawsocket", "msgpack", RESUMABLE_REALM) as publisher:
         publisher.publish("test.gauges.detached", [BULK])
     becomes(watched, "a", "wampha_detached_bytes", lambda waits: waits > len(BULK))
-    becomes(watched, "a", "wampha_detached_sessions", (0.0).__eq__)  # its time is over
+    becomes(watched, "a", "wampha_detached_sessions", (0.0).__eq__)  # it expires
     becomes(watched, "a", "wampha_detached_bytes", (0.0).__eq__)
 
 
-def test_a_client_that_does_not_read_is_counted_with_what_waits_for_it(watched: Watched) -> None:
+def test_slow_clients_and_their_queues_are_counted(watched: Watched) -> None:
     with watched.cluster["a"].session() as publisher, watched.cluster["a"].session("rawsocket", "msgpack") as slow:
         slow.subscribe("test.gauges.slow")
 
@@ -87,45 +87,45 @@ def test_a_client_that_does_not_read_is_counted_with_what_waits_for_it(watched: 
     becomes(watched, "a", "wampha_slow_clients", (0.0).__eq__)
 
 
-@pytest.mark.alone  # one gauge tells of it for a second and a half only
-def test_what_waits_for_a_node_that_stands_still_is_told_by_peer(watched: Watched) -> None:
-    still = next(name for name in "bc" if not value(watched.metrics(name), "wampha_raft_is_leader"))
-    with watched.cluster[still].session() as subscriber, watched.cluster["a"].session() as publisher:
+@pytest.mark.alone  # one gauge shows the pause for only 1.5 s
+def test_the_link_gauges_show_a_paused_peer(watched: Watched) -> None:
+    paused = next(name for name in "bc" if not value(watched.metrics(name), "wampha_raft_is_leader"))
+    with watched.cluster[paused].session() as subscriber, watched.cluster["a"].session() as publisher:
         subscriber.subscribe("test.gauges.link")
         feeding = threading.Thread(target=feed, args=(publisher,))
-        watched.cluster[still].pause()
+        watched.cluster[paused].pause()
         try:
             feeding.start()
-            tells_of_a_node_that_stands_still(watched, "a", still)
+            wait_for_link_gauges(watched, "a", paused)
         finally:
-            watched.cluster[still].resume()
+            watched.cluster[paused].resume()
             feeding.join(30)
-        becomes(watched, "a", "wampha_link_up", (1.0).__eq__, peer=still)
-        becomes(watched, "a", "wampha_link_behind", (0.0).__eq__, peer=still)
+        becomes(watched, "a", "wampha_link_up", (1.0).__eq__, peer=paused)
+        becomes(watched, "a", "wampha_link_behind", (0.0).__eq__, peer=paused)
         becomes(watched, "a", "wampha_raft_barrier_lag_entries", (0.0).__eq__)
     assert {sample.labels["peer"] for sample in families(watched.metrics("a"))["wampha_link_up"].samples} == {"b", "c"}
 
 
-def tells_of_a_node_that_stands_still(watched: Watched, name: str, still: str) -> None:
-    """Wait until each gauge has told of it. Some do so for two seconds only, so one answer is asked for all of them."""
+def wait_for_link_gauges(watched: Watched, name: str, paused: str) -> None:
+    """Wait until each gauge has shown the paused node. Some do so for only 2 s, so each scrape checks them all."""
     missing = {"barrier_lag", "queue", "behind", "down"}
 
-    def told() -> bool:
+    def all_seen() -> bool:
         metrics = watched.metrics(name)
         now = {
             "barrier_lag": value(metrics, "wampha_raft_barrier_lag_entries") > 0,
-            "queue": value(metrics, "wampha_link_queue_bytes", peer=still) > len(BULK),
-            "behind": value(metrics, "wampha_link_behind", peer=still) == 1,
-            "down": value(metrics, "wampha_link_up", peer=still) == 0,
+            "queue": value(metrics, "wampha_link_queue_bytes", peer=paused) > len(BULK),
+            "behind": value(metrics, "wampha_link_behind", peer=paused) == 1,
+            "down": value(metrics, "wampha_link_up", peer=paused) == 0,
         }
         missing.difference_update(what for what, holds in now.items() if holds)
         return not missing
 
-    eventually(told, 10.0, "all gauges tell of it", lambda: f"missing: {missing}")
+    eventually(all_seen, 10.0, "all gauges show the pause", lambda: f"missing: {missing}")
 
 
 def feed(publisher: Session) -> None:
-    """A row, which a node that stands still does not apply, and more than may wait for a link before clients wait."""
+    """Add a subscription, which the paused node cannot apply, and publish enough to trigger backpressure."""
     publisher.connection.send([SUBSCRIBE, 1, {}, "test.gauges.row"])
     for number in range(8):
         publisher.connection.send([PUBLISH, 2 + number, {}, "test.gauges.link", [64 * BULK]])

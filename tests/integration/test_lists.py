@@ -10,7 +10,7 @@ from tests.support.watched import Watched
 from wampha.cli.exit_status import Exit
 
 
-def test_any_node_tells_who_and_what_there_is_and_ends_a_session_elsewhere(watched: Watched, tmp_path: Path) -> None:
+def test_any_node_lists_the_whole_cluster_and_kills_a_session_elsewhere(watched: Watched, tmp_path: Path) -> None:
     with (
         commands(tmp_path) as wampha,
         watched.cluster["b"].session() as there,
@@ -36,6 +36,6 @@ def test_any_node_tells_who_and_what_there_is_and_ends_a_session_elsewhere(watch
         assert there.next(GOODBYE)[1:] == [{"message": "Später <b>"}, "wamp.close.killed"]
         again = wampha("kill", str(there.id), **at)
         assert again.code == Exit.FAILED and "There is no session" in again.err
-        assert watched.get("b", "/sessions").status == 404, "the monitoring port names nobody"
-        assert watched.get("a", "/sessions").json["count"] >= 1, "unless it is told to"
+        assert watched.get("b", "/sessions").status == 404, "the monitoring port hides the lists"
+        assert watched.get("a", "/sessions").json["count"] >= 1, "unless show_clients is set"
         assert watched.get("a", "/kill", method="POST").status == 404, "and ends no session"

@@ -33,7 +33,7 @@ SECRET, PAYLOAD = "a-ticket-nobody-reads", "a-payload-nobody-reads"
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[NodeProcess]:
-    """A node that shows everything it could show, where a ticket is asked for."""
+    """A node with the default log format and ticket authentication."""
     (port,) = free_ports(1)
     auth = {
         "anonymous": {"role": "anonymous"},
@@ -58,7 +58,7 @@ def lines(node: NodeProcess) -> list[dict[str, Any]]:
 
 def test_each_line_is_an_object_with_node_realm_and_session(node: NodeProcess) -> None:
     os.kill(node.pid, signal.SIGUSR1)
-    eventually(lambda: "lines from debug on" in node.log(), START_S, "the new level", node.log)
+    eventually(lambda: "log level is now debug" in node.log(), START_S, "the new level", node.log)
     with connect(node.port) as client:
         client.send([HELLO, "realm1", {"roles": ROLES, "authmethods": ["ticket"], "authid": "joe"}])
         client.receive()
@@ -66,7 +66,7 @@ def test_each_line_is_an_object_with_node_realm_and_session(node: NodeProcess) -
         session = client.receive()[1]
         client.send([16, 1, {"acknowledge": True}, "com.topic", [PAYLOAD]])
         client.receive()
-        client.send_payload(f"[1, {PAYLOAD}".encode())  # what cannot be read is not told either
+        client.send_payload(f"[1, {PAYLOAD}".encode())  # a malformed message must not be logged either
     with connect(node.port) as client:
         client.send([HELLO, "realm1", {"roles": ROLES, "authmethods": ["ticket"], "authid": "joe"}])
         client.receive()
@@ -75,21 +75,21 @@ def test_each_line_is_an_object_with_node_realm_and_session(node: NodeProcess) -
     os.kill(node.pid, signal.SIGUSR2)
     eventually(lambda: '"message": "status {' in node.log(), START_S, "the status", node.log)
     os.kill(node.pid, signal.SIGUSR1)
-    eventually(lambda: "lines from info on" in node.log(), START_S, "the former level", node.log)
+    eventually(lambda: "log level is now info" in node.log(), START_S, "the former level", node.log)
     node.end()
-    told = lines(node)
-    assert {line["node"] for line in told} == {"node-0"}
-    assert told[0]["message"].startswith("twistd ") and told[-1]["level"] == "info"
-    assert [line["time"] for line in told] == sorted(line["time"] for line in told)
-    (came,) = [line for line in told if line.get("audit") == "authenticated" and line["authid"] == "joe"]
+    logged = lines(node)
+    assert {line["node"] for line in logged} == {"node-0"}
+    assert logged[0]["message"].startswith("twistd ") and logged[-1]["level"] == "info"
+    assert [line["time"] for line in logged] == sorted(line["time"] for line in logged)
+    (came,) = [line for line in logged if line.get("audit") == "authenticated" and line["authid"] == "joe"]
     assert (came["namespace"], came["realm"], came["session"]) == ("wampha.audit", "realm1", session)
-    assert [line["cause"] for line in told if line.get("audit") == "authentication_failed"] == ["wrong ticket"]
-    assert not {"error", "critical"} & {line["level"] for line in told}
+    assert [line["cause"] for line in logged if line.get("audit") == "authentication_failed"] == ["wrong ticket"]
+    assert not {"error", "critical"} & {line["level"] for line in logged}
     assert SECRET not in node.log() and PAYLOAD not in node.log()
 
 
 @pytest.mark.parametrize("workers", [1, 2])
-def test_a_node_goes_on_though_nobody_reads_its_log(tmp_path: Path, workers: int) -> None:
+def test_a_node_keeps_serving_while_its_log_reader_hangs(tmp_path: Path, workers: int) -> None:
     (port,) = free_ports(1)
     config = tmp_path / "node.yaml"
     config.write_text(json.dumps({**client_settings(port), "node": {"workers": workers}, "monitoring": None}))
@@ -105,15 +105,15 @@ def test_a_node_goes_on_though_nobody_reads_its_log(tmp_path: Path, workers: int
         for _ in range(100):
             Session(port).leave()
         process.terminate()
-        told = log.read()  # at last
+        logged = log.read()  # at last
         assert process.wait(STOP_S) == -signal.SIGTERM
-    assert len(told) > 2 * 4096
-    assert told.count("authenticated") >= 20
-    assert "Main loop terminated." in told
+    assert len(logged) > 2 * 4096
+    assert logged.count("authenticated") >= 20
+    assert "Main loop terminated." in logged
 
 
 @pytest.mark.parametrize("workers", [1, 2])
-def test_a_node_tells_that_the_disk_of_its_log_is_full(tmp_path: Path, workers: int) -> None:
+def test_a_node_reports_lost_log_lines(tmp_path: Path, workers: int) -> None:
     port, page = free_ports(2)
     config = tmp_path / "node.yaml"
     monitoring = {"endpoint": f"tcp:{page}:interface=127.0.0.1"}

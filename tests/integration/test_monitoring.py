@@ -1,4 +1,4 @@
-"""Health, metrics and the overview of real nodes, in each state in which a node can be."""
+"""Health checks, metrics and status of real nodes, in each state of a node."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from wampha.cli.admin_client import fetch_status
 
 
 def reasons(answer: Answer) -> dict[str, str]:
-    """The checks that fail."""
+    """Return the failed checks."""
     return {check["name"]: check["reason"] for check in answer.json["checks"] if not check["ok"]}
 
 
 def measured(watched: Watched, name: str) -> set[str]:
-    """The peers whose round trip has been looked at."""
+    """Return the peers that have a round-trip sample."""
     samples = families(watched.metrics(name))["wampha_link_rtt_seconds"].samples
     return {sample.labels["peer"] for sample in samples if sample.name.endswith("_count") and sample.value}
 
@@ -43,7 +43,7 @@ def test_a_node_that_serves_is_alive_started_and_ready(watched: Watched) -> None
         assert (answer.status, answer.json["ok"], reasons(answer)) == (200, True, {})
 
 
-def test_a_suspended_node_is_alive_and_not_ready_and_says_why_and_alarms_fire(watched: Watched, tmp_path: Path) -> None:
+def test_a_suspended_node_is_alive_but_not_ready_and_alerts_fire(watched: Watched, tmp_path: Path) -> None:
     others = ("b", "c")
     for name in others:
         watched.cluster[name].pause()
@@ -58,7 +58,7 @@ def test_a_suspended_node_is_alive_and_not_ready_and_says_why_and_alarms_fire(wa
         status = watched.get("a", "/status").json
         assert [report["name"] for report in status["nodes"]] == ["a"]
         assert status["nodes"][0]["reasons"] and status["voters"] == ["a", "b", "c"]
-        with pytest.raises(OSError):  # whose reactor does not turn: no answer at all
+        with pytest.raises(OSError):  # a paused node does not respond at all
             watched.get("b", "/livez", timeout=0.5)
         if PROMTOOL:
             check_alarms(
@@ -79,7 +79,7 @@ def test_a_suspended_node_is_alive_and_not_ready_and_says_why_and_alarms_fire(wa
     watched.becomes("a", "/readyz", 200)
 
 
-def test_metrics_tell_what_clients_have_done(watched: Watched) -> None:
+def test_metrics_reflect_client_activity(watched: Watched) -> None:
     before = watched.metrics("a")
     with watched.cluster["a"].session() as one, watched.cluster["a"].session("rawsocket", "cbor") as other:
         one.subscribe("test.metrics")
@@ -105,12 +105,12 @@ def test_metrics_tell_what_clients_have_done(watched: Watched) -> None:
         assert more("wampha_messages_received_total", type="SUBSCRIBE") == 2
     assert sum(value(watched.metrics(name), "wampha_raft_is_leader") for name in "abc") == 1
     for name in "abc":
-        told = watched.metrics(name)
-        assert value(told, "wampha_raft_has_leader") == value(told, "wampha_ready") == 1
-        assert value(told, "wampha_raft_commit_seconds_count") > 0
-        assert value(told, "wampha_raft_apply_seconds_count") > 0
-        assert value(told, "wampha_reactor_lag_seconds_count") > 100
-        peers = {sample.labels["peer"] for sample in families(told)["wampha_link_up"].samples if sample.value}
+        metrics = watched.metrics(name)
+        assert value(metrics, "wampha_raft_has_leader") == value(metrics, "wampha_ready") == 1
+        assert value(metrics, "wampha_raft_commit_seconds_count") > 0
+        assert value(metrics, "wampha_raft_apply_seconds_count") > 0
+        assert value(metrics, "wampha_reactor_lag_seconds_count") > 100
+        peers = {sample.labels["peer"] for sample in families(metrics)["wampha_link_up"].samples if sample.value}
         assert peers == set("abc") - {name}
         eventually(lambda name=name, peers=peers: measured(watched, name) == peers, 5.0, "a round trip to each peer")
     assert all(report["counters"]["raft_leader_changes"] >= 1 for report in watched.get("a", "/status").json["nodes"])
@@ -120,18 +120,20 @@ def test_metrics_tell_what_clients_have_done(watched: Watched) -> None:
     assert value(watched.metrics(leader), "wampha_raft_applied_everywhere_seconds_count") > 0
 
 
-def test_nodes_that_serve_fire_no_alarm(watched: Watched, tmp_path: Path) -> None:
+def test_healthy_nodes_fire_no_alert(watched: Watched, tmp_path: Path) -> None:
     need_promtool()
     rules = yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]
-    # One look stands for a quarter of an hour: not one at which a busy machine keeps a node waiting.
-    scraped = eventually(lambda: unhurried(watched), 30.0, "three nodes that serve, none of them late")
+    # One scrape stands in for 15 minutes, so avoid a moment when the busy machine delays a node.
+    scraped = eventually(lambda: scrape_when_healthy(watched), 30.0, "three nodes that serve, none of them late")
     check_alarms(scraped, {rule["alert"]: [] for rule in rules}, tmp_path)
 
 
-def unhurried(watched: Watched) -> dict[str, str] | None:
-    """What all nodes tell, if each serves and none is late."""
+def scrape_when_healthy(watched: Watched) -> dict[str, str] | None:
+    """Return the metrics of all nodes, or None unless all are serving and none is late."""
     scraped = {name: watched.metrics(name) for name in "abc"}
-    calm = all(value(told, "wampha_serving") and not value(told, "wampha_raft_late") for told in scraped.values())
+    calm = all(
+        value(metrics, "wampha_serving") and not value(metrics, "wampha_raft_late") for metrics in scraped.values()
+    )
     return scraped if calm else None
 
 
@@ -158,9 +160,9 @@ def test_every_node_shows_the_whole_cluster_and_nothing_secret(watched: Watched)
         assert b"loopback only" not in answer.body, "the secret of the cluster"
 
 
-def test_the_log_level_changes_by_the_admin_socket_and_the_port_changes_nothing(watched: Watched) -> None:
+def test_only_the_admin_socket_accepts_commands(watched: Watched) -> None:
     assert ask(watched.socket("a"), "/log-level?level=debug", "POST").status == 200
-    watched.cluster["a"].wait_for_log("the log shows debug and above")
+    watched.cluster["a"].wait_for_log("log level set to debug")
     assert ask(watched.socket("a"), "/log-level?level=info", "POST").status == 200
     for path in ("/drain", "/reload", "/log-level?level=debug"):
         assert watched.get("a", path, method="POST").status == 404
@@ -172,7 +174,7 @@ def test_the_log_level_changes_by_the_admin_socket_and_the_port_changes_nothing(
     )
 
 
-def test_a_hundred_silent_connections_keep_no_probe_out(watched: Watched) -> None:
+def test_a_hundred_idle_connections_do_not_lock_out_a_probe(watched: Watched) -> None:
     silent = [socket.create_connection(("127.0.0.1", watched.ports["a"])) for _ in range(100)]
     try:
         assert watched.get("a", "/livez").status == 200
@@ -183,7 +185,7 @@ def test_a_hundred_silent_connections_keep_no_probe_out(watched: Watched) -> Non
 
 
 def test_a_node_that_drains_is_alive_and_not_ready_until_it_ends(watched: Watched) -> None:
-    """The last test that uses these nodes: `c` starts anew."""
+    """This restarts `c`, so it must be the last test that uses these nodes."""
     node = watched.cluster["c"]
     seen: set[tuple[Any, ...]] = set()
     with node.session() as callee, watched.cluster["a"].session() as caller:
@@ -207,7 +209,7 @@ def test_a_node_that_drains_is_alive_and_not_ready_until_it_ends(watched: Watche
 
 
 def until_ready(watched: Watched, node: NodeProcess) -> set[str]:
-    """Start the node again; gives the checks that have failed until it was ready."""
+    """Restart the node, and return the checks that failed before it was ready."""
     node.launch()
     failed: set[str] = set()
     recovering: set[float] = set()
@@ -225,17 +227,17 @@ def until_ready(watched: Watched, node: NodeProcess) -> set[str]:
     return failed
 
 
-def test_a_monitoring_port_in_use_is_said_in_one_line(fresh_node: Callable[..., NodeProcess]) -> None:
+def test_a_monitoring_port_in_use_is_reported_in_one_line(fresh_node: Callable[..., NodeProcess]) -> None:
     (port,) = free_ports(1)
     node = fresh_node(monitoring={"endpoint": f"tcp:{port}:interface=127.0.0.1"})
     with somebody_on(port):
         assert node.launch().exit_status() == 1
     node.expect_log("wampha cannot start")
     assert f"monitoring.endpoint: cannot listen on `tcp:{port}" in node.log()
-    assert "switch monitoring off by `monitoring: null`" in node.log() and "Traceback" not in node.log()
+    assert "disable monitoring with `monitoring: null`" in node.log() and "Traceback" not in node.log()
 
 
-def test_an_admin_socket_in_use_is_said_in_one_line(fresh_node: Callable[..., NodeProcess], tmp_path: Path) -> None:
+def test_an_admin_socket_in_use_is_reported_in_one_line(fresh_node: Callable[..., NodeProcess], tmp_path: Path) -> None:
     node = fresh_node()
     node.settings["node"]["run_dir"] = str(tmp_path)
     with socket.socket(socket.AF_UNIX) as other:
@@ -262,17 +264,17 @@ def test_a_foreign_host_gets_only_health_and_metrics_but_the_command_works(
 
 
 def test_monitoring_is_on_by_default_at_loopback(fresh_node: Callable[..., NodeProcess]) -> None:
-    """What the README says; it needs that port."""
+    """The README promises this default, so the test needs port 9180."""
     node = fresh_node()
     del node.settings["monitoring"]
     with fixed_ports():
         node.launch().wait_until_serving()
         assert ask(9180, "/readyz").text == "ok\n"
-        told = ask(9180, "/metrics").text
-        assert complaints(told) == []
+        metrics = ask(9180, "/metrics").text
+        assert complaints(metrics) == []
         status = ask(9180, "/status").json
         assert status["cluster"] is None and [report["name"] for report in status["nodes"]] == ["node"]
-        second = fresh_node("second")  # of the same machine, where nobody has thought of that port
+        second = fresh_node("second")  # on the same machine, with the same default port
         del second.settings["monitoring"]
         second.launch().wait_until_serving()
         assert "this node has no status page and metrics; monitoring.endpoint: cannot listen on" in second.log()

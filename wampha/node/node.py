@@ -131,9 +131,7 @@ class Node:
         self._compared: Final = compared
         self.router: Final = self._make_router()
         self._publish_fingerprints(settings, _fingerprints(compared(settings)))
-        self.status_report: Final = StatusReport(
-            status=self.status, machine=lambda: self.ledger.machine, clock=self._clock
-        )
+        self.status_report: Final = StatusReport(node=self, ledger=self.ledger, clock=self._clock)
         self.lease_gate: Final = LeaseGate(serving=self.ledger.serving, reactor=reactor)
         self.client_listeners: Final = self._make_client_listeners()
         self.listeners: Final = self.client_listeners.listeners
@@ -380,8 +378,8 @@ class Node:
     def _make_monitor(self) -> Monitor:
         cluster = self.settings.cluster
         return Monitor(
-            status=self.status,
-            frame={
+            node=self,
+            static_fields={
                 "node": self.settings.node.name,
                 "version": __version__,
                 "cluster": cluster.name if cluster else None,
@@ -391,7 +389,7 @@ class Node:
             show_clients=self.settings.monitoring is not None and self.settings.monitoring.show_clients,
             router=self.router,
             ledger=self.ledger,
-            round_trips=self.links.round_trips if self.links else dict,
+            links=self.links,
             counters=self.counters,
             reactor_lag=self.reactor_lag,
             recent_events=self._recent_events,

@@ -1,10 +1,10 @@
-"""The admin socket: commands that change a running node, for who may open the file, and on no network.
+"""The admin socket: a Unix socket for commands that change a running node. Its file permissions control access.
 
-POST /drain                      as SIGTERM: answered at once, then clients are sent away, and the process ends
-POST /reload                     as SIGHUP; what has changed, what waits for a restart, or what is wrong, as JSON
-POST /log-level?level=debug      until the process ends
+POST /drain                      like SIGTERM: responds at once, then drains the connections and exits
+POST /reload                     like SIGHUP; returns JSON with the changes, those that need a restart, and any errors
+POST /log-level?level=debug      sets the log level until the process exits
 
-What the monitoring port answers is answered here, too, and what `lists.py` and `kills.py` have.
+The socket also serves the routes of the monitoring port, `lists.py` and `kills.py`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import socket
 import stat
-from collections.abc import Callable
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -27,38 +27,38 @@ from wampha.sockets import cannot_listen
 from wampha.twisted_internals import stop_listening
 
 SOCKET: Final = "admin.sock"
-LOOK_S: Final = 10.0  # between two looks whether our socket is still there
-_PATIENCE_S: Final = 1.0  # for somebody to take our connection, when we see whether anybody listens
-_ACCEPTED, _BAD_REQUEST, _CONFLICT = 202, 400, 409
+CHECK_INTERVAL_S: Final = 10.0  # between checks that the socket file still exists
+_CONNECT_TIMEOUT_S: Final = 1.0  # for testing whether another process listens on an existing socket
 
 
 class Level(Protocol):
-    """What sets the level of the log (`logs.Logs`)."""
+    """An object that sets the log level, such as `logs.Logs`."""
 
     def set(self, level: str) -> None:
-        """Show lines of this level and above; raises InvalidLogLevelError."""
+        """Log messages of this level and above. Raises InvalidLogLevelError."""
+
+
+class NodeControl(Protocol):
+    """The service that runs the node (`tap.NodeService`)."""
+
+    def drain(self) -> None:
+        """Drain the node's connections and stop it."""
+
+    def reload(self) -> defer.Deferred[dict[str, Any]]:
+        """Reload the configuration. Fires with a report whose key `done` is true on success."""
 
 
 class Admin:
-    """The socket of one process."""
+    """A node's admin socket."""
 
     _log = Logger(namespace="wampha.admin")
 
     def __init__(
-        self,
-        *,
-        folder: Path,
-        routes: Routes,
-        drain: Callable[[], None],
-        reload: Callable[[], defer.Deferred[dict[str, Any]]],
-        level: Level,
-        counters: Counters,
-        reactor: Any,
+        self, *, directory: Path, routes: Routes, node: NodeControl, level: Level, counters: Counters, reactor: Any
     ) -> None:
-        """`reload` fires with what came of it, and whether it is `done`; `routes` are added to those of this file."""
-        self.path: Final = folder / SOCKET
-        self._drain: Final = drain
-        self._reload: Final = reload
+        """Serve `routes` in addition to the commands of this module."""
+        self.path: Final = directory / SOCKET
+        self._node: Final = node
         self._level: Final = level
         self._reactor: Final = reactor
         own: Routes = {
@@ -68,29 +68,24 @@ class Admin:
         }
         self._server: Final = Server({**routes, **own}, counters, reactor)
         self._port: Any = None
-        self._next: Any = None  # look whether it is there
+        self._check_timer: Any = None
         self._stopped = False
 
-    # ---- the socket
-
     def listen(self) -> None:
-        """Make the socket, for this user only; raises StartError, with a sentence, if another process has it.
-
-        One that a process has left behind is replaced.
-        """
-        self._make_way()
-        self._try()
-        mask = os.umask(0o177)  # else it would be everybody's for a moment
+        """Create the socket for this user only, replacing a stale one. Raises StartError if it is in use."""
+        self._remove_stale_socket()
+        self._test_bind()
+        mask = os.umask(0o177)  # Twisted sets the mode only after binding
         try:
             self._port = self._reactor.listenUNIX(str(self.path), self._server, mode=0o600)
         finally:
             os.umask(mask)
-        self._next = self._reactor.callLater(LOOK_S, self._look)
+        self._check_timer = self._reactor.callLater(CHECK_INTERVAL_S, self._check_file)
 
-    def _look(self) -> None:
-        """Whoever tidies up, or stops another service with the same folder, leaves a node that nobody can talk to."""
+    def _check_file(self) -> None:
+        """Recreate the socket if it was deleted, as by a cleanup job or another service with the same directory."""
         if os.path.lexists(self.path):
-            self._next = self._reactor.callLater(LOOK_S, self._look)
+            self._check_timer = self._reactor.callLater(CHECK_INTERVAL_S, self._check_file)
             return
         port, self._port = self._port, None
         (stop_listening(port) if port else defer.succeed(None)).addCallback(lambda _: self._listen_again())
@@ -101,68 +96,68 @@ class Admin:
         try:
             self.path.parent.mkdir(mode=0o700, exist_ok=True)
             self.listen()
-        except (OSError, StartError):  # as long as there is no room, or nobody may write
-            self._next = self._reactor.callLater(LOOK_S, self._look)
+        except (OSError, StartError):  # for example, the disk is full or read-only
+            self._check_timer = self._reactor.callLater(CHECK_INTERVAL_S, self._check_file)
         else:
-            self._log.warn("{path} had been removed, and is there again", path=str(self.path))
+            self._log.warn("recreated the admin socket {path}, which had been deleted", path=str(self.path))
 
-    def _try(self) -> None:
-        """What Twisted cannot bind it does not close."""
+    def _test_bind(self) -> None:
+        """Check that the path can be bound. Twisted leaks its socket if binding fails."""
         with socket.socket(socket.AF_UNIX) as probe:
             try:
                 probe.bind(str(self.path))
-            except OSError as problem:
-                raise StartError(f"node.run_dir: {cannot_listen(f'unix:{self.path}', problem)}") from None
+            except OSError as error:
+                raise StartError(f"node.run_dir: {cannot_listen(f'unix:{self.path}', error)}") from None
         self.path.unlink()
 
-    def _make_way(self) -> None:
+    def _remove_stale_socket(self) -> None:
         try:
             mode = self.path.lstat().st_mode
         except FileNotFoundError:
             return
-        except OSError as problem:
-            raise StartError(f"node.run_dir: {cannot_listen(f'unix:{self.path}', problem)}") from None
+        except OSError as error:
+            raise StartError(f"node.run_dir: {cannot_listen(f'unix:{self.path}', error)}") from None
         if not stat.S_ISSOCK(mode):
-            raise StartError(f"node.run_dir: {self.path} is in the way, and is no socket; remove it")
+            raise StartError(f"node.run_dir: {self.path} exists and is not a socket; remove it")
         with socket.socket(socket.AF_UNIX) as probe:
-            probe.settimeout(_PATIENCE_S)
+            probe.settimeout(_CONNECT_TIMEOUT_S)
             try:
                 probe.connect(str(self.path))
             except (ConnectionRefusedError, FileNotFoundError):
                 self.path.unlink(missing_ok=True)
-            except OSError as problem:
-                raise StartError(f"node.run_dir: {self.path} cannot be used: {problem}") from None
+            except OSError as error:
+                raise StartError(f"node.run_dir: cannot use {self.path}: {error}") from None
             else:
                 raise StartError(
-                    f"node.run_dir: another node listens on {self.path}; if it is this one, started twice, leave it or "
-                    "stop it first, else give each node its own folder"
+                    f"node.run_dir: another node listens on {self.path}; if you started the same node twice, stop the "
+                    "running one first; otherwise give each node its own directory"
                 )
 
     def stop(self) -> defer.Deferred[Any]:
-        """Listen no longer, and remove the socket; fires when that is done."""
+        """Stop listening and delete the socket. The Deferred fires when that is done."""
         self._stopped = True
-        if self._next is not None and self._next.active():
-            self._next.cancel()
+        if self._check_timer is not None and self._check_timer.active():
+            self._check_timer.cancel()
         self._server.cut()
         port, self._port = self._port, None
         return stop_listening(port) if port else defer.succeed(None)
 
-    # ---- what it does
+    def _on_drain(self, _: HttpRequest, respond: Respond) -> None:
+        self._log.info("received a drain request")
+        respond(text("This node is draining its connections and will then stop.", HTTPStatus.ACCEPTED))
+        self._reactor.callLater(0, self._node.drain)
 
-    def _on_drain(self, _: HttpRequest, tell: Respond) -> None:
-        self._log.info("told to drain")
-        tell(text("This node sends its clients away and stops.", _ACCEPTED))
-        self._reactor.callLater(0, self._drain)
+    def _on_reload(self, _: HttpRequest, respond: Respond) -> None:
+        self._node.reload().addCallback(
+            lambda result: respond(json(result, 200 if result["done"] else HTTPStatus.CONFLICT))
+        )
 
-    def _on_reload(self, _: HttpRequest, tell: Respond) -> None:
-        self._reload().addCallback(lambda what: tell(json(what, 200 if what["done"] else _CONFLICT)))
-
-    def _on_log_level(self, asked: HttpRequest, tell: Respond) -> None:
-        level = asked.query.get("level", "")
+    def _on_log_level(self, request: HttpRequest, respond: Respond) -> None:
+        level = request.query.get("level", "")
         try:
             self._level.set(level)
         except InvalidLogLevelError:
-            tell(text("The level should be debug, info, warn, error or critical.", _BAD_REQUEST))
+            respond(text("The level must be debug, info, warn, error or critical.", HTTPStatus.BAD_REQUEST))
         else:
-            self._log.info("the log shows {least} and above from here on", least=level)
-            tell(text(f"The log shows {level} and above."))
+            self._log.info("log level set to {least}", least=level)
+            respond(text(f"Log level set to {level}."))

@@ -1,9 +1,9 @@
-"""Cluster status: what each node says of itself, asked by one of them, and who has not answered in time."""
+"""Collects the status of the whole cluster: a report from each node, and the nodes that did not answer in time."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from wampha.errors import Unavailable
 from wampha.names.workers import has_workers
@@ -11,106 +11,106 @@ from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Clock, Ledger
 from wampha.state.commands import Owner
 
-PATIENCE_S: Final = 1.0  # for other nodes to answer; who has not by then is named as missing
-NODES_MAX: Final = 100  # that are asked
-_FRESH_S: Final = 0.5  # an overview is given again for so long, however many ask
+TIMEOUT_S: Final = 1.0  # nodes that have not answered by then are listed as missing
+NODES_MAX: Final = 100  # nodes that are queried; the rest are listed as missing
+_CACHE_S: Final = 0.5  # the status is cached for this long
 
 
 class ReportOf(Question, frozen=True, tag="ReportOf"):
-    """What does this node tell its operator?"""
+    """Asks a node for its status report."""
+
+
+class Reporter(Protocol):
+    """The source of this node's part of the status (`monitor.Monitor`)."""
+
+    def report(self) -> dict[str, Any]:
+        """Return this node's own report."""
+
+    def cluster_fields(self) -> Mapping[str, Any]:
+        """Return the top-level fields of the status, such as the cluster's name and leader."""
 
 
 class ClusterStatus:
-    """Asks every member at once. Who asks while an overview is being made is told that one."""
+    """Queries all members in parallel. Concurrent requests share one result."""
 
-    def __init__(
-        self,
-        *,
-        ledger: Ledger,
-        cluster_queries: ClusterQueries,
-        clock: Clock,
-        report: Callable[[], dict[str, Any]],
-        frame: Callable[[], Mapping[str, Any]],
-    ) -> None:
-        """`report` is what this node says of itself, `frame` what stands around all reports."""
+    def __init__(self, *, ledger: Ledger, cluster_queries: ClusterQueries, clock: Clock, reporter: Reporter) -> None:
         self._ledger: Final = ledger
         self._cluster_queries: Final = cluster_queries
         self._clock: Final = clock
-        self._report: Final = report
-        self._frame: Final = frame
-        self._asking: Final[list[Callable[[dict[str, Any]], None]]] = []
+        self._reporter: Final = reporter
+        self._callbacks: Final[list[Callable[[dict[str, Any]], None]]] = []
         self._reports: dict[str, dict[str, Any]] = {}
-        self._waiting: dict[Owner, None] = {}
+        self._pending: dict[Owner, None] = {}
         self._missing: dict[str, None] = {}
         self._timer: Cancellable | None = None
-        self._round = 0  # number of the present one: answers to an earlier one come too late
-        self._last: dict[str, Any] | None = None
-        self._last_at = 0.0
-        cluster_queries.answer(ReportOf, lambda _: report(), answers=dict[str, Any])
+        self._round = 0  # identifies the current round of queries, so that late answers are ignored
+        self._cached: dict[str, Any] | None = None
+        self._cached_at = 0.0
+        cluster_queries.answer(ReportOf, lambda _: reporter.report(), answers=dict[str, Any])
 
-    def ask(self, told: Callable[[dict[str, Any]], None]) -> None:
-        """Tell the overview, at once or within `PATIENCE_S`."""
-        if self._last is not None and self._clock.now() - self._last_at < _FRESH_S:
-            told(self._last)
+    def ask(self, callback: Callable[[dict[str, Any]], None]) -> None:
+        """Call `callback` with the cluster status, at once or within `TIMEOUT_S`."""
+        if self._cached is not None and self._clock.now() - self._cached_at < _CACHE_S:
+            callback(self._cached)
             return
-        self._asking.append(told)
-        if len(self._asking) == 1:
-            self._begin()
+        self._callbacks.append(callback)
+        if len(self._callbacks) == 1:
+            self._start_round()
 
     def stop(self) -> None:
-        """Wait for nobody any more."""
+        """Cancel the timeout of the current round."""
         if self._timer is not None:
             self._timer.cancel()
 
-    def _begin(self) -> None:
-        own = self._report()
+    def _start_round(self) -> None:
+        own = self._reporter.report()
         self._round += 1
         self._reports = {own["name"]: own}
         others = [owner for owner in self._ledger.tables.up if owner.name != own["name"]]
-        self._waiting = dict.fromkeys(others[:NODES_MAX])
+        self._pending = dict.fromkeys(others[:NODES_MAX])
         self._missing = dict.fromkeys(owner.name for owner in others[NODES_MAX:])
-        self._timer = self._clock.call_later(PATIENCE_S, self._end)
-        for owner in tuple(self._waiting):
-            self._put(owner)
-        self._look()
+        self._timer = self._clock.call_later(TIMEOUT_S, self._finish)
+        for owner in tuple(self._pending):
+            self._query(owner)
+        self._finish_if_complete()
 
-    def _put(self, owner: Owner) -> None:
-        this = self._round
+    def _query(self, owner: Owner) -> None:
+        current = self._round
 
-        def query_result(answers: QueryResult) -> None:
-            if this == self._round and self._asking:
-                del self._waiting[owner]
-                self._reports.update((owner.name, report) for report in answers.answers.values())
-                self._missing.update(dict.fromkeys(answers.missing))
-                self._look()
+        def on_result(result: QueryResult) -> None:
+            if current == self._round and self._callbacks:
+                del self._pending[owner]
+                self._reports.update((owner.name, report) for report in result.answers.values())
+                self._missing.update(dict.fromkeys(result.missing))
+                self._finish_if_complete()
 
         try:
-            self._cluster_queries.ask(ReportOf(), query_result, nodes=[owner])
-        except Unavailable:  # too much is being asked already: who was not asked is missing
+            self._cluster_queries.ask(ReportOf(), on_result, nodes=[owner])
+        except Unavailable:  # too many pending queries; the node counts as missing after the timeout
             return
 
-    def _look(self) -> None:
-        if not self._waiting and self._asking:
-            self._end()
+    def _finish_if_complete(self) -> None:
+        if not self._pending and self._callbacks:
+            self._finish()
 
-    def _end(self) -> None:
+    def _finish(self) -> None:
         self.stop()
-        self._missing.update(dict.fromkeys(owner.name for owner in self._waiting))
-        missing = sorted(self._missing.keys() - self._reports.keys())  # else its next life has answered
-        last = {
-            **self._frame(),
+        self._missing.update(dict.fromkeys(owner.name for owner in self._pending))
+        missing = sorted(self._missing.keys() - self._reports.keys())  # a new incarnation of a node may have answered
+        status = {
+            **self._reporter.cluster_fields(),
             "partial": bool(missing),
             "missing": missing,
             "nodes": [report for _, report in sorted(self._reports.items())],
         }
-        self._last = _by_node(last) if has_workers((*self._reports, *missing)) else last
-        self._last_at = self._clock.now()
-        asking, self._asking[:] = list(self._asking), []
-        for told in asking:
-            told(self._last)
+        self._cached = _merge_workers(status) if has_workers((*self._reports, *missing)) else status
+        self._cached_at = self._clock.now()
+        callbacks, self._callbacks[:] = list(self._callbacks), []
+        for callback in callbacks:
+            callback(self._cached)
 
 
-def _by_node(found: dict[str, Any]) -> dict[str, Any]:
-    from wampha.observe.workers import overview  # noqa: PLC0415 - most nodes are one process
+def _merge_workers(status: dict[str, Any]) -> dict[str, Any]:
+    from wampha.observe.workers import merge_cluster_status  # noqa: PLC0415 - most nodes have no workers
 
-    return overview(found)
+    return merge_cluster_status(status)

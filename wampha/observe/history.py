@@ -1,82 +1,76 @@
-"""The last ten minutes of what the status page plots, so that it does not begin when it is opened."""
+"""Keeps the last ten minutes of the dashboard's plots, so that they are not empty when the dashboard opens."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
+import attrs
 import msgspec
 
 from wampha.names.workers import node_of
 from wampha.observe.http import HttpRequest, Respond, Routes
 from wampha.observe.shared_answers import SharedAnswers
+from wampha.observe.status import StatusSource
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Clock
 
-_EVERY_S: Final = 10
-_SAMPLES_MAX: Final = 61  # ten minutes, some 10 kB
+_INTERVAL_S: Final = 10
+_SAMPLES_MAX: Final = 61  # ten minutes, about 10 kB
 _COUNTERS: Final = ("events_delivered", "publications", "calls")
 
 
 class HistoryOf(Question, frozen=True, tag="HistoryOf"):
-    """What were your figures lately?"""
+    """Asks a node for its samples."""
 
 
 class Sample(msgspec.Struct, frozen=True, array_like=True):
-    """Figures of a node at one moment; the page makes rates of those that only grow."""
+    """A node's values at one time. The dashboard computes rates from the totals."""
 
-    at_ms: int  # since 1970; the same for all nodes' samples of that moment
+    at_ms: int  # Unix time, rounded so that the samples of all nodes line up
     sessions: int
-    behind: int  # entries of the log not yet applied everywhere
-    busy_s: float  # that its reactor has worked since it began
-    counters: tuple[int, int, int]  # `_COUNTERS`, since it began
+    behind: int  # log entries that not all nodes have applied yet
+    busy_s: float  # total time that the event loop has been busy
+    counters: tuple[int, int, int]  # totals of `_COUNTERS`
 
 
+@attrs.define(eq=False, repr=False)
 class History:
-    """Of one node, and by questions of all."""
+    """Samples this node's status, and serves the samples of all nodes at `/history`."""
 
-    def __init__(
-        self,
-        *,
-        status: Callable[[], Mapping[str, Any]],
-        cluster_queries: ClusterQueries,
-        shared_answers: SharedAnswers,
-        clock: Clock,
-    ) -> None:
-        """`status` is what the node says of itself."""
-        self._status: Final = status
-        self._cluster_queries: Final = cluster_queries
-        self._shared_answers: Final = shared_answers
-        self._clock: Final = clock
-        self._samples: Final[deque[Sample]] = deque(maxlen=_SAMPLES_MAX)
-        self._timer: Cancellable | None = None
-        cluster_queries.answer(HistoryOf, lambda _: list(self._samples), answers=list[Sample])
+    _node: StatusSource
+    _cluster_queries: ClusterQueries
+    _shared_answers: SharedAnswers
+    _clock: Clock
+    _samples: deque[Sample] = attrs.field(factory=lambda: deque(maxlen=_SAMPLES_MAX), init=False)
+    _timer: Cancellable | None = attrs.field(default=None, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._cluster_queries.answer(HistoryOf, lambda _: list(self._samples), answers=list[Sample])
 
     def start(self) -> None:
-        """Take samples from now on, at the same moments as the other nodes."""
-        wait_s = _EVERY_S - self._clock.wall_ms() / 1000 % _EVERY_S
-        if wait_s < 1:  # the two clocks differ a little, and this moment has its sample
-            wait_s += _EVERY_S
+        """Schedule the next sample. All nodes sample at the same wall-clock times."""
+        wait_s = _INTERVAL_S - self._clock.wall_ms() / 1000 % _INTERVAL_S
+        if wait_s < 1:  # the timer may fire slightly early by the wall clock; avoid a second sample for this time
+            wait_s += _INTERVAL_S
         self._timer = self._clock.call_later(wait_s, self._sample)
 
     def stop(self) -> None:
-        """Take no more."""
         if self._timer is not None:
             self._timer.cancel()
 
     def routes(self) -> Routes:
-        """What can be asked."""
-        return {"/history": {"GET": self._tell}}
+        return {"/history": {"GET": self._on_request}}
 
     def _sample(self) -> None:
-        status = self._status()
+        status = self._node.status()
         counters = status["counters"]
         events, publications, calls = (counters.get(name, 0) for name in _COUNTERS)
         self._samples.append(
             Sample(
-                at_ms=round(self._clock.wall_ms() / 1000 / _EVERY_S) * _EVERY_S * 1000,
+                at_ms=round(self._clock.wall_ms() / 1000 / _INTERVAL_S) * _INTERVAL_S * 1000,
                 sessions=status["sessions"],
                 behind=status["lag"] + status["barrier_lag"],
                 busy_s=status["turns"]["total_s"],
@@ -85,27 +79,27 @@ class History:
         )
         self.start()
 
-    def _tell(self, _: HttpRequest, tell: Respond) -> None:
-        self._shared_answers.ask("/history", self._ask, tell)
+    def _on_request(self, _: HttpRequest, respond: Respond) -> None:
+        self._shared_answers.ask("/history", self._query, respond)
 
-    def _ask(self, told: Callable[[dict[str, Any]], None]) -> None:
-        self._cluster_queries.ask(HistoryOf(), partial(_tell_all, told))
+    def _query(self, callback: Callable[[dict[str, Any]], None]) -> None:
+        self._cluster_queries.ask(HistoryOf(), partial(_on_result, callback))
 
 
-def _tell_all(told: Callable[[dict[str, Any]], None], all_of: QueryResult) -> None:
-    by_node: dict[str, dict[int, list[Sample]]] = {}  # those of its workers at each moment
-    for owner, samples in all_of.answers.items():
-        moments = by_node.setdefault(node_of(owner.name), {})
+def _on_result(callback: Callable[[dict[str, Any]], None], result: QueryResult) -> None:
+    by_node: dict[str, dict[int, list[Sample]]] = {}  # node -> time -> one sample per worker
+    for owner, samples in result.answers.items():
+        by_time = by_node.setdefault(node_of(owner.name), {})
         for sample in samples:
-            moments.setdefault(sample.at_ms, []).append(sample)
-    told({"nodes": {node: [_one(moments[at]) for at in sorted(moments)] for node, moments in by_node.items()}})
+            by_time.setdefault(sample.at_ms, []).append(sample)
+    callback({"nodes": {node: [_merge(by_time[at]) for at in sorted(by_time)] for node, by_time in by_node.items()}})
 
 
-def _one(samples: Sequence[Sample]) -> Sample:
-    """What the workers of a node have told of one moment, as one."""
+def _merge(samples: Sequence[Sample]) -> Sample:
+    """Merge the samples that a node's workers took at the same time."""
     if len(samples) == 1:
         return samples[0]
-    events, publications, calls = (sum(sample.counters[place] for sample in samples) for place in range(3))
+    events, publications, calls = (sum(sample.counters[index] for sample in samples) for index in range(3))
     return Sample(
         at_ms=samples[0].at_ms,
         sessions=sum(sample.sessions for sample in samples),

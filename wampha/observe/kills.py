@@ -1,69 +1,67 @@
-"""POST /kill?session=ID [&message=TEXT]: end a session of any node, for who may open the admin socket."""
+"""Ends a session on any node: `POST /kill?session=ID[&message=TEXT]`. Only the admin socket serves this route."""
 
 from __future__ import annotations
 
 import re
+from http import HTTPStatus
 from typing import Final
 
+import attrs
+
 from wampha.logger import Logger
-from wampha.observe.http import HttpRequest, HttpResponse, Respond, Routes, text
+from wampha.observe.http import HttpRequest, Respond, Routes, text
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.sessions.session_registry import KILLED_REASON
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.state.session_updates import SESSION, Kill
 
-_PATIENCE_S: Final = 8.0  # for the cluster to decide; who asks on a command line waits for ten
-_BAD_REQUEST, _NOT_FOUND, _UNAVAILABLE = 400, 404, 503
-_ID: Final = re.compile(r"[0-9]{1,16}")  # at most 2**53
+_TIMEOUT_S: Final = 8.0  # for the cluster to commit the kill; the command line waits for 10 s
+_ID: Final = re.compile(r"[0-9]{1,16}")  # session IDs are at most 2**53
+_NO_CONTACT: Final = text(
+    "This node does not know that session, but it has no contact with the cluster. See `wampha status`.",
+    HTTPStatus.SERVICE_UNAVAILABLE,
+)
+_UNCONFIRMED: Final = text(
+    "The cluster did not confirm the kill in time; it may still take effect. See `wampha status`.",
+    HTTPStatus.SERVICE_UNAVAILABLE,
+)
 
 
+@attrs.define(eq=False, repr=False)
 class Kills:
-    """Ends sessions through the log, as `wamp.session.kill` does."""
+    """Ends sessions through the replicated log, as `wamp.session.kill` does."""
 
+    _ledger: Ledger
+    _session_updates: SessionUpdates
+    _clock: Clock
     _log = Logger(namespace="wampha.admin")
 
-    def __init__(self, *, ledger: Ledger, session_updates: SessionUpdates, clock: Clock) -> None:
-        self._ledger: Final = ledger
-        self._session_updates: Final = session_updates
-        self._clock: Final = clock
-
     def routes(self) -> Routes:
-        """What can be asked."""
         return {"/kill": {"POST": self._kill}}
 
-    def _kill(self, asked: HttpRequest, tell: Respond) -> None:
-        given = asked.query.get("session", "")
+    def _kill(self, request: HttpRequest, respond: Respond) -> None:
+        given = request.query.get("session", "")
         if not _ID.fullmatch(given):
-            tell(text("session should be the number of a session.", _BAD_REQUEST))
+            respond(text("The parameter `session` must be a session ID.", HTTPStatus.BAD_REQUEST))
             return
         session = int(given)
         realm = self._realm_of(session)
-        gone = text(f"There is no session {session}.", _NOT_FOUND)
+        not_found = text(f"There is no session {session}.", HTTPStatus.NOT_FOUND)
         if realm is None:
-            tell(gone if self._ledger.serving() else _APART)
+            respond(not_found if self._ledger.serving() else _NO_CONTACT)
             return
 
-        def told(met: tuple[int, ...] | None) -> None:
+        def on_outcome(killed: tuple[int, ...] | None) -> None:
             timer.cancel()
-            if met:
+            if killed:
                 self._log.info("session {session} in {realm} was killed by the operator", session=session, realm=realm)
-            tell(_UNDECIDED if met is None else text(f"Session {session} has ended.") if met else gone)
+            respond(_UNCONFIRMED if killed is None else text(f"Session {session} has ended.") if killed else not_found)
 
-        timer = self._clock.call_later(_PATIENCE_S, tell, _UNDECIDED)
-        message = asked.query.get("message") or None
-        self._session_updates.report_now(Kill(realm, SESSION, session, 0, KILLED_REASON, message), told)
+        timer = self._clock.call_later(_TIMEOUT_S, respond, _UNCONFIRMED)
+        message = request.query.get("message") or None
+        self._session_updates.report_now(Kill(realm, SESSION, session, 0, KILLED_REASON, message), on_outcome)
 
     def _realm_of(self, session: int) -> str | None:
         table = self._ledger.tables.session_table
         live = next((realm for realm in table.realms() if table.get(realm, session) is not None), None)
         return live or next((lost.realm for lost in table.locks if lost.id == session), None)
-
-
-_APART: Final[HttpResponse] = text(
-    "This node does not know such a session, and has no contact with the cluster. `wampha status` says more.",
-    _UNAVAILABLE,
-)
-_UNDECIDED: Final[HttpResponse] = text(
-    "The cluster did not decide this in time; it may still come about. `wampha status` says what is wrong.",
-    _UNAVAILABLE,
-)

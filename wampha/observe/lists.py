@@ -1,108 +1,84 @@
-"""Who and what there is in the cluster, as JSON: a bounded answer, however many ask and however large the tables are.
+"""Serves the cluster's sessions, topics and procedures as JSON. The size and cost of the responses are limited.
 
 GET /sessions /topics /procedures  [?search=TEXT] [&realm=NAME] [&sort=BY] [&limit=N]
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final, Protocol
+from http import HTTPStatus
+from typing import Any, Final
 
 from wampha.names.workers import has_workers
 from wampha.observe import session_list, topic_list
 from wampha.observe.http import Handler, HttpRequest, Respond, Routes, text
-from wampha.observe.searches import ROWS_MAX, Searches, Wanted
+from wampha.observe.searches import ROWS_MAX, ListQuery, Searches
 from wampha.observe.shared_answers import SharedAnswers
-from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Clock, Ledger
-from wampha.routing.sessions.session import Session
+from wampha.routing.router import Router
 
-_LIMIT: Final = 100  # rows, unless another number is asked for
-_BAD_REQUEST: Final = 400
+_DEFAULT_LIMIT: Final = 100  # rows
 
-Ask = Callable[[Wanted, Callable[[dict[str, Any]], None]], None]
-
-
-class Router(Protocol):
-    """The sessions (`routing.router`)."""
-
-    @property
-    def cluster_queries(self) -> ClusterQueries:
-        """Asks the other nodes."""
-
-    def open_sessions(self) -> list[Session]:
-        """All sessions, as a list of its own."""
-
-    def subscribers(self, realm: str, subscription: int) -> Collection[Session]:
-        """This node's, of one subscription."""
+BuildList = Callable[[ListQuery, Callable[[dict[str, Any]], None]], None]
 
 
 class Lists:
-    """Of one node."""
+    """The HTTP handlers of the three lists."""
 
     def __init__(self, *, ledger: Ledger, router: Router, shared_answers: SharedAnswers, clock: Clock) -> None:
         self._ledger: Final = ledger
         self._shared_answers: Final = shared_answers
         searches = Searches(clock)
-        sessions = session_list.SessionList(
-            ledger=ledger,
-            cluster_queries=router.cluster_queries,
-            searches=searches,
-            sessions=router.open_sessions,
-            clock=clock,
-        )
-        topics = topic_list.TopicList(
-            ledger=ledger, cluster_queries=router.cluster_queries, searches=searches, subscribers=router.subscribers
-        )
+        sessions = session_list.SessionList(ledger=ledger, router=router, searches=searches, clock=clock)
+        topics = topic_list.TopicList(ledger=ledger, router=router, searches=searches)
         procedures = topic_list.ProcedureList(ledger=ledger, searches=searches)
-        # path -> who answers, and by what one can sort; the first is the default
-        self._kinds: Final[Mapping[str, tuple[Ask, tuple[str, ...]]]] = {
+        # path -> (function that builds the list, sort orders with the default first)
+        self._kinds: Final[Mapping[str, tuple[BuildList, tuple[str, ...]]]] = {
             "/sessions": (sessions.ask, tuple(session_list.SORTS)),
             "/topics": (topics.ask, tuple(topic_list.TOPIC_SORTS)),
             "/procedures": (procedures.ask, tuple(topic_list.PROCEDURE_SORTS)),
         }
 
     def routes(self) -> Routes:
-        """What can be asked."""
         return {path: {"GET": self._handler(path)} for path in self._kinds}
 
     def _handler(self, path: str) -> Handler:
         ask, sorts = self._kinds[path]
 
-        def answer(asked: HttpRequest, tell: Respond) -> None:
+        def handle(request: HttpRequest, respond: Respond) -> None:
             try:
-                wanted = _wanted(asked.query, sorts)
+                list_query = _parse_query(request.query, sorts)
             except ValueError as error:
-                tell(text(str(error), _BAD_REQUEST))
+                respond(text(str(error), HTTPStatus.BAD_REQUEST))
             else:
-                self._shared_answers.ask((path, wanted), partial(self._by_node, ask, wanted), tell)
+                self._shared_answers.ask((path, list_query), partial(self._build, ask, list_query), respond)
 
-        return answer
+        return handle
 
-    def _by_node(self, ask: Ask, wanted: Wanted, told: Callable[[dict[str, Any]], None]) -> None:
-        """Ask, and tell of nodes where there are members that are workers of one."""
+    def _build(self, ask: BuildList, list_query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
+        """Build a list, and replace the names of workers in it with the names of their nodes."""
         if not self._ledger.serving():
-            told = partial(_apart, told)
+            callback = partial(_mark_outdated, callback)
         if not has_workers(owner.name for owner in self._ledger.tables.up):
-            ask(wanted, told)
+            ask(list_query, callback)
             return
-        from wampha.observe.workers import rows  # noqa: PLC0415 - most nodes are one process
+        from wampha.observe.workers import use_node_names  # noqa: PLC0415 - most nodes have no workers
 
-        ask(wanted, lambda found: told(rows(found)))
-
-
-def _apart(told: Callable[[dict[str, Any]], None], found: dict[str, Any]) -> None:
-    """Tell what a node has found that does not know what the others have decided since."""
-    told({**found, "apart": True})
+        ask(list_query, lambda result: callback(use_node_names(result)))
 
 
-def _wanted(query: Mapping[str, str], sorts: tuple[str, ...]) -> Wanted:
-    """What is asked for; raises ValueError, with a sentence."""
+def _mark_outdated(callback: Callable[[dict[str, Any]], None], result: dict[str, Any]) -> None:
+    """Pass on a list with the flag `apart`: this node has no lease, so its tables may be outdated."""
+    callback({**result, "apart": True})
+
+
+def _parse_query(query: Mapping[str, str], sorts: tuple[str, ...]) -> ListQuery:
+    """Parse the URL parameters. Raises ValueError with a message for the client."""
     sort = query.get("sort") or sorts[0]
     if sort not in sorts:
-        raise ValueError(f"sort should be one of {', '.join(sorts)}.")
-    limit = query.get("limit") or str(_LIMIT)
+        raise ValueError(f"sort must be one of {', '.join(sorts)}.")
+    limit = query.get("limit") or str(_DEFAULT_LIMIT)
     if not (limit.isascii() and limit.isdigit() and len(limit) < 10 and 1 <= int(limit) <= ROWS_MAX):
-        raise ValueError(f"limit should be a number from 1 to {ROWS_MAX}.")
-    return Wanted(query.get("search", "").casefold(), query.get("realm") or None, sort, int(limit))
+        raise ValueError(f"limit must be a number from 1 to {ROWS_MAX}.")
+    return ListQuery(query.get("search", "").casefold(), query.get("realm") or None, sort, int(limit))

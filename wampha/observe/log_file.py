@@ -1,7 +1,7 @@
-"""The file of `twistd --logfile`, which logrotate and others move away, cut short or remove while the node writes.
+"""The log file of `twistd --logfile`. Tools like logrotate may move, truncate or delete it while the node writes.
 
-SIGUSR1 begins a new file. One that has been moved stays as it is; one that stands in its place gets a number behind its
-name, as when it has become too long. /dev/null, /dev/stdout and named pipes are never renamed.
+SIGUSR1 starts a new file. If the current file is still at its path, it gets a numeric suffix, as it does at the size
+limit. A file that was moved away is not renamed, and neither are /dev/null, /dev/stdout and named pipes.
 """
 
 from __future__ import annotations
@@ -17,52 +17,51 @@ from wampha.logger import Logger
 
 
 class LogFile(logfile.LogFile):
-    """Twisted's, under whose name `use` puts it."""
+    """A replacement for Twisted's `LogFile` that tolerates external rotation."""
 
-    synchronized = ["rotate"]  # noqa: RUF012 - as Twisted declares it
+    synchronized = ["rotate"]  # noqa: RUF012 - declared as in Twisted
     _log = Logger(namespace="wampha.observe")
-    _has_failed = False  # and nobody has to hear it again
+    _has_failed = False  # the last rotation failed, and the warning was logged
 
     def _openFile(self) -> None:  # noqa: N802 - Twisted's name
-        # To read as well: who opens a named pipe to write only would wait for its reader. To append: behind what was
-        # cut short (`copytruncate`) the next line would else stand after as many zeros as there were bytes.
+        # O_RDWR, because opening a named pipe write-only blocks until it has a reader.
+        # O_APPEND, because a write after logrotate's `copytruncate` would otherwise leave a hole of zeros.
         is_new = not os.path.exists(self.path)
         file = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT, self.defaultMode or 0o666)
         if is_new and self.defaultMode is not None:
-            with suppress(OSError):  # a file system without modes
+            with suppress(OSError):  # the file system may not support modes
                 os.fchmod(file, self.defaultMode)
         self._file = open(file, "ab", 0)  # noqa: SIM115 - it stays open
         self.size = os.fstat(file).st_size
         self.closed = False
 
     def shouldRotate(self) -> bool:  # noqa: N802 - Twisted's name
-        """Whether it is too long; who has cut it short has told nobody."""
+        """Return True if the file has reached the size limit. Check its real size, since it may have been truncated."""
         if self.size >= self.rotateLength:
             self.size = os.fstat(self.fileno()).st_size
         return bool(self.size >= self.rotateLength)
 
     def fileno(self) -> int:
-        """Of the present file."""
         return self._file.fileno()
 
     def rotate(self) -> None:
-        """Begin a new file; if that fails, go on in this one, and say so once."""
-        present, place = os.fstat(self.fileno()), None
-        if not stat.S_ISREG(present.st_mode) or self._is_of_the_system():
+        """Start a new file. If that fails, keep the current file and log one warning."""
+        current, at_path = os.fstat(self.fileno()), None
+        if not stat.S_ISREG(current.st_mode) or self._is_descriptor_link():
             return
         with suppress(OSError):
-            place = os.stat(self.path)
+            at_path = os.stat(self.path)
         file = self._file
-        self.defaultMode = stat.S_IMODE(present.st_mode)  # whoever reads this one reads the next, too
+        self.defaultMode = stat.S_IMODE(current.st_mode)  # the new file keeps the permissions
         try:
-            if place is not None and os.path.samestat(place, present):
-                self._number()
+            if at_path is not None and os.path.samestat(at_path, current):
+                self._shift_files()
             self._openFile()
         except OSError as error:
             if not self._has_failed:
-                self._has_failed = True  # first: the line comes through here
+                self._has_failed = True  # set first, because logging the warning calls this method again
                 self._log.warn(
-                    "no new log file can be begun, so this one goes on: {path}: {error}",
+                    "cannot rotate the log file, so the current file stays in use: {path}: {error}",
                     path=error.filename,
                     error=error.strerror,
                 )
@@ -70,12 +69,12 @@ class LogFile(logfile.LogFile):
             self._has_failed = False
             file.close()
 
-    def _is_of_the_system(self) -> bool:
-        """Whether the name is one like /dev/stdout, which leads to whatever a process has open."""
+    def _is_descriptor_link(self) -> bool:
+        """Return True if the path is a link to an open descriptor, such as /dev/stdout."""
         return self.path.startswith(("/dev/", "/proc/")) and os.path.islink(self.path)
 
-    def _number(self) -> None:
-        """Rename this file to `.1`, and those before it to the next number each."""
+    def _shift_files(self) -> None:
+        """Rename the current file to `.1`, after increasing the number of each older file."""
         free = 1
         while os.path.exists(f"{self.path}.{free}"):
             free += 1
@@ -84,9 +83,9 @@ class LogFile(logfile.LogFile):
         os.rename(self.path, f"{self.path}.1")
 
 
-threadable.synchronize(LogFile)  # type: ignore[no-untyped-call]  # of Twisted
+threadable.synchronize(LogFile)  # type: ignore[no-untyped-call]  # untyped in Twisted
 
 
-def use() -> None:
-    """Let `twistd` write to such a file: it opens its log by this name when it has got its service."""
+def install() -> None:
+    """Make `twistd` use this `LogFile`. It looks the class up after it has created the service."""
     cast(Any, logfile).LogFile = LogFile

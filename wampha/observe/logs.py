@@ -1,12 +1,12 @@
-"""The log: which lines are shown, how they look, and the audit log of logins, refusals and ends of sessions.
+"""Log levels, formats and rate limits, and the audit log of logins, denials and session ends.
 
-Lines are written by `twisted.logger`; `twistd` decides where they go.
+Events come from `twisted.logger`, and `twistd` decides where they go. There are two formats:
 
-    2026-11-25T09:30:00.123Z [wampha.node#info] a serves                            for people
-    {"time": "2026-11-25T09:30:00.123Z", "level": "info", "namespace": ...}         for machines, one object a line
+    2026-11-25T09:30:00.123Z [wampha.node#info] a serves                            text
+    {"time": "2026-11-25T09:30:00.123Z", "level": "info", "namespace": ...}         JSON, one object per line
 
-In JSON each value that the line was made of has a key of its own: `realm`, `session`, `authid`, ... Lines that repeat
-are shown so many times, and then counted. So are lines that cannot be written, since the disk is full.
+In JSON, each field of an event has its own key, such as `realm`, `session` or `authid`. Repeated lines are
+rate-limited. The log reports how many lines it suppressed, and how many it could not write.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from functools import partial
 from operator import itemgetter
 from typing import IO, Any, Final, cast
 
+import attrs
 import twisted.logger
 from twisted.logger import (
     FileLogObserver,
@@ -33,59 +34,57 @@ from twisted.logger import (
 )
 from zope.interface import implementer
 
-from wampha.observe.log_pipe import log_file
+from wampha.observe.log_queue import nonblocking
 from wampha.routing.ports import Cancellable, Clock
 
-LINES_MAX: Final = 100  # of a kind
-PERIOD_S: Final = 10.0  # in so much time
-_KINDS_MAX: Final = 200
+LINES_MAX: Final = 100  # lines with the same namespace, level and format string, per period
+PERIOD_S: Final = 10.0
+_KINDS_MAX: Final = 200  # kinds of lines tracked at once
 
 
+@attrs.define(eq=False, repr=False)
 class _Period:
-    """One kind of line, since a line of it came after a pause."""
+    """The current rate-limit period for one kind of line."""
 
-    __slots__ = ("began", "last", "lines")
-
-    def __init__(self, began: float) -> None:
-        self.began: Final = began
-        self.lines = 0
-        self.last: LogEvent = {}
+    began: float
+    lines: int = 0
+    last: LogEvent = attrs.field(factory=dict)  # the last suppressed event
 
 
 class LogLimiter:
-    """What was told of each kind of line in its present period."""
+    """Limits each kind of log line to `LINES_MAX` per period."""
 
     def __init__(self) -> None:
-        self._periods: Final[dict[Any, _Period]] = {}  # the one that began first is first
+        self._periods: Final[dict[Any, _Period]] = {}  # oldest first
 
-    def told(self, event: LogEvent) -> list[LogEvent]:
-        """What is to be told now: how many were left out in periods that are over, then the event, if it is told.
+    def filter(self, event: LogEvent) -> list[LogEvent]:
+        """Return the events to log: summaries of expired periods, then `event` unless it exceeds the limit.
 
-        Time is that of the events.
+        The events' own timestamps serve as the clock.
         """
         now = event.get("log_time", 0.0)
-        told = self._close(now)
+        events = self._end_period(now)
         kind = (event.get("log_namespace"), event.get("log_level"), event.get("log_format"))
         period = self._periods.get(kind)
         if period is None:
             period = self._periods[kind] = _Period(now)
         period.lines += 1
         if period.lines <= LINES_MAX:
-            return [*told, event]
+            return [*events, event]
         period.last = event
-        return told
+        return events
 
-    def _close(self, now: float) -> list[LogEvent]:
-        told = []
+    def _end_period(self, now: float) -> list[LogEvent]:
+        events = []
         while self._periods:
             kind, period = next(iter(self._periods.items()))
-            over = not 0 <= now - period.began < PERIOD_S  # a clock that was set back ends it too
-            if not over and len(self._periods) < _KINDS_MAX:
+            expired = not 0 <= now - period.began < PERIOD_S  # also true if the clock was set back
+            if not expired and len(self._periods) < _KINDS_MAX:
                 break
             del self._periods[kind]
             if period.lines > LINES_MAX:
-                told.append(_summary(period, now))
-        return told
+                events.append(_summary(period, now))
+        return events
 
 
 def _summary(period: _Period, now: float) -> LogEvent:
@@ -94,7 +93,7 @@ def _summary(period: _Period, now: float) -> LogEvent:
         "log_time": now,
         "log_level": last.get("log_level"),
         "log_namespace": last.get("log_namespace"),
-        "log_format": "{suppressed} more lines like this were left out: {like}",
+        "log_format": "suppressed {suppressed} more lines like this: {like}",
         "suppressed": period.lines - LINES_MAX,
         "like": formatEvent(last),
     }
@@ -106,13 +105,13 @@ def _summary(period: _Period, now: float) -> LogEvent:
 TEXT: Final = "text"
 JSON: Final = "json"
 AUTO: Final = "auto"  # TEXT on a terminal, else JSON
-TWISTED: Final = "twisted"  # what text shows for each place in Twisted
-_LEGACY: Final = "log_legacy"  # what Twisted says of lines of its older log, for want of a place
-AUDIT: Final = "wampha.audit"  # its events have a bound of their own, and `audit_` before the names of their values
-_ASKED: Final = "asked"  # a value of events that somebody has asked for: they are no repeats
+TWISTED: Final = "twisted"  # replaces all of Twisted's namespaces in the text format
+_LEGACY: Final = "log_legacy"  # the namespace of events from Twisted's legacy logging API
+AUDIT: Final = "wampha.audit"  # has its own rate limit; its field names start with `audit_`
+_ASKED: Final = "asked"  # marks an event that was explicitly requested, which is never rate-limited
 _VALUE_CHARACTERS_MAX: Final = 1000
-_FIXED: Final = ("time", "level", "namespace", "message", "node", "severity")
-# Google Cloud knows no `level`, and takes a line for unimportant unless it says this.
+_STANDARD_FIELDS: Final = ("time", "level", "namespace", "message", "node", "severity")
+# Google Cloud Logging ignores `level`, and treats a line without `severity` as informational.
 _SEVERITIES: Final = {LogLevel.warn: "WARNING", LogLevel.error: "ERROR", LogLevel.critical: "CRITICAL"}
 _PRIORITIES: Final = {  # syslog(3)
     LogLevel.debug: 7,
@@ -121,110 +120,103 @@ _PRIORITIES: Final = {  # syslog(3)
     LogLevel.error: 3,
     LogLevel.critical: 2,
 }
-# What Twisted's older log adds, and the text that is the message already.
-_UNTOLD: Final = (_ASKED, "isError", "message", "time", "format", "system", "fields")
+# Fields left out of JSON: those that Twisted's legacy API adds, and those that the message already contains.
+_OMITTED_FIELDS: Final = (_ASKED, "isError", "message", "time", "format", "system", "fields")
 _SIMPLE: Final = (str, int, float, bool, type(None))
 
 Format = Callable[[LogEvent], str]
 
 
 class Logs:
-    """How one process logs."""
+    """The log level and format of one process."""
 
-    def __init__(self, level: str, form: str = AUTO, node: str = "") -> None:
-        """`level`: debug, info, warn, error or critical; raises `twisted.logger.InvalidLogLevelError` for another one.
+    def __init__(self, level: str, log_format: str = AUTO, node: str = "") -> None:
+        """`level` is debug, info, warn, error or critical; any other raises `InvalidLogLevelError`.
 
-        `form`: TEXT, JSON or AUTO.
+        `log_format` is TEXT, JSON or AUTO.
         """
-        self._configured = self._chosen = self._least = LogLevel.levelWithName(level)
-        self._form: Final = form
+        self._configured = self._chosen = self._effective = LogLevel.levelWithName(level)
+        self._log_format: Final = log_format
         self._node: Final = node
         self._log_limiter: Final = LogLimiter()
-        self._lines: _Lines | None = None  # once twistd has asked for its observer
+        self._lines: _LineWriter | None = None  # set when twistd creates its observer
 
     @property
     def lost(self) -> int:
-        """How many lines could not be written since the last one that was."""
+        """The number of lines lost since the last successful write."""
         return 0 if self._lines is None else self._lines.lost
-
-    # ---- which lines
 
     @property
     def level(self) -> str:
-        """The least important lines that are shown."""
-        name: str = self._least.name
+        """The name of the lowest level that is logged."""
+        name: str = self._effective.name
         return name
 
     def configure(self, level: str) -> None:
-        """The configuration has another level now."""
+        """Apply a new level from the configuration, and clear all overrides."""
         self.set(level)
         self._configured = self._chosen
 
     def set(self, level: str) -> None:
-        """Show lines of this level and above from now on; raises as the constructor does, and changes nothing then."""
-        self._chosen = self._least = LogLevel.levelWithName(level)
+        """Override the level. An unknown level raises `InvalidLogLevelError` and changes nothing."""
+        self._chosen = self._effective = LogLevel.levelWithName(level)
 
     def toggle_debug(self) -> None:
-        """Show everything, or, if it does so already, what it had been told to show."""
-        self._least = LogLevel.debug if self._least is not LogLevel.debug else self._chosen
+        """Switch to the debug level, or back to the previous level."""
+        self._effective = LogLevel.debug if self._effective is not LogLevel.debug else self._chosen
 
     @property
-    def by_hand(self) -> str:
-        """What `set` and `toggle_debug` have made of the configuration, for `take_by_hand`; empty if nothing."""
-        levels = (self._chosen, self._least)
+    def level_overrides(self) -> str:
+        """The overrides from `set` and `toggle_debug`, encoded for `apply_level_overrides`. Empty if there are none."""
+        levels = (self._chosen, self._effective)
         return "" if set(levels) == {self._configured} else " ".join(level.name for level in levels)
 
-    def take_by_hand(self, levels: str) -> None:
-        """Show what another process of this node does by its `by_hand`."""
+    def apply_level_overrides(self, levels: str) -> None:
+        """Apply the `level_overrides` of another process of this node."""
         names = levels.split() or [self._configured.name] * 2
-        self._chosen, self._least = map(LogLevel.levelWithName, names)
+        self._chosen, self._effective = map(LogLevel.levelWithName, names)
 
-    # ---- where they go
+    def install(self) -> None:
+        """Make `twistd` use `observer`, by replacing the factory that it calls after it has created the service.
 
-    def take_over(self) -> None:
-        """Let `twistd` write our lines: it makes its observer by this name of Twisted's when it has got its service.
-
-        With --syslog and --logger it does not; `filter_observers` still sees to the level then.
+        With --syslog or --logger, `twistd` does not call that factory. `filter_observers` then applies the level.
         """
         cast(Any, twisted.logger).textFileLogObserver = self.observer
 
     def observer(self, out: IO[Any], *_: Any, **__: Any) -> FileLogObserver:
-        """What writes lines to a file; it takes the arguments of `twisted.logger.textFileLogObserver`."""
+        """Create the observer that writes to `out`. This replaces `twisted.logger.textFileLogObserver`."""
         is_terminal = bool(getattr(out, "isatty", bool)())
-        as_text = self._form == TEXT or (self._form == AUTO and is_terminal)
-        form = _as_text if as_text else self._as_json
+        as_text = self._log_format == TEXT or (self._log_format == AUTO and is_terminal)
+        self._formatter: Format = _as_text if as_text else self._as_json
         if _is_journal(out):
-            form = partial(_with_priority, form)
-        self._lines = _Lines(log_file(out), lambda event: "".join(map(form, self._told(event))))
+            self._formatter = partial(_with_priority, self._formatter)
+        self._lines = _LineWriter(nonblocking(out), self)
         return self._lines
 
     def write(self, lines: str) -> bool:
-        """Add lines as they are, where `twistd` lets us write; whether it does."""
+        """Write lines that are already formatted. Return False if `twistd` has not created our observer."""
         if self._lines is None:
             return False
         self._lines.add(lines)
         return True
 
     def filter_observers(self, publisher: LogPublisher) -> None:
-        """Let only what is shown reach the observers that `publisher` has now and that are not ours; once."""
-        # The observers that twistd has begun with can only be found here; a test holds this name in place.
+        """Apply the log level to the publisher's current observers, except ours. Call this only once."""
+        # Only this private attribute lists the observers that twistd installed. A test checks that it exists.
         for observer in tuple(publisher._observers):
-            if not isinstance(observer, _Lines):
+            if not isinstance(observer, _LineWriter):
                 publisher.removeObserver(observer)
-                publisher.addObserver(cast(ILogObserver, _Shown(self._shows, observer)))
+                publisher.addObserver(cast(ILogObserver, _LevelFilter(self, observer)))
 
-    def _shows(self, event: LogEvent) -> bool:
-        return bool(event.get("log_level", LogLevel.info) >= self._least)
+    def is_enabled(self, event: LogEvent) -> bool:
+        return bool(event.get("log_level", LogLevel.info) >= self._effective)
 
-    def _told(self, event: LogEvent) -> list[LogEvent]:
-        """The event, if it is shown and no repeat too many, behind what is now to be said of earlier repeats."""
-        if not self._shows(event):
-            return []
-        if event.get("log_namespace") == AUDIT or event.get(_ASKED):
-            return [event]
-        return self._log_limiter.told(event)
-
-    # ---- how they look
+    def render(self, event: LogEvent) -> str:
+        """Format an event, after any due summaries of suppressed lines. Omit the event if it is filtered out."""
+        if not self.is_enabled(event):
+            return ""
+        is_exempt = event.get("log_namespace") == AUDIT or event.get(_ASKED)
+        return "".join(map(self._formatter, [event] if is_exempt else self._log_limiter.filter(event)))
 
     def _as_json(self, event: LogEvent) -> str:
         line = {
@@ -237,157 +229,159 @@ class Logs:
         if severity := _SEVERITIES.get(event.get("log_level")):
             line["severity"] = severity
         for key, value in event.items():
-            if not key.startswith("log_") and key not in _UNTOLD:
+            if not key.startswith("log_") and key not in _OMITTED_FIELDS:
                 name = key.removeprefix("audit_")
-                line[f"{name}_" if name in _FIXED else name] = _plain(value)
+                line[f"{name}_" if name in _STANDARD_FIELDS else name] = _json_value(value)
         if event.get("log_failure") is not None:
             line["traceback"] = eventAsText(event, includeTimestamp=False, includeSystem=False)
         return json.dumps(line) + "\n"
 
 
-class _Lines(FileLogObserver):
-    """An observer of ours, which says how many lines it could not write as soon as it can."""
+class _LineWriter(FileLogObserver):
+    """A file observer that counts the lines it cannot write, and logs the count with the next successful write."""
 
-    def __init__(self, out: Any, form: Callable[[LogEvent], str]) -> None:
+    def __init__(self, out: Any, logs: Logs) -> None:
         super().__init__(out, itemgetter("text"))
-        self._form: Final = form
+        self._logs: Final = logs
         self.lost = 0
-        self._why = ""  # could the last one not be written
+        self._error = ""  # the error of the last failed write
 
     def __call__(self, event: LogEvent) -> None:
-        self.add(self._form(event))
+        self.add(self._logs.render(event))
 
     def add(self, text: str) -> None:
-        """Write finished lines."""
+        """Write lines that are already formatted."""
         if not text:
             return
         count = text.count("\n")
-        if self.lost:  # what was written last may have ended within a line
-            text = f"\n{self._form(_gap(self.lost, self._why))}{text}"
+        if self.lost:  # the last write may have stopped in the middle of a line
+            text = f"\n{self._logs.render(_loss_event(self.lost, self._error))}{text}"
         try:
             super().__call__({"text": text})
         except OSError as error:
             self.lost += count
-            self._why = error.strerror or str(error)
+            self._error = error.strerror or str(error)
         else:
             self.lost = 0
 
 
-def _gap(lost: int, why: str) -> LogEvent:
+def _loss_event(lost: int, why: str) -> LogEvent:
     return {
         "log_time": time.time(),
         "log_level": LogLevel.warn,
         "log_namespace": "wampha.observe",
-        "log_format": "{lost} lines could not be written here: {why}",
+        "log_format": "{lost} log lines were lost: {why}",
         "lost": lost,
         "why": why,
-        _ASKED: True,  # each line that fails asks for it
+        _ASKED: True,  # each failed write renders this event, which would use up the rate limit
     }
 
 
 @implementer(ILogObserver)
-class _Shown:
-    """Another one's, that gets only what is shown."""
+@attrs.define(eq=False, repr=False)
+class _LevelFilter:
+    """Passes only events of an enabled level to another observer."""
 
-    def __init__(self, shows: Callable[[LogEvent], bool], observer: Any) -> None:
-        self._shows: Final = shows
-        self._observer: Final = observer
+    _logs: Logs
+    _observer: Any
 
     def __call__(self, event: LogEvent) -> None:
-        if self._shows(event):
+        if self._logs.is_enabled(event):
             self._observer(event)
 
 
 def _as_text(event: LogEvent) -> str:
     level = event.get("log_level", LogLevel.info).name
     text = eventAsText(event, includeTimestamp=False, includeSystem=False).replace("\n", "\n\t")
-    place = _namespace(event)
-    return f"{_time(event)} [{TWISTED if place.startswith(f'{TWISTED}.') else place}#{level}] {text}\n"
+    namespace = _namespace(event)
+    return f"{_time(event)} [{TWISTED if namespace.startswith(f'{TWISTED}.') else namespace}#{level}] {text}\n"
 
 
 def _is_journal(out: IO[Any]) -> bool:
-    """Whether what is written there goes to systemd's journal: it says so by device and inode (systemd.exec(5))."""
-    told = os.environ.get("JOURNAL_STREAM")
-    if not told:
+    """Return True if `out` is systemd's journal, whose device and inode are in JOURNAL_STREAM (systemd.exec(5))."""
+    stream = os.environ.get("JOURNAL_STREAM")
+    if not stream:
         return False
     try:
         status = os.fstat(out.fileno())
-    except (OSError, ValueError):  # closed, or no file
+    except (OSError, ValueError):  # closed, or not a real file
         return False
-    return told == f"{status.st_dev}:{status.st_ino}"
+    return stream == f"{status.st_dev}:{status.st_ino}"
 
 
-def _with_priority(form: Format, event: LogEvent) -> str:
-    """Each line behind its priority, which the journal takes off (sd-daemon(3)): `journalctl -p err` goes by it."""
+def _with_priority(formatter: Format, event: LogEvent) -> str:
+    """Prefix each line with its priority (sd-daemon(3)). The journal strips it and uses it for `journalctl -p`."""
     priority = _PRIORITIES.get(event.get("log_level"), _PRIORITIES[LogLevel.info])
-    return "".join(f"<{priority}>{line}\n" for line in form(event)[:-1].split("\n"))
+    return "".join(f"<{priority}>{line}\n" for line in formatter(event)[:-1].split("\n"))
 
 
 def _namespace(event: LogEvent) -> str:
-    """Where the line comes from; of Twisted's older lines nobody knows more than that."""
-    place: str = event.get("log_namespace", "-")
-    return TWISTED if place == _LEGACY else place
+    """Return the event's namespace, or `twisted` for an event from Twisted's legacy API."""
+    namespace: str = event.get("log_namespace", "-")
+    return TWISTED if namespace == _LEGACY else namespace
 
 
 def _time(event: LogEvent) -> str:
-    """RFC 3339, UTC, milliseconds."""
+    """Format the event's time as RFC 3339, in UTC with milliseconds."""
     moment = datetime.fromtimestamp(event.get("log_time", 0.0), UTC)
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def _plain(value: Any) -> Any:
-    """A value as JSON has it; of anything else its text."""
+def _json_value(value: Any) -> Any:
+    """Return a number, boolean or None unchanged. Convert any other value to a string of limited length."""
     if isinstance(value, _SIMPLE) and not isinstance(value, str):
         return value
     text = str(value)
     return text if len(text) <= _VALUE_CHARACTERS_MAX else text[:_VALUE_CHARACTERS_MAX] + "..."
 
 
-# ---- the audit log: one structured line for each event, repeats cut short
+# ---- the audit log: one structured line per event, rate-limited
 
-_log: Final = Logger(namespace="wampha.audit")  # not of the class, which would give it its own name
+_log: Final = Logger(namespace="wampha.audit")  # as a class attribute, it would get the class's namespace
 
-AUDIT_LINES_MAX: Final = 20  # of one kind in AUDIT_PERIOD_S; what is more is told in one line
+AUDIT_LINES_MAX: Final = 20  # per kind and period; further events are summarized in one line
 AUDIT_PERIOD_S: Final = 1.0
-SHOWN_MAX: Final = 1000  # characters of a value; strangers may write many
+SHOWN_MAX: Final = 1000  # characters per value; unauthenticated clients can send long strings
 
 
+@attrs.define(eq=False, repr=False)
 class Audit:
-    """The audit log: namespace `wampha.audit`, with the event's fields beside the text."""
+    """Writes audit events to the namespace `wampha.audit`, both as text and as separate fields."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock: Final = clock
-        self._began: Final[dict[str, float]] = {}  # kind -> when its present period began
-        self._count: Final[dict[str, int]] = {}  # kind -> events in that period
-        self._timers: Final[dict[str, Cancellable]] = {}  # kind -> when it is told how many were too many
+    _clock: Clock
+    _began: dict[str, float] = attrs.field(factory=dict, init=False)  # kind -> start of its current period
+    _count: dict[str, int] = attrs.field(factory=dict, init=False)  # kind -> events in that period
+    _timers: dict[str, Cancellable] = attrs.field(factory=dict, init=False)  # kind -> timer for its summary
 
     def record(self, kind: str, fields: Mapping[str, Any]) -> None:
-        """Tell one event, e.g. `authentication_failed`; values must hold no secret."""
+        """Log an event, such as `authentication_failed`. The fields must not contain secrets."""
         now = self._clock.now()
         if now - self._began.get(kind, -AUDIT_PERIOD_S) >= AUDIT_PERIOD_S:
-            self._close(kind)
+            self._end_period(kind)
             self._began[kind] = now
         self._count[kind] = count = self._count.get(kind, 0) + 1
         if count <= AUDIT_LINES_MAX:
-            shown = {name: _cut(value) for name, value in fields.items()}
+            shown = {name: _truncate(value) for name, value in fields.items()}
             text = " ".join(f"{name}={value!r}" for name, value in shown.items())
             _log.info("{audit} {fields}", audit=kind, fields=text, **{f"audit_{k}": v for k, v in shown.items()})
         elif kind not in self._timers:
-            self._timers[kind] = self._clock.call_later(self._began[kind] + AUDIT_PERIOD_S - now, self._close, kind)
+            self._timers[kind] = self._clock.call_later(
+                self._began[kind] + AUDIT_PERIOD_S - now, self._end_period, kind
+            )
 
     def stop(self) -> None:
-        """Tell what is still to be told."""
+        """Log the pending summaries of suppressed events."""
         for kind in list(self._timers):
-            self._close(kind)
+            self._end_period(kind)
 
-    def _close(self, kind: str) -> None:
+    def _end_period(self, kind: str) -> None:
         timer = self._timers.pop(kind, None)
         if timer is not None:
             timer.cancel()
-        untold = self._count.pop(kind, 0) - AUDIT_LINES_MAX
-        if untold > 0:
-            _log.info("{audit} {untold} more within {period} s", audit=kind, untold=untold, period=AUDIT_PERIOD_S)
+        suppressed = self._count.pop(kind, 0) - AUDIT_LINES_MAX
+        if suppressed > 0:
+            _log.info("{audit} {untold} more within {period} s", audit=kind, untold=suppressed, period=AUDIT_PERIOD_S)
 
 
-def _cut(value: Any) -> Any:
+def _truncate(value: Any) -> Any:
     return value[:SHOWN_MAX] + "..." if isinstance(value, str) and len(value) > SHOWN_MAX else value

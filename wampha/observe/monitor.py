@@ -1,10 +1,10 @@
-"""The monitoring port: health, metrics, the state of the cluster, and the status page. It changes nothing.
+"""The read-only monitoring port: health checks, metrics, the cluster status and the dashboard.
 
 /livez /startupz /readyz /healthz [?verbose]
 /metrics                                        prometheus.py
 /status                                         cluster_status.py, JSON
 /history                                        history.py, JSON
-/sessions /topics /procedures                   lists.py, JSON; only where the configuration says so
+/sessions /topics /procedures                   lists.py, JSON; only with `monitoring.show_clients`
 /                                               page/
 """
 
@@ -14,6 +14,7 @@ import math
 import time
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol, cast
 
@@ -33,25 +34,24 @@ from wampha.observe.quorum import no_quorum_reason
 from wampha.observe.reactor_lag import ReactorLag
 from wampha.observe.recent_events import RecentEvents
 from wampha.observe.shared_answers import SharedAnswers
-from wampha.routing.cluster_queries import ClusterQueries
+from wampha.observe.status import StatusSource
 from wampha.routing.ports import Clock, Ledger
-from wampha.routing.sessions.session import Session
-from wampha.routing.sessions.session_manager import SessionManager
+from wampha.routing.router import Router
 from wampha.sockets import cannot_listen
 from wampha.stages import Stage
 from wampha.twisted_internals import stop_listening
 
-_READING_S: Final = 0.05  # from one reading of the metrics to the next: each takes some 5 ms, however many ask
-_REFUSED: Final = "it cannot use its configuration as that is now, and goes on with the former one; its log says why"
-_FULL: Final = {  # by what has no more
-    "files": "it refuses new clients, for want of open files; allow its process more (ulimit -n, LimitNOFILE)",
-    "connections": "it refuses new clients, since it has limits.connections_max of them",
+_READ_INTERVAL_S: Final = 0.05  # minimum time between two readings of the metrics, which take about 5 ms each
+_CONFIG_REFUSED: Final = "cannot use the changed configuration and keeps the previous one; see the node's log"
+_FULL: Final = {  # by the exhausted resource
+    "files": "rejecting new clients: too many open files; raise the limit (ulimit -n, LimitNOFILE)",
+    "connections": "rejecting new clients: limits.connections_max is reached; raise it or add nodes",
 }
 _STOPPING: Final = (Stage.DRAINING.value, Stage.LEAVING.value)
 
 
 class Check(NamedTuple):
-    """One condition, and if it does not hold, a sentence that says why."""
+    """The result of a readiness check. `reason` explains a failure, and is None on success."""
 
     name: str
     reason: str | None
@@ -62,47 +62,46 @@ class Check(NamedTuple):
 
 
 def checks(status: Mapping[str, Any]) -> list[Check]:
-    """What must hold of a node that clients are sent to, by its status."""
+    """Run the readiness checks on a node's status. A node should get clients only if all pass."""
     stage = status["stage"]
     failures = {
-        "staying": stage in _STOPPING and "it is being stopped",
-        "lease": not status["serving"] and (status["waits_for"] or "it holds no lease from a leader"),
-        "caught_up": stage == Stage.JOINING.value and "it has not caught up with the cluster yet",
+        "staying": stage in _STOPPING and "shutting down",
+        "lease": not status["serving"] and (status["waits_for"] or "no lease from a leader"),
+        "caught_up": stage == Stage.JOINING.value and "has not caught up with the cluster yet",
         "opened": status.get("recovering", False)
-        and "it has restarted without memory, and the leader has not let it vote again yet",
-        "listening": not status["listening"] and "its ports for clients are not open",
+        and "restarted with empty state; waiting for the leader to restore its vote",
+        "listening": not status["listening"] and "the client ports are not open",
     }
     return [Check(name, reason or None) for name, reason in failures.items()]
 
 
 def concerns(status: Mapping[str, Any]) -> list[str]:
-    """What is wrong with a node, also if clients can be sent there."""
-    found = [check.reason for check in checks(status) if check.reason]
+    """Return messages for all of a node's problems, including those that do not affect its readiness."""
+    results = [check.reason for check in checks(status) if check.reason]
     if status.get("config_refused"):
-        found.append(_REFUSED)
+        results.append(_CONFIG_REFUSED)
     if full := status.get("full"):
-        found.append(_FULL[full])
-    return [*found, *status.get("certificates_late", ())]
+        results.append(_FULL[full])
+    return [*results, *status.get("certificates_late", ())]
 
 
-def verdict(found: list[Check]) -> dict[str, Any]:
-    """The checks as JSON has them."""
+def checks_as_json(results: list[Check]) -> dict[str, Any]:
     return {
-        "ok": all(check.ok for check in found),
-        "checks": [{"name": check.name, "ok": check.ok, "reason": check.reason} for check in found],
+        "ok": all(check.ok for check in results),
+        "checks": [{"name": check.name, "ok": check.ok, "reason": check.reason} for check in results],
     }
 
 
-def in_words(found: list[Check]) -> str:
-    """One line: `ok`, or what does not hold."""
-    reasons = [f"{check.name}: {check.reason}" for check in found if not check.ok]
+def checks_as_text(results: list[Check]) -> str:
+    """Return `ok`, or the failed checks with their reasons, in one line."""
+    reasons = [f"{check.name}: {check.reason}" for check in results if not check.ok]
     return "; ".join(reasons) or "ok"
 
 
-# ---- the status page: files as they lie in `page/`; no build step, and nothing comes from elsewhere
+# ---- the dashboard: static files from `page/`, with no build step and no external resources
 
-_FOLDER: Final = Path(__file__).with_name("page")
-_KINDS: Final = {
+_PAGE_DIRECTORY: Final = Path(__file__).with_name("page")
+_CONTENT_TYPES: Final = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
@@ -112,111 +111,87 @@ _KINDS: Final = {
 
 
 def routes() -> Routes:
-    """Every file under its name, and the page at `/`; read once."""
-    files = {file.name: _file(file) for file in sorted(_FOLDER.iterdir())}
+    """Read the dashboard's files, and return a route for each. `/` serves index.html."""
+    files = {file.name: _file(file) for file in sorted(_PAGE_DIRECTORY.iterdir())}
     return {f"/{name}": {"GET": handler} for name, handler in files.items()} | {"/": {"GET": files["index.html"]}}
 
 
 def _file(path: Path) -> Handler:
-    reply = HttpResponse(path.read_bytes(), _KINDS[path.suffix], headers={"Cache-Control": "no-cache"})
+    response = HttpResponse(path.read_bytes(), _CONTENT_TYPES[path.suffix], headers={"Cache-Control": "no-cache"})
 
-    def answer(_: HttpRequest, tell: Respond) -> None:
-        tell(reply)
+    def handle(_: HttpRequest, respond: Respond) -> None:
+        respond(response)
 
-    return answer
+    return handle
 
 
 # ---- the port
 
-_NOT_NOW: Final = 503
 
+class RoundTrips(Protocol):
+    """The links to other nodes (`cluster.links.Links`)."""
 
-class Router(Protocol):
-    """The sessions (`routing.router`)."""
-
-    @property
-    def cluster_queries(self) -> ClusterQueries:
-        """Asks the other nodes."""
-
-    @property
-    def session_manager(self) -> SessionManager:
-        """Knows who is there."""
-
-    def open_sessions(self) -> list[Session]:
-        """All sessions, as a list of its own."""
-
-    def subscribers(self, realm: str, subscription: int) -> Collection[Session]:
-        """This node's, of one subscription."""
-
-    def message_counts(self) -> Mapping[str, Mapping[str, int]]:
-        """Messages received by type, and failed authentications by method."""
+    def round_trips(self) -> Mapping[str, Distribution]: ...
 
 
 class Monitor:
-    """Of one node."""
+    """A node's monitoring routes, and the port that serves them."""
 
     def __init__(
         self,
         *,
-        status: Callable[[], Mapping[str, Any]],
-        frame: Mapping[str, Any],
+        node: StatusSource,
+        static_fields: Mapping[str, Any],
         page: str | None,
         show_clients: bool,
         router: Router,
         ledger: Ledger,
-        round_trips: Callable[[], Mapping[str, Distribution]],
+        links: RoundTrips | None,
         counters: Counters,
         reactor_lag: ReactorLag,
         recent_events: RecentEvents,
         clock: Clock,
     ) -> None:
-        """`status` is what the node says of itself, `frame` what does not change: name, version, cluster, voters.
+        """`static_fields` go into `/status`: node name, version, cluster name and voters.
 
-        `page` is where people open its page; `show_clients`: whether everybody may know who is connected.
+        `page` is the URL of this node's dashboard. With `show_clients`, the port also serves the lists.
         """
-        self._status: Final = status
-        self._static: Final = {**frame, "clients_shown": show_clients}
+        self._node: Final = node
+        self._static: Final = {**static_fields, "clients_shown": show_clients}
         self._page: Final = page
         self._show_clients: Final = show_clients
         self._router: Final = router
-        self._round_trips: Final = round_trips
+        self._links: Final = links
         self._counters: Final = counters
         self._reactor_lag: Final = reactor_lag
         self._recent_events: Final = recent_events
         self._clock: Final = clock
-        self._session_counts: Final = SessionCounts(sessions=router.open_sessions, clock=clock)
+        self._session_counts: Final = SessionCounts(router, clock)
         self._cluster_status: Final = ClusterStatus(
-            ledger=ledger, cluster_queries=router.cluster_queries, clock=clock, report=self.report, frame=self._frame
+            ledger=ledger, cluster_queries=router.cluster_queries, clock=clock, reporter=self
         )
         shared_answers = SharedAnswers(clock)
         self._lists: Final = Lists(ledger=ledger, router=router, shared_answers=shared_answers, clock=clock)
-        self._history: Final = History(
-            status=status,
-            cluster_queries=router.cluster_queries,
-            shared_answers=shared_answers,
-            clock=clock,
-        )
+        self._history: Final = History(node, router.cluster_queries, shared_answers, clock)
         self._kill: Final = Kills(
             ledger=ledger, session_updates=router.session_manager.session_registry.session_updates, clock=clock
         )
-        self._scrapes: list[tuple[str, Respond]] = []  # who waits for the metrics: what each accepts, and whom to tell
-        self._read_at = -math.inf  # when they were read last
+        self._scrapes: list[tuple[str, Respond]] = []  # pending requests for the metrics, with their Accept headers
+        self._read_at = -math.inf  # time of the last reading
         self._server: Server | None = None
         self._port: Any = None
-        self.workers = 1  # processes that are this node
-        self.gather: Callable[[Reading, Callable[[Reading], None]], None] = lambda reading, told: told(reading)
-        """Makes of this process's reading the node's; another function where it has several workers."""
-
-    # ---- what is told
+        self.workers = 1  # number of worker processes of this node
+        self.gather: Callable[[Reading, Callable[[Reading], None]], None] = lambda reading, callback: callback(reading)
+        """Turns this process's reading into the whole node's. A node with several workers replaces this function."""
 
     def report(self) -> dict[str, Any]:
-        """What this node says of itself to those who watch any node of its cluster; a few kB."""
-        status = dict(self._status())
+        """Return this node's entry in the cluster status. It has a few kB."""
+        status = dict(self._node.status())
         status.pop("pid", None)
         cluster = status.pop("cluster", None)
         return {
             **status,
-            "incarnation_of_cluster": None if cluster is None else f"{cluster:016x}",  # more bits than JavaScript has
+            "incarnation_of_cluster": None if cluster is None else f"{cluster:016x}",  # too large for JavaScript
             "reasons": concerns(status),
             "page": self._page,
             "received": dict(self._router.message_counts()["received"]),
@@ -224,51 +199,49 @@ class Monitor:
             **({"workers": self.workers} if self.workers != 1 else {}),
         }
 
-    def _frame(self) -> Mapping[str, Any]:
-        status = self._status()
-        leads = {"leader": status.get("leader"), "term": status.get("term")}
-        return {**self._static, **leads, "at_ms": self._clock.wall_ms()}
-
-    # ---- the server
+    def cluster_fields(self) -> Mapping[str, Any]:
+        status = self._node.status()
+        leadership = {"leader": status.get("leader"), "term": status.get("term")}
+        return {**self._static, **leadership, "at_ms": self._clock.wall_ms()}
 
     def routes(self) -> Routes:
-        """Everything that can be asked, by path and method."""
+        """Return the routes that both the monitoring port and the admin socket always serve."""
         handlers: dict[str, Handler] = {
             "/livez": _health(list),
             "/startupz": _health(list),
-            "/readyz": _health(lambda: checks(self._status())),
-            "/healthz": _health(lambda: checks(self._status())),
-            "/metrics": self._metrics,
-            "/status": self._tell_status,
+            "/readyz": _health(lambda: checks(self._node.status())),
+            "/healthz": _health(lambda: checks(self._node.status())),
+            "/metrics": self._on_metrics,
+            "/status": self._on_status,
         }
         return {**routes(), **self._history.routes(), **{path: {"GET": handler} for path, handler in handlers.items()}}
 
     def admin_routes(self) -> Routes:
-        """What is only for who may open the admin socket: it names people, and ends their sessions."""
+        """Return the admin socket's additional routes, which reveal client identities and end sessions."""
         return {**self._lists.routes(), **self._kill.routes()}
 
     def listen(self, endpoint_string: str, reactor: Any, hosts: Collection[str]) -> None:
-        """Answer at a Twisted endpoint string; raises StartError, with a sentence, if it cannot be used."""
+        """Listen on a Twisted endpoint string. Raises StartError if the endpoint is invalid or unavailable."""
         lists = self._lists.routes() if self._show_clients else {}
         server = Server({**self.routes(), **lists}, self._counters, reactor, hosts)
-        found: list[Any] = []
+        results: list[Any] = []
         try:
             endpoint = cast(Any, serverFromString)(reactor, endpoint_string)
-            endpoint.listen(server).addCallbacks(found.append, found.append)
+            endpoint.listen(server).addCallbacks(results.append, results.append)
         except (ValueError, TypeError) as error:
-            raise StartError(f"monitoring.endpoint: `{endpoint_string}` cannot be understood: {error}") from None
-        if isinstance(found[0], Failure):
-            why = cannot_listen(endpoint_string, found[0].value)
-            raise StartError(f"monitoring.endpoint: {why}, or switch monitoring off by `monitoring: null`")
-        self._server, self._port = server, found[0]
-        self.keep_history()
+            raise StartError(f"monitoring.endpoint: `{endpoint_string}` is not a valid endpoint: {error}") from None
+        if isinstance(results[0], Failure):
+            why = cannot_listen(endpoint_string, results[0].value)
+            raise StartError(f"monitoring.endpoint: {why}, or disable monitoring with `monitoring: null`")
+        self._server, self._port = server, results[0]
+        self.start_history()
 
-    def keep_history(self) -> None:
-        """Remember from now on what the status page plots."""
+    def start_history(self) -> None:
+        """Start sampling the values for the dashboard's plots."""
         self._history.start()
 
     def stop(self) -> defer.Deferred[Any]:
-        """Answer nobody any more; fires when the port is free."""
+        """Close the port and its connections. The Deferred fires when the port is free."""
         self._cluster_status.stop()
         self._history.stop()
         if self._server is None:
@@ -277,54 +250,54 @@ class Monitor:
         port, self._port = self._port, None
         return stop_listening(port) if port else defer.succeed(None)
 
-    def _metrics(self, asked: HttpRequest, tell: Respond) -> None:
-        """Tell them as they are now, or in a moment: one reading is for all who have asked until then."""
-        self._scrapes.append((asked.accept, tell))
+    def _on_metrics(self, request: HttpRequest, respond: Respond) -> None:
+        """Queue a request for the metrics. All queued requests share the next reading."""
+        self._scrapes.append((request.accept, respond))
         if len(self._scrapes) == 1:
-            self._clock.call_later(max(0.0, self._read_at + _READING_S - self._clock.now()), self._read)
+            self._clock.call_later(max(0.0, self._read_at + _READ_INTERVAL_S - self._clock.now()), self._read)
 
     def _read(self) -> None:
         self._read_at = self._clock.now()
         scrapes, self._scrapes = self._scrapes, []
         self.read(lambda reading: self.gather(reading, partial(self._expose, scrapes)))
 
-    def read(self, told: Callable[[Reading], None]) -> None:
-        """Tell the figures of this process, in this turn or a later one."""
-        self._session_counts.ask(lambda sessions: told(self._reading(sessions)))
+    def read(self, callback: Callable[[Reading], None]) -> None:
+        """Call `callback` with this process's metric values, at once or in a later event-loop iteration."""
+        self._session_counts.ask(lambda sessions: callback(self._reading(sessions)))
 
     def _reading(self, sessions: Mapping[tuple[str, str, str], int]) -> Reading:
         return Reading(
-            status=self._status(),
+            status=self._node.status(),
             counters=self._counters,
             reactor_lag=self._reactor_lag.distribution(),
-            round_trips=self._round_trips(),
+            round_trips=self._links.round_trips() if self._links else {},
             sessions=sessions,
             figures=self._router.message_counts(),
             cpu_s=time.process_time(),
         )
 
     def _expose(self, scrapes: list[tuple[str, Respond]], reading: Reading) -> None:
-        self._clock.call_later(0, _encode, Exposition(reading), scrapes)  # a turn of its own
+        self._clock.call_later(0, _encode, Exposition(reading), scrapes)  # encode in a separate event-loop iteration
 
-    def _tell_status(self, asked: HttpRequest, tell: Respond) -> None:
-        self._cluster_status.ask(lambda found: tell(json({**found, "undecided": no_quorum_reason(found)})))
+    def _on_status(self, request: HttpRequest, respond: Respond) -> None:
+        self._cluster_status.ask(lambda results: respond(json({**results, "undecided": no_quorum_reason(results)})))
 
 
 def _encode(exposition: Exposition, scrapes: list[tuple[str, Respond]]) -> None:
-    written: dict[str, HttpResponse] = {}  # by what is accepted
-    for accept, tell in scrapes:
-        if accept not in written:
-            written[accept] = HttpResponse(*exposition.encode(accept))
-        tell(written[accept])
+    responses: dict[str, HttpResponse] = {}  # by Accept header
+    for accept, respond in scrapes:
+        if accept not in responses:
+            responses[accept] = HttpResponse(*exposition.encode(accept))
+        respond(responses[accept])
 
 
-def _health(look: Callable[[], list[Check]]) -> Handler:
-    def answer(asked: HttpRequest, tell: Respond) -> None:
-        found = look()
-        status = 200 if all(check.ok for check in found) else _NOT_NOW
-        if "verbose" in asked.query:
-            tell(json(verdict(found), status))
+def _health(run_checks: Callable[[], list[Check]]) -> Handler:
+    def handle(request: HttpRequest, respond: Respond) -> None:
+        results = run_checks()
+        status = 200 if all(check.ok for check in results) else HTTPStatus.SERVICE_UNAVAILABLE
+        if "verbose" in request.query:
+            respond(json(checks_as_json(results), status))
         else:
-            tell(text(in_words(found), status))
+            respond(text(checks_as_text(results), status))
 
-    return answer
+    return handle

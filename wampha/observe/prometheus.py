@@ -1,7 +1,7 @@
-"""The metrics at `/metrics`. Values are plain numbers until somebody asks.
+"""Exports the metrics at `/metrics`. They are plain numbers until a scrape converts them.
 
-docs/guide/monitoring.md is written from the tables below (`make reference`); labels have few values, each named by
-the configuration, by the protocol or by the members of the cluster.
+`make reference` generates the tables in docs/guide/monitoring.md from this module. Labels have few values, which come
+only from the configuration, the protocol or the names of cluster members.
 """
 
 from __future__ import annotations
@@ -10,8 +10,9 @@ import platform
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
-from typing import Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+import attrs
 from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, generate_latest, make_wsgi_app
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
@@ -19,64 +20,49 @@ from wampha.metrics import CATALOGUE, MEASURES, Counters, Distribution
 from wampha.routing.ports import Clock
 from wampha.stages import Stage
 
-_PORTION_MAX: Final = 500  # sessions that are looked at in one turn: some 0.3 ms
+if TYPE_CHECKING:
+    from wampha.routing.router import Router
+    from wampha.routing.sessions.session import Session
+
+_SCAN_BATCH_MAX: Final = 500  # sessions counted per event-loop iteration, which takes about 0.3 ms
 
 Kind = tuple[str, str, str]  # realm, transport, serializer
 
 
-class Counted(Protocol):
-    """A session (`routing.session.Session`)."""
-
-    @property
-    def realm(self) -> str: ...
-
-    @property
-    def client(self) -> Described: ...
-
-
-class Described(Protocol):
-    """Its client."""
-
-    @property
-    def kind(self) -> tuple[str, str]:
-        """Transport and serializer."""
-
-
+@attrs.define(eq=False, repr=False)
 class SessionCounts:
-    """Of the sessions of one node. Who asks while one is under way is told its result."""
+    """Counts this node's sessions by realm, transport and serializer. Concurrent requests share one count."""
 
-    def __init__(self, *, sessions: Callable[[], Sequence[Counted]], clock: Clock) -> None:
-        """`sessions` gives a list that does not change."""
-        self._sessions: Final = sessions
-        self._clock: Final = clock
-        self._asking: Final[list[Callable[[Mapping[Kind, int]], None]]] = []
+    _router: Router
+    _clock: Clock
+    _callbacks: list[Callable[[Mapping[Kind, int]], None]] = attrs.field(factory=list, init=False)
 
-    def ask(self, told: Callable[[Mapping[Kind, int]], None]) -> None:
-        """Count; `told` is called in this turn if there are few sessions, else in a later one."""
-        self._asking.append(told)
-        if len(self._asking) == 1:
-            self._go_on(self._sessions(), 0, Counter())
+    def ask(self, callback: Callable[[Mapping[Kind, int]], None]) -> None:
+        """Call `callback` with the counts: at once for few sessions, or else in a later event-loop iteration."""
+        self._callbacks.append(callback)
+        if len(self._callbacks) == 1:
+            self._count_batch(self._router.open_sessions(), 0, Counter())
 
-    def _go_on(self, sessions: Sequence[Counted], done: int, counts: Counter[Kind]) -> None:
-        portion = sessions[done : done + _PORTION_MAX]
-        counts.update((session.realm, *session.client.kind) for session in portion)
-        done += len(portion)
+    def _count_batch(self, sessions: Sequence[Session], done: int, counts: Counter[Kind]) -> None:
+        batch = sessions[done : done + _SCAN_BATCH_MAX]
+        counts.update((session.realm, *session.client.kind) for session in batch)
+        done += len(batch)
         if done < len(sessions):
-            self._clock.call_later(0, self._go_on, sessions, done, counts)
+            self._clock.call_later(0, self._count_batch, sessions, done, counts)
             return
-        asking, self._asking[:] = list(self._asking), []
-        for told in asking:
-            told(counts)
+        callbacks, self._callbacks[:] = list(self._callbacks), []
+        for callback in callbacks:
+            callback(counts)
 
 
-# ---- the tables
+# ---- the metric tables
 
 PREFIX: Final = "wampha_"
 _Labelled = Iterable[tuple[tuple[str, ...], float]]
 
 
 class Reading(NamedTuple):
-    """All that one scrape tells."""
+    """The values for one scrape."""
 
     status: Mapping[str, Any]  # `Node.status`
     counters: Counters
@@ -88,7 +74,7 @@ class Reading(NamedTuple):
 
 
 class Family(NamedTuple):
-    """A metric, and where its values stand in a reading: one, or one for each combination of labels."""
+    """A metric definition. `read` extracts its value from a `Reading`, or one value per label combination."""
 
     name: str
     text: str
@@ -96,8 +82,8 @@ class Family(NamedTuple):
     labels: tuple[str, ...] = ()
 
 
-def _of(*path: str) -> Callable[[Reading], float | None]:
-    """The number at that place of the status; None if this node has none."""
+def _from_status(*path: str) -> Callable[[Reading], float | None]:
+    """Return a reader for the number at `path` in the node's status. The reader returns None if it is absent."""
 
     def read(reading: Reading) -> float | None:
         value: Any = reading.status
@@ -108,12 +94,12 @@ def _of(*path: str) -> Callable[[Reading], float | None]:
     return read
 
 
-def _of_links(key: str) -> Callable[[Reading], _Labelled]:
+def _from_links(key: str) -> Callable[[Reading], _Labelled]:
     return lambda reading: [((peer,), float(link[key])) for peer, link in reading.status["links"].items()]
 
 
-def _counted(**labels: str) -> Callable[[Reading], _Labelled]:
-    """By label value, the counter that stands for it."""
+def _from_counters(**labels: str) -> Callable[[Reading], _Labelled]:
+    """Return a reader for a labelled counter. `labels` maps each label value to a counter name."""
     return lambda reading: [((value,), reading.counters[name]) for value, name in labels.items()]
 
 
@@ -122,88 +108,110 @@ def _info(reading: Reading) -> _Labelled:
 
 
 GAUGES: Final[tuple[Family, ...]] = (
-    Family("wampha_build_info", "1; the labels say what runs", _info, ("version", "python", "role")),
-    Family("wampha_ready", "1 if clients should be sent here", _of("ready")),
-    Family("wampha_serving", "1 while this node holds a lease and serves its clients", _of("serving")),
+    Family(
+        "wampha_build_info",
+        "always 1; the labels give the wampha version, Python version and node role",
+        _info,
+        ("version", "python", "role"),
+    ),
+    Family("wampha_ready", "1 if this node is ready for new clients", _from_status("ready")),
+    Family("wampha_serving", "1 while this node holds a lease and serves its clients", _from_status("serving")),
     Family(
         "wampha_stage",
-        "1 for the stage that the node is in",
+        "1 for the node's current lifecycle stage",
         lambda reading: [((stage.value,), float(stage.value == reading.status["stage"])) for stage in Stage],
         ("stage",),
     ),
-    Family("wampha_uptime_seconds", "since the start of the node", _of("uptime_s")),
+    Family("wampha_uptime_seconds", "time since the node started", _from_status("uptime_s")),
     Family(
         "wampha_sessions",
-        "sessions of this node; those that wait for their client to come back have neither transport nor serializer",
+        "sessions on this node; detached sessions have an empty transport and serializer",
         lambda reading: [(kind, count) for kind, count in sorted(reading.sessions.items())],
         ("realm", "transport", "serializer"),
     ),
-    Family("wampha_connections", "connections of clients, whether they have a session or not", _of("connections")),
-    Family("wampha_detached_sessions", "sessions that wait for their client to come back", _of("detached", "sessions")),
-    Family("wampha_detached_bytes", "bytes that wait for those clients", _of("detached", "bytes")),
-    Family("wampha_slow_clients", "clients that do not read as fast as they are sent", _of("slow", "clients")),
-    Family("wampha_slow_clients_bytes", "bytes that wait for those clients", _of("slow", "bytes")),
+    Family("wampha_connections", "client connections, with or without a session", _from_status("connections")),
     Family(
-        "wampha_routes", "subscribed topics and patterns of the whole cluster, as this node knows them", _of("routes")
+        "wampha_detached_sessions",
+        "disconnected sessions that can still be resumed",
+        _from_status("detached", "sessions"),
     ),
-    Family("wampha_registrations", "registered procedures of the whole cluster, likewise", _of("registrations")),
-    Family("wampha_nodes", "members of the cluster that are up, as this node knows it", _of("nodes")),
-    Family("wampha_raft_has_leader", "1 if this node follows a leader, or leads", _of("has_leader")),
-    Family("wampha_raft_is_leader", "1 if this node leads", _of("leading")),
-    Family("wampha_raft_term", "the present term", _of("term")),
-    Family("wampha_raft_recovering", "1 for a voter that may not vote yet since it has restarted", _of("recovering")),
-    Family("wampha_raft_applied_index", "the last entry of the log that this node has applied", _of("applied")),
-    Family("wampha_raft_log_entries", "entries of the log in memory", _of("log_entries")),
-    Family("wampha_raft_commit_lag_entries", "committed entries that this node has not applied", _of("lag")),
+    Family("wampha_detached_bytes", "bytes queued for detached sessions", _from_status("detached", "bytes")),
+    Family("wampha_slow_clients", "clients that read more slowly than the node sends", _from_status("slow", "clients")),
+    Family("wampha_slow_clients_bytes", "bytes queued for slow clients", _from_status("slow", "bytes")),
+    Family(
+        "wampha_routes", "subscribed topics and patterns in the cluster, as seen by this node", _from_status("routes")
+    ),
+    Family(
+        "wampha_registrations",
+        "registered procedures in the cluster, as seen by this node",
+        _from_status("registrations"),
+    ),
+    Family("wampha_nodes", "cluster members that are up, as seen by this node", _from_status("nodes")),
+    Family("wampha_raft_has_leader", "1 if this node follows a leader or is the leader", _from_status("has_leader")),
+    Family("wampha_raft_is_leader", "1 if this node is the leader", _from_status("leading")),
+    Family("wampha_raft_term", "current Raft term", _from_status("term")),
+    Family("wampha_raft_recovering", "1 if this voter has restarted and may not vote yet", _from_status("recovering")),
+    Family(
+        "wampha_raft_applied_index", "index of the last Raft log entry that this node applied", _from_status("applied")
+    ),
+    Family("wampha_raft_log_entries", "Raft log entries in memory", _from_status("log_entries")),
+    Family("wampha_raft_commit_lag_entries", "committed entries that this node has not applied", _from_status("lag")),
     Family(
         "wampha_raft_barrier_lag_entries",
-        "applied entries of which this node does not know that every node that may serve has applied them",
-        _of("barrier_lag"),
+        "entries applied on this node, but not yet known to be applied on every node that may hold a lease",
+        _from_status("barrier_lag"),
     ),
     Family(
-        "wampha_lease_left_seconds", "for so long this node may serve without hearing the leader", _of("lease_left_s")
+        "wampha_lease_left_seconds",
+        "time until this node's lease expires, unless the leader renews it",
+        _from_status("lease_left_s"),
     ),
     Family(
         "wampha_raft_late",
-        "1 if the leader's answers come late here, or this leader is late: by a fifth of the election timeout, or more",
-        _of("late"),
+        "1 if the leader's responses (sent or received here) are late by a fifth of the election timeout or more",
+        _from_status("late"),
     ),
     Family(
         "wampha_log_lines_lost",
-        "lines of the log that could not be written since the last one that was, as on a full disk",
-        _of("log_lines_lost"),
+        "log lines lost since the last successful write, for example because the disk is full",
+        _from_status("log_lines_lost"),
     ),
-    Family("wampha_link_up", "1 if the links to that node are up", _of_links("up"), ("peer",)),
-    Family("wampha_link_queue_bytes", "bytes that wait to be sent to that node", _of_links("queue_bytes"), ("peer",)),
-    Family("wampha_link_behind", "1 if so much waits that clients must wait", _of_links("behind"), ("peer",)),
+    Family("wampha_link_up", "1 if the links to the peer are up", _from_links("up"), ("peer",)),
+    Family("wampha_link_queue_bytes", "bytes queued for the peer", _from_links("queue_bytes"), ("peer",)),
+    Family(
+        "wampha_link_behind",
+        "1 if the queue for the peer is so long that clients are paused",
+        _from_links("behind"),
+        ("peer",),
+    ),
     Family(
         "wampha_certificate_expiry_timestamp_seconds",
-        "when the first certificate of listeners, or that of links between nodes, ends, since 1970",
+        "Unix time of the earliest certificate expiry, for listeners and for links between nodes",
         lambda reading: [((use,), end) for use, end in reading.status["certificates"].items() if end is not None],
         ("use",),
     ),
     Family(
         "wampha_config_differing_nodes",
-        "other nodes that run another configuration than this one",
+        "nodes whose configuration differs from this node's",
         lambda reading: len(reading.status["config"]["differing"]),
     ),
-    Family("process_resident_memory_bytes", "memory of the process", _of("resident_bytes")),
-    Family("process_open_fds", "open file descriptors of the process", _of("file_descriptors")),
-    Family("process_max_fds", "file descriptors that the process may have", _of("descriptors_max")),
-    Family("process_start_time_seconds", "when the process started, since 1970", _of("started_s")),
+    Family("process_resident_memory_bytes", "resident memory of the process", _from_status("resident_bytes")),
+    Family("process_open_fds", "open file descriptors of the process", _from_status("file_descriptors")),
+    Family("process_max_fds", "limit of open file descriptors", _from_status("descriptors_max")),
+    Family("process_start_time_seconds", "Unix time when the process started", _from_status("started_s")),
 )
 
 COUNTERS: Final[tuple[Family, ...]] = (
     Family(
         "wampha_messages_received_total",
-        "messages of open sessions by type; one that had to wait for an authorizer counts each time it was tried",
+        "messages received from open sessions, by type; a message that waits for an authorizer counts once per attempt",
         lambda reading: [((kind,), count) for kind, count in sorted(reading.figures["received"].items())],
         ("type",),
     ),
     Family(
         "wampha_events_dropped_total",
-        "EVENTs that a subscriber did not get, by reason",
-        _counted(
+        "EVENTs not delivered to a subscriber, by reason",
+        _from_counters(
             drop_newest="events_dropped_newest",
             drop_oldest="events_dropped_oldest",
             detached="resumable_events_dropped",
@@ -213,17 +221,17 @@ COUNTERS: Final[tuple[Family, ...]] = (
     ),
     Family(
         "wampha_slow_sessions_cut_total",
-        "clients cut since they did not read, by whose bound was reached: the client's, or that of all together",
-        _counted(client="clients_cut_slow", node="clients_cut_crowded"),
+        "slow clients disconnected, by the queue limit that was reached: per client or per node",
+        _from_counters(client="clients_cut_slow", node="clients_cut_crowded"),
         ("bound",),
     ),
     Family(
         "wampha_auth_failures_total",
-        "clients that could not prove who they are, by method",
+        "failed logins, by authentication method",
         lambda reading: [((method,), count) for method, count in sorted(reading.figures["failures"].items())],
         ("method",),
     ),
-    Family("process_cpu_seconds_total", "processor time of the process", lambda reading: reading.cpu_s),
+    Family("process_cpu_seconds_total", "CPU time of the process", lambda reading: reading.cpu_s),
     *(
         Family(f"{PREFIX}{name}_total", text, lambda reading, name=name: reading.counters[name])  # type: ignore[misc]
         for name, text in CATALOGUE.items()
@@ -232,58 +240,58 @@ COUNTERS: Final[tuple[Family, ...]] = (
 
 HISTOGRAMS: Final[Mapping[str, str]] = {
     **{f"{PREFIX}{name}": measure.text for name, measure in MEASURES.items()},
-    "wampha_reactor_lag_seconds": "turns of the reactor: while one lasts, nothing else happens",
+    "wampha_reactor_lag_seconds": "duration of event-loop iterations; each one delays all other work",
 }
 LINK_HISTOGRAM: Final = Family(
     "wampha_link_rtt_seconds",
-    "round trip to that node, as its system acknowledges (with up to 40 ms where little is said); seen twice a second",
+    "TCP round-trip time to the peer, sampled twice a second; on a quiet link, delayed ACKs add up to 40 ms",
     lambda reading: (),
     ("peer",),
 )
 
 
 class Exposition:
-    """One reading, for the encoders of prometheus-client."""
+    """A prometheus-client collector for one `Reading`."""
 
     def __init__(self, reading: Reading) -> None:
         self._reading: Final = reading
 
     def collect(self) -> Iterator[Metric]:
-        """Every family, also those that have no value at the moment."""
+        """Yield every metric family, including those that currently have no samples."""
         reading = self._reading
         for family in GAUGES:
-            yield _filled(GaugeMetricFamily(family.name, family.text, labels=family.labels), family, reading)
+            yield _add_samples(GaugeMetricFamily(family.name, family.text, labels=family.labels), family, reading)
         for family in COUNTERS:
-            yield _filled(CounterMetricFamily(family.name, family.text, labels=family.labels), family, reading)
+            yield _add_samples(CounterMetricFamily(family.name, family.text, labels=family.labels), family, reading)
         distributions = {f"{PREFIX}{name}": each for name, each in reading.counters.distributions.items()}
         distributions["wampha_reactor_lag_seconds"] = reading.reactor_lag
         for name, text in HISTOGRAMS.items():
             histogram = HistogramMetricFamily(name, text)
-            _pour(histogram, (), distributions[name])
+            _add_histogram(histogram, (), distributions[name])
             yield histogram
         links = HistogramMetricFamily(LINK_HISTOGRAM.name, LINK_HISTOGRAM.text, labels=LINK_HISTOGRAM.labels)
         for peer, distribution in sorted(reading.round_trips.items()):
-            _pour(links, (peer,), distribution)
+            _add_histogram(links, (peer,), distribution)
         yield links
 
     def encode(self, accept: str) -> tuple[bytes, str]:
-        """The text in the format that an Accept header asks for, and its content type."""
+        """Return the encoded metrics and their content type, in the format that the Accept header requests."""
         try:
-            return _negotiated(self, accept)
-        except (ValueError, TypeError):  # a version that is none
+            return _negotiate(self, accept)
+        except (ValueError, TypeError):  # the header has an invalid version
             return generate_latest(self), CONTENT_TYPE_PLAIN_0_0_4
 
 
-def _negotiated(exposition: Exposition, accept: str) -> tuple[bytes, str]:
-    """What prometheus-client's own server answers: it has no other public way to choose a format."""
+def _negotiate(exposition: Exposition, accept: str) -> tuple[bytes, str]:
+    """Encode through prometheus-client's WSGI app, which is its only public way to negotiate the format."""
     headers: dict[str, str] = {}
     request = {"REQUEST_METHOD": "GET", "PATH_INFO": "/metrics", "HTTP_ACCEPT": accept}
-    answer = make_wsgi_app(exposition, disable_compression=True)
-    body = b"".join(answer(request, lambda status, given: headers.update(given)))
+    app = make_wsgi_app(exposition, disable_compression=True)
+    body = b"".join(app(request, lambda status, given: headers.update(given)))
     return body, headers["Content-Type"]
 
 
-def _filled(metric: Any, family: Family, reading: Reading) -> Metric:
+def _add_samples(metric: Any, family: Family, reading: Reading) -> Metric:
     value = family.read(reading)
     if isinstance(value, int | float):
         metric.add_metric((), value)
@@ -294,7 +302,7 @@ def _filled(metric: Any, family: Family, reading: Reading) -> Metric:
     return filled
 
 
-def _pour(metric: HistogramMetricFamily, labels: tuple[str, ...], distribution: Distribution) -> None:
-    ends = [*(f"{bound:g}" for bound in distribution.bounds), "+Inf"]
+def _add_histogram(metric: HistogramMetricFamily, labels: tuple[str, ...], distribution: Distribution) -> None:
+    upper_limits = [*(f"{bound:g}" for bound in distribution.bounds), "+Inf"]
     counts, total = distribution.reading()
-    metric.add_metric(labels, list(zip(ends, accumulate(counts), strict=True)), total)
+    metric.add_metric(labels, list(zip(upper_limits, accumulate(counts), strict=True)), total)

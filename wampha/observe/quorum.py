@@ -1,4 +1,4 @@
-"""Whether the cluster can decide anything, by what its nodes say (`cluster_status.py`)."""
+"""Derives from the cluster status (`cluster_status.py`) which nodes are absent and whether there is a quorum."""
 
 from __future__ import annotations
 
@@ -7,29 +7,29 @@ from typing import Any
 
 
 def absent_nodes(status: Mapping[str, Any]) -> list[str]:
-    """Voters and other nodes that should be there and are not."""
-    there = {node["name"] for node in status["nodes"]}
-    return sorted({*status.get("missing", ()), *status.get("voters", ())} - there)
+    """Return the configured voters and the members that have no report in the status."""
+    reporting = {node["name"] for node in status["nodes"]}
+    return sorted({*status.get("missing", ()), *status.get("voters", ())} - reporting)
 
 
 def _linked(status: Mapping[str, Any]) -> set[str]:
-    """Who runs, since some node has a link to it."""
+    """Return the nodes that must be running, because some node has a link to them."""
     return {peer for node in status["nodes"] for peer, link in node.get("links", {}).items() if link.get("up")}
 
 
 def joining_nodes(status: Mapping[str, Any]) -> set[str]:
-    """Those that are absent and run: they are no members, and so were not asked."""
+    """Return the absent nodes that are running. They are not members yet, so they were not queried."""
     return _linked(status).intersection(absent_nodes(status)).difference(status.get("missing", ()))
 
 
 def no_quorum_reason(status: Mapping[str, Any]) -> str | None:
-    """A sentence that says why nothing can be decided; None if something can."""
+    """Return a message that explains why the cluster cannot commit changes, or None if it can."""
     voters = status.get("voters", ())
-    away = set(absent_nodes(status)) - _linked(status)
-    missing = [voter for voter in voters if voter in away]
+    down = set(absent_nodes(status)) - _linked(status)
+    missing = [voter for voter in voters if voter in down]
     if voters and len(missing) >= len(voters) - len(voters) // 2:
-        return f"{len(missing)} of {len(voters)} voters are missing: nothing can be decided until a majority is back"
+        return f"{len(missing)} of {len(voters)} voters are missing: the cluster has no quorum until a majority is back"
     if status.get("cluster") and not status.get("leader"):
-        needed = f", for which {' and '.join(missing)} may have to be back" if missing else ""
-        return f"nobody leads: nothing can be decided until somebody is elected{needed}"
+        needed = f"; the election may need {' and '.join(missing)}" if missing else ""
+        return f"no leader: the cluster cannot commit changes until one is elected{needed}"
     return None

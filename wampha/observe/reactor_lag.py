@@ -1,11 +1,11 @@
-"""Reactor lag: how long each turn of the reactor lasts, during which nobody is served.
+"""Measures how long each event-loop iteration takes.
 
-While a turn lasts nothing else happens: no heartbeat leaves, and no client is served. So none may last longer than
-100 ms (docs/development/protocol.md, section 2), and each that does is counted.
+During an iteration, the node sends no heartbeat and serves no other client. So an iteration must not exceed 100 ms
+(docs/development/protocol.md, section 2), and longer ones are counted.
 
-Twisted tells nobody when it looks. Its reactors ask a poller, and `watch` stands in front of that one: two readings of
-a clock per turn. A turn that lasts long because the machine gave the process no time counts too: nothing happened then
-either. And where the process should have been run to begin a turn and was not, that is counted by itself.
+Twisted has no hook for iterations, so `watch` wraps the reactor's poller. This costs two clock reads per iteration.
+An iteration also counts as long if the process got no CPU time during it. If the process wakes up late from a poll,
+the separate counter `standstills` records that.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from wampha.logger import Logger
 from wampha.metrics import Counters, Distribution
 
 LONG_S: Final = 0.1
-ALARM_S: Final = 0.25  # from here on the log tells it,
-_QUIET_S: Final = 10.0  # but at most once in this time
-_NOTED_S: Final = 0.001  # shorter turns are only counted
-_BOUNDS_S: Final = (0.001, 0.003, 0.01, 0.03, LONG_S, ALARM_S, 1.0)
-# What clients send is read in turns of so many sockets; without it, a thousand that send at once make one turn of a
-# thousand chunks. The system names them in rotation, so that each has its time.
+WARN_S: Final = 0.25  # longer delays are logged
+_QUIET_S: Final = 10.0  # minimum time between two warnings
+_SHORT_S: Final = 0.001  # shorter iterations skip the bucket search
+_BOUNDS_S: Final = (0.001, 0.003, 0.01, 0.03, LONG_S, WARN_S, 1.0)
+# Sockets handled per iteration. Without a limit, a thousand clients that send at once cause one very long iteration.
+# epoll returns ready sockets in rotation, so none starves.
 _SOCKETS_MAX: Final = 8
 
 
 class ReactorLag:
-    """The turns of one reactor since `watch`, or since `forget`."""
+    """Statistics of one reactor's iterations since `watch` or `reset`."""
 
     _log = Logger(namespace="wampha.observe")
 
@@ -39,82 +39,80 @@ class ReactorLag:
         self._now: Final = counters.seconds
         self._short = 0
         self._total_s = 0.0
-        self._noted = [0] * (len(_BOUNDS_S) + 1)  # turns up to each of _BOUNDS_S, and longer ones
-        self._began = math.inf  # before the first turn
-        self._due = math.inf  # when the present wait should be over at the latest
+        self._buckets = [0] * (len(_BOUNDS_S) + 1)  # iterations per bucket; the last has no upper limit
+        self._began = math.inf  # infinite until the first iteration
+        self._due = math.inf  # when the current poll times out
         self._quiet_until = 0.0
 
     def watch(self, reactor: Any) -> bool:
-        """Measure from now on; False if this kind of reactor has no poller, and nothing can be measured."""
+        """Start measuring. Return False if this type of reactor has no poller and cannot be measured."""
         poller = getattr(reactor, "_poller", None)
         if not callable(getattr(poller, "poll", None)):
             return False
-        reactor._poller = _Watched(poller, self)
+        reactor._poller = _TimedPoller(poller, self)
         return True
 
     def status(self) -> dict[str, Any]:
-        """How many there were, the longest, the sum, and how many lasted up to each of some times (not cumulative)."""
+        """Return the iterations' count, longest and total duration, and a histogram that is not cumulative."""
         names = ["0", *(f"{bound:g}" for bound in _BOUNDS_S)]
-        lasting = [self._short + self._noted[0], *self._noted[1:]]
+        counts = [self._short + self._buckets[0], *self._buckets[1:]]
         ranges = [f"{low}-{high}" for low, high in pairwise(names)] + [f"{names[-1]}-"]
         return {
-            "count": sum(lasting),
+            "count": sum(counts),
             "longest_s": round(self.longest_s, 6),
             "total_s": round(self._total_s, 3),
-            "lasting_s": dict(zip(ranges, lasting, strict=True)),
+            "lasting_s": dict(zip(ranges, counts, strict=True)),
         }
 
     def distribution(self) -> Distribution:
-        """The same for `observe/prometheus.py`; without the time before the first turn."""
+        """Return the histogram of iteration durations, for `prometheus.py`."""
         distribution = Distribution(_BOUNDS_S)
-        distribution.counts[:] = [self._short + self._noted[0], *self._noted[1:]]
+        distribution.counts[:] = [self._short + self._buckets[0], *self._buckets[1:]]
         distribution.sum = self._total_s
         return distribution
 
-    def forget(self) -> None:
-        """Begin anew, for a measurement."""
+    def reset(self) -> None:
+        """Clear the statistics, as before a benchmark."""
         self.longest_s = 0.0
         self._short = 0
         self._total_s = 0.0
-        self._noted = [0] * len(self._noted)
+        self._buckets = [0] * len(self._buckets)
 
-    # ---- what the poller tells
-
-    def ended(self, wait_s: float = math.inf) -> None:
-        """The reactor looks what there is to do, and waits for so long at most."""
+    def end_iteration(self, wait_s: float = math.inf) -> None:
+        """Record the iteration that just ended. Called before a poll that waits for at most `wait_s`."""
         now = self._now()
         took = now - self._began
         self._due = now + wait_s
-        if took < _NOTED_S:
-            if took > 0:  # else this is the first look, and no turn came before it
+        if took < _SHORT_S:
+            if took > 0:  # negative at the first poll, which follows no iteration
                 self._total_s += took
             self._short += 1
         else:
             self._total_s += took
-            self._note(took)
+            self._record(took)
 
-    def began(self) -> None:
-        """It has found something, or a timer is due."""
+    def start_iteration(self) -> None:
+        """Record the start of an iteration, and count a late wake-up. Called when a poll returns."""
         self._began = self._counters.turn_began = now = self._now()
         if now - self._due > LONG_S:
             self._counters.add("standstills")
-            self._warn("this process was not run for {took:.2f} s: its machine had no time for it", now - self._due)
+            self._warn("this process got no CPU time for {took:.2f} s; the machine may be overloaded", now - self._due)
 
-    def _note(self, took: float) -> None:
-        self._noted[bisect_left(_BOUNDS_S, took)] += 1
+    def _record(self, took: float) -> None:
+        self._buckets[bisect_left(_BOUNDS_S, took)] += 1
         self.longest_s = max(self.longest_s, took)
         if took > LONG_S:
             self._counters.add("turns_long")
-        self._warn("nothing else was done for {took:.2f} s: so long lasted one turn of the reactor", took)
+        self._warn("the event loop was blocked for {took:.2f} s", took)
 
-    def _warn(self, sentence: str, took: float) -> None:
-        if took > ALARM_S and self._now() >= self._quiet_until:
+    def _warn(self, message: str, took: float) -> None:
+        if took > WARN_S and self._now() >= self._quiet_until:
             self._quiet_until = self._now() + _QUIET_S
-            self._log.warn(sentence, took=took)
+            self._log.warn(message, took=took)
 
 
-class _Watched:
-    """A poller that tells when it is asked, and names few sockets at a time."""
+class _TimedPoller:
+    """A poller wrapper that times the iterations and limits the sockets returned per poll."""
 
     def __init__(self, poller: Any, reactor_lag: ReactorLag) -> None:
         self._poller: Final = poller
@@ -124,11 +122,13 @@ class _Watched:
         return getattr(self._poller, name)
 
     def poll(self, timeout: float = -1, count: int | None = None) -> Any:
-        """As the poller's: epoll also takes how many sockets to name at most."""
-        self._reactor_lag.ended(math.inf if count is None or timeout < 0 else timeout)  # of poll: milliseconds
+        """Call the wrapped poller. Only epoll takes `count`, the maximum number of sockets to return."""
+        self._reactor_lag.end_iteration(
+            math.inf if count is None or timeout < 0 else timeout
+        )  # only epoll passes seconds
         try:
             if count is None:
                 return self._poller.poll(timeout)
             return self._poller.poll(timeout, count if count < _SOCKETS_MAX else _SOCKETS_MAX)
         finally:
-            self._reactor_lag.began()
+            self._reactor_lag.start_iteration()

@@ -1,4 +1,4 @@
-"""Recent events of a node, for people who look at it now: elections, stages, members that came and went."""
+"""Keeps a node's recent cluster events for the dashboard: elections, stage changes, and members joining or leaving."""
 
 from __future__ import annotations
 
@@ -11,16 +11,15 @@ EVENTS_MAX: Final = 40
 
 
 class RecentEvents:
-    """The last events, oldest first."""
+    """The last `EVENTS_MAX` events, oldest first."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock: Final = clock
         self._events: Final[deque[dict[str, Any]]] = deque(maxlen=EVENTS_MAX)
 
     def add(self, kind: str, **fields: Any) -> None:
-        """Note that something of this kind has happened now."""
+        """Record an event with the current wall-clock time."""
         self._events.append({"at_ms": self._clock.wall_ms(), "kind": kind, **fields})
 
     def events(self) -> list[dict[str, Any]]:
-        """All that are remembered."""
         return list(self._events)

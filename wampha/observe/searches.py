@@ -1,75 +1,49 @@
-"""Looking through many rows for a few: a portion at a time, so that no client notices."""
+"""Searches large tables in small batches, so that clients are not delayed."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable
 from itertools import islice
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from wampha.routing.ports import Clock
 
-_PORTION_MAX: Final = 500  # rows that are looked at in one turn: 1.5 ms at most
-_PAUSE_S: Final = 0.005  # between two portions, however many ask: clients have three quarters of the time
-ROWS_MAX: Final = 1000  # that are told, of whatever was searched for
-_NAME_SHOWN_MAX: Final = 200  # characters of a name or URI that are told; so an answer has 1 MB at most
+_SCAN_BATCH_MAX: Final = 500  # rows scanned per event-loop iteration, which takes at most 1.5 ms
+_PAUSE_S: Final = 0.005  # between batches; this leaves three quarters of the time for clients
+ROWS_MAX: Final = 1000  # rows in a result
+_NAME_SHOWN_MAX: Final = 200  # characters of a name or URI in a result; this keeps a response below 1 MB
 
 _Row = TypeVar("_Row")
 
 
-class Wanted(NamedTuple):
-    """What is searched for."""
+class ListQuery(NamedTuple):
+    """The parameters of a list request."""
 
-    search: str  # in small letters; empty: all
-    realm: str | None  # None: all
+    search: str  # casefolded; empty matches everything
+    realm: str | None  # None matches all realms
     sort: str
     limit: int
 
 
-class Found(NamedTuple, Generic[_Row]):
-    """The first rows, in their order, and how many there are in all."""
+class SearchResult(NamedTuple, Generic[_Row]):
+    """The first matching rows in sort order, and the number of all matching rows."""
 
     rows: list[_Row]
     total: int
 
 
-class _Search(Generic[_Row]):
-    def __init__(
-        self,
-        rows: Callable[[], Iterable[_Row]],
-        key: Callable[[_Row], tuple[Any, ...] | None],
-        limit: int,
-        done: Callable[[Found[_Row]], None],
-    ) -> None:
-        self._make: Final = rows
-        self._key: Final = key
-        self._limit: Final = limit
-        self._done: Final = done
-        self._rows: Iterator[_Row] | None = None
-        self._first: list[tuple[tuple[Any, ...], _Row]] = []
-        self._count = 0
-
-    def look(self) -> bool:
-        """Look at the next portion; whether that was the last."""
-        if self._rows is None:
-            self._rows = iter(self._make())
-        portion = list(islice(self._rows, _PORTION_MAX))
-        found = [(key, row) for row in portion if (key := self._key(row)) is not None]
-        if found:
-            self._count += len(found)
-            self._first = sorted(self._first + found, key=lambda each: each[0])[: self._limit]
-        return len(portion) < _PORTION_MAX
-
-    def end(self) -> None:
-        self._done(Found([row for _, row in self._first], self._count))
+_Scan = Generator[None, None, SearchResult[Any]]
 
 
 class Searches:
-    """Those of one node, one after the other."""
+    """A queue that runs one search at a time."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock: Final = clock
-        self._waiting: Final[deque[_Search[Any]]] = deque()
+        self._queue: Final[
+            deque[tuple[Generator[None, None, SearchResult[Any]], Callable[[SearchResult[Any]], None]]]
+        ] = deque()
 
     def run(
         self,
@@ -77,33 +51,50 @@ class Searches:
         *,
         key: Callable[[_Row], tuple[Any, ...] | None],
         limit: int,
-        done: Callable[[Found[_Row]], None],
+        done: Callable[[SearchResult[_Row]], None],
     ) -> None:
-        """Tell the first `limit` rows by their `key`, which is None for a row that is not wanted.
+        """Call `done` with the first `limit` rows, sorted by `key`. A row whose key is None does not match.
 
-        `done` is called before this returns if there is little to do, else in a later turn. `rows` is called when it is
-        this search's turn, and what it gives must bear that the tables change meanwhile.
+        A small search may call `done` before this returns. `rows` is called when the search starts, and its result
+        must tolerate changes to the tables during the search.
         """
-        self._waiting.append(_Search(rows, key, limit, done))
-        if len(self._waiting) == 1:
-            self._go_on()
+        self._queue.append((_scan(rows, key, limit), done))
+        if len(self._queue) == 1:
+            self._scan_batch()
 
-    def _go_on(self) -> None:
-        search = self._waiting[0]
-        over = search.look()
-        if over:
-            self._waiting.popleft()
-        if self._waiting:
-            self._clock.call_later(_PAUSE_S, self._go_on)
-        if over:
-            search.end()
+    def _scan_batch(self) -> None:
+        scan, done = self._queue[0]
+        result = None
+        try:
+            next(scan)
+        except StopIteration as finished:
+            result = finished.value
+            self._queue.popleft()
+        if self._queue:
+            self._clock.call_later(_PAUSE_S, self._scan_batch)
+        if result is not None:
+            done(result)
 
 
-def fits(search: str, *texts: str) -> bool:
-    """Whether one of the texts has what is searched for, which is in small letters."""
+def _scan(get_rows: Callable[[], Iterable[_Row]], key: Callable[[_Row], tuple[Any, ...] | None], limit: int) -> _Scan:
+    """Scan the rows, and yield between batches."""
+    rows, total = iter(get_rows()), 0
+    first: list[tuple[tuple[Any, ...], _Row]] = []
+    while True:
+        batch = list(islice(rows, _SCAN_BATCH_MAX))
+        if matching := [(sort_key, row) for row in batch if (sort_key := key(row)) is not None]:
+            total += len(matching)
+            first = sorted(first + matching, key=lambda each: each[0])[:limit]
+        if len(batch) < _SCAN_BATCH_MAX:
+            return SearchResult([row for _, row in first], total)
+        yield
+
+
+def matches(search: str, *texts: str) -> bool:
+    """Return True if one of the strings contains `search`, ignoring case. `search` must be casefolded."""
     return not search or any(search in text.casefold() for text in texts)
 
 
-def short(text: str) -> str:
-    """A text of somebody's, of a bounded length."""
+def truncate(text: str) -> str:
+    """Shorten a client-supplied string to `_NAME_SHOWN_MAX` characters."""
     return text if len(text) <= _NAME_SHOWN_MAX else f"{text[: _NAME_SHOWN_MAX - 1]}…"

@@ -1,15 +1,17 @@
-"""Which sessions there are: asked of each home node, which alone knows since when they are there and what waits."""
+"""Lists the cluster's sessions. It queries each home node, because only that knows a session's age and queue size."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+import attrs
 import msgspec
 
-from wampha.observe.searches import ROWS_MAX, Found, Searches, Wanted, fits, short
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.observe.searches import ROWS_MAX, ListQuery, Searches, SearchResult, matches, truncate
+from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Clock, Ledger
+from wampha.routing.router import Router
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_registry import transport_of
 from wampha.state.commands import Owner
@@ -17,52 +19,52 @@ from wampha.state.session_table import SessionRow
 
 
 class SessionsOf(Question, frozen=True, tag="SessionsOf"):
-    """Which of your sessions are the first of those that are searched for, and how many are there?"""
+    """Asks a node for its first `limit` matching sessions and the number of all matches."""
 
-    search: str  # in small letters; empty: all
+    search: str  # casefolded; empty matches everything
     realm: str | None
     sort: str
     limit: int
 
 
 class Listed(msgspec.Struct, frozen=True, array_like=True):
-    """One session, as its home node tells of it, or (None) as the tables know it."""
+    """A session in the list. The optional fields are None if the row comes from the replicated table."""
 
     id: int
     realm: str
     authid: str
     authrole: str
-    peer: str  # empty: it has no connection at the moment
+    peer: str  # empty while the session is detached
     transport: str
     serializer: str
-    since_ms: int | None = None  # since 1970, when it began at that node
-    waiting_bytes: int | None = None  # that its client has not read
+    since_ms: int | None = None  # Unix time when the session started on its home node
+    waiting_bytes: int | None = None  # bytes queued for the client
     subscriptions: int | None = None
     registrations: int | None = None
 
 
 class ListedSessions(msgspec.Struct, frozen=True, array_like=True):
-    """What a home node answers."""
+    """A node's answer to `SessionsOf`."""
 
     count: int
     sessions: list[Listed]
 
 
-class _Placed(NamedTuple):
+class _NodeSession(NamedTuple):
     node: str
     session: Listed
 
 
-SORTS: Final[Mapping[str, Callable[[_Placed], Any]]] = {
-    "since": lambda placed: -(placed.session.since_ms or 0),
-    "waits": lambda placed: -(placed.session.waiting_bytes or 0),
-    "authid": lambda placed: placed.session.authid.casefold(),
-    "role": lambda placed: placed.session.authrole.casefold(),
-    "realm": lambda placed: placed.session.realm.casefold(),
-    "node": lambda placed: placed.node,
+SORTS: Final[Mapping[str, Callable[[_NodeSession], Any]]] = {
+    "since": lambda entry: -(entry.session.since_ms or 0),
+    "waits": lambda entry: -(entry.session.waiting_bytes or 0),
+    "authid": lambda entry: entry.session.authid.casefold(),
+    "role": lambda entry: entry.session.authrole.casefold(),
+    "realm": lambda entry: entry.session.realm.casefold(),
+    "node": lambda entry: entry.node,
 }
-# The same of a node's own sessions: what is to be told of them is made only of those that are told.
-_OWN_SORTS: Final[Mapping[str, Callable[[Session], Any]]] = {
+# The same orders for local sessions. Sorting these directly means that only the returned rows need a `Listed`.
+_LOCAL_SORTS: Final[Mapping[str, Callable[[Session], Any]]] = {
     "since": lambda session: -session.since,
     "waits": lambda session: -_waiting_bytes(session),
     "authid": lambda session: session.authid.casefold(),
@@ -72,97 +74,89 @@ _OWN_SORTS: Final[Mapping[str, Callable[[Session], Any]]] = {
 }
 
 
+@attrs.define(eq=False, repr=False)
 class SessionList:
-    """Answers for this node's sessions, and asks for those of all."""
+    """Lists the sessions of all nodes, and answers other nodes' queries for this node's sessions."""
 
-    def __init__(
-        self,
-        *,
-        ledger: Ledger,
-        cluster_queries: ClusterQueries,
-        searches: Searches,
-        sessions: Callable[[], Sequence[Session]],
-        clock: Clock,
-    ) -> None:
-        """`sessions` gives those of this node as a list that does not change."""
-        self._ledger: Final = ledger
-        self._cluster_queries: Final = cluster_queries
-        self._searches: Final = searches
-        self._sessions: Final = sessions
-        self._clock: Final = clock
-        cluster_queries.answer_later(SessionsOf, self._own, answers=ListedSessions)
+    _ledger: Ledger
+    _router: Router
+    _searches: Searches
+    _clock: Clock
 
-    def ask(self, asked: Wanted, told: Callable[[dict[str, Any]], None]) -> None:
-        """Tell the first sessions of the cluster; raises Unavailable if too much is being asked already.
+    def __attrs_post_init__(self) -> None:
+        self._router.cluster_queries.answer_later(SessionsOf, self._answer_query, answers=ListedSessions)
 
-        Of a node that does not answer in time, or is older, the replicated table tells what it knows.
+    def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
+        """Call `callback` with the matching sessions. Raises Unavailable if too many queries are pending.
+
+        If a node is too old or does not answer in time, its sessions are taken from the replicated table.
         """
 
-        def query_result(all_of: QueryResult) -> None:
-            placed = [_Placed(owner.name, each) for owner, answer in all_of.answers.items() for each in answer.sessions]
-            count = sum(answer.count for answer in all_of.answers.values())
+        def on_result(result: QueryResult) -> None:
+            answered = [
+                _NodeSession(owner.name, each) for owner, answer in result.answers.items() for each in answer.sessions
+            ]
+            count = sum(answer.count for answer in result.answers.values())
 
-            def tell(found: Found[SessionRow]) -> None:
-                every = [*placed, *(_Placed(row.owner.name, _of_table(row)) for row in found.rows)]
-                first = sorted(every, key=lambda each: (sort(each), each.session.id))[: question.limit]
-                told(
+            def merge(found: SearchResult[SessionRow]) -> None:
+                entries = [*answered, *(_NodeSession(row.owner.name, _from_table(row)) for row in found.rows)]
+                first = sorted(entries, key=lambda each: (sort(each), each.session.id))[: question.limit]
+                callback(
                     {
                         "count": count + found.total,
-                        "sessions": [_described(each) for each in first],
-                        "missing": list(all_of.missing),
+                        "sessions": [_to_json(each) for each in first],
+                        "missing": list(result.missing),
                     }
                 )
 
-            if all_of.missing:
+            if result.missing:
                 self._searches.run(
-                    lambda: self._rows_of(all_of.missing, question.realm),
+                    lambda: self._table_rows(result.missing, question.realm),
                     key=lambda row: _table_key(row, question, sort),
                     limit=question.limit,
-                    done=tell,
+                    done=merge,
                 )
             else:
-                tell(Found([], 0))
+                merge(SearchResult([], 0))
 
-        sort = SORTS[asked.sort]
-        question = SessionsOf(*asked)
-        self._cluster_queries.ask(question, query_result, nodes=self._homes())
+        sort = SORTS[query.sort]
+        question = SessionsOf(*query)
+        self._router.cluster_queries.ask(question, on_result, nodes=self._home_nodes())
 
-    def _homes(self) -> list[Owner]:
-        """This node first: after a fence the tables have its former incarnation, whose sessions have ended."""
+    def _home_nodes(self) -> list[Owner]:
+        """Return the nodes to query. After a fence, the tables still list this node's old incarnation, so skip it."""
         own = self._ledger.owner
         return [own, *(owner for owner in self._ledger.tables.up if owner.name != own.name)]
 
-    def _rows_of(self, nodes: Sequence[str], realm: str | None) -> Iterator[SessionRow]:
+    def _table_rows(self, nodes: Sequence[str], realm: str | None) -> Iterator[SessionRow]:
         for owner in [owner for owner in self._ledger.tables.up if owner.name in nodes]:
             for row in list(self._ledger.tables.session_table.owned(owner).values()):
                 if realm in (None, row.realm):
                     yield row
 
-    # ---- this node's part
-
-    def _own(self, question: SessionsOf, answer: Callable[[ListedSessions], None]) -> None:
-        sort = _OWN_SORTS.get(question.sort, _OWN_SORTS["since"])
+    def _answer_query(self, question: SessionsOf, answer: Callable[[ListedSessions], None]) -> None:
+        sort = _LOCAL_SORTS.get(question.sort, _LOCAL_SORTS["since"])
 
         def key(session: Session) -> tuple[Any, ...] | None:
-            chosen = question.realm in (None, session.realm) and (
-                fits(question.search, session.authid, session.authrole, str(session.id))
-                or fits(question.search, session.client.describe())
+            is_match = question.realm in (None, session.realm) and (
+                matches(question.search, session.authid, session.authrole, str(session.id))
+                or matches(question.search, session.client.describe())
             )
-            return (sort(session), session.id) if chosen else None
+            return (sort(session), session.id) if is_match else None
 
-        def done(found: Found[Session]) -> None:
-            answer(ListedSessions(found.total, [self._listed(session) for session in found.rows]))
+        def done(found: SearchResult[Session]) -> None:
+            answer(ListedSessions(found.total, [self._describe(session) for session in found.rows]))
 
-        self._searches.run(self._sessions, key=key, limit=min(question.limit, ROWS_MAX), done=done)
+        self._searches.run(self._router.open_sessions, key=key, limit=min(question.limit, ROWS_MAX), done=done)
 
-    def _listed(self, session: Session) -> Listed:
+    def _describe(self, session: Session) -> Listed:
         transport, serializer = session.client.kind
         return Listed(
             id=session.id,
-            realm=short(session.realm),
-            authid=short(session.authid),
-            authrole=short(session.authrole),
-            peer=short(transport_of(session.client.describe()).peer) if transport else "",
+            realm=truncate(session.realm),
+            authid=truncate(session.authid),
+            authrole=truncate(session.authrole),
+            peer=truncate(transport_of(session.client.describe()).peer) if transport else "",
             transport=transport,
             serializer=serializer,
             since_ms=self._clock.wall_ms() - round((self._clock.now() - session.since) * 1000),
@@ -173,29 +167,29 @@ class SessionList:
 
 
 def _waiting_bytes(session: Session) -> int:
-    """What waits for its client; one that can be resumed has a queue of its own before that of its connection."""
+    """Return the bytes queued for the client. A resumable session has its own queue, plus its connection's."""
     clients = {session.client, session.connection.client} if session.connection else {session.client}
-    return sum(getattr(client, "held_bytes", 0) for client in clients)  # who has no transport holds nothing
+    return sum(getattr(client, "held_bytes", 0) for client in clients)  # a client without a transport has no queue
 
 
-def _table_key(row: SessionRow, question: SessionsOf, sort: Callable[[_Placed], Any]) -> tuple[Any, ...] | None:
-    if not fits(question.search, row.authid, row.authrole, str(row.id), row.transport.peer):
+def _table_key(row: SessionRow, question: SessionsOf, sort: Callable[[_NodeSession], Any]) -> tuple[Any, ...] | None:
+    if not matches(question.search, row.authid, row.authrole, str(row.id), row.transport.peer):
         return None
-    return (sort(_Placed(row.owner.name, _of_table(row))), row.id)
+    return (sort(_NodeSession(row.owner.name, _from_table(row))), row.id)
 
 
-def _of_table(row: SessionRow) -> Listed:
+def _from_table(row: SessionRow) -> Listed:
     return Listed(
         id=row.id,
-        realm=short(row.realm),
-        authid=short(row.authid),
-        authrole=short(row.authrole),
-        peer=short(row.transport.peer),
+        realm=truncate(row.realm),
+        authid=truncate(row.authid),
+        authrole=truncate(row.authrole),
+        peer=truncate(row.transport.peer),
         transport=row.transport.type,
         serializer=row.transport.protocol,
     )
 
 
-def _described(placed: _Placed) -> dict[str, Any]:
-    session = msgspec.structs.asdict(placed.session)
-    return {"session": session.pop("id"), **session, "node": placed.node}
+def _to_json(entry: _NodeSession) -> dict[str, Any]:
+    session = msgspec.structs.asdict(entry.session)
+    return {"session": session.pop("id"), **session, "node": entry.node}

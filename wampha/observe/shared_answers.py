@@ -1,65 +1,68 @@
-"""Answers for which other nodes are asked: made once for all who want the same, and few at a time."""
+"""Shares HTTP responses that need a cluster query among identical requests, and limits how many are built at once."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 from functools import partial
+from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
 from wampha.errors import Unavailable
 from wampha.observe.http import HttpResponse, Respond, json, text
 from wampha.routing.ports import Cancellable, Clock
 
-_ANSWERS_MAX: Final = 8  # different ones that are being made at once
-_FRESH_S: Final = 1.0  # an answer is given again for so long, however many ask
-_KEPT_MAX: Final = 8  # answers that are given again
-_PATIENCE_S: Final = 8.0  # for an answer to be made; who asks on a command line waits for ten
-_UNAVAILABLE: Final = 503
+_ANSWERS_MAX: Final = 8  # different responses in progress
+_CACHE_S: Final = 1.0  # a response is cached for this long
+_CACHED_ANSWERS_MAX: Final = 8  # cached responses
+_TIMEOUT_S: Final = 8.0  # for building a response; the command line waits for 10 s
 
 
-class _Asked(NamedTuple):
-    tells: list[Respond]
+class _Pending(NamedTuple):
+    responders: list[Respond]
     timer: Cancellable
 
 
 class SharedAnswers:
-    """Those of one node."""
+    """A node's pending and recently built responses."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock: Final = clock
-        self._asked: Final[dict[Hashable, _Asked]] = {}  # that are being made
-        self._made: Final[dict[Hashable, tuple[float, HttpResponse]]] = {}  # the last ones, oldest first, and when
+        self._pending: Final[dict[Hashable, _Pending]] = {}
+        self._cache: Final[dict[Hashable, tuple[float, HttpResponse]]] = {}  # (time, response), oldest first
 
-    def ask(self, key: Hashable, make: Callable[[Callable[[dict[str, Any]], None]], None], tell: Respond) -> None:
-        """Tell the answer for this key as JSON; `make` gets whom to tell it, and may raise Unavailable."""
-        made_at, made = self._made.get(key, (0.0, None))
-        if made is not None and self._clock.now() - made_at < _FRESH_S:
-            tell(made)
+    def ask(self, key: Hashable, build: Callable[[Callable[[dict[str, Any]], None]], None], respond: Respond) -> None:
+        """Respond with the JSON result for `key`.
+
+        Unless the result is cached or in progress, call `build` with a callback for it. `build` may raise Unavailable.
+        """
+        cached_at, response = self._cache.get(key, (0.0, None))
+        if response is not None and self._clock.now() - cached_at < _CACHE_S:
+            respond(response)
             return
-        if key in self._asked:
-            self._asked[key].tells.append(tell)
+        if key in self._pending:
+            self._pending[key].responders.append(respond)
             return
-        if len(self._asked) >= _ANSWERS_MAX:
-            tell(text("Too much is being asked already; try again later.", _UNAVAILABLE))
+        if len(self._pending) >= _ANSWERS_MAX:
+            respond(text("Too many requests are in progress; try again later.", HTTPStatus.SERVICE_UNAVAILABLE))
             return
-        late = text("This node could not ask the others in time; try again later.", _UNAVAILABLE)
-        self._asked[key] = _Asked([tell], self._clock.call_later(_PATIENCE_S, self._end, key, late))
+        timed_out = text("The query to the other nodes timed out; try again later.", HTTPStatus.SERVICE_UNAVAILABLE)
+        self._pending[key] = _Pending([respond], self._clock.call_later(_TIMEOUT_S, self._finish, key, timed_out))
         try:
-            make(partial(self._told, key))
+            build(partial(self._on_built, key))
         except Unavailable as error:
-            self._end(key, text(str(error), _UNAVAILABLE))
+            self._finish(key, text(str(error), HTTPStatus.SERVICE_UNAVAILABLE))
 
-    def _told(self, key: Hashable, found: dict[str, Any]) -> None:
-        made = json(found)
-        self._made.pop(key, None)
-        self._made[key] = (self._clock.now(), made)
-        if len(self._made) > _KEPT_MAX:
-            del self._made[next(iter(self._made))]
-        self._end(key, made)
+    def _on_built(self, key: Hashable, result: dict[str, Any]) -> None:
+        response = json(result)
+        self._cache.pop(key, None)
+        self._cache[key] = (self._clock.now(), response)
+        if len(self._cache) > _CACHED_ANSWERS_MAX:
+            del self._cache[next(iter(self._cache))]
+        self._finish(key, response)
 
-    def _end(self, key: Hashable, reply: HttpResponse) -> None:
-        asked = self._asked.pop(key, None)
-        if asked is not None:  # else it comes too late
-            asked.timer.cancel()
-            for tell in asked.tells:
-                tell(reply)
+    def _finish(self, key: Hashable, response: HttpResponse) -> None:
+        pending = self._pending.pop(key, None)
+        if pending is not None:  # None after a timeout
+            pending.timer.cancel()
+            for respond in pending.responders:
+                respond(response)

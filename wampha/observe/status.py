@@ -1,14 +1,15 @@
-"""The status of one node, as one line of JSON in the log for each SIGUSR2, and for whoever asks."""
+"""Builds parts of a node's status, and the JSON line that the node logs on SIGUSR2."""
 
 from __future__ import annotations
 
 import hashlib
 import os
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
+import attrs
 import msgspec
 
 from wampha.routing.ports import Clock
@@ -18,70 +19,82 @@ from wampha.state.snapshot import Encoder
 from wampha.state.tables import Tables
 
 _PROCESS: Final = Path("/proc/self")
-_PIECES_MAX: Final = 10  # of a snapshot that one turn digests: less than 10 ms
+_PIECES_MAX: Final = 10  # snapshot pieces hashed per event-loop iteration, which takes less than 10 ms
+
+
+class StatusSource(Protocol):
+    """The node (`node.Node`)."""
+
+    def status(self) -> Mapping[str, Any]: ...
+
+
+class MachineHolder(Protocol):
+    """A ledger. It may replace its state machine at any time."""
+
+    @property
+    def machine(self) -> Machine: ...
 
 
 def table_sizes(tables: Tables) -> dict[str, Any]:
-    """How many rows there are; costs nothing."""
+    """Return the number of routes and registrations. This is cheap, because it does not scan the rows."""
     return {
         "routes": sum(len(index) for index in tables.routes.values()),
         "registrations": sum(len(index) for realm, index in tables.registrations.items() if realm != SINGLETONS),
     }
 
 
+@attrs.define(eq=False, repr=False)
 class StatusReport:
-    """The status with a digest of the tables, for who wants to know whether nodes agree.
+    """Adds a digest of the replicated tables to the node's status, so that operators can check that nodes agree.
 
-    The digest is equal on nodes that applied the same log up to the same index. Of large tables it takes many turns.
+    Nodes that applied the same log up to the same index have the same digest. Large tables are hashed over many
+    event-loop iterations.
     """
 
-    def __init__(self, *, status: Callable[[], dict[str, Any]], machine: Callable[[], Machine], clock: Clock) -> None:
-        """`machine` gives what holds the tables that `status` tells of."""
-        self._status: Final = status
-        self._machine: Final = machine
-        self._clock: Final = clock
-        self._asking: Final[deque[Callable[[dict[str, Any]], None]]] = deque()
+    _node: StatusSource
+    _ledger: MachineHolder
+    _clock: Clock
+    _callbacks: deque[Callable[[dict[str, Any]], None]] = attrs.field(factory=deque, init=False)
 
-    def ask(self, tell: Callable[[dict[str, Any]], None]) -> None:
-        """Tell the status, in this turn or a later one; who asks meanwhile is told the next one."""
-        self._asking.append(tell)
-        if len(self._asking) == 1:
-            self._begin()
+    def ask(self, callback: Callable[[dict[str, Any]], None]) -> None:
+        """Call `callback` with the status, at once or later. Concurrent requests are queued, and each gets its own."""
+        self._callbacks.append(callback)
+        if len(self._callbacks) == 1:
+            self._start()
 
-    def _begin(self) -> None:
-        encoder = self._machine().begin_snapshot("digest")
-        self._go_on(self._status(), encoder, hashlib.blake2b(digest_size=8))
+    def _start(self) -> None:
+        encoder = self._ledger.machine.begin_snapshot("digest")
+        self._hash_batch(self._node.status(), encoder, hashlib.blake2b(digest_size=8))
 
-    def _go_on(self, status: dict[str, Any], encoder: Encoder, digest: hashlib.blake2b) -> None:
+    def _hash_batch(self, status: Mapping[str, Any], encoder: Encoder, digest: hashlib.blake2b) -> None:
         for _ in range(_PIECES_MAX):
             piece = encoder.piece()
             if piece is None:
-                self._end({**status, "digest": digest.hexdigest()})
+                self._finish({**status, "digest": digest.hexdigest()})
                 return
             digest.update(piece)
-        self._clock.call_later(0, self._go_on, status, encoder, digest)
+        self._clock.call_later(0, self._hash_batch, status, encoder, digest)
 
-    def _end(self, status: dict[str, Any]) -> None:
-        self._asking.popleft()(status)
-        if self._asking:
-            self._begin()
+    def _finish(self, status: dict[str, Any]) -> None:
+        self._callbacks.popleft()(status)
+        if self._callbacks:
+            self._start()
 
 
 def process_usage() -> dict[str, Any]:
-    """Resident memory and open file descriptors, where the system tells them."""
+    """Return the PID, resident memory and number of open file descriptors, or {} if they cannot be read."""
     try:
-        pages, files = int((_PROCESS / "statm").read_text().split()[1]), _descriptors()
-    except OSError:  # not every system has them, and to look takes a descriptor, of which none may be left
+        pages, files = int((_PROCESS / "statm").read_text().split()[1]), _count_descriptors()
+    except OSError:  # there is no /proc, or no file descriptor is left to read it
         return {}
     return {"pid": os.getpid(), "resident_bytes": pages * os.sysconf("SC_PAGE_SIZE"), "file_descriptors": files}
 
 
-def _descriptors() -> int:
-    """Linux tells their number as the size of the folder since 6.2; to list thousands of them takes milliseconds."""
-    folder = _PROCESS / "fd"
-    return folder.stat().st_size or len(os.listdir(folder))
+def _count_descriptors() -> int:
+    """Count the open descriptors. Linux 6.2 and later report the count as the directory's size, which is faster."""
+    directory = _PROCESS / "fd"
+    return directory.stat().st_size or len(os.listdir(directory))
 
 
 def to_json_line(status: dict[str, Any]) -> str:
-    """`status` as one line of JSON."""
     return msgspec.json.encode(status).decode()

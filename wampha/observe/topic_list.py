@@ -1,42 +1,43 @@
-"""Which topics and procedures there are: the replicated tables say so, and home nodes who subscribes."""
+"""Lists the cluster's topics and procedures from the replicated tables. Subscribers come from their home nodes."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
+import attrs
 import msgspec
 
 from wampha.errors import Unavailable
 from wampha.names.patterns import PatternIndex
-from wampha.observe.searches import ROWS_MAX, Found, Searches, Wanted, fits, short
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.observe.searches import ROWS_MAX, ListQuery, Searches, SearchResult, matches, truncate
+from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Ledger
-from wampha.routing.sessions.session import Session
+from wampha.routing.router import Router
 from wampha.routing.singletons import REALM as SINGLETONS
 from wampha.state.commands import Owner
 from wampha.state.tables import Registration, Route
 
-_WHO_MAX: Final = 10  # subscribers of a topic of each node, and callees of a procedure, that are named
+_SESSIONS_SHOWN_MAX: Final = 10  # subscribers listed per topic, and callees per procedure
 
 
 class SubscribersOf(Question, frozen=True, tag="SubscribersOf"):
-    """How many of your sessions have each of these subscriptions, and who are the first?"""
+    """Asks a node for the number of its subscribers, and the first few of them, for each subscription."""
 
     subscriptions: list[tuple[str, int]]  # (realm, id)
 
 
 class PopularTopics(Question, frozen=True, tag="PopularTopics"):
-    """Which topics have most subscribers at your node?"""
+    """Asks a node for the matching subscriptions that have the most subscribers there."""
 
-    search: str  # in small letters; empty: all
+    search: str  # casefolded; empty matches everything
     realm: str | None
 
 
 class Popular(msgspec.Struct, frozen=True, array_like=True):
-    """A subscription, and how many sessions of one node have it."""
+    """A subscription and its number of subscribers on one node."""
 
     realm: str
     id: int
@@ -44,20 +45,20 @@ class Popular(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Who(msgspec.Struct, frozen=True, array_like=True):
-    """A session."""
+    """A subscriber's session ID and authid."""
 
     session: int
     authid: str
 
 
 class ListedSubscribers(msgspec.Struct, frozen=True, array_like=True):
-    """Of one subscription at one node."""
+    """The subscribers of one subscription on one node."""
 
     count: int
     first: list[Who]
 
 
-class _Placed(NamedTuple):
+class _RealmRow(NamedTuple):
     realm: str
     row: Any  # Route or Registration
 
@@ -65,7 +66,7 @@ class _Placed(NamedTuple):
 TOPIC_SORTS: Final[Mapping[str, Callable[[Route], Any]]] = {
     "uri": lambda route: route.topic,
     "created": lambda route: -route.created,
-    "subscribers": lambda route: 0,  # only home nodes know
+    "subscribers": lambda route: 0,  # the tables have no subscriber counts; see `_ask_popular`
 }
 PROCEDURE_SORTS: Final[Mapping[str, Callable[[Registration], Any]]] = {
     "uri": lambda registration: registration.procedure,
@@ -74,160 +75,166 @@ PROCEDURE_SORTS: Final[Mapping[str, Callable[[Registration], Any]]] = {
 }
 
 
+@attrs.define(eq=False, repr=False)
 class TopicList:
-    """Topics and patterns that have subscribers, in all realms."""
+    """Lists the topics and patterns that have subscribers, in all realms."""
 
-    def __init__(
-        self,
-        *,
-        ledger: Ledger,
-        cluster_queries: ClusterQueries,
-        searches: Searches,
-        subscribers: Callable[[str, int], Collection[Session]],
-    ) -> None:
-        """`subscribers` gives this node's for a realm and a subscription id."""
-        self._ledger: Final = ledger
-        self._cluster_queries: Final = cluster_queries
-        self._searches: Final = searches
-        self._subscribers: Final = subscribers
-        cluster_queries.answer(SubscribersOf, self._own, answers=list[ListedSubscribers])
-        cluster_queries.answer_later(PopularTopics, self._own_popular, answers=list[Popular])
+    _ledger: Ledger
+    _router: Router
+    _searches: Searches
 
-    def ask(self, asked: Wanted, told: Callable[[dict[str, Any]], None]) -> None:
-        """Tell the first topics, and how many subscribers each has; `told` may be called later."""
-        sort = TOPIC_SORTS[asked.sort]
+    def __attrs_post_init__(self) -> None:
+        self._router.cluster_queries.answer(SubscribersOf, self._answer_subscribers, answers=list[ListedSubscribers])
+        self._router.cluster_queries.answer_later(PopularTopics, self._answer_popular, answers=list[Popular])
 
-        def key(placed: _Placed) -> tuple[Any, ...] | None:
-            route: Route = placed.row
-            return (sort(route), route.id) if fits(asked.search, route.topic) else None
+    def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
+        """Call `callback` with the matching topics and their subscriber counts, at once or later."""
+        sort = TOPIC_SORTS[query.sort]
 
-        def done(found: Found[_Placed]) -> None:
-            if asked.sort == "subscribers" and found.total > 1:
-                self._ask_popular(asked, lambda rows, missing: self._count(Found(rows, found.total), told, missing))
+        def key(entry: _RealmRow) -> tuple[Any, ...] | None:
+            route: Route = entry.row
+            return (sort(route), route.id) if matches(query.search, route.topic) else None
+
+        def done(found: SearchResult[_RealmRow]) -> None:
+            if query.sort == "subscribers" and found.total > 1:
+                self._ask_popular(
+                    query,
+                    lambda rows, missing: self._add_subscribers(SearchResult(rows, found.total), callback, missing),
+                )
             else:
-                self._count(found, told)
+                self._add_subscribers(found, callback)
 
         self._searches.run(
-            lambda: _placed(self._ledger.tables.routes, asked.realm), key=key, limit=asked.limit, done=done
+            lambda: _iter_rows(self._ledger.tables.routes, query.realm), key=key, limit=query.limit, done=done
         )
 
-    def _count(
-        self, found: Found[_Placed], told: Callable[[dict[str, Any]], None], missing: tuple[str, ...] = ()
+    def _add_subscribers(
+        self, found: SearchResult[_RealmRow], callback: Callable[[dict[str, Any]], None], missing: tuple[str, ...] = ()
     ) -> None:
-        """Ask who has subscribed to the topics that are told; `missing`: who has not said which these are."""
-        nodes = dict.fromkeys(owner for placed in found.rows for owner in placed.row.owners)
-        question = SubscribersOf([(placed.realm, placed.row.id) for placed in found.rows])
+        """Query the subscribers of the found topics. `missing` names the nodes that did not answer `PopularTopics`."""
+        nodes = dict.fromkeys(owner for entry in found.rows for owner in entry.row.owners)
+        question = SubscribersOf([(entry.realm, entry.row.id) for entry in found.rows])
         try:
-            self._cluster_queries.ask(question, lambda all_of: told(_topics(found, all_of, missing)), nodes=nodes)
-        except Unavailable:  # too much is being asked already
-            told(_topics(found, QueryResult({}, tuple(owner.name for owner in nodes)), missing))
+            self._router.cluster_queries.ask(
+                question, lambda result: callback(_topics_json(found, result, missing)), nodes=nodes
+            )
+        except Unavailable:  # too many pending queries
+            callback(_topics_json(found, QueryResult({}, tuple(owner.name for owner in nodes)), missing))
 
-    def _ask_popular(self, asked: Wanted, told: Callable[[list[_Placed], tuple[str, ...]], None]) -> None:
-        """Find the topics with most subscribers: each node names its first `ROWS_MAX`, and these are added up."""
+    def _ask_popular(self, query: ListQuery, callback: Callable[[list[_RealmRow], tuple[str, ...]], None]) -> None:
+        """Find the topics with the most subscribers, by adding up the top `ROWS_MAX` of each node."""
 
-        def query_result(all_of: QueryResult) -> None:
+        def on_result(result: QueryResult) -> None:
             counts = Counter[tuple[str, int]]()
-            for answer in all_of.answers.values():
+            for answer in result.answers.values():
                 counts.update({(each.realm, each.id): each.count for each in answer})
             rows = (
-                _Placed(realm, self._ledger.tables.subscription(realm, subscription))
-                for (realm, subscription), _ in counts.most_common(asked.limit)
+                _RealmRow(realm, self._ledger.tables.subscription(realm, subscription))
+                for (realm, subscription), _ in counts.most_common(query.limit)
             )
-            told([placed for placed in rows if placed.row is not None], all_of.missing)
+            callback([entry for entry in rows if entry.row is not None], result.missing)
 
         try:
-            self._cluster_queries.ask(PopularTopics(asked.search, asked.realm), query_result)
-        except Unavailable:  # too much is being asked already
-            told([], tuple(owner.name for owner in self._ledger.tables.up))
+            self._router.cluster_queries.ask(PopularTopics(query.search, query.realm), on_result)
+        except Unavailable:  # too many pending queries
+            callback([], tuple(owner.name for owner in self._ledger.tables.up))
 
-    def _own_popular(self, question: PopularTopics, answer: Callable[[list[Popular]], None]) -> None:
-        def key(placed: _Placed) -> tuple[Any, ...] | None:
-            if not fits(question.search, placed.row.topic):
+    def _answer_popular(self, question: PopularTopics, answer: Callable[[list[Popular]], None]) -> None:
+        def key(entry: _RealmRow) -> tuple[Any, ...] | None:
+            if not matches(question.search, entry.row.topic):
                 return None
-            count = len(self._subscribers(placed.realm, placed.row.id))
-            return (-count, placed.row.id) if count else None
+            count = len(self._router.subscribers(entry.realm, entry.row.id))
+            return (-count, entry.row.id) if count else None
 
-        def done(found: Found[_Placed]) -> None:
-            answer([Popular(realm, row.id, len(self._subscribers(realm, row.id))) for realm, row in found.rows])
+        def done(found: SearchResult[_RealmRow]) -> None:
+            answer([Popular(realm, row.id, len(self._router.subscribers(realm, row.id))) for realm, row in found.rows])
 
         self._searches.run(
-            lambda: _placed(self._ledger.tables.routes, question.realm), key=key, limit=ROWS_MAX, done=done
+            lambda: _iter_rows(self._ledger.tables.routes, question.realm), key=key, limit=ROWS_MAX, done=done
         )
 
-    def _own(self, question: SubscribersOf) -> list[ListedSubscribers]:
-        found = (self._subscribers(realm, subscription) for realm, subscription in question.subscriptions)
+    def _answer_subscribers(self, question: SubscribersOf) -> list[ListedSubscribers]:
+        found = (self._router.subscribers(realm, subscription) for realm, subscription in question.subscriptions)
         return [
-            ListedSubscribers(len(each), [Who(one.id, short(one.authid)) for one in islice(each, _WHO_MAX)])
+            ListedSubscribers(
+                len(each), [Who(session.id, truncate(session.authid)) for session in islice(each, _SESSIONS_SHOWN_MAX)]
+            )
             for each in found
         ]
 
 
+@attrs.define(eq=False, repr=False)
 class ProcedureList:
-    """Procedures and patterns that are offered, in all realms."""
+    """Lists the registered procedures and patterns, in all realms."""
 
-    def __init__(self, *, ledger: Ledger, searches: Searches) -> None:
-        self._ledger: Final = ledger
-        self._searches: Final = searches
+    _ledger: Ledger
+    _searches: Searches
 
-    def ask(self, asked: Wanted, told: Callable[[dict[str, Any]], None]) -> None:
-        """Tell the first procedures and their callees; `told` may be called later."""
-        sort = PROCEDURE_SORTS[asked.sort]
+    def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
+        """Call `callback` with the matching procedures and their callees, at once or later."""
+        sort = PROCEDURE_SORTS[query.sort]
 
-        def key(placed: _Placed) -> tuple[Any, ...] | None:
-            registration: Registration = placed.row
-            if placed.realm == SINGLETONS or not fits(asked.search, registration.procedure):
+        def key(entry: _RealmRow) -> tuple[Any, ...] | None:
+            registration: Registration = entry.row
+            if entry.realm == SINGLETONS or not matches(query.search, registration.procedure):
                 return None
             return (sort(registration), registration.id)
 
-        def done(found: Found[_Placed]) -> None:
-            told({"count": found.total, "procedures": [self._procedure(*each) for each in found.rows], "missing": []})
+        def done(found: SearchResult[_RealmRow]) -> None:
+            callback(
+                {
+                    "count": found.total,
+                    "procedures": [self._procedure_json(*each) for each in found.rows],
+                    "missing": [],
+                }
+            )
 
         self._searches.run(
-            lambda: _placed(self._ledger.tables.registrations, asked.realm), key=key, limit=asked.limit, done=done
+            lambda: _iter_rows(self._ledger.tables.registrations, query.realm), key=key, limit=query.limit, done=done
         )
 
-    def _procedure(self, realm: str, registration: Registration) -> dict[str, Any]:
+    def _procedure_json(self, realm: str, registration: Registration) -> dict[str, Any]:
         return {
-            **_described(realm, registration.id, registration.procedure, registration.match, registration.created),
+            **_common_fields(realm, registration.id, registration.procedure, registration.match, registration.created),
             "policy": registration.policy,
             "count": len(registration.callees),
             "callees": [
                 {"session": each.session, "authid": self._authid(realm, each.session), "node": each.owner.name}
-                for each in registration.callees[:_WHO_MAX]
+                for each in registration.callees[:_SESSIONS_SHOWN_MAX]
             ],
         }
 
     def _authid(self, realm: str, session: int) -> str:
         row = self._ledger.tables.session_table.get(realm, session)
-        return "" if row is None else short(row.authid)
+        return "" if row is None else truncate(row.authid)
 
 
-def _placed(tables: Mapping[str, PatternIndex[Any]], realm: str | None) -> Iterator[_Placed]:
-    """The rows of each realm as they are when its turn comes."""
+def _iter_rows(tables: Mapping[str, PatternIndex[Any]], realm: str | None) -> Iterator[_RealmRow]:
+    """Yield the rows of one realm or of all. Each realm's rows are copied when the iteration reaches that realm."""
     for name in list(tables) if realm is None else (realm,):
         for row in list(tables.get(name, ())):
-            yield _Placed(name, row)
+            yield _RealmRow(name, row)
 
 
-def _topics(found: Found[_Placed], all_of: QueryResult, missing: tuple[str, ...]) -> dict[str, Any]:
-    answers: Mapping[Owner, list[ListedSubscribers]] = all_of.answers
+def _topics_json(found: SearchResult[_RealmRow], result: QueryResult, missing: tuple[str, ...]) -> dict[str, Any]:
+    answers: Mapping[Owner, list[ListedSubscribers]] = result.answers
     topics = []
-    for place, (realm, route) in enumerate(found.rows):
-        told = {owner.name: answer[place] for owner, answer in answers.items()}
+    for index, (realm, route) in enumerate(found.rows):
+        by_node = {owner.name: answer[index] for owner, answer in answers.items()}
         topics.append(
             {
-                **_described(realm, route.id, route.topic, route.match, route.created),
+                **_common_fields(realm, route.id, route.topic, route.match, route.created),
                 "nodes": sorted(owner.name for owner in route.owners),
-                "count": sum(each.count for each in told.values()),
+                "count": sum(each.count for each in by_node.values()),
                 "subscribers": [
-                    {"session": who.session, "authid": who.authid, "node": node}
-                    for node, each in told.items()
-                    for who in each.first
-                ][:_WHO_MAX],
+                    {"session": subscriber.session, "authid": subscriber.authid, "node": node}
+                    for node, each in by_node.items()
+                    for subscriber in each.first
+                ][:_SESSIONS_SHOWN_MAX],
             }
         )
-    return {"count": found.total, "topics": topics, "missing": list(dict.fromkeys(missing + all_of.missing))}
+    return {"count": found.total, "topics": topics, "missing": list(dict.fromkeys(missing + result.missing))}
 
 
-def _described(realm: str, row_id: int, uri: str, match: str, created_ms: int) -> dict[str, Any]:
-    return {"id": row_id, "realm": short(realm), "uri": short(uri), "match": match, "created_ms": created_ms}
+def _common_fields(realm: str, row_id: int, uri: str, match: str, created_ms: int) -> dict[str, Any]:
+    return {"id": row_id, "realm": truncate(realm), "uri": truncate(uri), "match": match, "created_ms": created_ms}

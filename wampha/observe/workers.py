@@ -1,7 +1,6 @@
-"""Workers of a node as one, for those who watch it: statuses, samples and rows of lists.
+"""Merges the statuses and list rows of a node's workers, so that operators see one entry per node.
 
-Each worker is a member of the cluster and answers for itself (`wampha/names/workers.py`). What is told to people and
-their tools has one entry for each node.
+Each worker is a cluster member and reports separately (`wampha/names/workers.py`).
 """
 
 from __future__ import annotations
@@ -16,66 +15,67 @@ Status = Mapping[str, Any]
 
 _SUMS: Final = ("connections", "descriptors_max", "sessions", "resident_bytes", "file_descriptors")
 _SUMS_BY_KEY: Final = ("counters", "received", "detached")
-# The times are there because a new process of any worker begins new rates.
-_MOST: Final = ("lag", "barrier_lag", "late", "late_s", "uptime_s", "started_s")
+# Merged by maximum. `started_s` then changes when any worker restarts, so the dashboard computes no rate across that.
+_MAXIMA: Final = ("lag", "barrier_lag", "late", "late_s", "uptime_s", "started_s")
 
 
-def overview(found: Status) -> dict[str, Any]:
-    """The status of a cluster, with one entry for each node; a node whose only members are its workers is alone."""
-    voters, asked = found["voters"], found["node"]
-    alone = has_workers(voters) and nodes_in(voters) == [node_of(asked)]
+def merge_cluster_status(found: Status) -> dict[str, Any]:
+    """Return the cluster status with one entry per node. A cluster of one node's workers appears as standalone."""
+    voters, local_name = found["voters"], found["node"]
+    alone = has_workers(voters) and nodes_in(voters) == [node_of(local_name)]
     groups: dict[str, list[Status]] = {}
     for status in found["nodes"]:
         groups.setdefault(node_of(status["name"]), []).append(status)
     leader = found.get("leader")
     return {
         **found,
-        "node": node_of(asked),
+        "node": node_of(local_name),
         "cluster": None if alone else found["cluster"],
         "voters": [] if alone else voters,
         "leader": None if alone or leader is None else node_of(leader),
         "missing": [name for name in nodes_in(found["missing"]) if name not in groups],
-        "nodes": [node_status(name, groups[name], alone=alone, mute=found["missing"]) for name in sorted(groups)],
+        "nodes": [node_status(name, groups[name], alone=alone, timed_out=found["missing"]) for name in sorted(groups)],
     }
 
 
 def node_status(
-    name: str, statuses: Sequence[Status], *, alone: bool = False, mute: Collection[str] = ()
+    name: str, statuses: Sequence[Status], *, alone: bool = False, timed_out: Collection[str] = ()
 ) -> dict[str, Any]:
-    """What the workers of one node say, as one of them would if it had all clients.
+    """Merge the statuses of a node's workers into the status of the node.
 
-    What a node tells of the cluster is that of the first. `mute`: members that have not answered.
+    Cluster-wide values come from the first worker. `alone` is True for a standalone node, and `timed_out` names
+    the members that did not answer.
     """
     by_name = {status["name"]: status for status in statuses}
     first = by_name.get(name, statuses[0])
-    told: dict[str, Any] = {**first, "name": name, "links": {} if alone else _links(name, statuses)}
+    merged: dict[str, Any] = {**first, "name": name, "links": {} if alone else _links(name, statuses)}
     if alone:
-        told["role"] = "single"
-    told["nodes"] = len(nodes_in(member.partition("/")[0] for member in first.get("members", ()))) or first["nodes"]
-    if "config" in told:
-        told["config"] = {**told["config"], "differing": _differing(name, first["config"]["differing"])}
+        merged["role"] = "single"
+    merged["nodes"] = len(nodes_in(member.partition("/")[0] for member in first.get("members", ()))) or first["nodes"]
+    if "config" in merged:
+        merged["config"] = {**merged["config"], "differing": _differing(name, first["config"]["differing"])}
     count = first.get("workers", 1)
     if count == 1 and len(statuses) == 1:
-        return told
-    told |= {key: sum(status.get(key, 0) for status in statuses) for key in _SUMS}
-    told |= {key: _added(status.get(key, {}) for status in statuses) for key in _SUMS_BY_KEY if key in first}
-    told |= {key: max(status.get(key, 0) for status in statuses) for key in _MOST}
-    told["slow"] = _slow([status["slow"] for status in statuses])
-    told["turns"] = _turns([status["turns"] for status in statuses if status["connections"] or status is first])
-    there = range(1, (max(count, VOTERS) if alone else count) + 1)
-    silent = [number for number in there if worker_name(name, number) not in by_name]
+        return merged
+    merged |= {key: sum(status.get(key, 0) for status in statuses) for key in _SUMS}
+    merged |= {key: _sum_by_key(status.get(key, {}) for status in statuses) for key in _SUMS_BY_KEY if key in first}
+    merged |= {key: max(status.get(key, 0) for status in statuses) for key in _MAXIMA}
+    merged["slow"] = _slow([status["slow"] for status in statuses])
+    merged["turns"] = _turns([status["turns"] for status in statuses if status["connections"] or status is first])
+    expected = range(1, (max(count, VOTERS) if alone else count) + 1)
+    absent = [number for number in expected if worker_name(name, number) not in by_name]
     reasons = [
-        f"worker {number} {'did not answer in time' if worker_name(name, number) in mute else 'is not there'}"
-        for number in silent
+        f"worker {number} {'did not answer in time' if worker_name(name, number) in timed_out else 'is not running'}"
+        for number in absent
     ]
     for status in statuses:
         reasons.extend(reason for reason in status.get("reasons", ()) if reason not in reasons)
-    told["reasons"] = reasons
-    told["ready"] = not any(number <= count for number in silent) and all(status["ready"] for status in statuses)
-    return told
+    merged["reasons"] = reasons
+    merged["ready"] = not any(number <= count for number in absent) and all(status["ready"] for status in statuses)
+    return merged
 
 
-def _added(parts: Iterable[Mapping[str, int]]) -> dict[str, int]:
+def _sum_by_key(parts: Iterable[Mapping[str, int]]) -> dict[str, int]:
     total = Counter[str]()
     for part in parts:
         total.update(part)
@@ -83,7 +83,7 @@ def _added(parts: Iterable[Mapping[str, int]]) -> dict[str, int]:
 
 
 def _links(name: str, statuses: Sequence[Status]) -> dict[str, Any]:
-    """To other nodes; the worst of those that lead to one decides."""
+    """Merge the workers' links into one per other node. The worst link determines its state."""
     found: dict[str, dict[str, Any]] = {}
     for status in statuses:
         for peer, link in status["links"].items():
@@ -112,17 +112,17 @@ def _slow(parts: Sequence[Status]) -> dict[str, Any]:
 
 
 def _turns(parts: Sequence[Status]) -> dict[str, Any]:
-    """Busy is a node as its workers are on average: at 100 % none has time left."""
+    """Merge the event-loop statistics. Busy time is the workers' average, so 100 % means that all are saturated."""
     return {
         "count": sum(part["count"] for part in parts),
         "longest_s": max(part["longest_s"] for part in parts),
         "total_s": round(sum(part["total_s"] for part in parts) / len(parts), 3),
-        "lasting_s": _added(part["lasting_s"] for part in parts),
+        "lasting_s": _sum_by_key(part["lasting_s"] for part in parts),
     }
 
 
-def rows(found: dict[str, Any]) -> dict[str, Any]:
-    """A list of sessions, topics or procedures, with the names of nodes wherever one stands."""
+def use_node_names(found: dict[str, Any]) -> dict[str, Any]:
+    """Replace worker names with node names in a list of sessions, topics or procedures."""
     return {key: _renamed(key, value) for key, value in found.items()}
 
 
@@ -132,5 +132,5 @@ def _renamed(key: str, value: Any) -> Any:
     if key in ("nodes", "missing"):
         return nodes_in(value)
     if isinstance(value, list):
-        return [rows(each) if isinstance(each, dict) else each for each in value]
+        return [use_node_names(each) if isinstance(each, dict) else each for each in value]
     return value

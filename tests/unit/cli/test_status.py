@@ -101,7 +101,7 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
             [
                 "b: this voter is down or unreachable; start it, or check its log",
                 "c: this voter is down or unreachable; start it, or check its log",
-                "2 of 3 voters are missing: nothing can be decided until a majority is back",
+                "2 of 3 voters are missing: the cluster has no quorum until a majority is back",
             ],
         ),
         (
@@ -109,10 +109,10 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
             [
                 "b: this voter is running, but is not ready for clients yet",
                 "c: this voter is down or unreachable; start it, or check its log",
-                "nobody leads: nothing can be decided until somebody is elected, for which c may have to be back",
+                "no leader: the cluster cannot commit changes until one is elected; the election may need c",
             ],
         ),
-        (cluster(leader=None), ["nobody leads: nothing can be decided until somebody is elected"]),
+        (cluster(leader=None), ["no leader: the cluster cannot commit changes until one is elected"]),
         (cluster(node("a"), node("b", version="2"), node("c")), ["nodes have different versions: 1, 2"]),
         (
             cluster(
@@ -135,7 +135,7 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
             [
                 "b: this voter is down or unreachable; start it, or check its log",
                 "c: this voter is down or unreachable; start it, or check its log",
-                "2 of 3 voters are missing: nothing can be decided until a majority is back",
+                "2 of 3 voters are missing: the cluster has no quorum until a majority is back",
                 "a: no link to b, c",
             ],
         ),

@@ -1,4 +1,4 @@
-"""The audit log: structured, and repeats are cut short but told."""
+"""The audit log is structured and rate-limited."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def test_an_event_is_one_line_with_its_fields_and_repeats_are_summed_up() -> Non
             audit.record("denied", {"authid": "joe", "number": number})
         audit.record("authenticated", {"authid": "eva"})
         clock.advance(AUDIT_PERIOD_S)
-        told = len(lines)
+        count = len(lines)
         audit.record("denied", {"authid": "joe", "number": 0})
         clock.advance(AUDIT_PERIOD_S)
         for number in range(AUDIT_LINES_MAX + 2):
@@ -28,14 +28,14 @@ def test_an_event_is_one_line_with_its_fields_and_repeats_are_summed_up() -> Non
     texts = [formatEvent(line) for line in lines]
     assert texts[0] == "denied authid='joe' number=0"
     assert lines[3]["audit_number"] == 3
-    assert texts[AUDIT_LINES_MAX:told] == ["authenticated authid='eva'", "denied 7 more within 1.0 s"]
-    assert texts[told] == "denied authid='joe' number=0"
+    assert texts[AUDIT_LINES_MAX:count] == ["authenticated authid='eva'", "denied 7 more within 1.0 s"]
+    assert texts[count] == "denied authid='joe' number=0"
     assert texts[-1] == "lost 2 more within 1.0 s"
     assert clock.pending() == 0
     assert {line["log_namespace"] for line in lines} == {"wampha.audit"}
 
 
-def test_what_a_stranger_has_written_makes_no_endless_line() -> None:
+def test_long_values_are_truncated() -> None:
     lines = list[LogEvent]()
     globalLogPublisher.addObserver(lines.append)
     try:

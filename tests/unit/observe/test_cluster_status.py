@@ -1,24 +1,25 @@
-"""The whole cluster as one node sees it: with a deadline, and without asking it again for everybody who looks."""
+"""Collecting the cluster status: timeouts, missing nodes and caching."""
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from tests.support.core import Cluster, Node
 from wampha.observe import cluster_status
-from wampha.observe.cluster_status import PATIENCE_S, ClusterStatus
+from wampha.observe.cluster_status import TIMEOUT_S, ClusterStatus
 
 
 class Watch:
-    """A cluster of which each node can be asked for an overview."""
+    """A cluster with a `ClusterStatus` on each node."""
 
     def __init__(self, *names: str) -> None:
         self.cluster = Cluster(*names)
         self.reports = 0
         self.overviews = {name: self._cluster_status(self.cluster[name]) for name in names}
-        self.told: list[dict[str, Any]] = []
+        self.results: list[dict[str, Any]] = []
 
     def _cluster_status(self, node: Node) -> ClusterStatus:
         def report() -> dict[str, Any]:
@@ -29,24 +30,23 @@ class Watch:
             ledger=node.ledger,
             cluster_queries=node.router.cluster_queries,
             clock=node.clock,
-            report=report,
-            frame=lambda: {"node": node.owner.name},
+            reporter=SimpleNamespace(report=report, cluster_fields=lambda: {"node": node.owner.name}),
         )
 
     def ask(self, name: str) -> None:
-        self.overviews[name].ask(self.told.append)
+        self.overviews[name].ask(self.results.append)
 
     def names(self) -> list[str]:
-        return [report["name"] for report in self.told[-1]["nodes"]]
+        return [report["name"] for report in self.results[-1]["nodes"]]
 
 
-def test_every_node_says_something_of_itself() -> None:
+def test_the_status_has_a_report_from_every_node() -> None:
     watch = Watch("c", "a", "b")
     watch.cluster["b"].join()
     watch.ask("a")
-    assert watch.told == []
+    assert watch.results == []
     watch.cluster.settle()
-    assert watch.told == [
+    assert watch.results == [
         {
             "node": "a",
             "partial": False,
@@ -57,34 +57,34 @@ def test_every_node_says_something_of_itself() -> None:
     assert not watch.cluster["a"].clock._timers
 
 
-def test_who_does_not_answer_in_time_is_missing_and_comes_too_late() -> None:
+def test_a_late_node_is_missing_and_its_answer_is_ignored() -> None:
     watch = Watch("a", "b", "c")
     watch.cluster.hold("c")
     watch.ask("a")
     watch.cluster.settle()
-    assert watch.told == []
-    watch.cluster["a"].tick(PATIENCE_S)
+    assert watch.results == []
+    watch.cluster["a"].tick(TIMEOUT_S)
     assert watch.names() == ["a", "b"]
-    assert watch.told[0]["partial"] and watch.told[0]["missing"] == ["c"]
+    assert watch.results[0]["partial"] and watch.results[0]["missing"] == ["c"]
     watch.cluster.held.clear()
     watch.cluster.settle()
-    assert len(watch.told) == 1
+    assert len(watch.results) == 1
     watch.cluster["a"].tick(1.0)
     watch.ask("a")
     watch.cluster.settle()
     assert watch.names() == ["a", "b", "c"]
 
 
-def test_an_answer_to_an_earlier_question_is_none_to_the_next_one() -> None:
+def test_an_answer_to_an_earlier_round_is_ignored() -> None:
     watch = Watch("a", "b")
     watch.cluster.hold("b")
     watch.ask("a")
-    watch.cluster["a"].tick(PATIENCE_S)
+    watch.cluster["a"].tick(TIMEOUT_S)
     watch.cluster["a"].tick(0.5)
     watch.ask("a")
     watch.cluster.held.clear()
     watch.cluster.settle()
-    assert [each["missing"] for each in watch.told] == [["b"], []]
+    assert [each["missing"] for each in watch.results] == [["b"], []]
 
 
 def test_a_node_that_dies_meanwhile_is_not_missing() -> None:
@@ -93,45 +93,45 @@ def test_a_node_that_dies_meanwhile_is_not_missing() -> None:
     watch.ask("a")
     watch.cluster.die("c")
     watch.cluster.settle()
-    assert watch.names() == ["a", "b"] and not watch.told[0]["partial"]
+    assert watch.names() == ["a", "b"] and not watch.results[0]["partial"]
 
 
-def test_many_who_look_cause_one_question() -> None:
+def test_concurrent_requests_share_one_query() -> None:
     watch = Watch("a", "b")
     for _ in range(5):
         watch.ask("a")
     watch.cluster.settle()
     watch.ask("a")
-    assert len(watch.told) == 6 and watch.reports == 2
+    assert len(watch.results) == 6 and watch.reports == 2
     watch.cluster["a"].clock.advance(1.0)
     watch.ask("a")
     watch.cluster.settle()
-    assert len(watch.told) == 7 and watch.reports == 4
+    assert len(watch.results) == 7 and watch.reports == 4
 
 
-def test_who_cannot_be_asked_is_missing_at_once() -> None:
+def test_an_unreachable_node_is_missing_at_once() -> None:
     watch = Watch("a", "b")
     watch.cluster["a"].outbox.network = lambda target, relayed: False
     watch.ask("a")
-    assert watch.names() == ["a"] and watch.told[0]["missing"] == ["b"]
+    assert watch.names() == ["a"] and watch.results[0]["missing"] == ["b"]
 
 
-def test_a_bounded_number_of_nodes_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_queried_nodes_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_status, "NODES_MAX", 2)
     watch = Watch("a", "b", "c", "d")
     watch.ask("a")
     watch.cluster.settle()
-    assert watch.names() == ["a", "b", "c"] and watch.told[0]["missing"] == ["d"]
+    assert watch.names() == ["a", "b", "c"] and watch.results[0]["missing"] == ["d"]
 
 
-def test_a_node_on_its_own_answers_at_once() -> None:
+def test_a_standalone_node_answers_at_once() -> None:
     watch = Watch("a")
     watch.ask("a")
     assert watch.names() == ["a"]
 
 
 @pytest.mark.slow
-def test_when_too_much_is_asked_already_the_others_are_missing() -> None:
+def test_other_nodes_are_missing_if_too_many_queries_are_pending() -> None:
     watch = Watch("a", "b")
     watch.cluster.hold("b")
     cluster_queries = watch.cluster["a"].router.cluster_queries
@@ -140,5 +140,5 @@ def test_when_too_much_is_asked_already_the_others_are_missing() -> None:
     for _ in range(watch.cluster["a"].limits.gathers_max):
         cluster_queries.ask(StatusOf(), lambda _: None)
     watch.ask("a")
-    watch.cluster["a"].clock.advance(PATIENCE_S)
-    assert watch.told[0]["missing"] == ["b"]
+    watch.cluster["a"].clock.advance(TIMEOUT_S)
+    assert watch.results[0]["missing"] == ["b"]

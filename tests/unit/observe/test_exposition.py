@@ -1,4 +1,4 @@
-"""What Prometheus is told: well-formed, complete, documented, and without labels that grow."""
+"""The metrics are well-formed, complete and documented, and their labels have few values."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def test_values_and_labels_are_those_of_the_reading() -> None:
     assert value(told, "process_cpu_seconds_total") == 3.5
 
 
-def test_what_a_node_on_its_own_has_not_is_left_out() -> None:
+def test_a_standalone_node_omits_cluster_metrics() -> None:
     alone = reading(links={})
     for name in ("term", "recovering", "log_entries", "lease_left_s"):
         del alone.status[name]  # type: ignore[attr-defined]
@@ -133,6 +133,6 @@ def test_the_format_is_the_one_that_is_asked_for() -> None:
 
 
 @pytest.mark.parametrize("accept", ["application/openmetrics-text;version=x.y", "text/plain;version=", ";;,,==", "*/*"])
-def test_a_strange_wish_gets_the_plain_format(accept: str) -> None:
+def test_an_invalid_accept_header_gets_the_plain_format(accept: str) -> None:
     body, _ = Exposition(reading()).encode(accept)
     assert b"wampha_build_info" in body

@@ -1,4 +1,4 @@
-"""What the status page plots, from before it was opened."""
+"""The samples for the dashboard's plots."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from wampha.observe.http import HttpRequest, HttpResponse
 from wampha.observe.shared_answers import SharedAnswers
 
 
-class Figures:
-    """A node whose figures grow by one each time that they are asked for."""
+class SampledNode:
+    """A node whose values grow with each call of `status`."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
         self.asked = 0
         node.clock.epoch_ms = 0
         self.history = History(
-            status=self.status,
+            node=self,
             cluster_queries=node.router.cluster_queries,
             shared_answers=SharedAnswers(node.clock),
             clock=node.clock,
@@ -32,17 +32,17 @@ class Figures:
         return {"counters": counters, "sessions": self.asked, "lag": 2, "barrier_lag": 3, "turns": {"total_s": 0.5}}
 
 
-def test_each_node_s_samples_are_of_the_same_moments() -> None:
+def test_all_nodes_sample_at_the_same_times() -> None:
     cluster = Cluster("a", "b", "c")
-    nodes = [Figures(cluster[name]) for name in "ab"]  # c is of an older version
+    nodes = [SampledNode(cluster[name]) for name in "ab"]  # c runs an older version
     cluster["b"].clock.advance(3.3)
-    for figures in nodes:
-        figures.history.start()
-        figures.node.clock.advance(1020.1 - figures.node.clock.now())
-    told: list[HttpResponse] = []
-    nodes[0].history.routes()["/history"]["GET"](HttpRequest({}, ""), told.append)
+    for sampled in nodes:
+        sampled.history.start()
+        sampled.node.clock.advance(1020.1 - sampled.node.clock.now())
+    responses: list[HttpResponse] = []
+    nodes[0].history.routes()["/history"]["GET"](HttpRequest({}, ""), responses.append)
     cluster.settle()
-    found = json.loads(told[0].body)["nodes"]
+    found = json.loads(responses[0].body)["nodes"]
     assert found["a"] == [[1010000, 1, 5, 0.5, [10, 0, 1]], [1020000, 2, 5, 0.5, [20, 0, 2]]]
     assert [sample[0] for sample in found["b"]] == [1010000, 1020000] and "c" not in found
     nodes[0].history.stop()
@@ -50,8 +50,8 @@ def test_each_node_s_samples_are_of_the_same_moments() -> None:
     assert nodes[0].asked == 2
 
 
-def test_memory_is_bounded() -> None:
-    figures = Figures(Node())
-    figures.history.start()
-    figures.node.clock.advance(3600)
-    assert figures.asked >= 359 and len(figures.history._samples) == history._SAMPLES_MAX
+def test_the_number_of_samples_is_limited() -> None:
+    sampled = SampledNode(Node())
+    sampled.history.start()
+    sampled.node.clock.advance(3600)
+    assert sampled.asked >= 359 and len(sampled.history._samples) == history._SAMPLES_MAX

@@ -1,4 +1,4 @@
-"""Sessions that the operator ends: of any node, and with an answer that is true."""
+"""The admin socket's `/kill` ends a session on any node and reports the real outcome."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from wampha.observe.kills import Kills
 
 
 class Operator:
-    """Asks node a of a cluster."""
+    """Sends kill requests to node `a`."""
 
     def __init__(self) -> None:
         self.cluster = Cluster("a", "b", attends=True)
         node = self.cluster["a"]
         registry = node.router.session_manager.session_registry
         self.kills = Kills(ledger=node.ledger, session_updates=registry.session_updates, clock=node.clock)
-        self.told: list[HttpResponse] = []
+        self.responses: list[HttpResponse] = []
 
     def join(self, name: str) -> Peer:
         peer = self.cluster[name].join()
@@ -27,11 +27,11 @@ class Operator:
         return peer
 
     def ask(self, **query: str) -> None:
-        self.kills.routes()["/kill"]["POST"](HttpRequest(query, ""), self.told.append)
+        self.kills.routes()["/kill"]["POST"](HttpRequest(query, ""), self.responses.append)
 
     def answer(self) -> tuple[int, str]:
-        (reply,) = self.told
-        self.told.clear()
+        (reply,) = self.responses
+        self.responses.clear()
         return reply.status, reply.body.decode()
 
 
@@ -44,32 +44,32 @@ def test_a_session_of_any_node_ends_with_the_operator_s_message() -> None:
     (goodbye,) = there.take()
     assert goodbye == Goodbye({"message": "Bitte <b>neu</b> anmelden"}, "wamp.close.killed")
     assert other.take() == []
-    operator.cluster["a"].clock.advance(kills._PATIENCE_S)
-    assert operator.told == [], "one answer"
+    operator.cluster["a"].clock.advance(kills._TIMEOUT_S)
+    assert operator.responses == [], "one answer"
     operator.ask(session=str(there.session))
     assert operator.answer() == (404, f"There is no session {there.session}.\n")
 
 
-def test_a_node_without_the_cluster_does_not_say_that_there_is_no_such_session() -> None:
+def test_a_partitioned_node_does_not_claim_that_the_session_is_unknown() -> None:
     operator = Operator()
     operator.cluster["a"].ledger.is_serving = False
     operator.ask(session="7")
-    status, words = operator.answer()
-    assert status == 503 and "has no contact with the cluster" in words
+    status, message = operator.answer()
+    assert status == 503 and "has no contact with the cluster" in message
 
 
 @pytest.mark.parametrize("session", ["", "x", "-1", "²", "9" * 5000])
-def test_what_is_no_session_is_refused(session: str) -> None:
+def test_an_invalid_session_id_is_refused(session: str) -> None:
     operator = Operator()
     operator.ask(session=session)
-    status, words = operator.answer()
-    assert status == 400 and "should be the number of a session" in words
+    status, message = operator.answer()
+    assert status == 400 and "must be a session ID" in message
 
 
-def test_without_a_decision_the_answer_says_so() -> None:
+def test_a_timeout_is_reported() -> None:
     operator = Operator()
     there = operator.join("b")
     operator.ask(session=str(there.session))
-    operator.cluster["a"].clock.advance(kills._PATIENCE_S)
-    status, words = operator.answer()
-    assert status == 503 and "did not decide this in time" in words
+    operator.cluster["a"].clock.advance(kills._TIMEOUT_S)
+    status, message = operator.answer()
+    assert status == 503 and "did not confirm the kill in time" in message

@@ -1,4 +1,4 @@
-"""Who and what there is: found in all nodes, bounded, and looked for over many turns."""
+"""The lists of sessions, topics and procedures: their content, limits and batching."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from wampha.state.commands import Owner
 
 
 class Watch:
-    """A cluster of which each node can be asked for lists."""
+    """A cluster with `Lists` on each node."""
 
     def __init__(self, *names: str, without: str = "") -> None:
-        """`without`: a node of an older version, which does not know such questions."""
+        """`without` names a node that runs an older version and does not know these queries."""
         self.cluster = Cluster(*names, attends=True)
         self.lists = {name: self._lists(self.cluster[name]) for name in names if name != without}
-        self.told: list[HttpResponse] = []
+        self.responses: list[HttpResponse] = []
 
     def _lists(self, node: Node) -> Lists:
         return Lists(
@@ -34,7 +34,7 @@ class Watch:
         )
 
     def ask(self, path: str, **query: str) -> None:
-        self.lists["a"].routes()[path]["GET"](HttpRequest(query, ""), self.told.append)
+        self.lists["a"].routes()[path]["GET"](HttpRequest(query, ""), self.responses.append)
 
     def found(self, path: str, **query: str) -> Any:
         self.ask(path, **query)
@@ -42,8 +42,8 @@ class Watch:
             self.cluster.settle()
             for node in self.cluster.nodes.values():
                 node.clock.advance(0.01)
-        (reply,) = self.told
-        self.told.clear()
+        (reply,) = self.responses
+        self.responses.clear()
         assert reply.status == 200, reply.body
         return json.loads(reply.body)
 
@@ -59,7 +59,7 @@ def watch() -> Watch:
     return Watch("a", "b", "c")
 
 
-def test_sessions_of_all_nodes_with_what_only_their_home_knows(watch: Watch) -> None:
+def test_sessions_of_all_nodes_include_details_from_their_home_node(watch: Watch) -> None:
     first = watch.join("a")
     watch.cluster["b"].clock.advance(60)
     second = watch.join("b")
@@ -76,7 +76,7 @@ def test_sessions_of_all_nodes_with_what_only_their_home_knows(watch: Watch) -> 
     assert (quick["session"], quick["node"], quick["waiting_bytes"]) == (first.session, "a", 0)
 
 
-def test_they_are_searched_sorted_and_cut(watch: Watch) -> None:
+def test_sessions_are_searched_sorted_and_limited(watch: Watch) -> None:
     peers = [watch.join(node, realm=realm) for node, realm in zip("abcab", ["realm1"] * 4 + ["realm2"], strict=True)]
     every = [peer.session for peer in peers]
     assert [each["node"] for each in watch.found("/sessions", sort="node")["sessions"]] == list("aabbc")
@@ -90,13 +90,13 @@ def test_they_are_searched_sorted_and_cut(watch: Watch) -> None:
     assert watch.found("/sessions", search="nobody") == {"count": 0, "sessions": [], "missing": []}
 
 
-def test_a_node_without_the_cluster_says_that_it_is_apart(watch: Watch) -> None:
+def test_a_node_without_a_lease_marks_its_list_as_outdated(watch: Watch) -> None:
     assert "apart" not in watch.found("/topics")
     watch.cluster["a"].ledger.is_serving = False
     assert watch.found("/topics", search="x") == {"count": 0, "topics": [], "missing": [], "apart": True}
 
 
-def test_of_a_node_that_does_not_know_the_question_the_table_tells() -> None:
+def test_sessions_of_an_older_node_come_from_the_table() -> None:
     watch = Watch("a", "b", without="b")
     here, there = watch.join("a"), watch.join("b")
     found = watch.found("/sessions", sort="node")
@@ -109,7 +109,7 @@ def test_of_a_node_that_does_not_know_the_question_the_table_tells() -> None:
     assert watch.found("/sessions", search=there.authid)["count"] == 1
 
 
-def test_after_a_fence_a_node_does_not_tell_of_sessions_that_it_has_ended(watch: Watch) -> None:
+def test_a_fenced_node_does_not_list_its_ended_sessions(watch: Watch) -> None:
     there = watch.join("b")
     watch.join("a")
     node = watch.cluster["a"]
@@ -119,7 +119,7 @@ def test_after_a_fence_a_node_does_not_tell_of_sessions_that_it_has_ended(watch:
     assert [each["session"] for each in found["sessions"]] == [there.session] and found["missing"] == []
 
 
-def test_topics_and_who_has_subscribed_at_any_node(watch: Watch) -> None:
+def test_topics_include_the_subscribers_of_all_nodes(watch: Watch) -> None:
     listeners = [watch.join(node) for node in "abb"]
     for peer in listeners:
         peer.subscribe("com.example.عربي")
@@ -141,7 +141,7 @@ def test_topics_and_who_has_subscribed_at_any_node(watch: Watch) -> None:
     assert watch.found("/topics", realm="realm2")["count"] == 0
 
 
-def test_topics_with_most_subscribers_wherever_these_are(watch: Watch) -> None:
+def test_topics_are_sorted_by_their_subscribers_on_all_nodes(watch: Watch) -> None:
     topics = {"com.a": "a", "com.b": "aabb", "com.c": "abbb", "com.d": "ccc", "org.e": "aaaaa"}
     for topic, nodes in topics.items():
         for node in nodes:
@@ -152,7 +152,7 @@ def test_topics_with_most_subscribers_wherever_these_are(watch: Watch) -> None:
     assert found["topics"][2]["uri"] == "com.d" and found["count"] == 4 and found["missing"] == []
 
 
-def test_who_cannot_say_which_topics_are_popular_is_missing() -> None:
+def test_an_older_node_is_missing_from_the_popular_topics() -> None:
     watch = Watch("a", "b", without="b")
     for node in "ab":
         for number in range(3):
@@ -178,8 +178,8 @@ def test_procedures_with_policy_and_callees(watch: Watch) -> None:
     assert (alone["uri"], alone["policy"], alone["count"]) == ("com.example.alone", "single", 1)
 
 
-def test_so_many_subscribers_and_callees_are_named(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(topic_list, "_WHO_MAX", 1)
+def test_the_number_of_listed_subscribers_and_callees_is_limited(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(topic_list, "_SESSIONS_SHOWN_MAX", 1)
     for node in "ab":
         peer = watch.join(node)
         peer.subscribe("com.example.topic")
@@ -190,25 +190,25 @@ def test_so_many_subscribers_and_callees_are_named(watch: Watch, monkeypatch: py
     assert (procedure["count"], len(procedure["callees"])) == (2, 1)
 
 
-def test_many_rows_are_looked_at_over_many_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(searches, "_PORTION_MAX", 10)
+def test_large_tables_are_scanned_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(searches, "_SCAN_BATCH_MAX", 10)
     watch = Watch("a")
     node = watch.cluster["a"]
     for _ in range(25):
         node.join()
     watch.ask("/sessions")
     watch.ask("/sessions", sort="authid")
-    assert watch.told == []
-    turns = 0
-    while len(watch.told) < 2:
-        turns += 1
+    assert watch.responses == []
+    iterations = 0
+    while len(watch.responses) < 2:
+        iterations += 1
         node.join()  # others come and go meanwhile
         node.clock.advance(searches._PAUSE_S)
-    assert turns >= 4, "one portion a turn, whatever is asked"
-    assert json.loads(watch.told[0].body)["count"] == 25
+    assert iterations >= 4, "one batch per iteration, for all searches together"
+    assert json.loads(watch.responses[0].body)["count"] == 25
 
 
-def test_long_names_are_cut(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_names_are_truncated(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(searches, "_NAME_SHOWN_MAX", 10)
     watch.join("a").subscribe("com.example.topic")
     watch.cluster.settle()
@@ -216,21 +216,21 @@ def test_long_names_are_cut(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.parametrize(
-    ("query", "words"),
+    ("query", "message"),
     [
-        ({"limit": "0"}, "limit should be a number from 1 to 1000"),
-        ({"limit": "1001"}, "limit should be a number from 1 to 1000"),
-        ({"limit": "٣"}, "limit should be a number"),
-        ({"limit": "9" * 5000}, "limit should be a number"),
-        ({"sort": "height"}, "sort should be one of since, waits, authid"),
+        ({"limit": "0"}, "limit must be a number from 1 to 1000"),
+        ({"limit": "1001"}, "limit must be a number from 1 to 1000"),
+        ({"limit": "٣"}, "limit must be a number"),
+        ({"limit": "9" * 5000}, "limit must be a number"),
+        ({"sort": "height"}, "sort must be one of since, waits, authid"),
     ],
 )
-def test_what_cannot_be_asked_is_refused_with_a_sentence(watch: Watch, query: dict[str, str], words: str) -> None:
+def test_invalid_parameters_are_refused_with_a_message(watch: Watch, query: dict[str, str], message: str) -> None:
     watch.ask("/sessions", **query)
-    assert watch.told[0].status == 400 and words in watch.told[0].body.decode()
+    assert watch.responses[0].status == 400 and message in watch.responses[0].body.decode()
 
 
-def test_however_many_ask_few_lists_are_made(watch: Watch) -> None:
+def test_identical_requests_share_a_list_and_different_ones_are_limited(watch: Watch) -> None:
     asked: list[SessionsOf] = []
     queries = watch.cluster["a"].router.cluster_queries
     ask = queries.ask
@@ -244,21 +244,21 @@ def test_however_many_ask_few_lists_are_made(watch: Watch) -> None:
         watch.ask("/sessions")
     watch.cluster.settle()
     watch.ask("/sessions")
-    assert [reply.status for reply in watch.told] == [200] * 101 and len(asked) == 1
-    watch.told.clear()
+    assert [reply.status for reply in watch.responses] == [200] * 101 and len(asked) == 1
+    watch.responses.clear()
     for number in range(shared_answers._ANSWERS_MAX + 1):
         watch.ask("/sessions", search=str(number))
-    assert [reply.status for reply in watch.told] == [503], "another list would be one too many"
+    assert [reply.status for reply in watch.responses] == [503], "another list would be one too many"
     watch.cluster.settle()
-    assert [reply.status for reply in watch.told] == [503] + [200] * shared_answers._ANSWERS_MAX
-    assert len(watch.lists["a"]._shared_answers._made) == shared_answers._KEPT_MAX
+    assert [reply.status for reply in watch.responses] == [503] + [200] * shared_answers._ANSWERS_MAX
+    assert len(watch.lists["a"]._shared_answers._cache) == shared_answers._CACHED_ANSWERS_MAX
 
 
-def test_a_node_that_cannot_ask_says_so_in_time_and_can_be_asked_again(watch: Watch) -> None:
+def test_an_unanswered_query_times_out_and_frees_its_slot(watch: Watch) -> None:
     queries = watch.cluster["a"].router.cluster_queries
-    queries.stop()  # as in a fence: what is asked then is never answered
+    queries.stop()  # as during a fence, queries get no answer
     watch.ask("/topics", search="x")
     watch.ask("/sessions")
-    watch.cluster["a"].clock.advance(shared_answers._PATIENCE_S)
-    assert {reply.status for reply in watch.told} <= {200, 503} and watch.told[-1].status == 503
-    assert not watch.lists["a"]._shared_answers._asked
+    watch.cluster["a"].clock.advance(shared_answers._TIMEOUT_S)
+    assert {reply.status for reply in watch.responses} <= {200, 503} and watch.responses[-1].status == 503
+    assert not watch.lists["a"]._shared_answers._pending

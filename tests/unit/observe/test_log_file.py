@@ -1,4 +1,4 @@
-"""The file of `--logfile` while others move, cut and remove it."""
+"""The `--logfile` file tolerates being moved, truncated or deleted."""
 
 from __future__ import annotations
 
@@ -34,27 +34,27 @@ def files(path: Path) -> dict[str, str]:
     return {file.name: file.read_text() for file in path.parent.iterdir()}
 
 
-def test_twistd_writes_to_it(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_twistd_uses_our_log_file(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path.parent.mkdir()
-    monkeypatch.setattr(logfile, "LogFile", logfile.LogFile)  # as it was, behind the test
+    monkeypatch.setattr(logfile, "LogFile", logfile.LogFile)  # restored after the test
     written: list[object] = []
     monkeypatch.setattr("twisted.logger.textFileLogObserver", written.append)
-    log_file.use()
+    log_file.install()
     UnixAppLogger({"nodaemon": True, "logfile": str(path)})._getLogObserver()
     assert [type(each) for each in written] == [LogFile]
 
 
-def test_a_file_in_its_place_gets_a_number_as_those_before_it(path: Path, log: LogFile) -> None:
+def test_rotation_numbers_the_files_and_keeps_the_permissions(path: Path, log: LogFile) -> None:
     path.chmod(0o604)
     for text in ("second\n", "third\n"):
         log.rotate()
         log.write(text)
     assert files(path) == {"node.log": "third\n", "node.log.1": "second\n", "node.log.2": "first\n"}
-    assert stat.S_IMODE(path.stat().st_mode) == 0o604, "who may read the log still may"
+    assert stat.S_IMODE(path.stat().st_mode) == 0o604, "the permissions are kept"
 
 
 @pytest.mark.parametrize("made", [False, True])
-def test_one_that_was_moved_is_left_alone(path: Path, log: LogFile, made: bool) -> None:
+def test_a_moved_file_is_not_renamed(path: Path, log: LogFile, made: bool) -> None:
     path.chmod(0o644)
     path.rename(path.with_name("node.log.1"))
     if made:  # `create` of logrotate
@@ -66,7 +66,7 @@ def test_one_that_was_moved_is_left_alone(path: Path, log: LogFile, made: bool) 
     assert stat.S_IMODE(path.stat().st_mode) == (0o600 if made else 0o644)
 
 
-def test_one_that_was_cut_short_has_no_hole_and_is_as_long_as_it_is(path: Path, log: LogFile) -> None:
+def test_a_truncated_file_has_no_hole_and_is_not_rotated_early(path: Path, log: LogFile) -> None:
     log.write("x" * 90)
     os.truncate(path, 0)
     log.write("second\n")
@@ -74,13 +74,13 @@ def test_one_that_was_cut_short_has_no_hole_and_is_as_long_as_it_is(path: Path, 
     assert files(path) == {"node.log": "second\nthird\n"}
 
 
-def test_when_it_is_too_long_the_next_one_begins(path: Path, log: LogFile) -> None:
+def test_the_file_is_rotated_at_the_size_limit(path: Path, log: LogFile) -> None:
     log.write("x" * 100)
     log.write("second\n")
     assert files(path) == {"node.log": "second\n", "node.log.1": "first\n" + "x" * 100}
 
 
-def test_without_its_folder_it_goes_on_and_comes_back_with_it(path: Path, log: LogFile) -> None:
+def test_logging_continues_while_the_directory_is_missing(path: Path, log: LogFile) -> None:
     moved = path.parent.with_name("moved")
     path.parent.rename(moved)
     log.rotate()
@@ -92,7 +92,7 @@ def test_without_its_folder_it_goes_on_and_comes_back_with_it(path: Path, log: L
     assert files(path) == {"node.log": "third\n"}
 
 
-def test_that_no_file_can_be_made_is_told_once_and_in_the_log_itself(path: Path, log: LogFile) -> None:
+def test_a_failed_rotation_is_logged_once(path: Path, log: LogFile) -> None:
     observer = FileLogObserver(log, lambda event: f"{formatEvent(event)}\n")
     globalLogPublisher.addObserver(observer)
     try:
@@ -102,11 +102,11 @@ def test_that_no_file_can_be_made_is_told_once_and_in_the_log_itself(path: Path,
             log.write("more\n")
     finally:
         globalLogPublisher.removeObserver(observer)
-    told = f"no new log file can be begun, so this one goes on: {path}: No such file or directory\n"
-    assert (path.parent.with_name("moved") / path.name).read_text() == f"first\n{'x' * 100}{told}" + "more\n" * 3
+    warning = f"cannot rotate the log file, so the current file stays in use: {path}: No such file or directory\n"
+    assert (path.parent.with_name("moved") / path.name).read_text() == f"first\n{'x' * 100}{warning}" + "more\n" * 3
 
 
-def test_what_is_no_regular_file_is_never_renamed(path: Path) -> None:
+def test_a_named_pipe_is_never_renamed(path: Path) -> None:
     path.parent.mkdir()
     os.mkfifo(path)
     log: LogFile = LogFile.fromFullPath(str(path), rotateLength=10)
@@ -121,7 +121,7 @@ def test_what_is_no_regular_file_is_never_renamed(path: Path) -> None:
     os.close(reader)
 
 
-def test_a_name_for_what_is_open_is_never_renamed(tmp_path: Path) -> None:
+def test_a_descriptor_link_is_never_renamed(tmp_path: Path) -> None:
     with (tmp_path / "out").open("w") as out:
         log: LogFile = LogFile.fromFullPath(f"/dev/fd/{out.fileno()}", rotateLength=10)
         for _ in range(3):

@@ -1,4 +1,4 @@
-"""Which lines the log shows, how they look, and that repeats are told as a number."""
+"""Log levels, formats, rate limits and lost lines."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ class Bench:
         self.log = Logger(observer=publisher, namespace="test.place")
         self._publisher = publisher
 
-    def tell(self, form: str, *, at: float = MOMENT, namespace: str = "test.place", **values: Any) -> None:
-        """One event of that time."""
+    def emit(self, form: str, *, at: float = MOMENT, namespace: str = "test.place", **values: Any) -> None:
+        """Log an event with the timestamp `at`."""
         level = LogLevel.info
         event = {"log_format": form, "log_time": at, "log_namespace": namespace, "log_level": level, **values}
         self._publisher(event)
@@ -60,15 +60,15 @@ def each_level(log: Logger) -> None:
         ("log_legacy", "twisted", "twisted"),
     ],
 )
-def test_places_in_twisted_are_not_shown_to_people(place: str, as_text: str, as_json: str) -> None:
+def test_the_text_format_shortens_twisted_namespaces(place: str, as_text: str, as_json: str) -> None:
     text, machine = Bench(form=TEXT), Bench(form=JSON)
     for bench in (text, machine):
-        bench.tell("something", namespace=place)
+        bench.emit("something", namespace=place)
     assert f" [{as_text}#info] something" in text.lines[0]
     assert machine.objects[0]["namespace"] == as_json
 
 
-def test_a_line_names_the_part_of_the_router_and_not_the_class_that_wrote_it() -> None:
+def test_a_line_has_the_configured_namespace_and_not_the_class_name() -> None:
     bench = Bench(form=JSON)
 
     class Part:
@@ -90,12 +90,12 @@ def test_lines_below_the_level_are_left_out_and_it_may_change_while_the_process_
     assert bench.logs.level == "error"
 
 
-def test_google_cloud_is_told_which_lines_matter() -> None:
-    """It takes all of standard output for information unless a line has a `severity`, in its own words."""
+def test_warnings_and_errors_have_a_severity_for_google_cloud() -> None:
+    """Google Cloud Logging treats a line on stdout as informational unless it has a `severity`."""
     bench = Bench("debug")
     each_level(bench.log)
-    told = {line["level"]: line.get("severity") for line in bench.objects}
-    assert told == {"debug": None, "info": None, "warn": "WARNING", "error": "ERROR"}
+    logged = {line["level"]: line.get("severity") for line in bench.objects}
+    assert logged == {"debug": None, "info": None, "warn": "WARNING", "error": "ERROR"}
 
 
 def test_debug_is_switched_on_and_off_again() -> None:
@@ -108,19 +108,19 @@ def test_debug_is_switched_on_and_off_again() -> None:
         assert len(bench.lines) - before == shown
 
 
-def test_what_was_chosen_by_hand_holds_for_another_process_until_the_configuration_changes() -> None:
+def test_level_overrides_transfer_to_another_process_and_end_with_a_new_configuration() -> None:
     first, second = Logs("warn"), Logs("warn")
-    assert first.by_hand == ""
+    assert first.level_overrides == ""
     first.set("error")
     first.toggle_debug()
-    second.take_by_hand(first.by_hand)
-    assert (second.level, second.by_hand) == ("debug", first.by_hand)
+    second.apply_level_overrides(first.level_overrides)
+    assert (second.level, second.level_overrides) == ("debug", first.level_overrides)
     second.toggle_debug()
     assert second.level == "error"
-    second.take_by_hand("")
+    second.apply_level_overrides("")
     assert second.level == "warn"
     first.configure("info")
-    assert (first.level, first.by_hand) == ("info", "")
+    assert (first.level, first.level_overrides) == ("info", "")
 
 
 def test_an_unknown_level_is_refused() -> None:
@@ -128,9 +128,9 @@ def test_an_unknown_level_is_refused() -> None:
         Logs("loud")
 
 
-def test_a_line_for_machines_has_each_value_by_its_name() -> None:
+def test_a_json_line_has_a_key_for_each_field() -> None:
     bench = Bench()
-    bench.tell("cut {client}: {reason}", client="tcp4:192.0.2.1", reason="ü\n", level=3, what=[1])
+    bench.emit("cut {client}: {reason}", client="tcp4:192.0.2.1", reason="ü\n", level=3, what=[1])
     (line,) = bench.objects
     assert line == {
         "time": "2025-11-25T09:30:00.123Z",
@@ -146,9 +146,9 @@ def test_a_line_for_machines_has_each_value_by_its_name() -> None:
     assert bench.out.getvalue().isascii()
 
 
-def test_a_line_for_people_is_one_line_with_the_time_in_utc() -> None:
+def test_a_text_line_has_utc_time_and_indented_continuation_lines() -> None:
     bench = Bench(form=TEXT)
-    bench.tell("it was\n{what}", what="long")
+    bench.emit("it was\n{what}", what="long")
     assert bench.out.getvalue() == "2025-11-25T09:30:00.123Z [test.place#info] it was\n\tlong\n"
 
 
@@ -183,23 +183,23 @@ class Terminal(io.StringIO):
     ("form", "out", "text"),
     [(AUTO, Terminal, True), (AUTO, io.StringIO, False), (JSON, Terminal, False), (TEXT, io.StringIO, True)],
 )
-def test_people_sit_at_terminals(form: str, out: type[io.StringIO], text: bool) -> None:
+def test_the_auto_format_is_text_only_on_a_terminal(form: str, out: type[io.StringIO], text: bool) -> None:
     bench = Bench(form=form, out=out())
     bench.log.info("hello")
     assert bench.out.getvalue().startswith("{") is not text
 
 
-def test_twistd_makes_its_observer_by_the_name_that_we_take(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_twistd_uses_our_observer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(twisted.logger, "textFileLogObserver", textFileLogObserver)
     from twisted.scripts._twistd_unix import UnixAppLogger
 
     logs = Logs("info", JSON)
-    logs.take_over()
+    logs.install()
     observer: Any = UnixAppLogger({"nodaemon": True, "logfile": "-"})._getLogObserver()
     assert type(observer) is type(logs.observer(io.StringIO()))
 
 
-def test_observers_of_others_get_only_what_is_shown() -> None:
+def test_other_observers_get_only_enabled_levels() -> None:
     seen: list[str] = []
     logs, out = Logs("warn", TEXT), io.StringIO()
     publisher = LogPublisher(lambda event: seen.append(event["log_level"].name), logs.observer(out))
@@ -212,56 +212,56 @@ def test_observers_of_others_get_only_what_is_shown() -> None:
 # ---- repeats
 
 
-def test_too_many_lines_of_a_kind_are_told_as_a_number_and_others_are_not_lost() -> None:
+def test_excess_lines_are_summarized_and_other_kinds_are_unaffected() -> None:
     bench = Bench(form=TEXT)
     for number in range(LINES_MAX + 50):
-        bench.tell("cut {client}", client=number)
+        bench.emit("cut {client}", client=number)
         if number % 50 == 0:
-            bench.tell("of another kind")
+            bench.emit("of another kind")
     assert len(bench.lines) == LINES_MAX + 3
-    bench.tell("of another kind", at=MOMENT + PERIOD_S)
-    assert bench.lines[-2].endswith(f"50 more lines like this were left out: cut {LINES_MAX + 49}")
-    bench.tell("cut {client}", client="again", at=MOMENT + PERIOD_S)
+    bench.emit("of another kind", at=MOMENT + PERIOD_S)
+    assert bench.lines[-2].endswith(f"suppressed 50 more lines like this: cut {LINES_MAX + 49}")
+    bench.emit("cut {client}", client="again", at=MOMENT + PERIOD_S)
     assert bench.lines[-1].endswith("cut again")
 
 
-def test_a_clock_that_is_set_back_silences_nobody() -> None:
+def test_setting_the_clock_back_ends_the_period() -> None:
     bench = Bench(form=TEXT)
     for _ in range(LINES_MAX + 1):
-        bench.tell("cut")
-    bench.tell("cut", at=MOMENT - 3600)
+        bench.emit("cut")
+    bench.emit("cut", at=MOMENT - 3600)
     assert len(bench.lines) == LINES_MAX + 2
 
 
-def test_memory_of_kinds_is_bounded() -> None:
+def test_the_number_of_tracked_kinds_is_limited() -> None:
     log_limiter = LogLimiter()
     for number in range(_KINDS_MAX + 50):
-        log_limiter.told({"log_format": str(number), "log_time": MOMENT})
+        log_limiter.filter({"log_format": str(number), "log_time": MOMENT})
     assert len(log_limiter._periods) <= _KINDS_MAX
     for _ in range(LINES_MAX + 1):
-        log_limiter.told({"log_format": "often", "log_time": MOMENT})
+        log_limiter.filter({"log_format": "often", "log_time": MOMENT})
     others = ({"log_format": f"x{number}", "log_time": MOMENT} for number in range(_KINDS_MAX))
-    told = [event for other in others for event in log_limiter.told(other)]
-    assert [event["suppressed"] for event in told if "suppressed" in event] == [1], "what goes is told before"
+    logged = [event for other in others for event in log_limiter.filter(other)]
+    assert [event["suppressed"] for event in logged if "suppressed" in event] == [1], "an evicted kind gets its summary"
 
 
-def test_what_was_asked_for_and_what_has_its_own_bound_is_no_repeat() -> None:
+def test_requested_lines_and_audit_events_are_not_rate_limited() -> None:
     bench = Bench()
     for _ in range(LINES_MAX + 10):
-        bench.tell("status {status}", status="{}", asked=True)
-        bench.tell("{audit}", audit="denied", namespace="wampha.audit")
+        bench.emit("status {status}", status="{}", asked=True)
+        bench.emit("{audit}", audit="denied", namespace="wampha.audit")
     assert len(bench.lines) == 2 * (LINES_MAX + 10)
     assert "asked" not in bench.objects[0]
 
 
-def test_a_value_is_bounded() -> None:
+def test_long_values_are_truncated() -> None:
     bench = Bench()
     bench.log.info("{long}", long="x" * 5000)
     assert len(bench.objects[0]["long"]) < 1100
 
 
 class Disk(io.StringIO):
-    """It has room for so many characters."""
+    """A file that has room for `room` characters."""
 
     room = 200
 
@@ -272,17 +272,17 @@ class Disk(io.StringIO):
         return written
 
 
-def test_a_full_disk_costs_lines_and_the_next_one_says_how_many() -> None:
+def test_lines_lost_on_a_full_disk_are_reported() -> None:
     disk = Disk()
     bench = Bench(out=disk)
     for number in range(5):
-        bench.tell("line {number}", number=number)
+        bench.emit("line {number}", number=number)
     assert len(disk.getvalue()) == disk.room
     assert bench.logs.lost == 4
     disk.room = 2000
     bench.log.debug("nobody wants to know")
     assert bench.logs.lost == 4
-    bench.tell("line {number}", number=5)
+    bench.emit("line {number}", number=5)
     first, broken, gap, last = bench.lines
     assert (json.loads(first)["number"], json.loads(last)["number"], bench.logs.lost) == (0, 5, 0)
     assert (json.loads(gap)["level"], json.loads(gap)["lost"], json.loads(gap)["why"]) == (
@@ -293,21 +293,19 @@ def test_a_full_disk_costs_lines_and_the_next_one_says_how_many() -> None:
     assert not broken.endswith("}")
 
 
-def test_however_many_lines_a_full_disk_has_cost_the_next_one_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("time.time", lambda: MOMENT)  # that of the other lines
+def test_the_report_of_lost_lines_is_not_rate_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("time.time", lambda: MOMENT)  # the same time as the other lines
     disk = Disk()
     bench = Bench(out=disk)
     for number in range(1 + LINES_MAX + 50):  # fewer than _KINDS_MAX
-        bench.tell(f"line {number}")
+        bench.emit(f"line {number}")
     disk.room = 2000
-    bench.tell("the last")
+    bench.emit("the last")
     assert [json.loads(line).get("lost") for line in bench.lines[-2:]] == [LINES_MAX + 50, None]
 
 
 @pytest.mark.parametrize("form", [TEXT, JSON])
-def test_the_journal_is_told_how_important_each_line_is(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: str
-) -> None:
+def test_lines_for_the_journal_have_a_priority(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: str) -> None:
     with (tmp_path / "journal").open("w+") as out:
         status = os.fstat(out.fileno())
         monkeypatch.setenv("JOURNAL_STREAM", f"{status.st_dev}:{status.st_ino}")
@@ -316,7 +314,7 @@ def test_the_journal_is_told_how_important_each_line_is(
         lines = out.read().splitlines()
         assert [line[:3] for line in lines] == ["<7>", "<6>", "<4>", "<3>"]
         assert all(line[3] in "{2" for line in lines), "a line begins as it does elsewhere"
-        monkeypatch.setenv("JOURNAL_STREAM", f"{status.st_dev}:{status.st_ino + 1}")  # that of a parent
+        monkeypatch.setenv("JOURNAL_STREAM", f"{status.st_dev}:{status.st_ino + 1}")  # as if inherited from a parent
         out.truncate(0)
         out.seek(0)
         each_level(Logger(namespace="wampha.node", observer=Logs("debug", form).observer(out)))

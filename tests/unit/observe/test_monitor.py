@@ -1,4 +1,4 @@
-"""Each reason for which clients should not be sent to a node, by its status alone; and many who ask for metrics."""
+"""The readiness checks, and the rate limit for reading the metrics."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from tests.support.core import Node
 from wampha.observe import monitor
 from wampha.observe.http import HttpRequest
-from wampha.observe.monitor import checks, concerns, in_words, verdict
+from wampha.observe.monitor import checks, checks_as_json, checks_as_text, concerns
 
 READY: dict[str, Any] = {"stage": "serving", "serving": True, "waits_for": None, "recovering": False, "listening": True}
 
@@ -18,50 +18,50 @@ READY: dict[str, Any] = {"stage": "serving", "serving": True, "waits_for": None,
 def test_a_ready_node_passes_every_check() -> None:
     assert [check.name for check in checks(READY)] == ["staying", "lease", "caught_up", "opened", "listening"]
     assert all(check.ok for check in checks(READY))
-    assert in_words(checks(READY)) == "ok"
-    assert verdict(checks(READY))["ok"] is True
+    assert checks_as_text(checks(READY)) == "ok"
+    assert checks_as_json(checks(READY))["ok"] is True
 
 
 @pytest.mark.parametrize(
-    ("change", "name", "words"),
+    ("change", "name", "message"),
     [
-        ({"stage": "draining"}, "staying", "stopped"),
-        ({"stage": "leaving"}, "staying", "stopped"),
+        ({"stage": "draining"}, "staying", "shutting down"),
+        ({"stage": "leaving"}, "staying", "shutting down"),
         ({"stage": "joining"}, "caught_up", "caught up"),
         ({"serving": False}, "lease", "no lease"),
         ({"serving": False, "waits_for": "no link to b, c"}, "lease", "no link to b, c"),
-        ({"recovering": True}, "opened", "without memory"),
+        ({"recovering": True}, "opened", "with empty state"),
         ({"listening": False}, "listening", "not open"),
     ],
 )
-def test_what_is_not_so_is_said(change: dict[str, Any], name: str, words: str) -> None:
+def test_a_failed_check_has_a_name_and_a_reason(change: dict[str, Any], name: str, message: str) -> None:
     found = checks({**READY, **change})
     assert [check.name for check in found if not check.ok] == [name]
-    assert words in in_words(found) and in_words(found).startswith(f"{name}: ")
-    (failed,) = [check for check in verdict(found)["checks"] if not check["ok"]]
-    assert failed["name"] == name and words in failed["reason"]
-    assert verdict(found)["ok"] is False
+    assert message in checks_as_text(found) and checks_as_text(found).startswith(f"{name}: ")
+    (failed,) = [check for check in checks_as_json(found)["checks"] if not check["ok"]]
+    assert failed["name"] == name and message in failed["reason"]
+    assert checks_as_json(found)["ok"] is False
 
 
-def test_a_configuration_that_cannot_be_used_keeps_no_clients_away_and_is_told() -> None:
+def test_an_invalid_configuration_is_reported_and_the_node_stays_ready() -> None:
     refused = {**READY, "config_refused": True}
-    assert verdict(checks(refused))["ok"] is True
-    assert concerns(READY) == [] and "cannot use its configuration" in concerns(refused)[0]
-    assert concerns({**refused, "stage": "draining"})[0] == "it is being stopped"
+    assert checks_as_json(checks(refused))["ok"] is True
+    assert concerns(READY) == [] and "cannot use the changed configuration" in concerns(refused)[0]
+    assert concerns({**refused, "stage": "draining"})[0] == "shutting down"
 
 
-def test_a_full_node_and_a_certificate_that_ends_are_told_and_keep_it_ready() -> None:
+def test_a_full_node_and_an_expiring_certificate_are_reported_and_the_node_stays_ready() -> None:
     concerned = {**READY, "full": "files", "certificates_late": ["a certificate ends"]}
-    assert verdict(checks(concerned))["ok"] is True
+    assert checks_as_json(checks(concerned))["ok"] is True
     assert "ulimit -n" in concerns(concerned)[0] and concerns(concerned)[1] == "a certificate ends"
     assert "limits.connections_max" in concerns({**READY, "full": "connections"})[0]
 
 
-def test_a_node_on_its_own_has_nothing_to_recover() -> None:
+def test_a_standalone_node_needs_no_recovery() -> None:
     assert all(check.ok for check in checks({key: value for key, value in READY.items() if key != "recovering"}))
 
 
-def test_however_many_ask_for_metrics_they_are_read_few_times_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_scrapes_share_a_few_readings_per_second(monkeypatch: pytest.MonkeyPatch) -> None:
     readings: list[Any] = []
 
     class Exposed:
@@ -75,25 +75,25 @@ def test_however_many_ask_for_metrics_they_are_read_few_times_a_second(monkeypat
     monkeypatch.setattr(monitor, "Reading", lambda **read: read)
     node = Node()
     watch = monitor.Monitor(
-        status=dict,
-        frame={},
+        node=SimpleNamespace(status=dict),
+        static_fields={},
         page=None,
         show_clients=False,
         router=node.router,
         ledger=node.ledger,
-        round_trips=dict,
+        links=None,
         counters=node.counters,
         reactor_lag=cast(Any, SimpleNamespace(distribution=dict)),
         recent_events=cast(Any, None),
         clock=node.clock,
     )
     ask = watch.routes()["/metrics"]["GET"]
-    told: list[bytes] = []
+    bodies: list[bytes] = []
     for number in range(1000):  # within a second
-        ask(HttpRequest({}, "json" if number % 2 else "text"), lambda reply: told.append(reply.body))
+        ask(HttpRequest({}, "json" if number % 2 else "text"), lambda reply: bodies.append(reply.body))
         node.clock.advance(0.001)
     node.clock.advance(0.1)
     node.clock.advance(0.1)
-    assert len(told) == 1000
-    assert told[:2] == [b"1 for text", b"2 for json"]  # who comes while they are read is told those of a moment later
+    assert len(bodies) == 1000
+    assert bodies[:2] == [b"1 for text", b"2 for json"]  # a request during a reading gets the next one
     assert len(readings) <= 21

@@ -16,7 +16,7 @@ from wampha.observe.probe import ask
 
 @contextmanager
 def answering(answer: bytes) -> Iterator[tuple[str, list[bytes]]]:
-    """A server that gives one answer; what it was asked is added to the list."""
+    """Run a server that sends one response. Yields its URL and a list that receives the request."""
     asked: list[bytes] = []
     with socket.create_server(("127.0.0.1", 0)) as listening:
 
@@ -32,34 +32,34 @@ def answering(answer: bytes) -> Iterator[tuple[str, list[bytes]]]:
         thread.join()
 
 
-def test_a_node_that_says_200_lives() -> None:
+def test_status_200_passes() -> None:
     with answering(b"HTTP/1.1 200 OK\r\n\r\n") as (url, asked):
         assert ask(url) is None
     assert asked[0].startswith(b"GET /livez HTTP/1.1\r\nHost: 127.0.0.1:")
 
 
 @pytest.mark.parametrize("answer", [b"HTTP/1.1 503 Service Unavailable\r\n\r\n", b"", b"200\r\n", b"x" * 10_000])
-def test_any_other_answer_is_told(answer: bytes) -> None:
+def test_any_other_response_fails(answer: bytes) -> None:
     with answering(answer) as (url, _):
-        assert "answers" in str(ask(url))
+        assert "responded with" in str(ask(url))
 
 
-def test_a_port_where_nobody_listens_is_told() -> None:
+def test_a_closed_port_fails() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listening:
         port = listening.getsockname()[1]
-    assert "does not answer" in str(ask(f"http://127.0.0.1:{port}/livez"))
+    assert "does not respond" in str(ask(f"http://127.0.0.1:{port}/livez"))
 
 
 @pytest.mark.parametrize(
     "url", ["127.0.0.1:9180", "http://127.0.0.1/livez", "http://127.0.0.1:x/livez", "https://a:1/"]
 )
-def test_what_is_no_url_with_a_port_is_told(url: str) -> None:
-    assert "should be http://host:port/path" in str(ask(url))
+def test_an_invalid_url_fails(url: str) -> None:
+    assert "must have the form http://host:port/path" in str(ask(url))
 
 
-def test_the_command_ends_with_1_and_a_sentence() -> None:
+def test_the_command_exits_with_1_and_a_message() -> None:
     ran = subprocess.run(
         [sys.executable, "-m", "wampha.observe.probe", "nonsense"], capture_output=True, text=True, check=False
     )
     assert ran.returncode == 1
-    assert ran.stderr == "nonsense should be http://host:port/path\n"
+    assert ran.stderr == "nonsense must have the form http://host:port/path\n"

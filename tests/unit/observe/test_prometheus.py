@@ -1,4 +1,4 @@
-"""Sessions are counted by kind, in portions."""
+"""Sessions are counted by kind, in batches."""
 
 from __future__ import annotations
 
@@ -15,16 +15,20 @@ def sessions(count: int, realm: str = "realm1", kind: tuple[str, str] = ("websoc
     return [SimpleNamespace(realm=realm, client=SimpleNamespace(kind=kind)) for _ in range(count)]
 
 
+def router(open_sessions: Any) -> Any:
+    return SimpleNamespace(open_sessions=open_sessions)
+
+
 def test_sessions_are_counted_by_realm_transport_and_serializer() -> None:
-    there = [
+    present = [
         *sessions(3),
         *sessions(2, kind=("rawsocket", "cbor")),
         *sessions(1, "realm2"),
         *sessions(1, kind=("", "")),
     ]
-    told: list[Any] = []
-    SessionCounts(sessions=lambda: there, clock=ReactorClock(Clock())).ask(told.append)
-    assert told == [
+    results: list[Any] = []
+    SessionCounts(router(lambda: present), ReactorClock(Clock())).ask(results.append)
+    assert results == [
         {
             ("realm1", "websocket", "json"): 3,
             ("realm1", "rawsocket", "cbor"): 2,
@@ -34,19 +38,19 @@ def test_sessions_are_counted_by_realm_transport_and_serializer() -> None:
     ]
 
 
-def test_many_sessions_are_counted_over_several_turns_and_for_all_who_ask_meanwhile() -> None:
-    clock, told, asked = Clock(), [], []  # type: ignore[var-annotated]
+def test_many_sessions_are_counted_in_batches_and_concurrent_requests_share_the_count() -> None:
+    clock, results, asked = Clock(), [], []  # type: ignore[var-annotated]
 
-    def there() -> list[Any]:
+    def present() -> list[Any]:
         asked.append(1)
         return sessions(1200)
 
-    session_counts = SessionCounts(sessions=there, clock=ReactorClock(clock))
-    session_counts.ask(told.append)
-    session_counts.ask(told.append)
-    assert told == [], "told in a later turn"
+    session_counts = SessionCounts(router(present), ReactorClock(clock))
+    session_counts.ask(results.append)
+    session_counts.ask(results.append)
+    assert results == [], "the result comes in a later iteration"
     clock.advance(0)
-    assert told == [{("realm1", "websocket", "json"): 1200}] * 2
+    assert results == [{("realm1", "websocket", "json"): 1200}] * 2
     assert len(asked) == 1 and not clock.getDelayedCalls()
-    session_counts.ask(told.append)
+    session_counts.ask(results.append)
     assert len(asked) == 2

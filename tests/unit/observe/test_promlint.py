@@ -1,4 +1,4 @@
-"""The check of expositions notices what it is there for."""
+"""The metrics linter finds each kind of fault."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ wampha_wait_seconds_sum 2.5
 """
 
 
-def test_a_good_one_passes() -> None:
+def test_valid_metrics_pass() -> None:
     assert complaints(GOOD) == []
     assert value(GOOD, "wampha_things_total", type="B") == 4.0
 
@@ -38,6 +38,6 @@ def test_a_good_one_passes() -> None:
         ("} 3.0\nwampha_things", "} -3.0\nwampha_things", "below zero"),
     ],
 )
-def test_what_is_wrong_is_noticed(right: str, wrong: str, complaint: str) -> None:
+def test_each_fault_is_found(right: str, wrong: str, complaint: str) -> None:
     assert right in GOOD
     assert any(complaint in found for found in complaints(GOOD.replace(right, wrong)))

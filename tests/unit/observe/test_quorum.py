@@ -1,4 +1,4 @@
-"""Whether the cluster can decide anything, in a sentence for the command line and the page."""
+"""The messages about a missing quorum or leader, for the command line and the dashboard."""
 
 from __future__ import annotations
 
@@ -15,29 +15,29 @@ def status(*names: str, **changes: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(
-    ("found", "words"),
+    ("found", "message"),
     [
         (status("a", "b", "c"), None),
         (status("a", "b"), None),
-        (status("a"), "2 of 3 voters are missing: nothing can be decided until a majority is back"),
-        (status("a", "b", "c", leader=""), "nobody leads: nothing can be decided until somebody is elected"),
+        (status("a"), "2 of 3 voters are missing: the cluster has no quorum until a majority is back"),
+        (status("a", "b", "c", leader=""), "no leader: the cluster cannot commit changes until one is elected"),
         (
             {**status(leader=""), "nodes": [{"name": "a", "links": {"b": {"up": True}, "c": {"up": False}}}]},
-            "nobody leads: nothing can be decided until somebody is elected, for which c may have to be back",
+            "no leader: the cluster cannot commit changes until one is elected; the election may need c",
         ),
         (status("a", cluster=None, voters=[], leader=""), None),
     ],
 )
-def test_it_is_said_when_nothing_can_be_decided(found: dict[str, Any], words: str | None) -> None:
-    assert no_quorum_reason(found) == words
+def test_a_missing_quorum_or_leader_is_explained(found: dict[str, Any], message: str | None) -> None:
+    assert no_quorum_reason(found) == message
 
 
-def test_who_runs_and_is_no_member_yet_is_not_missing() -> None:
+def test_a_running_node_that_is_not_a_member_yet_is_not_missing() -> None:
     found = status("a", leader="", missing=["c"])
     found["nodes"][0]["links"] = {"b": {"up": True}, "c": {"up": True}}
     assert joining_nodes(found) == {"b"}
-    assert "nobody leads" in str(no_quorum_reason(found)), "c runs, though it is another one than was asked"
+    assert "no leader" in str(no_quorum_reason(found)), "c runs, although as a new incarnation"
 
 
-def test_who_is_absent_is_named_once() -> None:
+def test_each_absent_node_is_listed_once() -> None:
     assert absent_nodes(status("a", missing=["c", "d"])) == ["b", "c", "d"]

@@ -1,4 +1,4 @@
-"""The reactor's turns: measured between two questions to the poller."""
+"""Event-loop iterations are measured between two polls."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from wampha.observe.reactor_lag import ReactorLag
 
 
 class FakePoller:
-    """Waits for 5 s at each question."""
+    """A poller whose polls take 5 s."""
 
     def __init__(self) -> None:
         self.now = 100.0
@@ -45,12 +45,12 @@ class Scene:
         self.poller = self.reactor._poller
         self.reactor_lag = ReactorLag(self.counters)
         assert self.reactor_lag.watch(self.reactor)
-        self.turn(0)
+        self.iteration(0)
 
     def now(self) -> float:
         return self.poller.now
 
-    def turn(self, seconds: float) -> Any:
+    def iteration(self, seconds: float) -> Any:
         self.poller.now += seconds
         return self.reactor._poller.poll(5.0, 5000)
 
@@ -73,7 +73,7 @@ def warnings() -> Any:
 
 def test_work_counts_and_waiting_does_not(scene: Scene) -> None:
     for seconds in (0.0001, 0.002, 0.002, 0.05, 0.0001):
-        scene.turn(seconds)
+        scene.iteration(seconds)
     status = scene.reactor_lag.status()
     assert status["count"] == 6
     assert status["longest_s"] == pytest.approx(0.05)
@@ -83,45 +83,45 @@ def test_work_counts_and_waiting_does_not(scene: Scene) -> None:
     assert scene.counters["turns_long"] == 0
 
 
-def test_the_same_is_told_as_a_distribution_with_its_sum(scene: Scene) -> None:
+def test_the_distribution_matches_the_status(scene: Scene) -> None:
     for seconds in (0.0001, 0.002, 0.05, 2.0):
-        scene.turn(seconds)
+        scene.iteration(seconds)
     counts, total = scene.reactor_lag.distribution().reading()
     assert counts == list(scene.reactor_lag.status()["lasting_s"].values())
     assert total == pytest.approx(2.0521)
     assert scene.reactor_lag.status()["total_s"] == pytest.approx(2.052)
-    scene.reactor_lag.forget()
+    scene.reactor_lag.reset()
     assert scene.reactor_lag.distribution().reading() == ([0] * len(counts), 0.0)
 
 
-def test_who_reads_no_clock_has_the_beginning_of_the_turn(scene: Scene) -> None:
-    scene.turn(0.5)
+def test_the_start_of_the_iteration_is_available_without_reading_a_clock(scene: Scene) -> None:
+    scene.iteration(0.5)
     assert scene.counters.turn_began == scene.poller.now
-    scene.poller.now += 0.25  # within the turn
+    scene.poller.now += 0.25  # within the iteration
     assert scene.counters.turn_began == scene.poller.now - 0.25
 
 
-def test_turns_above_100_ms_are_counted(scene: Scene) -> None:
+def test_iterations_above_100_ms_are_counted(scene: Scene) -> None:
     for seconds in (0.09, 0.11, 0.2, 3.0):
-        scene.turn(seconds)
+        scene.iteration(seconds)
     assert scene.counters["turns_long"] == 3
     assert scene.reactor_lag.longest_s == pytest.approx(3.0)
-    scene.reactor_lag.forget()
+    scene.reactor_lag.reset()
     assert scene.reactor_lag.status()["count"] == 0
 
 
-def test_above_250_ms_the_log_tells_it_but_not_all_the_time(scene: Scene, warnings: list[Any]) -> None:
-    scene.turn(0.2)
+def test_iterations_above_250_ms_are_logged_with_a_rate_limit(scene: Scene, warnings: list[Any]) -> None:
+    scene.iteration(0.2)
     assert warnings == []
-    scene.turn(0.3)
-    scene.turn(0.4)
+    scene.iteration(0.3)
+    scene.iteration(0.4)
     assert [warning["took"] for warning in warnings] == [pytest.approx(0.3)]
-    scene.turn(0.0)  # each question takes 5 s
-    scene.turn(0.5)
+    scene.iteration(0.0)  # each poll takes 5 s
+    scene.iteration(0.5)
     assert len(warnings) == 2
 
 
-def test_a_process_that_is_not_run_in_time_is_counted(scene: Scene, warnings: list[Any]) -> None:
+def test_a_late_wakeup_is_counted(scene: Scene, warnings: list[Any]) -> None:
     for wait_s in (-1, 5.5, 5.0, 4.95):  # it waits for 5 s
         scene.reactor._poller.poll(wait_s, 5000)
     assert scene.counters["standstills"] == 0
@@ -129,21 +129,21 @@ def test_a_process_that_is_not_run_in_time_is_counted(scene: Scene, warnings: li
     scene.reactor._poller.poll(4.5, 5000)
     assert scene.counters["standstills"] == 2
     assert [warning["took"] for warning in warnings] == [pytest.approx(0.5)]
-    scene.reactor._poller.poll(50)  # of a reactor with poll, in milliseconds
+    scene.reactor._poller.poll(50)  # the poll reactor passes milliseconds
     assert (scene.counters["standstills"], scene.counters["turns_long"]) == (2, 0)
 
 
-def test_an_interrupted_question_is_no_work(scene: Scene) -> None:
+def test_an_interrupted_poll_does_not_count_as_work(scene: Scene) -> None:
     scene.poller.failing = True
     with pytest.raises(InterruptedError):
-        scene.turn(0)
+        scene.iteration(0)
     scene.poller.failing = False
-    scene.turn(0.01)
+    scene.iteration(0.01)
     assert scene.reactor_lag.longest_s == pytest.approx(0.01)
 
 
-def test_a_turn_reads_from_few_sockets_so_that_it_ends(scene: Scene) -> None:
-    assert scene.turn(0) == [(1, 1)]
+def test_an_iteration_handles_a_limited_number_of_sockets(scene: Scene) -> None:
+    assert scene.iteration(0) == [(1, 1)]
     assert scene.poller.asked[-1] == (5.0, 8)
     assert scene.reactor._poller.register(7) == "registered 7"
 
@@ -152,8 +152,8 @@ def test_a_reactor_without_a_poller_is_left_alone() -> None:
     assert not ReactorLag(Counters()).watch(object())
 
 
-def test_twisted_asks_its_poller_as_expected() -> None:
-    """A private name: if a version of Twisted has another one, turns are not measured and this fails."""
+def test_twisted_calls_its_poller_as_expected() -> None:
+    """`_poller` is private. If a Twisted version renames it, nothing is measured and this test fails."""
     reactor = EPollReactor()
     reactor_lag = ReactorLag(Counters(MonotonicClock()))
     assert reactor_lag.watch(reactor)

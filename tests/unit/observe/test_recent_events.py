@@ -1,4 +1,4 @@
-"""What happened lately is remembered, with the wall clock's time."""
+"""Recent events are kept with their wall-clock time."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.support.core import FakeClock
 from wampha.observe.recent_events import EVENTS_MAX, RecentEvents
 
 
-def test_memory_of_events_is_bounded_and_keeps_the_last() -> None:
+def test_only_the_latest_events_are_kept() -> None:
     clock = FakeClock(epoch_ms=0)
     recent_events = RecentEvents(clock)
     for term in range(EVENTS_MAX + 3):

@@ -1,4 +1,4 @@
-"""What a node tells about itself when it is asked."""
+"""A node's status: the table digest, row counts and process usage."""
 
 from __future__ import annotations
 
@@ -19,20 +19,19 @@ TOPIC = ("realm1", "exact", "a.topic")
 CAME_UP = Up(OWNER, (), "host:1", "1.0")
 
 
-class Asked:
-    """An inquiry into a machine to which a log is applied."""
+class Replica:
+    """A state machine with a `StatusReport`."""
 
     def __init__(self, *commands: Command) -> None:
         self.machine = Machine(Counters())
         self.clock = Clock()
         self.applied = 0
-        self.status_report = StatusReport(
-            status=lambda: {"applied": self.applied},
-            machine=lambda: self.machine,
-            clock=ReactorClock(self.clock),
-        )
-        self.told: list[dict[str, Any]] = []
+        self.status_report = StatusReport(node=self, ledger=self, clock=ReactorClock(self.clock))
+        self.results: list[dict[str, Any]] = []
         self.apply(*commands)
+
+    def status(self) -> dict[str, Any]:
+        return {"applied": self.applied}
 
     def apply(self, *commands: Command) -> None:
         for command in commands:
@@ -40,66 +39,66 @@ class Asked:
             self.machine.execute(self.applied, command)
 
     def ask(self) -> None:
-        self.status_report.ask(self.told.append)
+        self.status_report.ask(self.results.append)
 
     def answer(self) -> Any:
         self.ask()
-        while not self.told:
+        while not self.results:
             self.clock.advance(0)
-        return self.told.pop()
+        return self.results.pop()
 
 
 def many(count: int, first: int = 1) -> list[Command]:
     return [AddRoute(OWNER, number, "realm1", "exact", f"topic.{number}") for number in range(first, first + count)]
 
 
-def test_equal_tables_have_equal_digests_and_others_have_not() -> None:
+def test_only_equal_tables_have_equal_digests() -> None:
     log = (CAME_UP, AddRoute(OWNER, 1, *TOPIC))
-    assert Asked(*log).answer() == Asked(*log).answer()
-    assert Asked(*log).answer()["digest"] != Asked(*log[:1]).answer()["digest"]
+    assert Replica(*log).answer() == Replica(*log).answer()
+    assert Replica(*log).answer()["digest"] != Replica(*log[:1]).answer()["digest"]
 
 
-def test_a_digest_of_large_tables_takes_several_turns_and_is_that_of_their_beginning() -> None:
+def test_large_tables_are_hashed_in_batches_as_they_were_at_the_start() -> None:
     rows = many(10_000)
-    expected = Asked(CAME_UP, *rows).answer()
-    asked = Asked(CAME_UP, *rows)
-    asked.ask()
-    asked.apply(*many(3, first=10_001), RemoveRoute(OWNER, 10_004, "realm1", "exact", "topic.9999"), Leave(OWNER))
-    assert asked.told == [], "told in a later turn"
-    asked.clock.advance(0)
-    assert asked.told == [expected]
-    assert not asked.clock.getDelayedCalls()
+    expected = Replica(CAME_UP, *rows).answer()
+    replica = Replica(CAME_UP, *rows)
+    replica.ask()
+    replica.apply(*many(3, first=10_001), RemoveRoute(OWNER, 10_004, "realm1", "exact", "topic.9999"), Leave(OWNER))
+    assert replica.results == [], "the result comes in a later iteration"
+    replica.clock.advance(0)
+    assert replica.results == [expected]
+    assert not replica.clock.getDelayedCalls()
 
 
-def test_who_asks_meanwhile_is_told_the_next_one() -> None:
-    asked = Asked(CAME_UP, *many(10_000))
-    first = Asked(CAME_UP, *many(10_000)).answer()
-    asked.ask()
-    asked.apply(*many(1, first=10_001))
-    asked.ask()
-    asked.ask()
+def test_a_concurrent_request_gets_a_later_digest() -> None:
+    replica = Replica(CAME_UP, *many(10_000))
+    first = Replica(CAME_UP, *many(10_000)).answer()
+    replica.ask()
+    replica.apply(*many(1, first=10_001))
+    replica.ask()
+    replica.ask()
     for _ in range(20):
-        asked.clock.advance(0)
-    assert asked.told[0] == first
-    assert asked.told[1] == asked.told[2] == Asked(CAME_UP, *many(10_001)).answer()
+        replica.clock.advance(0)
+    assert replica.results[0] == first
+    assert replica.results[1] == replica.results[2] == Replica(CAME_UP, *many(10_001)).answer()
 
 
-def test_a_digest_leaves_a_snapshot_that_is_being_made_alone() -> None:
-    asked = Asked(CAME_UP, *many(1000))
-    encoder = asked.machine.begin_snapshot()
+def test_a_digest_does_not_disturb_a_snapshot_in_progress() -> None:
+    replica = Replica(CAME_UP, *many(1000))
+    encoder = replica.machine.begin_snapshot()
     pieces = [encoder.piece()]
-    asked.answer()
-    assert [*pieces, *iter(encoder.piece, None)] == asked.machine.snapshot()
+    replica.answer()
+    assert [*pieces, *iter(encoder.piece, None)] == replica.machine.snapshot()
 
 
 def test_rows_are_counted() -> None:
-    asked = Asked(CAME_UP, AddRoute(OWNER, 1, *TOPIC))
-    assert table_sizes(asked.machine.tables) == {"routes": 1, "registrations": 0}
-    asked.apply(RemoveRoute(OWNER, 2, *TOPIC))
-    assert table_sizes(asked.machine.tables) == {"routes": 0, "registrations": 0}
+    replica = Replica(CAME_UP, AddRoute(OWNER, 1, *TOPIC))
+    assert table_sizes(replica.machine.tables) == {"routes": 1, "registrations": 0}
+    replica.apply(RemoveRoute(OWNER, 2, *TOPIC))
+    assert table_sizes(replica.machine.tables) == {"routes": 0, "registrations": 0}
 
 
-def test_without_a_descriptor_left_the_rest_is_told() -> None:
+def test_process_usage_is_empty_if_no_descriptor_is_left() -> None:
     assert process_usage()["resident_bytes"] > 0
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, before[1]))

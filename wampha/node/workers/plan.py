@@ -37,7 +37,7 @@ class Worker:
     folder: str  # private directory for the sockets between workers
     secret: str  # the cluster secret of a standalone node's workers
     log: str  # text or json
-    log_levels: str = ""  # `Logs.by_hand`
+    log_levels: str = ""  # `Logs.level_overrides`
     paths: Mapping[str, int] = field(default_factory=dict)  # Unix listener's path -> descriptor of its socket
     fresh_ids: bool = False  # see `Node`; a parent of an earlier release omits it, and its workers must agree
     counts: int | None = None  # the descriptor of the shared counts; a parent of an earlier release has none

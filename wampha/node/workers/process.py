@@ -124,11 +124,11 @@ class WorkerProcess:
             monitor.gather = metrics.gather
             metrics.watch()
         else:  # it has no dashboard whose first visit would start the history
-            monitor.keep_history()
+            monitor.start_history()
 
     def notify_variables(self, logs: Logs) -> Mapping[str, Callable[[], str]]:
         """Return the extra notification variables for the parent; see `WorkerReports`."""
-        return {LOG_LEVELS: lambda: logs.by_hand}
+        return {LOG_LEVELS: lambda: logs.level_overrides}
 
     def stop_node(self) -> None:
         """Stop the whole node by sending SIGTERM to the parent."""

@@ -130,7 +130,7 @@ class WorkerReports:
             elif key == "STATUS":
                 self.condition = value
             elif key == LOG_LEVELS:
-                self._logs.take_by_hand(value)
+                self._logs.apply_level_overrides(value)
             elif key == "EXTEND_TIMEOUT_USEC":
                 self._supervisor.on_stopping(int(value) / _MICROSECONDS)
 

@@ -105,7 +105,7 @@ class _SupervisedWorker(ChildOwner):
 
     def environment(self) -> Variables:
         self.reports.on_start()
-        worker = replace(self.worker, log_levels=self._service.logs.by_hand)
+        worker = replace(self.worker, log_levels=self._service.logs.level_overrides)
         return {"PYTHONUNBUFFERED": "1", **worker.as_environment(), **self.reports.variables()}
 
     def stdin(self, environment: Variables) -> str:
@@ -147,7 +147,7 @@ class WorkersService(Service):
         self._options: Final = tuple(options)
         self._stop_after_s: Final = stop_after_s
         self.logs: Final = SharedLogs(self.settings.log.level, self.settings.log.format, self.settings.node.name)
-        self.logs.take_over()
+        self.logs.install()
         self._manager: Final = service_manager()
         self._notifier: Notifier | None = None
         self._children: ChildProcesses | None = None

@@ -1,0 +1,160 @@
+"""Writes the log in a thread, where its reader can hang: for a pipe, a socket, a terminal or syslog.
+
+A write blocks while the reader's buffer is full. Without the thread, a hanging container log driver, Ctrl-S or `| less`
+would freeze the node.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import stat
+import syslog
+import time
+from contextlib import suppress
+from queue import SimpleQueue
+from threading import Event, RLock, Thread
+from typing import IO, Any, Final, Generic, TypeVar, cast
+
+from twisted.python import syslog as twisted_syslog
+
+UNREAD_BYTES_MAX: Final = 1 << 20  # about 5,000 lines
+_RETRY_S: Final = 0.1  # after a failed write
+_FLUSH_TIMEOUT_S: Final = 1.0
+
+_Item = TypeVar("_Item")
+_start_lock: Final = RLock()  # two threads may log their first lines at the same time
+
+
+def is_reactor_running() -> bool:
+    from twisted.internet import reactor  # noqa: PLC0415 - the import installs a reactor, so `twistd` must come first
+
+    return bool(cast(Any, reactor).running)
+
+
+class LogQueue(Generic[_Item]):
+    """A limited queue with a thread that writes its items in order.
+
+    Any thread may add items, and so may a signal handler that interrupts another `_put`. That is why this class uses
+    `SimpleQueue` and `RLock`: both are reentrant.
+    """
+
+    _pid = 0  # of the process that has the thread; `twistd` forks when it becomes a daemon
+    _error: OSError | None = None  # set while writes fail
+    _flushed: Event | None = None  # of the last flush
+
+    def _write(self, item: _Item) -> _Item | None:
+        """Write an item, and return the part that remains, if any. Runs in the thread, and may block."""
+        raise NotImplementedError
+
+    def _put(self, item: _Item, size: int) -> None:
+        """Queue an item. Raises OSError if the queue is full, or while writes fail."""
+        if self._pid != os.getpid():
+            self._start_thread()
+        if error := self._error:
+            raise OSError(error.errno, error.strerror)
+        with self._lock:
+            if self._size + size > UNREAD_BYTES_MAX:
+                raise OSError(errno.EAGAIN, "the log reader is not reading")
+            self._size += size
+        self._queue.put((item, size))
+        if is_reactor_running():
+            self._flushed = None
+        elif self._flushed is None or self._flushed.is_set():  # after a timeout, do not wait again for each line
+            # During startup and shutdown, the process may fork or exit right after this line.
+            self._flushed = flushed = Event()
+            self._queue.put(flushed)
+            flushed.wait(_FLUSH_TIMEOUT_S)
+
+    def _start_thread(self) -> None:
+        # The thread inherits this mask. So it never receives a signal that the main thread has blocked for later.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        try:
+            with _start_lock:
+                if self._pid != os.getpid():
+                    self._queue: SimpleQueue[tuple[_Item, int] | Event] = SimpleQueue()
+                    self._lock, self._size, self._error, self._flushed = RLock(), 0, None, None
+                    Thread(target=self._run, args=(self._queue,), name="log", daemon=True).start()
+                    self._pid = os.getpid()
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def _run(self, queue: SimpleQueue[tuple[_Item, int] | Event]) -> None:
+        while True:
+            entry = queue.get()
+            if isinstance(entry, Event):
+                entry.set()
+                continue
+            self._write_fully(entry[0])
+            with self._lock:
+                self._size -= entry[1]
+
+    def _write_fully(self, item: _Item | None) -> None:
+        """Retry until the item is written, because a named pipe can get a new reader."""
+        while item is not None:
+            try:
+                item, self._error = self._write(item), None
+            except BlockingIOError:  # another process has made the shared descriptor non-blocking
+                time.sleep(_RETRY_S)
+            except OSError as error:
+                self._error = error
+                if flushed := self._flushed:
+                    flushed.set()
+                time.sleep(_RETRY_S)
+
+
+class LogPipe(LogQueue[bytes]):
+    """A file object that queues the writes to a pipe, socket or terminal."""
+
+    def __init__(self, out: IO[Any]) -> None:
+        with suppress(OSError):  # if the reader is gone, the first write fails too
+            out.flush()
+        self._out: Final = out  # keeps the descriptor open
+        self._descriptor: Final = out.fileno()
+        self._encoding: Final = getattr(out, "encoding", None) or "utf-8"
+
+    def write(self, text: str | bytes) -> None:
+        data = text.encode(self._encoding, "backslashreplace") if isinstance(text, str) else text
+        self._put(data, len(data))
+
+    def flush(self) -> None:
+        """Do nothing, because the thread writes as soon as it can."""
+
+    def _write(self, item: bytes) -> bytes | None:
+        return item[os.write(self._descriptor, item) :] or None
+
+
+def nonblocking(out: IO[Any]) -> Any:
+    """Wrap `out` in a `LogPipe`, unless it is a regular file or has no descriptor."""
+    try:
+        mode = os.fstat(out.fileno()).st_mode
+    except (AttributeError, OSError, ValueError):  # not a real file, or closed
+        return out
+    return out if stat.S_ISREG(mode) else LogPipe(out)
+
+
+class SystemLog(twisted_syslog.SyslogObserver, LogQueue[tuple[int, str]]):
+    """A replacement for Twisted's `SyslogObserver` that queues the lines."""
+
+    _lost = 0
+
+    def syslog(self, priority: int, line: str) -> None:
+        """Queue a line. If the queue is full, drop the line, and report the loss in the next one."""
+        if self._lost:
+            line = f"[wampha.observe] {self._lost} log lines were lost; next line: {line}"
+        try:
+            self._put((priority, line), len(line))
+        except OSError:
+            self._lost += 1
+        else:
+            self._lost = 0
+
+    def _write(self, item: tuple[int, str]) -> None:
+        with suppress(ValueError):  # the line contains a NUL or a lone surrogate
+            syslog.syslog(*item)
+
+
+def install_syslog() -> None:
+    """Make `twistd --syslog` use `SystemLog`. It looks the class up after it has created the service."""
+    cast(Any, twisted_syslog).SyslogObserver = SystemLog

@@ -1,5 +1,5 @@
-# The chart's own values as JSON Schema; helm/generate.py adds wampha's part, the descriptions (from values.yaml) and that no other key
-# is allowed, and writes wampha/values.schema.json.
+# JSON Schema of the chart's own values. helm/generate.py adds wampha's settings and the descriptions from values.yaml,
+# forbids unknown keys, and writes wampha/values.schema.json.
 $defs:
   text: &text {type: string}
   flag: &flag {type: boolean}

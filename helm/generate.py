@@ -1,9 +1,9 @@
-"""Write what follows from other files: the chart's schema of values, its dashboard, and the table in its README.
+"""Generate the chart's values schema, Grafana dashboard, reloadable paths and README table, and the Compose alerts.
 
     python -m helm.generate          (`make chart`)
 
-The schema is `chart.schema.yaml`, with the descriptions of `values.yaml` and the parts of wampha's own configuration
-schema that the chart passes through. Tests hold all equal to what is written here.
+The schema combines `chart.schema.yaml`, the comments in `values.yaml` and the wampha settings that the chart passes
+through. Tests check that the committed files are up to date.
 """
 
 from __future__ import annotations
@@ -26,38 +26,43 @@ FOLDER: Final = Path(__file__).parent
 CHART: Final = FOLDER / "wampha"
 BEGIN, END = "<!-- values: written by make chart -->\n", "<!-- end of values -->\n"
 
-# What only the chart knows, by section of wampha's configuration.
-OF_THE_CHART: Final = {
+# Settings that the chart sets itself, by configuration section.
+SET_BY_CHART: Final = {
     "Settings": ("listeners",),
     "MonitoringSettings": ("endpoint", "url"),
     "NodeSettings": ("name", "run_dir", "watch_files_s"),
     "ClusterSettings": ("name", "listen", "advertise", "secret", "tls", "voters"),
     "ListenerSettings": ("endpoint", "tls"),
 }
-# What a chart that has this one as a dependency says for it, or for Helm.
-_OF_PARENTS: Final = {
+# Keys that a parent chart or Helm adds when this chart is a dependency.
+_PARENT_KEYS: Final = {
     "global": {"type": "object"},
     "enabled": {
         "type": "boolean",
-        "description": "whether the chart is a part of its parent, by the parent's `condition`",
+        "description": "include this chart; read by the parent chart's `condition`",
     },
 }
 _LISTENER: Final = {
-    "enabled": {"type": "boolean", "description": "whether it is there; it is unless this is false"},
-    "port": {"type": "integer", "minimum": 1024, "maximum": 65535, "description": "the port, of pods and service"},
-    "tls": {"type": "boolean", "description": "whether it is encrypted, with the certificate of `tls`"},
-    "nodePort": {"type": "integer", "minimum": 1, "maximum": 65535, "description": "the port on machines"},
+    "enabled": {"type": "boolean", "description": "false disables the listener; default: true"},
+    "port": {
+        "type": "integer",
+        "minimum": 1024,
+        "maximum": 65535,
+        "description": "port on the pods and, by default, on the Service",
+    },
+    "tls": {"type": "boolean", "description": "encrypt this listener with the certificate from `tls`"},
+    "nodePort": {"type": "integer", "minimum": 1, "maximum": 65535, "description": "port on the Kubernetes nodes"},
     "servicePort": {
         "type": "integer",
         "minimum": 1,
         "maximum": 65535,
-        "description": "the port of the service, if another",
+        "description": "port on the Service; default: `port`",
     },
-    "appProtocol": {"type": "string", "minLength": 1, "description": "the service's word for what is spoken there"},
+    "appProtocol": {"type": "string", "minLength": 1, "description": "appProtocol of the Service port"},
 }
 _ANONYMOUS: Final = {
     "type": "boolean",
-    "description": "false takes the chart's default away, as null does in values of its own",
+    "description": "false disables anonymous access; unlike null, it also works from a parent chart",
 }
 
 
@@ -72,7 +77,7 @@ class Value:
 
 
 def values() -> list[Value]:
-    """All keys of values.yaml that have a comment, in order, and the sections around them."""
+    """Return the keys of values.yaml that have a comment, in order, and the sections around them."""
     source = (CHART / "values.yaml").read_text()
     root = yaml.compose(source, Loader=yaml.SafeLoader)
     return list(_keys(root, yaml.safe_load(source), source.splitlines(), ()))
@@ -93,7 +98,7 @@ def _is_block(node: Any) -> bool:
 
 
 def _comment(lines: list[str], line: int, column: int) -> str:
-    """What stands in comments right above a line, at the same column."""
+    """Return the comment directly above a line, at the same column."""
     begin = line
     while begin and re.match(rf" {{{column}}}# ", lines[begin - 1]):
         begin -= 1
@@ -101,12 +106,12 @@ def _comment(lines: list[str], line: int, column: int) -> str:
 
 
 def schema_text() -> str:
-    """The chart's values.schema.json."""
+    """Return the text of values.schema.json."""
     return json.dumps(schema(), indent=1, sort_keys=True) + "\n"
 
 
 def schema() -> dict[str, Any]:
-    """JSON Schema of the chart's values; no unknown key is allowed anywhere that wampha or the chart reads."""
+    """Return the JSON Schema of the values. It rejects unknown keys wherever wampha or the chart reads them."""
     chart = yaml.safe_load((FOLDER / "chart.schema.yaml").read_text())
     wampha = _passed_through()
     properties = _strict({"properties": copy.deepcopy(chart["properties"])})["properties"]
@@ -127,14 +132,14 @@ def schema() -> dict[str, Any]:
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "Values of the wampha chart",
         "type": "object",
-        "properties": {**properties, **_OF_PARENTS},
+        "properties": {**properties, **_PARENT_KEYS},
         "additionalProperties": False,
         "$defs": _reachable({"properties": properties}, wampha),
     }
 
 
 def _auth_of_listeners(definitions: dict[str, Any]) -> dict[str, Any]:
-    """What a listener's `auth` may be: wampha's, with a switch for the one method that the chart has by default."""
+    """Return the schema of a listener's `auth`: wampha's own, plus `anonymous.enabled`."""
     auth, anonymous = copy.deepcopy(definitions["Auth"]), copy.deepcopy(definitions["Anonymous"])
     anonymous["properties"]["enabled"] = _ANONYMOUS
     auth["properties"]["anonymous"]["anyOf"][0] = {"$ref": "#/$defs/ListenerAnonymous"}
@@ -142,7 +147,7 @@ def _auth_of_listeners(definitions: dict[str, Any]) -> dict[str, Any]:
 
 
 def _strict(schema: Any) -> Any:
-    """Every object whose properties are listed has no others."""
+    """Forbid unknown keys in every object that lists its properties."""
     if not isinstance(schema, dict):
         return schema
     made = {key: _strict(value) for key, value in schema.items()}
@@ -162,12 +167,12 @@ def _describe(properties: dict[str, Any], value: Value) -> None:
 
 
 def _passed_through() -> dict[str, dict[str, Any]]:
-    """The definitions of wampha's configuration schema, less what the chart knows."""
+    """Return wampha's schema definitions, without the settings that the chart sets itself."""
     whole = json_schema()
     definitions: dict[str, dict[str, Any]] = whole.pop("$defs")
     whole.pop("$schema")
     definitions["Settings"] = whole
-    for name, keys in OF_THE_CHART.items():
+    for name, keys in SET_BY_CHART.items():
         section = definitions[name]
         section["properties"] = {key: value for key, value in section["properties"].items() if key not in keys}
         section["required"] = [key for key in section.get("required", ()) if key not in keys]
@@ -176,7 +181,7 @@ def _passed_through() -> dict[str, dict[str, Any]]:
 
 
 def _reachable(schema: dict[str, Any], definitions: dict[str, Any]) -> dict[str, Any]:
-    """The definitions that a schema needs."""
+    """Return the definitions that a schema refers to, directly or indirectly."""
     needed: dict[str, Any] = {}
     waiting = [schema]
     while waiting:
@@ -188,7 +193,7 @@ def _reachable(schema: dict[str, Any], definitions: dict[str, Any]) -> dict[str,
 
 
 def table() -> str:
-    """Every value, its default and its meaning, as Markdown."""
+    """Return the Markdown table of all values."""
     rows = [
         f"| `{'.'.join(each.path)}` | {_shown(each.default)} | {each.text} |\n"
         for each in values()
@@ -203,30 +208,30 @@ def _shown(default: Any) -> str:
 
 
 def readme_text() -> str:
-    """The chart's README with its table made anew."""
+    """Return the chart's README with an up-to-date table."""
     before, rest = (CHART / "README.md").read_text().split(BEGIN)
     return before + BEGIN + table() + END + rest.split(END)[1]
 
 
 def dashboard_text() -> str:
-    """The dashboard as Grafana imports it."""
+    """Return the dashboard as JSON for Grafana."""
     return json.dumps(dashboard(), indent=1) + "\n"
 
 
 def compose_alerts_text() -> str:
-    """The alerts for the Prometheus of docker-compose.yml, whose job is `wampha` and has three nodes."""
+    """Return the alert rules for docker-compose.yml: job `wampha`, three nodes."""
     _, _, rules = (CHART / "files" / "alerts.yaml").read_text().split("\n", 2)
     return "# Written by make chart.\n" + rules.replace("JOB", "wampha").replace("NODES", "3")
 
 
 def live_text() -> str:
-    """Which parts of the configuration a running node takes over; the pods' checksum is of all else."""
+    """List the configuration paths that a running node reloads. The pods' checksum covers all others."""
     paths = "".join(f"- /{'/'.join(path)}\n" for path in sorted(LIVE))
-    return f"# What of its configuration a running node takes over, all below it too; written by `make chart`.\n{paths}"
+    return f"# Settings that a running node reloads, including all keys below them. Written by `make chart`.\n{paths}"
 
 
 def main() -> None:
-    """Write all five."""
+    """Write all generated files."""
     (FOLDER.parent / "packaging" / "compose" / "alerts.yaml").write_text(compose_alerts_text())
     (CHART / "files" / "live.yaml").write_text(live_text())
     (CHART / "files" / "dashboard.json").write_text(dashboard_text())

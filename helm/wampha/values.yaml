@@ -1,66 +1,66 @@
-# Values of the wampha chart. The comment above each key is its text in README.md (`make chart` writes it there).
+# Values of the wampha chart. `make chart` copies the comment above each key into README.md and values.schema.json.
 
-# Instead of `wampha` in names and labels. Two charts of one release, by `alias`, need one each: their services tell pods apart by it. It
-# cannot change while the release lives
+# Replaces `wampha` in names and labels. Each `alias` in one release needs its own. Cannot change after installation
 nameOverride: ""
-# The name of all objects, and what nodes' names begin with; default: the release's name, with `-wampha` unless it has that in it. 40 characters at most
+# Name of all objects and prefix of node names, up to 40 characters. Default: the release name, plus `-wampha` unless
+# it contains that
 fullnameOverride: ""
-# The domain of the cluster's own DNS
+# Kubernetes DNS domain
 clusterDomain: cluster.local
-# Whether everything listens on IPv6 (and, if the pods have both, on IPv4 too). Where pods have no IPv4, they never start without it
+# Listen on IPv6, and on IPv4 too in dual-stack pods. IPv6-only pods need this to start
 ipv6: false
-# Labels of every object
+# Labels for all objects
 commonLabels: {}
 
 image:
-  # Where the image is
+  # Image repository
   repository: wampha
   # Default: the chart's appVersion
   tag: ""
-  # Instead of a tag: `sha256:...`
+  # Overrides the tag: `sha256:...`
   digest: ""
-  # When nodes of Kubernetes fetch it
+  # Pull policy
   pullPolicy: IfNotPresent
-  # Secrets for the registry: `[{name: ...}]`
+  # Registry Secrets: `[{name: ...}]`
   pullSecrets: []
 
 voters:
-  # How many nodes decide: 1, 3 or 5. It cannot change while the release lives; more clients are served by observers
+  # Number of voters: 1, 3 or 5. Cannot change after installation
   replicas: 3
-  # What each asks for. A limit of CPU is left out on purpose: whoever is throttled loses its lease
+  # Resources per voter. Set no CPU limit: a throttled node loses its lease
   resources:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 1Gi}
 
 observers:
-  # How many nodes serve clients without a vote; may change at any time
+  # Number of non-voting nodes
   replicas: 0
-  # What each asks for
+  # Resources per observer
   resources:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 1Gi}
   autoscaling:
-    # Whether Kubernetes chooses how many there are; then `replicas` is not looked at, and an upgrade leaves their number alone
+    # Autoscale observers. The chart then ignores `replicas`, and upgrades keep the current count
     enabled: false
-    # The fewest
+    # Minimum observers
     minReplicas: 1
-    # The most
+    # Maximum observers
     maxReplicas: 5
-    # Per cent of the requested CPU that shall be used
+    # Target usage, in percent of requested CPU
     targetCPU: 60
-    # Further metrics, as a HorizontalPodAutoscaler has them
+    # Extra HorizontalPodAutoscaler metrics
     metrics: []
 
-# wampha's own configuration (docs: `wampha schema`), less what the chart knows: names, addresses, listeners, TLS.
-# Every scalar may be `{env: NAME}` or `{file: path}`, see `secrets`. Realms, roles, principals, some limits, drain and log reach running
-# nodes; nothing is restarted for them (docs/guide/reload.md)
+# wampha's own configuration (see `wampha schema`). The chart sets names, addresses, listeners and TLS itself. Any
+# scalar can be `{env: NAME}` or `{file: path}`; see `secrets`. Changes to realms, roles, principals, some limits,
+# drain and log need no restart (docs/guide/reload.md)
 config:
-  # `drain`: how a node stops; `workers`: processes that share its clients, for nodes that need more than one core
+  # `drain`: shutdown timing; `workers`: processes per node, to use several cores
   node:
     drain: {spread_s: 10, answer_s: 2, deadline_s: 25}
   # `election_timeout_s`
   cluster: {}
-  # The realms that clients can join, with roles and permissions
+  # Realms, roles and permissions
   realms:
     - name: realm1
       roles:
@@ -68,18 +68,17 @@ config:
           permissions:
             - uri: "*"
               allow: {call: true, register: true, publish: true, subscribe: true}
-  # Bounds; the defaults suit most
+  # Overrides for default limits
   limits: {}
   # `level`, `format`
   log: {}
-  # `show_clients`: whether the status page, which has no login, shows who is connected
+  # `show_clients`: list clients on the status page, which has no login
   monitoring: {}
 
-# Ports for clients by name; WebSocket and RawSocket share each. `port`, `auth` (wampha's, see docs/guide/authentication.md), and optionally
-# `enabled`, `protocols`, `compression`, `tls` (default: `tls.enabled`), `nodePort`, `servicePort` (for clients that come by the service, e.g. 443),
-# `appProtocol` (of the service; some gateways want `kubernetes.io/ws`), `trusted_proxies`: the ingress controller, gateway
-# or balancer in front, whose clients have its address else, e.g. `{addresses: [10.244.0.0/16], header: x-forwarded-for}` with `protocols: [websocket]`.
-# That is off unless given: nodes that are not upgraded yet know no such header, and refuse `proxy-protocol`. Anonymous clients are for trying out: `auth: {anonymous: {enabled: false}, ticket: ...}`
+# Client ports by name, each for WebSocket and RawSocket. Required: `port`, `auth` (docs/guide/authentication.md).
+# Optional: `enabled`, `protocols`, `compression`, `tls` (default: `tls.enabled`), `nodePort`, `servicePort`,
+# `appProtocol` (some gateways need `kubernetes.io/ws`), `trusted_proxies` (docs/guide/proxies.md). The default allows
+# anonymous clients; disable that with `auth.anonymous.enabled: false`
 listeners:
   wamp:
     port: 8080
@@ -87,197 +86,198 @@ listeners:
       anonymous: {role: anonymous}
 
 tls:
-  # Whether clients' connections are encrypted
+  # Encrypt client connections
   enabled: false
-  # A secret with `tls.crt` and `tls.key`, and `ca.crt` if clients show certificates; a renewed one is used without a restart
+  # Secret with `tls.crt`, `tls.key` and, for client certificates, `ca.crt`
   existingSecret: ""
-  # Whether clients show a certificate that `ca.crt` signed: `none`, `optional`, `required`
+  # Ask clients for a certificate signed by `ca.crt`: `none`, `optional` or `required`
   clientCertificates: none
-  # The oldest version of TLS
+  # Minimum TLS version
   minimumVersion: "1.2"
   certManager:
-    # Whether cert-manager makes the secret
+    # Use cert-manager
     enabled: false
-    # Who signs: `{name, kind}`
+    # Issuer: `{name, kind}`
     issuerRef: {}
-    # Whether the names that the service has within the cluster are in it. Let's Encrypt and other public authorities sign none that has
-    # them, and pods would wait for it: `false` there
+    # Include the Service's internal DNS names. Set `false` for public CAs such as Let's Encrypt, which refuse them
     serviceNames: true
-    # Further names in it
+    # Extra DNS names
     dnsNames: []
-    # How long it is valid
+    # Certificate lifetime
     duration: 2160h
-    # How long before its end it is renewed
+    # Renew this long before expiry
     renewBefore: 720h
 
 peerTls:
-  # Whether nodes encrypt what they say to each other, and prove who they are by certificates (TLS 1.3 both ways)
+  # Use mutual TLS 1.3 between nodes
   enabled: true
-  # A secret with `tls.crt`, `tls.key`, `ca.crt`; the certificate has every node's name (`NAME-0`, `NAME-observer-0`, ...) among its DNS names
+  # Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must list all nodes as DNS names (`NAME-0`,
+  # `NAME-observer-0`, ...)
   existingSecret: ""
-  # Whether that secret has a pair of each node instead: `NAME-0.crt`, `NAME-0.key`, ...
+  # The Secret holds one pair per node instead: `NAME-0.crt`, `NAME-0.key`, ...
   perNode: false
-  # How long certificates are valid that the chart makes when nothing else is given
+  # Lifetime of the chart's generated certificates
   validityDays: 3650
   certManager:
-    # Whether cert-manager makes the secret
+    # Use cert-manager
     enabled: false
-    # The issuer: `{name, kind}`. Use a CA that signs only these nodes, because every certificate from it can join the cluster
+    # Issuer: `{name, kind}`. It must sign only these nodes: any certificate from it can join the cluster
     issuerRef: {}
-    # How long it is valid
+    # Certificate lifetime
     duration: 2160h
-    # How long before its end it is renewed
+    # Renew this long before expiry
     renewBefore: 720h
 
-# What nodes prove to each other that they know; needed without `peerTls`, where one is made unless `existingSecret` is given
+# Shared secret that authenticates nodes to each other. Without `peerTls`, the chart generates one unless you set
+# `existingSecret`
 clusterSecret:
-  # A secret
+  # Secret holding the nodes' shared secret. Without `peerTls`, the default is a generated one
   existingSecret: ""
-  # Its key
+  # Key in that Secret
   key: secret
 
 secrets:
-  # Environment variables from secrets, for `{env: NAME}`: `NAME: {secret: my-secret, key: ticket}`
+  # Variables for `{env: NAME}`: `NAME: {secret: my-secret, key: ticket}`
   env: {}
-  # Secrets as folders, for `{file: /etc/wampha-secrets/NAME/KEY}`: `NAME: my-secret`. What changes there is used without a restart
+  # Secrets to mount for `{file: /etc/wampha-secrets/NAME/KEY}`: `NAME: my-secret`
   files: {}
-  # Whether an installation is refused while a secret that is named here or above is missing
+  # Fail the installation if a referenced Secret is missing
   mustExist: true
 
 service:
-  # `ClusterIP`, `NodePort` or `LoadBalancer`. Clients may come to any node each time: no session affinity is needed
+  # `ClusterIP`, `NodePort` or `LoadBalancer`. Clients need no session affinity
   type: ClusterIP
-  # Annotations, e.g. of a cloud's load balancer (idle time-out at least an hour, or shorter than `config.limits.ping_interval_s` allows)
+  # Service annotations. A load balancer's idle timeout must exceed `config.limits.ping_interval_s`; an hour is safe
   annotations: {}
-  # `Local` keeps clients' addresses
+  # `Local` preserves client addresses
   externalTrafficPolicy: Cluster
-  # For IPv4 and IPv6 in one cluster: `PreferDualStack` or `RequireDualStack`, with `ipv6`
+  # `PreferDualStack` or `RequireDualStack`; needs `ipv6`
   ipFamilyPolicy: ""
-  # Which kind of load balancer
+  # Load balancer class
   loadBalancerClass: ""
-  # Who may come
+  # Allowed client networks
   loadBalancerSourceRanges: []
 
 ingress:
-  # Whether there is an Ingress, for WebSocket
+  # Create an Ingress for WebSocket
   enabled: false
-  # Which controller
+  # Ingress class
   className: ""
-  # Which listener it leads to
+  # Target listener
   listener: wamp
-  # Annotations; these keep silent connections open for an hour at ingress-nginx. HAProxy's controller does so by itself, and has another
-  # time only from its own ConfigMap (`timeout-tunnel`)
+  # The defaults make ingress-nginx keep idle connections for an hour. HAProxy does that already (`timeout-tunnel` in
+  # its ConfigMap)
   annotations:
     nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"
     nginx.ingress.kubernetes.io/proxy-send-timeout: "3600"
   # Host names
   hosts: [wamp.example.org]
-  # Where WebSocket is: `/ws` and `/`, unless the listener has `paths`
+  # WebSocket path. Listeners without `paths` serve `/ws` and `/`
   path: /ws
-  # `Exact`, or `Prefix` for what is below it too, such as web pages
+  # `Exact` or `Prefix`
   pathType: Exact
   # `[{secretName, hosts}]`
   tls: []
 
 httpRoute:
-  # Whether there is an HTTPRoute (Gateway API), for WebSocket
+  # Create a Gateway API HTTPRoute for WebSocket
   enabled: false
-  # The gateways: `[{name, namespace, sectionName}]`
+  # Gateways: `[{name, namespace, sectionName}]`
   parentRefs: []
   # Host names
   hostnames: []
-  # Which listener it leads to
+  # Target listener
   listener: wamp
-  # If that one is encrypted: how the gateway checks its certificate, as `validation` of a BackendTLSPolicy (Gateway API 1.4), which
-  # is made for it: `{hostname: ..., caCertificateRefs: [{name: my-configmap}]}`, or `wellKnownCACertificates: System`
+  # For a TLS listener, the `validation` of a BackendTLSPolicy: `hostname`, plus `caCertificateRefs` or
+  # `wellKnownCACertificates: System`
   backendTls: {}
-  # Where WebSocket is
+  # WebSocket path
   path: /ws
-  # `Exact`, or `PathPrefix` for what is below it too
+  # `Exact` or `PathPrefix`
   pathType: Exact
-  # How long a connection may last; `0s`: for ever. Empty: the route says nothing, since GKE's gateways refuse one that does (docs/guide/proxies.md)
+  # Maximum connection time; `0s` is unlimited. Set `""` on GKE, which rejects the field
   timeout: 0s
-  # Annotations
+  # HTTPRoute annotations
   annotations: {}
 
 networkPolicy:
-  # Whether only nodes reach nodes, and nodes reach nothing but each other and DNS
+  # Allow only nodes on the peer port, and limit egress to nodes and DNS
   enabled: true
-  # Who may connect to listeners: entries of a NetworkPolicy's `from`; default: everybody
+  # `from` entries for the listeners. Default: any source
   clients: []
-  # Who may read health and metrics, likewise; default: every pod of the cluster, and the kubelet
+  # `from` entries for health and metrics. Default: all pods and the kubelet
   monitoring: []
-  # Further rules of ingress
+  # Extra ingress rules
   extraIngress: []
-  # Further rules of egress
+  # Extra egress rules
   extraEgress: []
 
 monitoring:
   podMonitor:
-    # Whether the Prometheus operator finds the nodes by a PodMonitor
+    # Create a PodMonitor
     enabled: false
-    # How often
+    # Scrape interval
     interval: 15s
-    # Labels by which your Prometheus chooses
+    # Labels that Prometheus selects
     labels: {}
   serviceMonitor:
-    # The same by a ServiceMonitor; one of both is enough
+    # Create a ServiceMonitor (alternative to the PodMonitor)
     enabled: false
-    # How often
+    # Scrape interval
     interval: 15s
-    # Labels by which your Prometheus chooses
+    # Labels that Prometheus selects
     labels: {}
   rules:
-    # Whether there is a PrometheusRule: alerts, each with what to do (docs/guide/operations.md)
+    # Create a PrometheusRule with alerts
     enabled: false
-    # Labels by which your Prometheus chooses
+    # Labels that Prometheus selects
     labels: {}
-    # Labels of each alert
+    # Labels for each alert
     alertLabels: {}
   dashboard:
-    # Whether there is a ConfigMap with a Grafana dashboard. It shows all clusters, so one release of those that a Grafana finds is enough
+    # Create a ConfigMap with a Grafana dashboard. It shows all clusters, so one per Grafana is enough
     enabled: false
-    # Labels by which Grafana's sidecar chooses
+    # Labels that Grafana's sidecar selects
     labels: {grafana_dashboard: "1"}
-    # Annotations, e.g. the sidecar's folder
+    # ConfigMap annotations
     annotations: {}
 
 podDisruptionBudget:
-  # Whether nodes of Kubernetes are emptied one wampha node at a time; for 3 and 5 voters, and for observers
+  # Allow evicting only one voter and one observer at a time. A single voter gets no budget
   enabled: true
 
-# Whether pods of one kind keep off each other's machines: `soft` (if possible), `hard` or `none`
+# Keep voters, and observers, on separate machines: `soft`, `hard` or `none`
 antiAffinity: soft
-# Instead of it, an affinity of your own
+# Overrides `antiAffinity`
 affinity: {}
 topologySpread:
-  # Whether they spread over zones: `ScheduleAnyway`, `DoNotSchedule` or empty
+  # Spread pods over zones: `ScheduleAnyway`, `DoNotSchedule` or empty
   zone: ScheduleAnyway
-  # Whether they spread over machines
+  # Spread pods over machines
   host: ScheduleAnyway
-# Where pods may run
+# Node selector
 nodeSelector: {}
-# What they tolerate
+# Pod tolerations
 tolerations: []
-# How important they are
+# Priority class
 priorityClassName: ""
-# `RollingUpdate`, or `OnDelete`: pods stay as they are until you delete them
+# `RollingUpdate` or `OnDelete`
 updateStrategy: RollingUpdate
-# Seconds that a node is ready before the next one is drained. If it fails meanwhile, the upgrade stops, but only from Kubernetes 1.34 on:
-# older ones tell the next node to stop at once, and that one goes on for this time first
+# Seconds a node must be ready before the next one drains. If it fails meanwhile, Kubernetes 1.34 or later halts the
+# upgrade; older versions continue
 minReadySeconds: 5
-# Seconds between the wish that a node stops and its drain: meanwhile services stop to send clients to it
+# Seconds to wait before draining, so that Services stop sending new clients
 preStopSeconds: 5
 
 serviceAccount:
-  # Whether there is an account for the pods; wampha never calls Kubernetes, and no token is mounted
+  # Create a ServiceAccount
   create: true
-  # Its name
+  # ServiceAccount name
   name: ""
-  # Annotations
+  # ServiceAccount annotations
   annotations: {}
 
-# Of the pods; what is here satisfies Pod Security `restricted`. On OpenShift user and groups are left to it, unless you give others
+# Pod security context. OpenShift assigns the user and groups unless you change them
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001
@@ -285,43 +285,43 @@ podSecurityContext:
   fsGroup: 10001
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
-# Of the containers, likewise
+# Container security context
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
 
-# Annotations of pods
+# Pod annotations
 podAnnotations: {}
-# Labels of pods
+# Pod labels
 podLabels: {}
-# Further environment variables
+# Extra environment variables
 extraEnv: []
-# Further volumes
+# Extra volumes
 extraVolumes: []
-# Further mounts
+# Extra mounts
 extraVolumeMounts: []
-# Further containers
+# Extra containers
 extraContainers: []
 
 probes:
-  # Does the process listen for other nodes? Nobody is killed for waiting for them
+  # Passes once the node listens for peers, even without a quorum
   startup: {periodSeconds: 1, timeoutSeconds: 1, failureThreshold: 60}
-  # Does it serve, and does it not drain?
+  # Passes while the node serves and is not draining
   readiness: {periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 2}
-  # Does its reactor turn? Nothing else
+  # Passes while the event loop runs
   liveness: {periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 3}
 
 test:
-  # The realm in which `helm test` publishes and calls
+  # Realm for `helm test`
   realm: realm1
-  # The listener that it uses; if it is not there, the first
+  # Listener to test; falls back to the first enabled one
   listener: wamp
-  # What its topic and procedure begin with
+  # URI prefix of the test's topic and procedure
   prefix: com.example.helm_test.
-  # As whom, if not anonymously
+  # Login name; empty for anonymous
   authid: ""
-  # And by what: variables of the `wampha` command, e.g. `WAMPHA_TICKET: {secret: my-secret, key: ticket}`
+  # Credentials, such as `WAMPHA_TICKET: {secret: my-secret, key: ticket}`
   env: {}
-  # A secret with `tls.crt` and `tls.key` that it shows, for `tls.clientCertificates: required`
+  # Secret with a client certificate (`tls.crt`, `tls.key`)
   certificateSecret: ""

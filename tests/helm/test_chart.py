@@ -516,7 +516,7 @@ REFUSED: Final[list[tuple[dict[str, Any], str]]] = [
     ({"config": {"node": {"drain": {"spread_s": 60}}}}, "should be at least spread_s + answer_s + 5 (67)"),
     ({"config": {"realms": [{"name": "a", "roles": [{"name": "guest"}]}]}}, 'the role "anonymous", but the roles'),
     ({"listeners": {"wamp": {"auth": {"ticket": {"principals": {"joe": {"ticket": "a", "role": "b"}}}}}}}, '"b"'),
-    ({"listeners": {"wamp": {"auth": {"anonymous": None}}}}, "nobody could join at listeners.wamp"),
+    ({"listeners": {"wamp": {"auth": {"anonymous": None}}}}, "listeners.wamp has no authentication method"),
     ({"config": {"cluster": {"voters": []}}}, "voters"),
     ({"config": {"cluster": {"election_timeout_s": 9}}}, "election_timeout_s"),
     ({"config": {"limits": {"nesting_depth_max": 100000}}}, "nesting_depth_max"),
@@ -525,9 +525,9 @@ REFUSED: Final[list[tuple[dict[str, Any], str]]] = [
     ({"config": {"realms": [{"name": "realm1", "roles": [{"name": "a", "permission": []}]}]}}, "permission"),
     ({"config": {"log": {"level": "loud"}}}, "level"),
     ({"listeners": {"wamp": {"port": 80}}}, "port"),
-    ({"listeners": {"wamp": {"port": 8071}}}, "the nodes' own port"),
-    ({"listeners": {"wamp": {"port": 9180}}}, "the port of health and metrics"),
-    ({"listeners": {"more": {"port": 8080, "auth": {"anonymous": {"role": "anonymous"}}}}}, "that of listeners.more"),
+    ({"listeners": {"wamp": {"port": 8071}}}, "reserved for links between nodes"),
+    ({"listeners": {"wamp": {"port": 9180}}}, "reserved for health checks and metrics"),
+    ({"listeners": {"more": {"port": 8080, "auth": {"anonymous": {"role": "anonymous"}}}}}, "used by listeners.more"),
     ({"listeners": {"wamp": {"endpoint": "tcp:8080"}}}, "endpoint"),
     ({"listeners": {"wamp": {"enabled": False}}}, "no client could connect"),
     ({"listeners": {"a-name-that-is-too-long": {"port": 8090, "auth": {}}}}, "a-name-that-is-too-long"),
@@ -537,8 +537,8 @@ REFUSED: Final[list[tuple[dict[str, Any], str]]] = [
     ({"tls": {"enabled": True, "existingSecret": "a", "certManager": {"enabled": True}}}, "choose one"),
     ({"peerTls": {"certManager": {"enabled": True}}}, "issuerRef.name is missing"),
     ({"ingress": {"enabled": True, "listener": "wss"}}, "listeners has only: wamp"),
-    ({"httpRoute": {"enabled": True, "backendTls": CHECKED}}, "listeners.wamp is not: the gateway would speak TLS"),
-    ({**TLS, "httpRoute": {"enabled": True, "backendTls": {"hostname": "a.example"}}}, "must say who signed"),
+    ({"httpRoute": {"enabled": True, "backendTls": CHECKED}}, "listeners.wamp does not use TLS"),
+    ({**TLS, "httpRoute": {"enabled": True, "backendTls": {"hostname": "a.example"}}}, "exactly one CA source"),
     ({**TLS, "httpRoute": {"enabled": True, "backendTls": {**CHECKED, "hostname": None}}}, "hostname"),
     ({"image": {"digest": "sha256:abc"}}, "digest"),
     ({"image": {"tags": "1"}}, "tags"),
@@ -579,7 +579,7 @@ def test_every_value_is_in_the_schema_and_the_other_way_round() -> None:
 
 def test_the_notes_warn_of_what_is_for_trying_out() -> None:
     told = notes({"voters": {"replicas": 1}, "peerTls": {"enabled": False}})
-    for word in ("Anybody who can connect", "not encrypted", "One voter survives nothing", "Nodes do not encrypt"):
+    for word in ("Anyone can join", "not encrypted", "tolerates no failure", "Nodes do not encrypt"):
         assert word in told
     assert f"kubectl --namespace {NAMESPACE} rollout status statefulset/{RELEASE}-wampha" in told
     assert f"helm test {RELEASE} --namespace {NAMESPACE}" in told
@@ -587,19 +587,19 @@ def test_the_notes_warn_of_what_is_for_trying_out() -> None:
 
 def test_the_notes_tell_whose_clients_have_one_address() -> None:
     told = notes({"ingress": {"enabled": True}})
-    assert "all clients of the Ingress have its address; with listeners.wamp.trusted_proxies" in told
-    assert "have its address" not in notes(yaml.safe_load(README_VALUES[1])) + notes({})
+    assert "all clients at the Ingress's address. Set listeners.wamp.trusted_proxies" in told
+    assert "Nodes see all clients" not in notes(yaml.safe_load(README_VALUES[1])) + notes({})
 
 
 def test_the_notes_do_not_warn_without_reason() -> None:
     values = CASES["tls"] | {"listeners": {"wamp": CASES["tls"]["listeners"]["wamp"]}}
     told = notes(values)
-    assert "Before others depend on it" not in told
+    assert "Before you use it in production" not in told
     assert "wss://router-wampha.infra.svc.cluster.local:8443/ws" in told and "wss://wamp.example.org/ws" in told
 
 
 def test_the_notes_tell_of_a_gateway_that_speaks_plain_http_to_an_encrypted_listener() -> None:
     route = {"enabled": True, "parentRefs": [{"name": "gateway"}]}
-    assert "listeners.wamp is encrypted, and a gateway speaks plain HTTP" in notes({**TLS, "httpRoute": route})
+    assert "listeners.wamp uses TLS, but the gateway sends plain HTTP" in notes({**TLS, "httpRoute": route})
     for well in ({"httpRoute": route}, {**TLS, "httpRoute": {**route, "backendTls": CHECKED}}, TLS):
-        assert "speaks plain HTTP" not in notes(well)
+        assert "sends plain HTTP" not in notes(well)

@@ -31,17 +31,17 @@ def test_a_parent_chart_can_close_the_door_for_anonymous_clients(tmp_path: Path)
     closed = {"listeners": {"wamp": {"auth": {"anonymous": {"enabled": False}, "ticket": TICKET}}}}
     assert auth(render_within(tmp_path, {"wampha": closed}, "wampha")) == {"ticket": TICKET}
     assert auth(render(closed)) == {"ticket": TICKET}
-    assert "Anybody who can connect" not in notes(closed)
+    assert "Anyone can join" not in notes(closed)
 
 
 def test_who_is_let_in_anonymously_may_be_said_in_full() -> None:
     said = {"listeners": {"wamp": {"auth": {"anonymous": {"enabled": True}}}}}
     assert auth(render(said)) == {"anonymous": {"role": "anonymous"}}
-    assert "Anybody who can connect" in notes(said)
+    assert "Anyone can join" in notes(said)
 
 
 def test_a_listener_that_nobody_can_join_is_refused() -> None:
-    with pytest.raises(Refused, match=r"nobody could join at listeners.wamp"):
+    with pytest.raises(Refused, match=r"listeners.wamp has no authentication method"):
         render({"listeners": {"wamp": {"auth": {"anonymous": {"enabled": False}}}}})
 
 

@@ -26,7 +26,7 @@ def upgrade(values: dict[str, Any], found: list[Object], version: str = OLDEST) 
 
 def test_another_number_of_voters_is_refused() -> None:
     found = of_kind(render({}), "StatefulSet")
-    with pytest.raises(Refused, match=r"voters.replicas is 5, but this release runs with 3, .*helm uninstall"):
+    with pytest.raises(Refused, match=r"voters.replicas is 5, but this release runs with 3\. .*helm uninstall"):
         upgrade({"voters": {"replicas": 5}}, found)
 
 

@@ -31,7 +31,7 @@ def test_clients_may_come_by_another_port_than_that_of_the_pods() -> None:
 
 def test_two_listeners_do_not_share_a_port_of_the_service() -> None:
     more = {"port": 8090, "servicePort": 8080, "auth": ANYBODY}
-    with pytest.raises(Refused, match=r"and so is listeners.more; give one of them another servicePort"):
+    with pytest.raises(Refused, match=r"and so does listeners.more; give one of them another servicePort"):
         render({"listeners": {"more": more}})
 
 

@@ -1,4 +1,4 @@
-# Everything that can be switched on.
+# All optional features enabled.
 fullnameOverride: router
 commonLabels: {team: messaging}
 observers:

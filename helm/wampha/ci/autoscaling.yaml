@@ -1,3 +1,3 @@
-# Observers by load.
+# Autoscaled observers.
 observers:
   autoscaling: {enabled: true, minReplicas: 2, maxReplicas: 6, targetCPU: 70}

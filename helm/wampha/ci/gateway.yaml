@@ -1,4 +1,4 @@
-# An encrypted listener behind a gateway that is told so.
+# An encrypted listener behind a gateway with a BackendTLSPolicy.
 tls: {enabled: true, existingSecret: router-tls}
 httpRoute:
   enabled: true

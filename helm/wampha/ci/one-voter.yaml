@@ -1,4 +1,4 @@
-# The least that is still a cluster, for trying out; everything that can be left away is.
+# The smallest cluster, with all optional features disabled.
 voters: {replicas: 1, resources: {}}
 peerTls: {enabled: false}
 networkPolicy: {enabled: false}

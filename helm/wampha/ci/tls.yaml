@@ -1,4 +1,4 @@
-# Certificates from secrets; clients by WebSocket with TLS, and RawSocket without inside the cluster.
+# Certificates from Secrets; WebSocket with TLS, and plain RawSocket inside the cluster.
 tls: {enabled: true, existingSecret: router-tls, clientCertificates: optional, minimumVersion: "1.3"}
 peerTls: {existingSecret: node-tls, perNode: true}
 clusterSecret: {existingSecret: cluster, key: token}

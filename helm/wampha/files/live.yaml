@@ -1,4 +1,4 @@
-# What of its configuration a running node takes over, all below it too; written by `make chart`.
+# Settings that a running node reloads, including all keys below them. Written by `make chart`.
 - /cluster/voters/*/address
 - /components
 - /limits/address_connections_max

@@ -1,7 +1,7 @@
-{{/* What the schema cannot see; each is refused with what to do instead. */}}
+{{/* Checks that the JSON Schema cannot express. Each error says how to fix the values. */}}
 {{- define "wampha.checks" -}}
 {{- if and (hasKey .Values "enabled") (not .Values.enabled) -}}
-{{- fail "enabled is false, but nothing asks for it: a chart that has this one as a dependency names it there, as condition: wampha.enabled" -}}
+{{- fail "enabled is false, but this value only works in a parent chart. Give the dependency there condition: wampha.enabled" -}}
 {{- end -}}
 {{- include "wampha.checkPorts" . -}}
 {{- include "wampha.checkVoters" . -}}
@@ -19,7 +19,7 @@
 {{- include "wampha.checkBackendTls" . -}}
 {{- $deadline := dig "node" "drain" "deadline_s" 25 .Values.config -}}
 {{- if kindIs "map" $deadline -}}
-{{- fail "config.node.drain.deadline_s must be a number here: the pods' terminationGracePeriodSeconds is made from it" -}}
+{{- fail "config.node.drain.deadline_s must be a number here, because the chart computes terminationGracePeriodSeconds from it" -}}
 {{- end -}}
 {{- $drain := dig "node" "drain" (dict) .Values.config -}}
 {{- $spread := get $drain "spread_s" | default 10 -}}
@@ -36,7 +36,7 @@
 {{- end -}}
 
 {{- define "wampha.checkPorts" -}}
-{{- $taken := dict (include "wampha.peersPort" .) "the nodes' own port" (include "wampha.monitoringPort" .) "the port of health and metrics" -}}
+{{- $taken := dict (include "wampha.peersPort" .) "reserved for links between nodes" (include "wampha.monitoringPort" .) "reserved for health checks and metrics" -}}
 {{- $ofService := dict -}}
 {{- $any := false -}}
 {{- range $name, $listener := .Values.listeners -}}
@@ -46,16 +46,16 @@
 {{- if hasKey $taken $port -}}
 {{- fail (printf "listeners.%s.port is %s, which is %s; choose another one" $name $port (get $taken $port)) -}}
 {{- end -}}
-{{- $_ := set $taken $port (printf "that of listeners.%s" $name) -}}
+{{- $_ := set $taken $port (printf "already used by listeners.%s" $name) -}}
 {{- $port = include "wampha.servicePort" $listener -}}
 {{- if hasKey $ofService $port -}}
-{{- fail (printf "listeners.%s is at port %s of the service, and so is listeners.%s; give one of them another servicePort" $name $port (get $ofService $port)) -}}
+{{- fail (printf "listeners.%s uses Service port %s, and so does listeners.%s; give one of them another servicePort" $name $port (get $ofService $port)) -}}
 {{- end -}}
 {{- $_ := set $ofService $port $name -}}
 {{- end -}}
 {{- end -}}
 {{- if not $any -}}
-{{- fail "listeners has none that is enabled, so no client could connect; e.g. listeners: {wamp: {port: 8080, auth: {anonymous: {role: anonymous}}}}" -}}
+{{- fail "no listener is enabled, so no client could connect. Add one, for example listeners: {wamp: {port: 8080, auth: {anonymous: {role: anonymous}}}}" -}}
 {{- end -}}
 {{- end -}}
 
@@ -63,7 +63,7 @@
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "wampha.fullname" .) -}}
 {{- $before := dig "metadata" "annotations" "wampha/voters" "" ($live | default dict) -}}
 {{- if and $before (ne $before (toString (int .Values.voters.replicas))) -}}
-{{- fail (printf "voters.replicas is %d, but this release runs with %s, and the voters of a running cluster cannot change: nodes that disagree on them refuse each other. Set voters.replicas=%s; to serve more clients set observers.replicas. For another number of voters: helm uninstall, then helm install (all sessions end)" (int .Values.voters.replicas) $before $before) -}}
+{{- fail (printf "voters.replicas is %d, but this release runs with %s. A running cluster cannot change its voters, because nodes with different voter lists reject each other. Set voters.replicas=%s, and use observers.replicas to serve more clients. To change the number of voters, run helm uninstall, then helm install (this ends all sessions)" (int .Values.voters.replicas) $before $before) -}}
 {{- end -}}
 {{- if ne (.Values.updateStrategy | default "RollingUpdate") "OnDelete" -}}
 {{- include "wampha.checkQuorum" (dict "root" . "live" ($live | default dict)) -}}
@@ -71,8 +71,8 @@
 {{- end -}}
 
 {{/*
-Where pods are managed in parallel, Kubernetes replaces the last outdated one whether the others are ready or not. So nothing may begin
-that takes away the quorum: (dict "root" $ "live" the StatefulSet that is there).
+Reject an upgrade that would break the quorum. With the Parallel policy, Kubernetes replaces the last outdated pod even if
+others are not ready. Argument: (dict "root" $ "live" the existing StatefulSet).
 */}}
 {{- define "wampha.checkQuorum" -}}
 {{- $pods := dig "metadata" "annotations" "wampha/pods" "" .live -}}
@@ -84,13 +84,13 @@ that takes away the quorum: (dict "root" $ "live" the StatefulSet that is there)
 {{- $conditions := dig "status" "conditions" list (lookup "v1" "Pod" .root.Release.Namespace $last | default dict) -}}
 {{- range $conditions -}}
 {{- if and (eq .type "Ready") (eq .status "True") -}}
-{{- fail (printf "only %d of %d voters are ready. This upgrade replaces their pods, and Kubernetes would begin with %s, which is needed: nothing could be decided, and all sessions would end. Get the others ready first (kubectl get pods). If they need this upgrade for that: helm upgrade with updateStrategy=OnDelete, kubectl delete pod for each that is not ready, and when all are, helm upgrade with updateStrategy=RollingUpdate" $ready $count $last) -}}
+{{- fail (printf "only %d of %d voters are ready. This upgrade replaces their pods and would begin with %s. The cluster would lose its quorum, and all sessions would end. Fix the other voters first (kubectl get pods). If they need this upgrade to recover, run helm upgrade with updateStrategy=OnDelete, then kubectl delete pod for each voter that is not ready. When all are ready, run helm upgrade with updateStrategy=RollingUpdate" $ready $count $last) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 
-{{/* What the pods of voters are made from, and whether they follow it, in short. */}}
+{{/* Hash of the voters' pod template and update strategy. It includes the template's `#` comments, so do not edit those. */}}
 {{- define "wampha.votersPods" -}}
 {{ cat (.Values.updateStrategy | default "RollingUpdate") (include "wampha.pod" (dict "root" . "role" "voter" "of" .Values.voters)) | sha256sum }}
 {{- end -}}
@@ -101,16 +101,16 @@ that takes away the quorum: (dict "root" $ "live" the StatefulSet that is there)
 {{- fail (printf "%s has both existingSecret and certManager.enabled; choose one" $key) -}}
 {{- end -}}
 {{- if and $tls.certManager.enabled (not (get $tls.certManager.issuerRef "name")) -}}
-{{- fail (printf "%s.certManager.issuerRef.name is missing: the Issuer or ClusterIssuer that signs" $key) -}}
+{{- fail (printf "%s.certManager.issuerRef.name is missing; set it to the name of an Issuer or ClusterIssuer" $key) -}}
 {{- end -}}
 {{- end -}}
 {{- with .Values.tls.certManager -}}
 {{- if and .enabled (eq (toString .serviceNames) "false") (not .dnsNames) -}}
-{{- fail "tls.certManager.serviceNames is false, so the certificate has no name: tls.certManager.dnsNames: [wamp.example.org]" -}}
+{{- fail "tls.certManager.serviceNames is false, so the certificate has no name. Add one, for example tls.certManager.dnsNames: [wamp.example.org]" -}}
 {{- end -}}
 {{- end -}}
 {{- if and (include "wampha.anyEncrypted" .) (not .Values.tls.existingSecret) (not .Values.tls.certManager.enabled) -}}
-{{- fail "a listener is encrypted, but there is no certificate: set tls.existingSecret (made by: kubectl create secret tls NAME --cert=... --key=...), or tls.certManager.enabled and its issuerRef" -}}
+{{- fail "a listener is encrypted, but there is no certificate. Set tls.existingSecret (create it with kubectl create secret tls NAME --cert=... --key=...), or tls.certManager.enabled and its issuerRef" -}}
 {{- end -}}
 {{- end -}}
 
@@ -118,19 +118,19 @@ that takes away the quorum: (dict "root" $ "live" the StatefulSet that is there)
 {{- with .Values.httpRoute -}}
 {{- if and .enabled .backendTls -}}
 {{- if not (include "wampha.isEncrypted" (dict "root" $ "listener" (get $.Values.listeners .listener))) -}}
-{{- fail (printf "httpRoute.backendTls is for an encrypted listener, and listeners.%s is not: the gateway would speak TLS to a plain port. Leave it out, or encrypt the listener (tls.enabled)" .listener) -}}
+{{- fail (printf "httpRoute.backendTls is set, but listeners.%s does not use TLS. Remove httpRoute.backendTls, or encrypt the listener (tls.enabled)" .listener) -}}
 {{- end -}}
 {{- if not .backendTls.hostname -}}
-{{- fail "httpRoute.backendTls.hostname is missing: a name in the certificate that clients of the listener see" -}}
+{{- fail "httpRoute.backendTls.hostname is missing; set it to a name in the listener's certificate" -}}
 {{- end -}}
 {{- if eq (empty .backendTls.caCertificateRefs) (empty .backendTls.wellKnownCACertificates) -}}
-{{- fail "httpRoute.backendTls must say who signed the certificate, in one way: caCertificateRefs: [{name: ...}], a ConfigMap with ca.crt (kubectl create configmap NAME --from-file=ca.crt), or wellKnownCACertificates: System" -}}
+{{- fail "httpRoute.backendTls needs exactly one CA source. Set either wellKnownCACertificates: System, or caCertificateRefs: [{name: ...}] with a ConfigMap that holds ca.crt (kubectl create configmap NAME --from-file=ca.crt)" -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Only with a cluster at hand: its namespaces have a service account `default`. */}}
+{{/* Check that referenced Secrets exist. The ServiceAccount `default` shows that lookups work; `helm template` skips the check. */}}
 {{- define "wampha.checkSecrets" -}}
 {{- $needed := dict -}}
 {{- with .Values.tls.existingSecret }}{{ $_ := set $needed . "tls.existingSecret" }}{{ end -}}
@@ -141,13 +141,13 @@ that takes away the quorum: (dict "root" $ "live" the StatefulSet that is there)
 {{- if and $needed .Values.secrets.mustExist (lookup "v1" "ServiceAccount" .Release.Namespace "default") -}}
 {{- range $secret, $where := $needed -}}
 {{- if not (lookup "v1" "Secret" $.Release.Namespace $secret) -}}
-{{- fail (printf "%s names the secret %q, which namespace %q does not have, and pods would wait for it: kubectl create secret generic %s --namespace %s --from-file=...; or set secrets.mustExist=false if it comes later" $where $secret $.Release.Namespace $secret $.Release.Namespace) -}}
+{{- fail (printf "%s names the secret %q, which does not exist in namespace %q, so the pods could not start. Run kubectl create secret generic %s --namespace %s --from-file=...; or set secrets.mustExist=false if you create it later" $where $secret $.Release.Namespace $secret $.Release.Namespace) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Clients come in as roles that some realm has; a node would not start otherwise. Names that are references are not known here. */}}
+{{/* Check that each role in `auth` exists in a realm; otherwise nodes would not start. A role name from {env} or {file} matches any. */}}
 {{- define "wampha.checkRoles" -}}
 {{- $roles := list -}}
 {{- range $realm := concat (.Values.config.realms | default list) (.Values.config.realm_templates | default list) -}}
@@ -157,7 +157,7 @@ that takes away the quorum: (dict "root" $ "live" the StatefulSet that is there)
 {{- if include "wampha.isThere" (dict "root" $ "listener" $listener) -}}
 {{- $auth := $listener.auth | default dict -}}
 {{- if not (or (omit $auth "anonymous") (include "wampha.letsAnybodyIn" (dict "listener" $listener))) -}}
-{{- fail (printf "nobody could join at listeners.%s; say who may, as in listeners.%s.auth: {anonymous: {role: %s}}" $name $name (first $roles | default "guest")) -}}
+{{- fail (printf "listeners.%s has no authentication method, so no client could join. Add one, for example listeners.%s.auth: {anonymous: {role: %s}}" $name $name (first $roles | default "guest")) -}}
 {{- end -}}
 {{- $given := dict -}}
 {{- if include "wampha.letsAnybodyIn" (dict "listener" $listener) }}{{ $_ := set $given "anonymous" (get $auth.anonymous "role") }}{{ end -}}

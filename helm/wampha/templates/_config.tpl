@@ -1,4 +1,4 @@
-{{/* wampha's configuration, the same for all nodes: what the values say, and what only the chart knows. */}}
+{{/* The configuration file for all nodes: the user's values plus the settings that the chart controls. */}}
 {{- define "wampha.config" -}}
 {{- $full := include "wampha.fullname" . -}}
 {{- $config := deepCopy .Values.config -}}
@@ -58,13 +58,13 @@ client_certificate: {{ .Values.tls.clientCertificates }}
 {{- end }}
 {{- end -}}
 
-{{/* What of the configuration holds from the start of a node to its end; a running node takes over the rest. */}}
+{{/* The settings that need a restart to change. Running nodes reload the rest. */}}
 {{- define "wampha.fixed" -}}
 {{- $live := .Files.Get "files/live.yaml" | fromYamlArray -}}
 {{- include "wampha.fixedBelow" (dict "value" (include "wampha.config" . | fromYaml) "path" "" "live" $live) -}}
 {{- end -}}
 
-{{/* A value without what is live in it, as JSON with the key "v": (dict "value" v "path" "/listeners/*" "live" paths). */}}
+{{/* Remove the reloadable paths from a value, and return it as JSON under the key "v": (dict "value" v "path" "/listeners/*" "live" paths). */}}
 {{- define "wampha.fixedBelow" -}}
 {{- $live := .live -}}
 {{- $path := .path -}}

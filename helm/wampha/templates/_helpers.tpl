@@ -26,7 +26,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 {{- end -}}
 
-{{/* Nodes of both kinds, and not the pod of `helm test`. */}}
+{{/* Selects voters and observers, but not the `helm test` pod. */}}
 {{- define "wampha.nodes" -}}
 {{ include "wampha.selector" . }}
 wampha/node: "true"
@@ -53,7 +53,7 @@ wampha/node: "true"
 {{- end -}}
 
 {{- define "wampha.peersPort" -}}8071{{- end -}}
-{{/* Where nodes find one another's workers (config.node.workers): behind that port, less those that a node needs itself. */}}
+{{/* The peer ports of workers (config.node.workers). They follow the node's peer port and skip ports that listeners use. */}}
 {{- define "wampha.workersPorts" -}}
 {{- $workers := dig "node" "workers" 1 .Values.config -}}
 {{- if ne (toString $workers) "1" -}}
@@ -74,8 +74,7 @@ tcp:{{ int .port }}
 {{- end -}}
 
 {{/*
-Whether a listener is there, and whether it is encrypted: (dict "root" $ "listener" l); "true" or nothing. Whether anybody is let in
-without a proof is asked of `listener.auth.anonymous` in the same way.
+These return "true" or nothing for (dict "root" $ "listener" l): the listener is enabled, uses TLS, or allows anonymous clients.
 */}}
 {{- define "wampha.isThere" -}}
 {{- if or (not (hasKey .listener "enabled")) .listener.enabled }}true{{ end -}}
@@ -88,12 +87,12 @@ without a proof is asked of `listener.auth.anonymous` in the same way.
 {{- with get (.listener.auth | default dict) "anonymous" }}{{ include "wampha.isThere" (dict "listener" .) }}{{ end -}}
 {{- end -}}
 
-{{/* The port of a listener at the service for clients. */}}
+{{/* A listener's port on the client Service. */}}
 {{- define "wampha.servicePort" -}}
 {{ int (.servicePort | default .port) }}
 {{- end -}}
 
-{{/* The name of the listener that `helm test` and the notes use: the one that is named for it, if it is there, else the first. */}}
+{{/* The listener for `helm test` and the notes: test.listener if it is enabled, otherwise the first enabled one. */}}
 {{- define "wampha.testListener" -}}
 {{- $names := list -}}
 {{- range $name, $listener := .Values.listeners -}}
@@ -133,7 +132,7 @@ without a proof is asked of `listener.auth.anonymous` in the same way.
 {{- end -}}
 {{- end -}}
 
-{{/* Where each node's pair is: one of its own, or one for all. */}}
+{{/* Base name of a node's certificate and key files: shared, or one pair per pod. */}}
 {{- define "wampha.peerTlsPair" -}}
 {{- if or .Values.peerTls.certManager.enabled (and .Values.peerTls.existingSecret (not .Values.peerTls.perNode)) -}}
 tls
@@ -142,7 +141,7 @@ $(POD_NAME)
 {{- end -}}
 {{- end -}}
 
-{{/* OpenShift gives each namespace users and groups of its own, and refuses those that are the image's. */}}
+{{/* OpenShift assigns user and group IDs per namespace, and rejects the image's defaults. */}}
 {{- define "wampha.podSecurityContext" -}}
 {{- $context := .Values.podSecurityContext | default dict -}}
 {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
@@ -153,12 +152,12 @@ $(POD_NAME)
 {{- if $context }}{{ toYaml $context }}{{ end -}}
 {{- end -}}
 
-{{/* Files from secrets belong to root and the pod's group; without one others have to read them. */}}
+{{/* Secret files belong to root and the pod's fsGroup. Without an fsGroup they must be world-readable. */}}
 {{- define "wampha.secretMode" -}}
 {{ hasKey (include "wampha.podSecurityContext" . | fromYaml) "fsGroup" | ternary "0440" "0444" }}
 {{- end -}}
 
-{{/* How many observers there can be. */}}
+{{/* Maximum number of observers. */}}
 {{- define "wampha.observersMax" -}}
 {{- if .Values.observers.autoscaling.enabled -}}
 {{ int .Values.observers.autoscaling.maxReplicas }}
@@ -167,7 +166,7 @@ $(POD_NAME)
 {{- end -}}
 {{- end -}}
 
-{{/* How many nodes there are at least. */}}
+{{/* Minimum number of nodes. */}}
 {{- define "wampha.nodesMin" -}}
 {{- $observers := .Values.observers.autoscaling.enabled | ternary .Values.observers.autoscaling.minReplicas .Values.observers.replicas -}}
 {{- add (int .Values.voters.replicas) (int $observers) -}}
@@ -183,8 +182,8 @@ $(POD_NAME)
 {{- end -}}
 
 {{/*
-Seconds that a node goes on as before when it is to stop. Until 1.34 Kubernetes ignores `minReadySeconds` where pods are managed in
-parallel, and replaces the next node as soon as the last one is ready: there the next one goes on for that time.
+Seconds that a stopping node keeps serving. Before 1.34, Kubernetes ignores `minReadySeconds` with the Parallel policy and stops
+the next pod as soon as the previous one is ready. On those versions this delay replaces it.
 */}}
 {{- define "wampha.preStopSeconds" -}}
 {{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version -}}
@@ -194,13 +193,13 @@ parallel, and replaces the next node as soon as the last one is ready: there the
 {{- end -}}
 {{- end -}}
 
-{{/* Seconds that a pod has from the wish that it stops to SIGKILL: to be forgotten by the service, to drain, and 5 more. */}}
+{{/* Seconds from the stop request to SIGKILL: the preStop delay, the drain deadline, and 5 more. */}}
 {{- define "wampha.graceSeconds" -}}
 {{- $drain := dig "node" "drain" (dict) .Values.config -}}
 {{- add (int (include "wampha.preStopSeconds" .)) (ceil (float64 (get $drain "deadline_s" | default 25))) 5 -}}
 {{- end -}}
 
-{{/* What alerts and dashboard go by: `job` is the release, `instance` the node. */}}
+{{/* Labels that the alerts and the dashboard use: `job` is the release, `instance` the node. */}}
 {{- define "wampha.job" -}}
 {{ .Release.Namespace }}/{{ include "wampha.fullname" . }}
 {{- end -}}

@@ -1,4 +1,7 @@
-{{/* The pod of a node: (dict "root" $ "role" "voter" "of" .Values.voters). */}}
+{{/*
+A node's pod template: (dict "root" $ "role" "voter" "of" .Values.voters).
+The `#` comments in this file are part of the hash `wampha.votersPods`. Editing one looks like a change to the pods.
+*/}}
 {{- define "wampha.pod" -}}
 {{- $root := .root -}}
 {{- with .root -}}
@@ -148,7 +151,7 @@ spec:
 {{- end }}
 {{- end -}}
 
-{{/* On which machines: (dict "root" $ "role" "voter"). */}}
+{{/* Scheduling constraints: (dict "root" $ "role" "voter"). */}}
 {{- define "wampha.places" -}}
 {{- $alike := printf "%s\napp.kubernetes.io/component: %s" (include "wampha.selector" .root) .role -}}
 {{- with .root.Values -}}

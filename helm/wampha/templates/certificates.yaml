@@ -1,7 +1,7 @@
 {{- $full := include "wampha.fullname" . -}}
 {{- if and .Values.peerTls.enabled .Values.peerTls.certManager.enabled }}
 {{- with .Values.peerTls.certManager -}}
-# One for all nodes, with all their names: when there are more of them, it is renewed in place and no node restarts.
+# One certificate lists all nodes. When nodes are added, cert-manager reissues it and no node restarts.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:

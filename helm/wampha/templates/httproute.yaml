@@ -24,7 +24,7 @@ spec:
           port: {{ include "wampha.servicePort" (get $.Values.listeners .listener) }}
 {{- if .backendTls }}
 ---
-# Without it a gateway speaks plain HTTP to the encrypted port.
+# Without this policy, a gateway sends plain HTTP to the encrypted port.
 apiVersion: gateway.networking.k8s.io/v1
 kind: BackendTLSPolicy
 metadata:

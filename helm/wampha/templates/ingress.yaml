@@ -6,7 +6,7 @@ metadata:
   name: {{ include "wampha.fullname" $ }}
   labels: {{- include "wampha.labels" $ | nindent 4 }}
   annotations:
-    # Contour lets a WebSocket through only where it is told so.
+    # Contour allows WebSocket only on annotated routes.
     {{- $annotations := merge (dict) (.annotations | default dict) (dict "projectcontour.io/websocket-routes" .path) }}
     {{- if include "wampha.isEncrypted" (dict "root" $ "listener" (get $.Values.listeners .listener)) }}
     {{- $annotations = merge (dict) $annotations (dict "nginx.ingress.kubernetes.io/backend-protocol" "HTTPS" "haproxy.org/server-ssl" "true") }}

@@ -47,7 +47,7 @@ spec:
       ports:
         - {port: peers, protocol: TCP}
         {{- include "wampha.workersPorts" . | nindent 8 }}
-    # Names. OpenShift's name servers listen on 5353, and its network goes by that port, not by the service's 53.
+    # DNS. OpenShift's DNS pods listen on 5353, and its network policy matches that port, not the Service's 53.
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}

@@ -10,7 +10,7 @@ spec:
   {{- if not .Values.observers.autoscaling.enabled }}
   replicas: {{ int .Values.observers.replicas }}
   {{- else if $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-  # As many as there are: the HorizontalPodAutoscaler decides.
+  # Keep the current count, which the HorizontalPodAutoscaler controls.
   replicas: {{ int $live.spec.replicas }}
   {{- end }}
   serviceName: {{ include "wampha.fullname" . }}-peers
@@ -36,7 +36,7 @@ spec:
   maxReplicas: {{ int .maxReplicas }}
   metrics:
     {{- if .targetCPU }}
-    # Of the router alone: with others in the pod that ask for no CPU, such as a mesh's, there would be no figure.
+    # Measure only the router's container. A sidecar without a CPU request would make the pod's utilization undefined.
     - type: ContainerResource
       containerResource: {name: cpu, container: wampha, target: {type: Utilization, averageUtilization: {{ int .targetCPU }}}}
     {{- end }}
@@ -44,7 +44,7 @@ spec:
     {{- toYaml . | nindent 4 }}
     {{- end }}
   behavior:
-    # Each node that goes moves its clients: not more than one in five minutes.
+    # Removing a node makes its clients reconnect, so remove at most one in five minutes.
     scaleDown:
       stabilizationWindowSeconds: 600
       policies: [{type: Pods, value: 1, periodSeconds: 300}]

@@ -10,7 +10,7 @@
 {{- else -}}
 {{- $authority = genCAWithKey $name $days (genPrivateKey "ecdsa") -}}
 {{- end -}}
-# Who signs nodes' certificates; no pod has it. It is kept by upgrades, and so are certificates that are there.
+# The CA for node certificates. No pod mounts it. Upgrades keep the CA and existing certificates.
 apiVersion: v1
 kind: Secret
 metadata:

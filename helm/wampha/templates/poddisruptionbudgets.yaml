@@ -1,8 +1,8 @@
 {{- if .Values.podDisruptionBudget.enabled }}
 {{- $full := include "wampha.fullname" . -}}
 {{- if gt (int .Values.voters.replicas) 1 }}
-# One at a time: with three voters a second one would end the quorum, with five the others keep one failure in hand. A voter that has
-# restarted counts again when it is ready.
+# Evict one voter at a time. With three voters, a second eviction would break the quorum. With five, the cluster can
+# still tolerate one failure. A restarted voter counts again once it is ready.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,5 +1,5 @@
 {{- $full := include "wampha.fullname" . -}}
-# For clients: ready nodes, voters and observers alike.
+# For clients: all ready voters and observers.
 apiVersion: v1
 kind: Service
 metadata:
@@ -41,7 +41,7 @@ spec:
     {{- end }}
     {{- end }}
 ---
-# Names for nodes. A node that is not ready has to reach the others all the same, or it would never become so.
+# DNS names of the nodes. It includes unready pods, because a node must reach the others to become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -55,7 +55,7 @@ spec:
   ports:
     - {name: peers, port: {{ include "wampha.peersPort" . }}, targetPort: peers}
 ---
-# Health and metrics of all nodes, those that are not ready above all.
+# Health and metrics of all nodes, including unready ones.
 apiVersion: v1
 kind: Service
 metadata:

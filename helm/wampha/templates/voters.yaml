@@ -11,7 +11,7 @@ metadata:
 spec:
   replicas: {{ int .Values.voters.replicas }}
   serviceName: {{ include "wampha.fullname" . }}-peers
-  # Voters found the cluster together: none may wait until another one is ready.
+  # Start all voters at once, because none becomes ready without a majority.
   podManagementPolicy: Parallel
   updateStrategy: {type: {{ .Values.updateStrategy | default "RollingUpdate" }}}
   minReadySeconds: {{ int .Values.minReadySeconds }}

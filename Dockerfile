@@ -1,16 +1,16 @@
-# One wampha node: a Python interpreter, what it loads, and the router in /opt/wampha. No shell, no pip, no package manager.
+# Image of one wampha node: Python, its libraries and the router in /opt/wampha. It has no shell, pip or package manager.
 #
 #   docker build -t wampha .
 #   docker run --rm -p 8080:8080 wampha
 #
-# PYTHON: where everything is made ready; any Debian with Python 3.11 or newer. BASE: what the result is laid upon.
+# PYTHON is the build image: any Debian with Python 3.11 or newer. BASE is the base of the final image.
 ARG PYTHON=python:3.11-slim-bookworm
 ARG BASE=scratch
 
 FROM ${PYTHON} AS build
 WORKDIR /build
 
-# What changes seldom comes first, so that a new commit changes one small layer.
+# Dependencies come first, so that a new commit changes only one small layer.
 COPY requirements.lock requirements-dev.lock ./
 RUN python3 -m venv tools \
  && sed -n '/^setuptools==/,/# via/p' requirements-dev.lock > tools.lock \
@@ -30,7 +30,7 @@ RUN tools/bin/pip wheel --quiet --no-deps --no-index --no-build-isolation --whee
 COPY packaging/image/config.yaml /build/
 RUN python3 assemble.py --router /image/router --configuration config.yaml
 
-# For those who build upon Crossbar.io's image: Python, pip, a shell, `crossbar start`, and the node in the volume /node.
+# Replacement for Crossbar.io's image, with Python, pip, a shell, `crossbar start` and the node directory in the volume /node.
 #
 #   docker build --target crossbar -t wampha-node .
 #   docker run --rm -p 8080:8080 -v "$PWD:/node" wampha-node
@@ -45,8 +45,8 @@ RUN /opt/wampha/bin/pip install --quiet --no-index --no-deps /tmp/wheels/*.whl \
  && ln -s /opt/wampha/bin/wampha /usr/local/bin/crossbar \
  && groupadd --system --gid 242 crossbar \
  && useradd --system --uid 242 --gid crossbar --home-dir /node --shell /bin/sh crossbar
-# realm1, in which everybody may do everything. It is config.json, as in Crossbar.io's image: a file that people put there
-# takes its place, and a config.yaml goes before it.
+# The default configuration allows everything in realm1. It is named config.json, as in Crossbar.io's image, so a user's
+# config.json replaces it and a config.yaml takes precedence.
 COPY --chown=crossbar:crossbar packaging/image/node/ /node/.crossbar/
 RUN chown crossbar:crossbar /node
 ENV PATH=/opt/wampha/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
@@ -63,7 +63,7 @@ FROM ${BASE}
 COPY --from=build /image/system/ /
 COPY --from=build /image/router/ /
 
-# The file system may be read-only, and the user any other.
+# The image also runs with a read-only file system and as any user.
 ENV PATH=/opt/wampha/bin:/usr/local/bin:/usr/bin:/bin \
     PYTHONDONTWRITEBYTECODE=1 \
     PYTHONUNBUFFERED=1 \

@@ -1,12 +1,12 @@
-# Three nodes on one machine, one address for clients, and what watches them:
+# Three nodes on one machine, with a load balancer, Prometheus and Grafana:
 #
 #   docker compose up --build --wait
 #
-# 127.0.0.1:8080  clients, WebSocket (ws://127.0.0.1:8080/ws) and RawSocket: a balancer in front of the nodes
-# 127.0.0.1:9181 ... 9183  each node's page, health and metrics
-# 127.0.0.1:9090  Prometheus        127.0.0.1:3000  Grafana (anybody may look)        127.0.0.1:8404  the balancer
+# 127.0.0.1:8080  load balancer for WebSocket (ws://127.0.0.1:8080/ws) and RawSocket clients
+# 127.0.0.1:9181 ... 9183  each node's status page, health and metrics
+# 127.0.0.1:9090  Prometheus        127.0.0.1:3000  Grafana (no login)        127.0.0.1:8404  HAProxy statistics
 #
-# The nodes' secret is only for trying out; elsewhere: WAMPHA_SECRET=$(openssl rand -hex 32) docker compose up ...
+# The default cluster secret is only for testing. Set your own: WAMPHA_SECRET=$(openssl rand -hex 32) docker compose up ...
 name: wampha
 
 x-node: &node

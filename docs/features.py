@@ -12,13 +12,13 @@ BEGIN, END = "<!-- tables: written by make reference -->\n", "<!-- end of tables
 
 
 def written(page: str) -> str:
-    """The page with its tables as the tests have them."""
+    """Return the page with up-to-date tables."""
     head, _, rest = page.partition(BEGIN)
     return f"{head}{BEGIN}\n{tables()}\n{END}{rest.partition(END)[2]}"
 
 
 def tables() -> str:
-    """What is announced, how clients connect, and with which libraries that is tested."""
+    """Return the tables of announced features, transports and tested client libraries."""
     there = [each for each in FEATURES if each.announced]
     lines = ["| feature | announced by | remark |", "| --- | --- | --- |"]
     lines += [f"| `{each.name}` | {each.role} | {each.remark} |" for each in there]

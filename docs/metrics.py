@@ -13,12 +13,12 @@ BEGIN: Final = "<!-- tables: written by make reference -->"
 
 
 def written(page: str) -> str:
-    """The page with its tables as the code has them."""
+    """Return the page with up-to-date tables."""
     return page.partition(BEGIN)[0] + f"{BEGIN}\n\n{tables()}"
 
 
 def tables() -> str:
-    """All of them."""
+    """Return the tables of gauges, counters, histograms and histogram buckets."""
     histograms = [*(Family(name, text, lambda _: ()) for name, text in HISTOGRAMS.items()), LINK_HISTOGRAM]
     parts = [("Gauges", GAUGES), ("Counters", COUNTERS), ("Histograms", histograms)]
     text = "\n".join(f"## {title}\n\n{_table(families)}" for title, families in parts)
@@ -26,7 +26,7 @@ def tables() -> str:
         f"| `wampha_{name}` | {', '.join(f'{bound:g}' for bound in measure.bounds)} |"
         for name, measure in MEASURES.items()
     )
-    return f"{text}\nTheir ranges end at:\n\n| Histogram | `le` |\n| --- | --- |\n{ranges}\n"
+    return f"{text}\nThe buckets have these upper limits:\n\n| Histogram | `le` |\n| --- | --- |\n{ranges}\n"
 
 
 def _table(families: object) -> str:
@@ -34,7 +34,7 @@ def _table(families: object) -> str:
         f"| `{family.name}` | {', '.join(f'`{label}`' for label in family.labels)} | {family.text} |"
         for family in families  # type: ignore[attr-defined]
     ]
-    return "\n".join(["| Name | Labels | What it tells |", "| --- | --- | --- |", *rows, ""])
+    return "\n".join(["| Name | Labels | Meaning |", "| --- | --- | --- |", *rows, ""])
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Take docs/status-page.png: three nodes, some traffic, a headless browser: `make screenshot`."""
+"""Take a screenshot of the status page of three busy nodes, in a headless browser. Run by `make screenshot`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PUBLISH_EVERY_S: Final = 0.008
 
 
 class Traffic:
-    """Subscribers, publishers whose zeal changes, and a caller, until the end."""
+    """Background traffic: subscribers, publishers with a varying rate, and a caller."""
 
     def __init__(self) -> None:
         self._stop: Final = threading.Event()
@@ -40,11 +40,11 @@ class Traffic:
             threading.Thread(target=loop, daemon=True).start()
 
     def stop(self) -> None:
-        """Leave the connections to the end of this process."""
+        """Stop the traffic. The connections close when the process exits."""
         self._stop.set()
 
     def _read(self, session: Session) -> None:
-        with suppress(ConnectionEndedError, OSError):  # the nodes end before this process
+        with suppress(ConnectionEndedError, OSError):  # the nodes stop before this process
             while not self._stop.is_set():
                 session.next(EVENT)
 
@@ -74,7 +74,7 @@ def main() -> int:
             shown.show(dashboard_url("node1"), WIDTH, HEIGHT)
             end = time.monotonic() + WATCHED_S
             while time.monotonic() < end:
-                shown.value("1")  # take what it tells
+                shown.value("1")  # read the browser's pending messages
                 time.sleep(0.5)
             shown.screenshot(PICTURE, HEIGHT)
         traffic.stop()

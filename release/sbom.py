@@ -1,4 +1,4 @@
-"""What a release is made of, as a CycloneDX 1.6 document: the packages of a lock file, each with its hashes."""
+"""Build a CycloneDX 1.6 bill of materials from a lock file, with the hashes of each package."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _MARK: Final = re.compile(r"^[a-z0-9]", re.M)
 
 @dataclass(frozen=True)
 class Locked:
-    """One package of a lock file, and the SHA-256 of each file from which it may be installed."""
+    """A package in a lock file, with the SHA-256 of each allowed distribution file."""
 
     name: str
     version: str
@@ -31,21 +31,21 @@ class Locked:
 
     @property
     def purl(self) -> str:
-        """How everybody else calls it (package URL)."""
+        """The standard package URL."""
         return f"pkg:pypi/{self.name}@{self.version}"
 
 
 def locked(lock: Path) -> list[Locked]:
-    """The packages of a lock file; ValueError if one of them cannot be read."""
+    """Return the packages of a lock file. Raises ValueError if an entry cannot be parsed."""
     text = lock.read_text()
     found = [Locked(name, version, tuple(_HASH.findall(hashes))) for name, version, _, hashes in _ENTRY.findall(text)]
     if len(found) != len(_MARK.findall(text)):
-        raise ValueError(f"{lock}: a package without an exact version and hashes")
+        raise ValueError(f"{lock}: found a package without an exact version and hashes; run make lock")
     return found
 
 
 def document(lock: Path) -> dict[str, Any]:
-    """The bill of materials of wampha with the packages of a lock file; the same for the same lock."""
+    """Return the bill of materials. The same lock file always gives the same document."""
     packages = locked(lock)
     names = {package.name: package for package in packages}
     own = f"pkg:pypi/wampha@{__version__}"
@@ -90,7 +90,7 @@ def _component(package: Locked) -> dict[str, Any]:
 
 
 def _license(package: Locked) -> dict[str, Any] | None:
-    """What the installed package says of its license, if it is that version."""
+    """Return the license from the installed package, or None if the locked version is not installed."""
     try:
         about = metadata.metadata(package.name)
     except metadata.PackageNotFoundError:
@@ -105,7 +105,7 @@ def _license(package: Locked) -> dict[str, Any] | None:
 
 
 def _required(name: str) -> Iterator[str]:
-    """The packages that the installed one asks for, whatever for; none if it is not installed."""
+    """Yield an installed package's requirements, including optional ones. Yield nothing if it is not installed."""
     try:
         requirements = metadata.requires(name) or ()
     except metadata.PackageNotFoundError:
@@ -117,7 +117,7 @@ def _required(name: str) -> Iterator[str]:
 
 
 def write(lock: Path, folder: Path) -> Path:
-    """Write the document into a folder, and give its path."""
+    """Write the document to a directory and return its path."""
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / f"wampha-{__version__}.cdx.json"
     path.write_text(json.dumps(document(lock), indent=1) + "\n")

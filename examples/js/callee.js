@@ -1,4 +1,4 @@
-// Offers a procedure.    node callee.js [ws://127.0.0.1:8083/ws]
+// Registers a procedure.    node callee.js [ws://127.0.0.1:8083/ws]
 
 // Node.js before 22 has no WebSocket.
 globalThis.WebSocket ??= class extends require("websocket").w3cwebsocket {

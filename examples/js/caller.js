@@ -1,4 +1,4 @@
-// Calls a procedure, in vain and in earnest.    node caller.js [ws://127.0.0.1:8081/ws]
+// Calls a procedure twice; the first call fails.    node caller.js [ws://127.0.0.1:8081/ws]
 
 // Node.js before 22 has no WebSocket.
 globalThis.WebSocket ??= class extends require("websocket").w3cwebsocket {

@@ -1,4 +1,4 @@
-# One of three nodes: the same file for all of them, who it is comes from the environment (docker-compose.yml).
+# Configuration for all three nodes. Each node's name and address come from the environment (docker-compose.yml).
 # yaml-language-server: $schema=../../wampha/config/schema.json
 node:
   name: {env: NODE}
@@ -27,6 +27,6 @@ realms:
 
 listeners:
   - endpoint: tcp:8080
-    # The balancer: nothing else reaches this port but what is in the same network, which Docker takes from these.
+    # Docker picks the Compose network from these ranges. Only the load balancer and other containers in it reach this port.
     trusted_proxies: {addresses: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, "fd00::/8"], header: proxy-protocol}
     auth: {anonymous: {role: anonymous}}

@@ -1,10 +1,10 @@
-"""Lay out the root file system of the image, while the first stage of the Dockerfile runs.
+"""Assemble the image's root file system. Runs in the first stage of the Dockerfile.
 
-    assemble.py FOLDER                                    the interpreter, what it loads, and the packages
-    assemble.py --router FOLDER --configuration FILE      the router, and the plugin cache of all of it
+    assemble.py FOLDER                                    the interpreter, its libraries and the dependencies
+    assemble.py --router FOLDER --configuration FILE      the router and Twisted's plugin cache
 
-What a running router never reads is left out. Modules are compiled here, and never looked at again: a read-only file
-system could not take what Python would write.
+Files that a running router never reads are left out. Modules are precompiled, because Python cannot write bytecode to
+a read-only file system.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ USER = 10001  # as in the Dockerfile
 VERSION = f"python{sys.version_info.major}.{sys.version_info.minor}"
 PACKAGES = HOME / "lib" / VERSION / "site-packages"
 COMMANDS = ("python", "python3", VERSION, "twistd", "wampha")
-# What each Python of the image runs first, even before Twisted: see there.
+# Every Python process in the image runs this line first, even before Twisted loads. See wampha/node/process_one.py.
 # `site` runs the lines of a .pth file that begin with `import`.
 FIRST = "import wampha.node.process_one; wampha.node.process_one.exit_on_sigterm()\n"
 
@@ -36,8 +36,8 @@ def _words(text: str) -> list[str]:
     return text.split()
 
 
-# Of the standard library: tools of developers, desktops, protocols of other trades, alphabets of other decades, twins
-# of what is compiled, and what would need libraries of its own.
+# Left out of the standard library: developer tools, GUI modules, unused protocols, legacy encodings, Python versions of
+# compiled modules, and modules that need extra shared libraries.
 NOT_OF_THE_LIBRARY = _words("""
     *__pycache__ */test */tests test EXTERNALLY-MANAGED config-* dist-packages site-packages sitecustomize.py
     cProfile.py distutils doctest.py ensurepip idlelib lib2to3 pickletools.py profile.py pstats.py pydoc.py
@@ -51,8 +51,8 @@ NOT_OF_THE_LIBRARY = _words("""
     lib-dynload/_multiprocessing* lib-dynload/_sqlite3* lib-dynload/_test* lib-dynload/_tkinter* lib-dynload/_xx*
     lib-dynload/nis.* lib-dynload/ossaudiodev* lib-dynload/readline* lib-dynload/xx*
 """)
-# Of the packages: tests, sources of what is compiled (but for those that Autobahn reads), parts of Twisted that speak
-# other protocols, what WebSockets is for others than us, and a JSON that Autobahn uses only if it is told to.
+# Left out of the packages: tests, C sources (except those that Autobahn reads), unused Twisted protocols, the clients
+# and servers of websockets, and ujson, which Autobahn uses only on request.
 NOT_OF_THE_PACKAGES = _words("""
     */test */tests */_test *.cpp *.fbs *.h *.pxd *.pyi *.pyx */__pycache__ [!a]*.c
     autobahn/_flatc autobahn/asyncio pydantic/mypy.py pydantic/v1 ujson*
@@ -62,12 +62,12 @@ NOT_OF_THE_PACKAGES = _words("""
     twisted/plugins/twisted_runner.py
     websockets/asyncio websockets/legacy websockets/sync websockets/trio
 """)
-# What the C library loads by name, so that no file says that it is needed.
+# The C library loads these at run time, so ldd does not list them.
 LOADED_BY_NAME = ("libgcc_s.so.1",)
 
 
 def main() -> None:
-    """Do what the command line says."""
+    """Assemble the layer that the arguments select."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--router", action="store_true")
@@ -80,8 +80,8 @@ def main() -> None:
 
 
 def lay_system(folder: Path) -> None:
-    """Lay everything but the router into `folder`, and take away from `HOME` what is not needed."""
-    for name in ("bin", "lib", "lib64", "sbin"):  # as in Debian, for names that stand in compiled files
+    """Copy everything except the router to `folder`, and delete unneeded files from `HOME`."""
+    for name in ("bin", "lib", "lib64", "sbin"):  # as in Debian, for paths in binaries
         (folder / "usr" / name).mkdir(parents=True, exist_ok=True)
         (folder / name).symlink_to(f"usr/{name}")
     prune(PACKAGES, NOT_OF_THE_PACKAGES)
@@ -101,7 +101,7 @@ def lay_system(folder: Path) -> None:
 
 
 def lay_router(folder: Path, configuration: Path) -> None:
-    """Lay what was installed since into `folder`: the router, its command and its place for configuration."""
+    """Copy the router, its command and its default configuration to `folder`."""
     subprocess.run([HOME / "bin" / "twistd", "--help"], check=True, stdout=subprocess.DEVNULL)  # makes the plugin cache
     for source in (PACKAGES / "wampha", *PACKAGES.glob("wampha-*.dist-info")):
         shutil.copytree(source, within(folder, source), ignore=shutil.ignore_patterns("__pycache__"))
@@ -120,7 +120,7 @@ def lay_router(folder: Path, configuration: Path) -> None:
 
 
 def lay_libraries(folder: Path) -> None:
-    """Lay each shared library that a file in `folder` needs, at the path where it was found."""
+    """Copy each shared library that a file in `folder` needs, keeping its path."""
     for needed in sorted(libraries(files(folder))):
         copy(folder, needed)
         copy(folder, needed.resolve())
@@ -131,7 +131,7 @@ def lay_libraries(folder: Path) -> None:
 
 
 def libraries(binaries: Iterable[Path]) -> set[Path]:
-    """The shared libraries, and the loader, that these files and their libraries need."""
+    """Return the shared libraries and the loader that these files and their libraries need."""
     found: set[Path] = set()
     for binary in binaries:
         with binary.open("rb") as file:
@@ -146,7 +146,7 @@ def libraries(binaries: Iterable[Path]) -> set[Path]:
 
 
 def lay_accounts(folder: Path) -> None:
-    """Lay users, groups, and the folders that a running router may write to if the file system lets it."""
+    """Create the users, the groups and the router's writable directories."""
     etc = folder / "etc"
     etc.mkdir(exist_ok=True)
     (etc / "passwd").write_text(
@@ -160,7 +160,7 @@ def lay_accounts(folder: Path) -> None:
 
 
 def compile_all(folder: Path, *places: Path) -> None:
-    """Compile the modules below `places` in `folder`; the interpreter will not ask whether the sources changed."""
+    """Compile the modules below `places` in `folder`; Python will not check their sources for changes."""
     for place in places:
         done = compileall.compile_dir(
             str(within(folder, place)),
@@ -173,7 +173,7 @@ def compile_all(folder: Path, *places: Path) -> None:
 
 
 def prune(folder: Path, patterns: Iterable[str]) -> None:
-    """Remove what matches, with all that is in it."""
+    """Remove the matching files and directories."""
     for path in list(folder.rglob("*")):
         if any(fnmatch.fnmatch(f"/{path.relative_to(folder)}", f"/{pattern}") for pattern in patterns):
             if path.is_dir() and not path.is_symlink():
@@ -183,12 +183,12 @@ def prune(folder: Path, patterns: Iterable[str]) -> None:
 
 
 def files(folder: Path) -> Iterator[Path]:
-    """The regular files below `folder`."""
+    """Yield the regular files below `folder`."""
     return (path for path in folder.rglob("*") if path.is_file() and not path.is_symlink())
 
 
 def within(folder: Path, path: Path) -> Path:
-    """Where the absolute `path` stands in `folder`."""
+    """Return the location of the absolute `path` inside `folder`."""
     return folder / path.relative_to("/")
 
 
@@ -201,7 +201,7 @@ def copy(folder: Path, path: Path) -> None:
 
 
 def _ignored(top: Path, patterns: Iterable[str]) -> object:
-    """For `copytree`: the names whose path below `top` matches."""
+    """Return an `ignore` function for `copytree` that matches paths relative to `top`."""
     patterns = list(patterns)
 
     def ignore(folder: str, names: list[str]) -> list[str]:

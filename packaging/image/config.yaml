@@ -1,4 +1,4 @@
-# What the image runs unless it is given another file: one open node, for development.
+# The image's default configuration: a standalone node without authentication, for development. To use your own:
 #   docker run -p 8080:8080 -v ./my-config.yaml:/etc/wampha/config.yaml:ro wampha
 realms:
   - name: realm1

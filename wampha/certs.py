@@ -26,8 +26,6 @@ _BACKDATED: Final = datetime.timedelta(hours=1)  # allows for clock skew
 
 
 class Authority:
-    """A certificate authority: its private key and its certificate."""
-
     def __init__(self, key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> None:
         self.key: Final = key
         self.certificate: Final = certificate

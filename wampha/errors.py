@@ -47,8 +47,6 @@ class InvalidUri(WampError):
 
 
 class NotAuthorized(WampError):
-    """The session's role does not allow the action on this URI."""
-
     uri = "wamp.error.not_authorized"
 
 
@@ -77,8 +75,6 @@ class NoSuchSession(WampError):
 
 
 class NoSuchProcedure(WampError):
-    """The called procedure is not registered."""
-
     uri = "wamp.error.no_such_procedure"
 
 

@@ -81,7 +81,6 @@ class FileWatch:
 
 
 def stat_fingerprints(files: Iterable[Path]) -> Fingerprints:
-    """Return a stat fingerprint for each file."""
     return {file: _fingerprint(file) for file in files}
 
 

@@ -424,7 +424,6 @@ class LiveLimits(Limits):
         return cls.model_construct(**dict(limits))
 
     def replace(self, limits: Limits) -> None:
-        """Replace all limits at once."""
         self.__dict__.update(limits.__dict__)
 
 

@@ -16,8 +16,6 @@ from typing import Final
 
 
 class Stage(enum.Enum):
-    """A stage in a node's lifecycle."""
-
     JOINING = "joining"  # this incarnation has not served yet (rule 25), and admits no client
     SERVING = "serving"
     SUSPENDED = "suspended"  # no lease (rule 2): sessions stay open but are not read, and no client is admitted

@@ -48,8 +48,6 @@ class ArchiveError(Exception):
 
 
 class Member(NamedTuple):
-    """A file in an archive."""
-
     header_offset: int
     compressed_bytes: int
     bytes: int

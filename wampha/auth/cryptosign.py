@@ -50,7 +50,6 @@ class KeyHolder(Holder, frozen=True):
         return tuple(stable_digest(self.with_only(key)) for key in self.keys)
 
     def with_only(self, key: bytes) -> KeyHolder:
-        """Return a copy of this principal that has only this key."""
         return msgspec.structs.replace(self, keys=(key,))
 
     @classmethod

@@ -44,8 +44,6 @@ class AuthenticatorResponse(
 
 
 class Principal(Shaped, Protocol):
-    """The interface that the principals of all methods share."""
-
     @property
     def realm(self) -> str | None:
         """The realm that the principal always joins, whatever HELLO asks for. None: any realm that has its role."""
@@ -66,8 +64,6 @@ P = TypeVar("P", bound=Principal)
 
 
 class PrincipalLookup(NamedTuple, Generic[P]):
-    """The result of looking up an authid."""
-
     authid: str | None
     principal: P  # a decoy if the authid is unknown
     known: bool

@@ -22,8 +22,6 @@ ANSWER_BYTES_MAX: Final = 32 * 1024 * 1024
 
 
 class _UnixConnection(http.client.HTTPConnection):
-    """An HTTP connection over a Unix socket."""
-
     def __init__(self, path: Path) -> None:
         super().__init__("localhost", timeout=TIMEOUT_S)
         self._path: Final = path

@@ -42,8 +42,6 @@ class ProxyFailed(Exception):
 
 
 class ForwardProxy(NamedTuple):
-    """A proxy, and the environment variable that names it."""
-
     variable: str
     encrypted: bool
     host: str

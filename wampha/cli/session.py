@@ -46,8 +46,6 @@ class JoinRefused(Exception):
 
 
 class ErrorReply(Exception):
-    """The router answered a request with ERROR."""
-
     def __init__(self, uri: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         super().__init__(f"{uri}: {format_payload(args, kwargs)}" if args or kwargs else uri)
         self.uri: Final = uri
@@ -115,7 +113,6 @@ class Session:
     # ---- called by Autobahn's transports
 
     def onOpen(self, transport: Any) -> None:  # noqa: N802 - Autobahn's name
-        """Send HELLO."""
         self._transport, self._opened = transport, True
         transport.send(wamp.Hello(self._target.realm, _roles(), **self._login.offer()))
 

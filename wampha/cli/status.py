@@ -124,7 +124,6 @@ def _components(nodes: Iterable[Status]) -> list[str]:
 
 
 def problems(status: Status) -> list[str]:
-    """Return a message for each problem in the cluster."""
     return [escaped(message) for message in (*_cluster_problems(status), *_node_problems(status["nodes"]))]
 
 

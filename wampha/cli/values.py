@@ -42,7 +42,6 @@ def _reject_constant(name: str) -> Any:
 
 
 def parse_args(texts: Iterable[str]) -> list[Any]:
-    """Parse the positional arguments of an event or call."""
     return [_parse_typed(text) for text in texts]
 
 

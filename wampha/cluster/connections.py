@@ -183,8 +183,6 @@ def _unwrap_link(protocol: Any) -> Any:
 
 
 class _Acceptor(Factory):
-    """The protocol factory for incoming connections."""
-
     noisy = False
 
     def __init__(self, connections: Connections) -> None:
@@ -199,8 +197,6 @@ class _Acceptor(Factory):
 
 
 class _Opener(_Acceptor):
-    """The protocol factory for one outgoing connection."""
-
     def __init__(self, connections: Connections, name: str, channel: Channel) -> None:
         super().__init__(connections)
         self._name: Final = name

@@ -86,7 +86,6 @@ class ControlLinks:
         return 0 if peer is None else peer.carrier.queued_bytes
 
     def flush(self) -> None:
-        """Write all queued frames to their links."""
         if self._unflushed:
             links = tuple(self._unflushed)
             self._unflushed.clear()

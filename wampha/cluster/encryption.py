@@ -108,8 +108,6 @@ def _on_verify(connection: SSL.Connection, certificate: crypto.X509, error: int,
 
 
 class Encrypted(Protocol):
-    """The protocol that runs on top of an `EncryptedTransport`."""
-
     def refuse_plaintext(self) -> bytes:
         """Refuse a peer that does not use TLS, and return the unencrypted reply for it."""
 

@@ -88,7 +88,6 @@ length_prefix: Final = _LENGTH.pack  # a body must be smaller than 4 GiB
 
 
 def framed(body: bytes) -> bytes:
-    """Return `body` with its length prefix."""
     return length_prefix(len(body)) + body
 
 

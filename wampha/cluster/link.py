@@ -361,7 +361,6 @@ class Link(Protocol):
         self.abort()
 
     def refuse(self, reason: Refusal) -> None:
-        """End the handshake, and send `reason` to the peer."""
         self._refuse(HandshakeRefused(reason))
 
     def _refuse(self, error: LinkRefused) -> None:

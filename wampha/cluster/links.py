@@ -381,7 +381,6 @@ class Links:
             self._refusals.log_refused(link.address, reason, _printable(error))
 
     def on_broken(self, link: Link, reason: str) -> None:
-        """Log why the link to an authenticated peer is reset."""
         self._log.warn(
             "{channel} link to {name} is reset: {sentence}",
             channel=link.channel.value,

@@ -32,8 +32,6 @@ def limit_lookups(reactor: Any, counters: Counters) -> None:
 
 @implementer(IHostResolution)
 class _RejectedLookup:
-    """A lookup that was rejected before it started."""
-
     def __init__(self, name: str) -> None:
         self.name: Final = name
 

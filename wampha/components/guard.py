@@ -26,8 +26,6 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # keeps counting
 
 
 class Guard:
-    """The process groups and directories to clean up."""
-
     def __init__(self) -> None:
         self.groups: set[int] = set()
         self.exclusive: set[int] = set()  # groups that may run on only one node
@@ -61,7 +59,6 @@ class Guard:
             _kill(self.exclusive)
 
     def clean_up(self) -> None:
-        """Kill all groups and delete the directories."""
         _kill(self.groups)
         for directory in self.directories:
             with contextlib.suppress(OSError):

@@ -22,8 +22,6 @@ _CONTROLS: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029\u202a-\
 
 
 class Output(Protocol):
-    """A destination for a child process's output."""
-
     @property
     def last(self) -> deque[str]:
         """Return the last non-empty lines."""

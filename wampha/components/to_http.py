@@ -37,8 +37,6 @@ _log: Final = Logger()
 
 
 class Response(NamedTuple):
-    """An HTTP response with its decoded body."""
-
     code: int
     headers: Headers
     text: str

@@ -104,7 +104,6 @@ def select(data: Any, *steps: str | int, at: PathInFile = ()) -> Iterator[Found]
 
 
 def _of_realms(data: Any, *steps: str | int) -> Iterator[Found]:
-    """Apply `select` to each realm and realm template."""
     for section in _REALMS:
         yield from select(data, section, EACH, *steps)
 

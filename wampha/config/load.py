@@ -40,8 +40,6 @@ _TYPE_ERRORS: Final = (
 
 
 class Loaded(NamedTuple):
-    """The result of loading a configuration file."""
-
     settings: Settings
     warnings: tuple[str, ...] = ()  # valid but probably unintended settings, formatted like errors
     files: frozenset[Path] = frozenset()  # the file itself and all files that it references, including certificates

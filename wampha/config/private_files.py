@@ -47,7 +47,6 @@ class PrivateFiles:
 
     @classmethod
     def named(cls, files: Iterable[str | Path]) -> PrivateFiles:
-        """Return just these files."""
         return cls(frozenset(map(str, files)))
 
     @classmethod

@@ -172,8 +172,6 @@ def _position_after(text: str) -> Position:
 
 
 class _TooDeep(Exception):
-    """The file is nested more than DEPTH_MAX levels deep."""
-
     def __init__(self, position: Position) -> None:
         super().__init__(position)
         self.position: Final = position

@@ -44,7 +44,6 @@ class Mistake(NamedTuple):
 
 
 def character_name(character: str) -> str:
-    """Return a character's Unicode name and code point."""
     name = (
         "zero width no-break space"
         if character == "\ufeff"

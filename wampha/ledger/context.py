@@ -25,7 +25,6 @@ class LedgerContext:
     options: Options
 
     def election_timeout(self) -> float:
-        """Return a random election timeout in seconds."""
         return self.rng.uniform(self.timing.election_min_s, self.timing.election_max_s)
 
 

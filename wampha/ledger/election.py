@@ -29,7 +29,6 @@ class Election:
         self._granted: dict[str, int] = {}  # voter that agreed in this round -> its term
 
     def tick(self) -> None:
-        """Start a pre-vote round if the election timeout has expired."""
         engine = self._engine
         if not engine.election_due():
             return
@@ -58,7 +57,6 @@ class Election:
         self._send(peer, PreVoted(request.round, engine.term))
 
     def on_pre_voted(self, peer: str, answer: PreVoted) -> None:
-        """Count a granted pre-vote if it belongs to the current round."""
         if peer in self._voters and answer.round == self._round and self._round_is_open():
             self._granted[peer] = answer.term
             self._campaign_if_majority()

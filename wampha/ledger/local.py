@@ -127,7 +127,6 @@ class LocalLedger:
         done()
 
     def stop(self) -> None:
-        """Stop serving, cancel the timers and close the journal."""
         self._serving = False
         for timer in (self._timer, self._report_timer):
             if timer:
@@ -136,7 +135,6 @@ class LocalLedger:
             self._journal.close(self.applied)
 
     def status(self) -> dict[str, Any]:
-        """Return the ledger's state for status reports."""
         return {
             "name": self.owner.name,
             "role": "single",

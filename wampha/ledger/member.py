@@ -137,7 +137,6 @@ class RaftMember:
     # ---- Raft
 
     def tick(self) -> None:
-        """Run the due work of the election and of the engine."""
         if self.engine.has_repair("elections"):
             self._election.tick()
         self.engine.tick()

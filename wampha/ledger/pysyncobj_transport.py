@@ -63,7 +63,6 @@ class LinkTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
             (self._onNodeDisconnected if peer in self._voters else self._onReadonlyNodeDisconnected)(peer)
 
     def receive(self, peer: Peer, body: Append | Piece | Answer | RequestVote | Vote) -> None:
-        """Pass an incoming message to the library."""
         self._onMessageReceived(peer, _to_message(body))
 
 

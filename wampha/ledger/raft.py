@@ -205,7 +205,6 @@ class RaftLedger:
     # ---- called by the links
 
     def peer_up(self, name: str, life: int, incarnation: int) -> None:
-        """Handle a new control link to an authenticated peer."""
         if self._peers.up(name, life):
             self._schedule_processing()
 

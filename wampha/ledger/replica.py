@@ -63,7 +63,6 @@ class Replica:
         self._lib._SyncObj__setCurrentTerm(term, vote)
 
     def become_follower(self) -> None:
-        """Become a follower without a known leader."""
         self._lib._SyncObj__setState(FOLLOWER)
         self._lib._SyncObj__raftLeader = None
 
@@ -74,7 +73,6 @@ class Replica:
 
     @property
     def election_deadline(self) -> float:
-        """The time at which the election timeout expires."""
         return float(self._lib._SyncObj__raftElectionDeadline)
 
     @election_deadline.setter
@@ -98,7 +96,6 @@ class Replica:
 
     @property
     def log_begin(self) -> int:
-        """The index of the first entry in the log."""
         return int(self._lib._SyncObj__raftLog[0][1])
 
     @property

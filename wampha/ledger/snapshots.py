@@ -82,8 +82,6 @@ class _Progress:
 
 
 class SnapshotSender:
-    """The leader's running snapshot transfers."""
-
     def __init__(self, sender: RaftSender, begin: Callable[[], Snapshot]) -> None:
         self._send: Final = sender.send_raft
         self._begin: Final = begin
@@ -127,7 +125,6 @@ class SnapshotSender:
         self._began.pop(name, None)
 
     def stop(self) -> None:
-        """Cancel all snapshot transfers."""
         self._to.clear()
         if self._snapshot:
             self._snapshot.source.stop()
@@ -165,7 +162,6 @@ class SnapshotReceiver:
         self.taken = 0
 
     def matches(self, leader: str, piece: Piece) -> bool:
-        """Return True if the piece belongs to this snapshot."""
         return self._from == (leader, piece.term, piece.snapshot)
 
     def add(self, piece: Piece) -> None:

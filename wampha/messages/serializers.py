@@ -94,22 +94,16 @@ class Wire:
 
 
 class JsonSerializer(Wire, autobahn_serializer.JsonSerializer):
-    """The serializer for `wamp.2.json`."""
-
     family = Family.JSON
     BINARY = False
 
 
 class MsgpackSerializer(Wire, autobahn_serializer.MsgPackSerializer):
-    """The serializer for `wamp.2.msgpack`."""
-
     family = Family.MSGPACK
     BINARY = True
 
 
 class CborSerializer(Wire, autobahn_serializer.CBORSerializer):
-    """The serializer for `wamp.2.cbor`."""
-
     family = Family.CBOR
     BINARY = True
 

@@ -126,7 +126,6 @@ class PatternIndex(Generic[T]):
         return chain.from_iterable(table.values() for table in self._tables.values())
 
     def get(self, match: str, uri: str) -> T | None:
-        """Return the value stored under exactly this pattern, or None."""
         return self._tables[match].get(uri)
 
     def add(self, match: str, uri: str, value: T) -> None:

@@ -20,8 +20,6 @@ if TYPE_CHECKING:
 
 
 class AccessSettings(NamedTuple):
-    """The effective settings of an access point."""
-
     auth: Auth
     origins: Sequence[str]
     limits: tuple[ConnectionLimits | None, ...]  # later entries override earlier ones

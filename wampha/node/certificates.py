@@ -29,8 +29,6 @@ _REMEDY: Final = "replace it and reload the configuration"
 
 @attrs.define(eq=False, repr=False)
 class NodeCertificates:
-    """The certificates of a node's listeners and links."""
-
     _access_points: AccessPoints
     _encryption: Encryption | None
 

@@ -68,7 +68,6 @@ class ComponentHost:
         return self._components.stop() if self._components is not None else defer.succeed(None)
 
     def status(self) -> dict[str, Any]:
-        """Return the status of each component, by name."""
         return self._components.status() if self._components is not None else {}
 
     def _reconfigure(self) -> None:

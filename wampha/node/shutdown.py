@@ -38,8 +38,6 @@ _CONFIRM_SHARE: Final = 1 / 3
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class Shutdown:
-    """The steps that stop a node."""
-
     _log = Logger(namespace="wampha.node")
 
     _name: str

@@ -49,7 +49,6 @@ def stop_once(reactor: Any) -> None:
 
 
 def stop(reactor: Any) -> None:
-    """Stop the reactor, unless it is already stopping."""
     with contextlib.suppress(ReactorNotRunning):
         reactor.stop()
 

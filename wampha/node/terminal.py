@@ -19,8 +19,6 @@ RECENT_S: Final = 5.0
 
 
 class Terminal:
-    """The controlling terminal of this process."""
-
     def __init__(self, file: int, clock: Clock) -> None:
         """`file` is a descriptor of the terminal, and must stay open."""
         self._clock: Final = clock
@@ -50,7 +48,6 @@ def own_terminal(clock: Clock) -> Terminal | None:
 
 
 def has_terminal() -> bool:
-    """Return True if this process has a controlling terminal."""
     try:
         os.close(_open())
     except OSError:

@@ -62,8 +62,6 @@ class _Kind(NamedTuple):
 
 @attrs.define(eq=False, repr=False)
 class _PendingQuery:
-    """A query that waits for answers."""
-
     number: int
     kind: _Kind
     asked: tuple[Owner, ...]

@@ -134,8 +134,6 @@ class Cancellable(Protocol):
 
 
 class Clock(Protocol):
-    """The source of time and timers."""
-
     def now(self) -> float:
         """Return monotonic seconds: CLOCK_BOOTTIME in production, virtual time in simulation."""
 
@@ -146,8 +144,6 @@ class Clock(Protocol):
 
 
 class Audit(Protocol):
-    """The audit log."""
-
     def record(self, kind: str, fields: Mapping[str, Any]) -> None:
         """Log one event, such as `authentication_failed`. The fields must contain no secret."""
 

@@ -33,8 +33,6 @@ class ResumptionRules:
 
 @dataclass(frozen=True, slots=True)
 class RealmRules:
-    """The configured rules of a realm."""
-
     name: str
     roles: Mapping[str, Permissions | Authorizer]
     strict_uris: bool = False

@@ -28,8 +28,6 @@ from wampha.state.commands import Owner
 
 
 class Relay:
-    """The dispatcher for messages that arrive on data links."""
-
     def __init__(
         self,
         ports: Ports,

@@ -57,8 +57,6 @@ class RouteRemoved(Change, frozen=True, gc=False):
 
 
 class RegistrationAdded(Change, frozen=True, gc=False):
-    """A callee was added to a registration."""
-
     owner: Owner
     realm: str
     match: str
@@ -72,8 +70,6 @@ class RegistrationAdded(Change, frozen=True, gc=False):
 
 
 class RegistrationRemoved(Change, frozen=True, gc=False):
-    """A callee was removed from a registration."""
-
     owner: Owner
     realm: str
     match: str

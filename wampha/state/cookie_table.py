@@ -20,8 +20,6 @@ BINDING: Final = "authenticator "
 
 
 class Cookie(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A cookie that a user has logged in with."""
-
     digest: bytes
     identity: Identity
     ends: int  # the cookie is dropped when `Cookies.period` reaches this

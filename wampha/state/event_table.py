@@ -23,8 +23,6 @@ _DIRECT_SORT_TOPICS: Final = 5000  # a query sorts up to this many topics direct
 
 
 class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An event with its position in the log."""
-
     index: int  # of the log entry
     place: int  # position within that entry
     event: KeptEvent
@@ -155,8 +153,6 @@ class Archive:
 
 
 class EventTable:
-    """The stored events of all realms."""
-
     __slots__ = ("archives", "handled")
 
     def __init__(self) -> None:
@@ -168,7 +164,6 @@ class EventTable:
         return self.archives.get(realm)
 
     def realms(self) -> Iterator[str]:
-        """Iterate over the realms that have stored events."""
         return (realm for realm, archive in self.archives.items() if archive.has_events())
 
     def handled_of(self, owner: Owner) -> Handled:

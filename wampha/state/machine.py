@@ -118,7 +118,6 @@ class Machine:
         return encoder
 
     def begin_restore(self) -> SnapshotRestore:
-        """Start restoring a snapshot that arrives in pieces."""
         return SnapshotRestore(self)
 
     def snapshot(self) -> list[bytes]:

@@ -133,7 +133,6 @@ class SessionTable:
         return self._realms.get(realm, _EMPTY)
 
     def realms(self) -> Iterable[str]:
-        """Return the realms that have sessions."""
         return self._realms
 
     def owned(self, owner: Owner) -> Mapping[int, SessionRow]:
@@ -156,7 +155,6 @@ class SessionTable:
         return self._testaments.get(session, NOTHING)
 
     def load(self, realm: str) -> Load:
-        """Return the number and size of all testaments in a realm."""
         return self._loads.get(realm, _NO_LOAD)
 
     def reported(self, owner: Owner) -> LastReport:
@@ -170,7 +168,6 @@ class SessionTable:
         return self._reported
 
     def all_testaments(self) -> Mapping[int, Testaments]:
-        """Return the testaments of all sessions, by session id."""
         return self._testaments
 
     def __iter__(self) -> Iterator[SessionRow]:

@@ -54,8 +54,6 @@ class Callee(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Registration(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A registered procedure with its callees."""
-
     id: int  # the registration id, derived from the log index that created the row
     match: str
     procedure: str
@@ -136,13 +134,11 @@ class Tables:
         return index
 
     def subscription(self, realm: str, subscription: int) -> Route | None:
-        """Look up a realm's route by its subscription id."""
         key = self._places.get(subscription)
         route = self.route(*key) if key is not None and key[0] == realm else None
         return route if route is not None and route.id == subscription else None
 
     def registered(self, realm: str, registration: int) -> Registration | None:
-        """Look up a realm's registration by its id."""
         key = self._places.get(registration)
         row = self.registration(*key) if key is not None and key[0] == realm else None
         return row if row is not None and row.id == registration else None

@@ -18,13 +18,10 @@ _PORTION_MAX: Final = 65536  # bytes of a batch per event-loop iteration: the sa
 
 
 class BatchedWebSocketConnection(WebSocketConnection):
-    """A WebSocket connection with a `.batched` subprotocol."""
-
     _batching: Batching
     _rest: Iterator[bytes] | None = None  # messages of the current batch that are not routed yet
 
     def use(self, batching: Batching) -> None:
-        """Read and write batches in this format from now on."""
         assert self._serializer is not None
         self._batching = batching
         self.outbox.group = self.service.groups.group(self._serializer, batching.framing, UNBOUNDED)

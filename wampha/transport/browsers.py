@@ -31,8 +31,6 @@ _LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
 
 
 class Origins:
-    """The origins that one listener accepts."""
-
     __slots__ = ("_any", "_null", "_patterns", "_same_host")
 
     def __init__(self, allowed: Iterable[str] = (SAME_HOST,)) -> None:
@@ -40,7 +38,6 @@ class Origins:
         self.replace(allowed)
 
     def replace(self, allowed: Iterable[str]) -> None:
-        """Replace the list of accepted origins."""
         given = {each.lower() for each in allowed}
         self._any = ANY in given
         self._same_host = SAME_HOST in given

@@ -39,8 +39,6 @@ _BEFORE_LOGIN_BYTES: Final = 4 * KIB  # replaces the portion outside a session
 
 
 class _Deflated(NamedTuple):
-    """A WebSocket message in compressed form."""
-
     body: bytes
     exceeds: int = 0  # its inflated size is known to be larger than this
     span: tuple[int, int] | None = None  # the inflated bytes of the one WAMP message that was parsed and must wait
@@ -240,8 +238,6 @@ class CompressedWebSocketConnection(WebSocketConnection):
 
 
 class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, BatchedWebSocketConnection):  # type: ignore[misc]  # as `WebSocketConnection`
-    """A WebSocket connection with both compression and batching."""
-
     def use(self, batching: Batching) -> None:
         """Use this batch format from now on. Each message is compressed separately, so that clients can share it."""
         super().use(batching)

@@ -44,7 +44,6 @@ class InflationQueue:
         return False
 
     def spend(self, size: int) -> None:
-        """Count inflated bytes."""
         self._spent += size
         self._schedule()
 

@@ -98,7 +98,6 @@ class ConnectionLimit:
 
     @property
     def is_full(self) -> bool:
-        """Return True if the node has reached `connections_max`."""
         return self._connected + self.shared.elsewhere(_ALL) >= self._limits.connections_max
 
     def _refusal(self, address: str, proxy: bool, *, more: int) -> str | None:

@@ -64,8 +64,6 @@ class InflatedTooLarge(WamphaError):
 
 
 class Agreement(NamedTuple):
-    """The compression parameters negotiated for a connection."""
-
     window_bits: int  # of the server's window
     answer: str  # the response header; clients must support these parameters even if not offered (section 7.1)
 

@@ -27,8 +27,6 @@ class ForwardingError(ValueError):
 
 
 class ForwardedClient(NamedTuple):
-    """A client as reported by its proxy."""
-
     peer: Peer
     encrypted: bool | None = None  # the client uses TLS to the proxy; None if the proxy passes the stream through
     host: str = ""  # the host name that the client asked for; empty: use the request's

@@ -37,7 +37,6 @@ class HttpChannel(http.HTTPChannel):
         self._ignores_input, self.persistent = True, False
 
     def cut(self) -> None:
-        """Abort the connection."""
         self.transport.abortConnection()
 
     def lineReceived(self, line: bytes) -> None:  # noqa: N802 - Twisted's name

@@ -232,8 +232,6 @@ def with_backlog(endpoint_string: str) -> str:
 
 
 class Listener:
-    """A listening endpoint for clients."""
-
     def __init__(
         self,
         *,

@@ -46,8 +46,6 @@ class State(enum.Enum):
 
 
 class Listeners:
-    """All client ports of a node."""
-
     _log = Logger(namespace="wampha.node")
 
     def __init__(self, *, listeners: Sequence[Listener], owner: ListenersOwner, reactor: Reactor) -> None:

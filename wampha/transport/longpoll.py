@@ -72,7 +72,6 @@ def _nothing() -> None:
 
 
 def prefixed(body: bytes) -> bytes:
-    """Prefix a message with its length."""
     return pack(">L", len(body)) + body
 
 
@@ -257,13 +256,11 @@ class Mailbox:
         self.loseWriteConnection()
 
     def abortConnection(self) -> None:  # noqa: N802 - Twisted's name
-        """Discard the queued messages and close."""
         self._messages.clear()
         self._sending, self._last_sent = None, []
         self.loseWriteConnection()
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Stop handling the client's messages."""
         self.reading = False
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name

@@ -43,8 +43,6 @@ class Refusal(enum.IntEnum):
 
 
 class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
-    """A RawSocket client's connection."""
-
     TRANSPORT = "rawsocket"
 
     _receives_max = 0  # message size limit that we announced

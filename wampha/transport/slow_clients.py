@@ -245,14 +245,12 @@ class Backlog(deque[bytes]):
         return held_bytes > self._room_bytes
 
     def update_total(self) -> None:
-        """Update the node's total with this backlog's current size."""
         more = self.held_bytes + self._in_transport - self._accounted
         if more:
             self._accounted += more
             self._slow.changed(more)
 
     def leave(self) -> None:
-        """Remove this backlog from the node's total."""
         self._slow.changed(-self._accounted)
         self._accounted = 0
 

@@ -20,8 +20,6 @@ _UNIX: Final = "unix"
 
 
 class TrustedProxies:
-    """The trusted proxies of one listener."""
-
     _log = Logger(namespace="wampha.transport")
 
     def __init__(self, settings: Any, *, connection_limit: ConnectionLimit, counters: Counters, clock: Clock) -> None:

@@ -61,8 +61,6 @@ overrides.disable_log_formatting(autobahn.websocket.protocol, autobahn.twisted.w
 
 
 class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # type: ignore[misc]  # both bases define transport methods
-    """A WebSocket client's connection."""
-
     TRANSPORT = "websocket"
     batched: ClassVar[type[Any]]  # the class that a connection switches to if it negotiates batching
 

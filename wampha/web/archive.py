@@ -108,8 +108,6 @@ def _unpack(archive: ZipArchive, path: str) -> Unpacked | None:
 
 
 class _LoadResult(NamedTuple):
-    """The outcome of loading an archive."""
-
     fingerprint: _Fingerprint
     files: ArchivedFiles | None
     failure: str = ""  # an error message that starts with the archive's path

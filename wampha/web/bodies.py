@@ -35,7 +35,6 @@ class IncomingBody:
             self._transport.pauseProducing()
 
     def end(self) -> None:
-        """Mark the body as completely received."""
         self.complete = True
         self._finish_if_done()
 

@@ -71,7 +71,6 @@ class Bridge(JsonPost):
         raise NotImplementedError
 
     def send_reply(self, request: Any, reply: Reply) -> None:
-        """Turn the router's reply into the HTTP response."""
         raise NotImplementedError
 
     def handle(self, body: bytes, request: Any) -> None:
@@ -237,7 +236,6 @@ def payload_fields(payload: Payload) -> Iterable[tuple[str, Raw]]:
 
 
 def error_document(error: Error) -> dict[str, Any]:
-    """Return the JSON document for a WAMP ERROR."""
     try:
         parts = dict(payload_fields(error.payload))
     except Untranscodable as problem:

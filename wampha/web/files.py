@@ -37,7 +37,6 @@ GZIP_SUFFIXES: Final = (".jgz", ".svgz")  # stored compressed, and sent with `Co
 
 
 def content_type(name: str) -> str:
-    """Return the Content-Type header for a file name."""
     _, suffix = os.path.splitext(name.lower())
     media_type = _EXTRA_TYPES.get(suffix) or _BUILT_IN_TYPES.guess_type(f"file{suffix}")[0]
     if media_type is None:
@@ -53,8 +52,6 @@ class Entry(NamedTuple):
 
 
 class OpenFile(NamedTuple):
-    """An open file and the metadata for its response headers."""
-
     name: str  # the full path
     file: BufferedReader | RawIOBase
     size: int

@@ -100,7 +100,6 @@ class LongPollSessions:
         cluster_queries.answer_later(LongPollReply, self._on_reply, answers=bool)
 
     def add(self, path: str, session: LongPollSession) -> str:
-        """Add a local session and return its id."""
         session_id = f"{self._ledger.owner.incarnation}-{secrets.token_urlsafe(_ID_BYTES)}"
         self._sessions[session_id] = (path, session)
         return session_id

@@ -32,7 +32,6 @@ FACTORIES: Final[Mapping[str, str]] = {
 
 
 def make_resource(context: WebContext) -> Any:
-    """Create the resource for one entry of `paths`."""
     module, _, name = FACTORIES[context.settings.type].partition(":")
     make: Callable[[WebContext], Any] = getattr(import_module(module), name)
     return make(context)

@@ -49,8 +49,6 @@ def split_path(path: bytes) -> Segments:
 
 
 class Routes:
-    """The configured paths of one listener."""
-
     def __init__(self, by_path: Mapping[str, Any], exact: Mapping[str, Any]) -> None:
         """A path in `by_path` also matches everything below it. A path in `exact` matches only itself."""
         self._by_prefix: Final = {_split_configured(path): resource for path, resource in by_path.items()}

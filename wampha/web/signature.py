@@ -31,8 +31,6 @@ _TIMESTAMP: Final = re.compile(rb"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,6})?Z")
 
 @attrs.frozen(repr=False, kw_only=True)
 class SignatureVerifier:
-    """Verifies requests against one path's key and secret."""
-
     _key: str
     _secret: str
     _tolerance_s: float  # how far a timestamp may differ from this node's clock; 0 disables the limit

@@ -43,8 +43,6 @@ AccessByEndpoint = Mapping[str, Mapping[str | None, AnonymousAccess]]
 
 @attrs.define(eq=False, repr=False)
 class Components:
-    """The converter for the programs of all workers."""
-
     _access: AccessByEndpoint
     _relocation: Relocation
     _start_dir: str | None

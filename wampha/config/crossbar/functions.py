@@ -19,8 +19,6 @@ _NAME_MAX: Final = 60  # leaves room for a number
 
 
 class Names:
-    """A source of unique component names."""
-
     def __init__(self) -> None:
         self._taken: Final[set[str]] = set()
 

@@ -294,7 +294,6 @@ def _with_scheme(origin: Any) -> Any:
 
 
 def _compression(options: Part) -> bool:
-    """Return True if the options enable deflate compression."""
     compression = options.part("compression")
     if compression is None:
         return False

@@ -153,7 +153,6 @@ def _check_controller(controller: Part | None) -> None:
 
 
 def _realms(routers: list[Part]) -> list[dict[str, Any]]:
-    """Convert the realms of all routers into one list."""
     result: list[dict[str, Any]] = []
     for router in routers:
         for part in router.parts("realms"):

@@ -41,8 +41,6 @@ class _Rule(NamedTuple):
 
 
 class Converted(NamedTuple):
-    """The converted permissions of a role."""
-
     permissions: list[dict[str, Any]]
     filtered: bool  # True if the role may subscribe to a pattern, but not to all topics that match it
     differences: list[str]  # decisions that differ from Crossbar; each message follows the role's name

@@ -14,7 +14,6 @@ _SHUTDOWN_WITH_COMPONENTS: Final = "shutdown-on-last-component-stopped"
 
 
 def options_of(worker: Part) -> Part:
-    """Return the worker's `options` section, or an empty one."""
     return worker.part("options") or Part(worker.notes, (*worker.path, "options"), {})
 
 

@@ -97,12 +97,10 @@ class WorkerReports:
         return {"NOTIFY_SOCKET": self._path, "WATCHDOG_USEC": str(SILENCE_S * _MICROSECONDS)}
 
     def on_start(self) -> None:
-        """Reset the state for a new worker process."""
         self.ready, self.heard, self.condition = False, False, "it is starting"
         self._ticks, self._running = 0, True
 
     def on_exit(self) -> None:
-        """Reset the state after the worker process has exited."""
         self.ready, self.heard, self._running, self.condition = False, False, False, "it has exited"
 
     # ---- IReadDescriptor

@@ -56,7 +56,6 @@ _FILES: Final = 32  # open files per worker, besides clients and links
 
 
 def worker_count(settings: Settings) -> int:
-    """Return the number of workers, resolving `auto`."""
     workers = settings.node.workers
     return cores() if workers == "auto" else workers
 

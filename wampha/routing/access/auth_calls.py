@@ -99,7 +99,6 @@ class AuthCall:
             self.timer.cancel()
 
     def answer(self, result: ProcedureResult) -> None:
-        """End the call, and pass the result to `on_result`."""
         on_result = self._on_result
         self.withdraw()
         on_result(result)

@@ -124,7 +124,6 @@ class Authentication:
         )
 
     def granted(self, request: LoginRequest, grant: Grant, session: Session) -> None:
-        """Record a successful login."""
         if request.account:
             identity, address = self.origin(request)
             if grant.authmethod in (ANONYMOUS, TLS):  # these do not check the name in HELLO
@@ -141,7 +140,6 @@ class Authentication:
         self._audit.record("authenticated", {**_who(request), **fields, "authmethod": method})
 
     def refused(self, request: LoginRequest, refused: SessionRefused) -> None:
-        """Record a rejected login."""
         if isinstance(refused, LoginFailed):
             self._counters.add("authentications_failed")
             self.failures[request.method] = self.failures.get(request.method, 0) + 1

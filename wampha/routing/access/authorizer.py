@@ -63,7 +63,6 @@ class Decision:
         self._waiting.append(call)
 
     def make(self) -> None:
-        """Mark the decision as made, and run the callbacks."""
         self.made = True
         waiting, self._waiting = self._waiting, []
         for call in waiting:

@@ -109,7 +109,6 @@ class LoginLimits:
     # ---- results, of this worker or another one
 
     def count(self, identity: bytes | None, address: str) -> None:
-        """Count a failed login."""
         now, pair = self._clock.now(), (address, identity)
         if identity is not None:
             self._names.failed(pair, now)

@@ -55,7 +55,6 @@ class EventFence:
         self._publisher.publish_pending()
 
     def on_node_gone(self, owner: Owner) -> None:
-        """Stop waiting for the marks of a dead incarnation."""
         self._marks.pop(owner, None)
         if owner == self._awaited:
             self._cancel_timer()

@@ -39,8 +39,6 @@ class RemoveCallee(Question, frozen=True, tag="RemoveCallee"):
 
 
 class RegistrationApi:
-    """The registration meta procedures and events for all realms."""
-
     def __init__(self, ports: Ports, *, realms: Mapping[str, Realm], cluster_queries: ClusterQueries) -> None:
         self._realms: Final = realms
         self._ledger: Final = ports.ledger

@@ -33,8 +33,6 @@ ON_LEAVE: Final = "wamp.session.on_leave"
 
 
 class SessionApi:
-    """The session meta procedures and events for all realms."""
-
     def __init__(self, ports: Ports, *, realms: Mapping[str, Realm], session_updates: SessionUpdates) -> None:
         self._realms: Final = realms
         self._session_updates: Final = session_updates

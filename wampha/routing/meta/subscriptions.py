@@ -52,8 +52,6 @@ class RemoveSubscriber(Question, frozen=True, tag="RemoveSubscriber"):
 
 
 class SubscriptionApi:
-    """The subscription meta procedures and events for all realms."""
-
     def __init__(self, ports: Ports, *, realms: Mapping[str, Realm], cluster_queries: ClusterQueries) -> None:
         self._realms: Final = realms
         self._ledger: Final = ports.ledger

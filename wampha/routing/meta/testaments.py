@@ -55,7 +55,6 @@ class TestamentApi:
         self._propose(call, Bequeath(session.id, scope, testament))
 
     def flush(self, call: MetaCall) -> None:
-        """Delete the caller's testaments of one scope."""
         scope = _scope(call, 0)
         call.caller.testaments.pop(scope, None)
         self._propose(call, Flush(call.caller.id, scope))

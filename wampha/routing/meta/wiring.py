@@ -52,8 +52,6 @@ _META_EVENTS_MAX: Final = 200  # changes published per event-loop iteration; abo
 
 
 class MetaApis:
-    """The meta API for all realms of a node."""
-
     def __init__(
         self,
         ports: Ports,

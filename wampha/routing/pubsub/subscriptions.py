@@ -63,7 +63,6 @@ class Subscription:
         return not self.id or bool(self.waiting)
 
     def add_pending(self, pending_request: PendingSubscribe | Adoption) -> None:
-        """Add a request that waits until the route is confirmed."""
         if isinstance(self.waiting, tuple):
             self.waiting = []
         self.waiting.append(pending_request)

@@ -271,7 +271,6 @@ class HandOffs:
         self._moved[session] = taker
 
     def _restart_timer(self, hand_off: _HandOff) -> None:
-        """Restart the timeout for the new node's next request."""
         if hand_off.timer is not None:
             hand_off.timer.cancel()
         hand_off.timer = StallTolerantTimer(self._clock, _SILENCE_S, self._give_up, hand_off)

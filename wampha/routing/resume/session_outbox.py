@@ -277,7 +277,6 @@ class SessionOutbox:
 
     @property
     def dropped(self) -> int:
-        """The total number of dropped events."""
         return self._waiting_messages.dropped
 
     def unsent_invocations(self) -> set[int]:

@@ -370,7 +370,6 @@ class Dealer:
             self._calls.progress(pending, details, _readable(pending, details, payload) if details else payload)
 
     def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None:
-        """Send the callee's ERROR to the caller."""
         self._calls.error(pending, payload_options(details), error, _readable(pending, details, payload))
 
 

@@ -38,7 +38,6 @@ class FailedAttempts:
         self._reasons[callee.index] = reason
 
     def free(self, callees: Sequence[Callee]) -> list[Callee]:
-        """Return the callees that have not been tried yet."""
         return [callee for callee in callees if callee.index not in self._reasons]
 
     def queueable(self, callees: Sequence[Callee]) -> list[Callee]:

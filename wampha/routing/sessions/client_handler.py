@@ -250,7 +250,6 @@ class ClientHandler:
         self._login.answer(Authenticate(message.signature, message.extra or NO_OPTIONS))
 
     def welcome(self, session: Session, details: Options) -> None:
-        """Attach the new session and send WELCOME."""
         self._login = None
         self._realm, self._session = self._session_manager.realm_of(session), session
         self._state = State.OPEN

@@ -355,7 +355,6 @@ class ConcurrencySlots:
 
 
 def audit_fields(session: Session) -> dict[str, object]:
-    """Return the fields that identify a session in the audit log."""
     return {
         "realm": session.realm,
         "session": session.id,

@@ -76,8 +76,6 @@ _LONGEST_TICK_S: Final = 1.0  # any time beyond this between two ticks means tha
 
 
 class SessionManager:
-    """Keeps this node's client connections and sessions."""
-
     def __init__(
         self,
         ports: Ports,
@@ -178,7 +176,6 @@ class SessionManager:
     # ---- opening sessions
 
     def check_open(self) -> None:
-        """Raise SessionRefused if the node is stopping."""
         if self._session_drain:
             raise _unavailable(STOPPING)
 
@@ -292,7 +289,6 @@ class SessionManager:
         self._calls.caller_dismissed(session)
 
     def log_out(self, session: Session) -> None:
-        """Invalidate the login cookie of a session that is about to end."""
         self._cookies.log_out(session)
 
     def end_session(self, session: Session, ending: Ending) -> None:

@@ -108,7 +108,6 @@ class SessionRegistry:
             self.session_updates.report(Detach(session.id))
 
     def ended(self, session: Session) -> None:
-        """Report that a session has ended."""
         if self._sessions.pop(session.id, None) is not None:
             self.session_updates.report(End(session.id))
             # If its old node died while it moved here, its old token would still revive it.

@@ -48,8 +48,6 @@ class _Entry:
 
 
 class SessionUpdates(LogWriter[_Entry]):
-    """The queue of this node's session updates for the log."""
-
     def __init__(self, ports: Ports) -> None:
         super().__init__(ports, repeats="reports_repeated", bytes_max=_BYTES_MAX, facts_max=_FACTS_MAX)
         self._last: tuple[Owner, int, Sequence[_Entry]] | None = None  # the last applied report: owner, number, facts

@@ -94,7 +94,7 @@ features: $(READY) js ## run the tests of every feature and write tests/features
 	$(BIN)/python -m tests.features
 
 .PHONY: clients
-clients: $(READY) js browser chaos-tools ## let client libraries live through a day and write docs/guide/clients.md (ten minutes, as root)
+clients: $(READY) js browser chaos-tools ## test client libraries against faults and write docs/development/client-tests.md (ten minutes, as root)
 	$(BIN)/python -m tests.clients --record
 
 SEEDS ?= 100

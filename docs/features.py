@@ -1,35 +1,33 @@
-"""Write the tables of docs/guide/features.md from `tests/features/rows.py`: `make reference`."""
+"""Generate the tables of docs/guide/features.md from `tests/features/rows.py`: `make reference`."""
 
 from __future__ import annotations
 
 from pathlib import Path
 from typing import Final
 
-from tests.features.rows import CLIENTS, FEATURES, TRANSPORTS, Way
+from tests.features.rows import FEATURES, TRANSPORTS
 
 PAGE: Final = Path(__file__).parent / "guide" / "features.md"
 BEGIN, END = "<!-- tables: written by make reference -->\n", "<!-- end of tables -->\n"
 
 
 def written(page: str) -> str:
-    """Return the page with up-to-date tables."""
+    """Return the page with its generated tables updated."""
     head, _, rest = page.partition(BEGIN)
-    return f"{head}{BEGIN}\n{tables()}\n{END}{rest.partition(END)[2]}"
+    return f"{head}{BEGIN}\n{_features()}\n{_transports()}\n{END}{rest.partition(END)[2]}"
 
 
-def tables() -> str:
-    """Return the tables of announced features, transports and tested client libraries."""
-    there = [each for each in FEATURES if each.announced]
-    lines = ["| feature | announced by | remark |", "| --- | --- | --- |"]
-    lines += [f"| `{each.name}` | {each.role} | {each.remark} |" for each in there]
+def _features() -> str:
+    lines = ["## Advanced profile", "", "| Feature | Announced by | Notes |", "| --- | --- | --- |"]
+    lines += [f"| `{each.name}` | {each.role} | {each.remark} |" for each in FEATURES if each.announced]
     missing = ", ".join(f"`{each.name}`" for each in FEATURES if not each.announced)
-    lines += ["", f"Not there, and not announced: {missing}, `wamp.reflection`. The specification only sketches them."]
-    return "\n".join([*lines, *_ways("transport", TRANSPORTS), *_ways("client library", CLIENTS)]) + "\n"
+    lines += ["", f"Not supported, because the specification only sketches them: {missing}, `wamp.reflection`.", ""]
+    return "\n".join(lines)
 
 
-def _ways(title: str, ways: tuple[Way, ...]) -> list[str]:
-    rows = [f"| {way.name} | {'yes' if way.pattern else 'no'} | {way.remark.removeprefix('-')} |" for way in ways]
-    return ["", f"| {title} | | remark |", "| --- | --- | --- |", *rows]
+def _transports() -> str:
+    rows = [f"| {each.name} | {each.remark.removeprefix('-')} |" for each in TRANSPORTS if each.pattern]
+    return "\n".join(["## Transports", "", "| Transport | Notes |", "| --- | --- |", *rows, ""])
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Let unmodified client libraries live through a day, and write `docs/guide/clients.md`.
+"""Test unmodified client libraries against faults, and write `docs/development/client-tests.md`.
 
     python -m tests.clients --record
 

@@ -1,8 +1,10 @@
-"""`docs/guide/clients.md`: what each client library lives through."""
+"""Generate `docs/development/client-tests.md` from the recorded results."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
+from itertools import groupby
 from pathlib import Path
 from typing import Final
 
@@ -11,92 +13,80 @@ from tests.clients.results import Results
 from tests.clients.scenarios import SCENARIOS, Scenario
 from tests.clients.ways import LIBRARIES, WAYS, Way
 
-PAGE: Final = Path(__file__).parents[2] / "docs/guide/clients.md"
+PAGE: Final = Path(__file__).parents[2] / "docs/development/client-tests.md"
 _INTRODUCTION: Final = """\
-# A day in the life of a client
+# Client library tests: recovery times after faults
 
-Unmodified client libraries, each with the small program that its documentation teaches (`tests/clients/programs`), and
-what happens to them in the course of a day. A number is the longest time for which the program was without events and
-calls, that of the fault included; nobody helped. The row *the service itself* shows for how long nobody could have been
-served. The configuration is the default one, and so are the libraries' settings; which of them to change for programs
-that nobody watches: [quickstart](quickstart.md).
+`make clients` runs unmodified client libraries through common faults, and generates this page. Router and libraries use
+their default settings. [Client libraries](../guide/clients.md) has the advice for users.
+
+Each figure is the longest time without events and calls, including the fault itself. It is the worst value over the
+library's serializers. The row *router* shows how long the router itself was unavailable.
 """
 _COLUMNS: Final = """\
-* **60 s of silence**: how long the event and the call after it took.
-* **SIGTERM and start**, **`kill -9` and start**: one node, which starts again at once. A node that stops waits 5 s for
-  clients that do not close their side, and xconn over RawSocket does not: it has a node of its own there.
-* **rolling restart of three nodes**, **SIGSTOP for 7 s**: a cluster behind one address. New connections go to the nodes
-  that serve; before SIGSTOP all clients are at the node that it hits.
-* **network cut for 40 s**: nothing gets through in either direction, and no side is told.
-* **authenticator restarts**: the node is started again, the program that lets clients in by their tickets 3 s later.
-* **20 MB read slowly**: 200 events come within 12 s, and the program takes 0.2 s for each. How long after the last one
-  the next event was answered; a library with threads of its own reads on meanwhile.
-* **GOODBYE and HELLO**: the program leaves the realm and joins it again.
+* **60 s of silence**: the latency of the first event and call afterwards.
+* **SIGTERM and start**, **`kill -9` and start**: a single node restarts immediately. xconn over RawSocket has its own
+  node, because it keeps its connection open and so delays the stop by 5 s.
+* **rolling restart**, **SIGSTOP**: a cluster behind one address. All clients start on the node that gets SIGSTOP.
+* **network cut**: all packets are dropped silently, in both directions.
+* **authenticator restarts**: the node restarts, and its authenticator follows 3 s later.
+* **20 MB read slowly**: 200 events arrive within 12 s, and each takes the program 0.2 s. The figure is the delay of the
+  next event. Libraries with threads keep reading meanwhile.
+* **GOODBYE and HELLO**: the program leaves the realm and joins again.
 """
 _OTHERS: Final = """\
-Not in the table, since they cannot be installed beside today's libraries: wampy 1.1.0 for Python (demands `attrs`
-20.3.0), aiowamp 0.1.1 (needs `websockets` 8.1, and connects by RawSocket only) and beltway2 0.1.0 (needs Python 3.12;
-its acknowledged PUBLISH fails in the library). In environments of their own they work. wamp3py speaks a protocol of its
-own.
+These Python libraries work only in a separate environment, so the table omits them:
 
-### In other languages
+* wampy 1.1.0 needs `attrs` 20.3.0.
+* aiowamp 0.1.1 needs `websockets` 8.1, and connects only over RawSocket.
+* beltway2 0.1.0 needs Python 3.12. Its acknowledged PUBLISH fails inside the library.
 
-autobahn-cpp of Debian 12 works over RawSocket and WebSocket, with logins by ticket and WAMP-CRA. Against Debian's
-msgpack it compiles with `-DMSGPACK_DEFAULT_API_VERSION=1`. It does not connect again by itself.
+wamp3py uses its own protocol and does not work.
 
-These were built from their sources, those for Java and Rust from a shortened copy. They did all that they can with
-three nodes, and outlived 70 s of silence, a restart and `kill -9`:
+## Other languages
 
-| library | over | mind |
+Debian 12's autobahn-cpp works over RawSocket and WebSocket, with ticket and WAMP-CRA logins.
+
+The libraries below were built from source, those for Java and Rust from a shortened copy. Their features worked with
+three nodes. They were also tested with 70 s of silence, a restart and `kill -9`.
+
+| Library | Transports | Serializers |
 | --- | --- | --- |
-| autobahn-java with Netty, without its conveniences | WebSocket; JSON, CBOR | [1] |
-| nexus 3 for Go | WebSocket, RawSocket; JSON, MessagePack, CBOR | it does not connect again by itself |
-| Thruway for PHP, without Pawl below it | WebSocket; JSON | its RawSocket lacks the opening handshake of WAMP |
-| wamp_async for Rust, without tokio-tungstenite below it | WebSocket; JSON, MessagePack | [2] |
-| wamp_client 0.2 for Ruby | WebSocket; JSON | with `FayeWebSocket`, start it again after `wampha kill` |
-
-[1] Take 18.3.1 or later: earlier ones cannot read small ids, as a cluster of several nodes gives them. It closes the
-connection over a message above 128 KiB, unless `setMaxFramePayloadSize` of its `TransportOptions` allows it. It does
-not connect again by itself.
-
-[2] Do not take its RawSocket: when it has much to do, it forgets what it has half read, and loses the connection. It
-does not connect again by itself.
-
-These were not run. A node understands what their source sends, and the other way round, if you mind this:
-
-| library | mind |
-| --- | --- |
-| wampcc for C++ | over RawSocket choose one serializer: offering JSON and MessagePack it asks for CBOR |
-| jawampa | for messages above 64 KiB, set `withMaxFramePayloadLength` of its `NettyWampConnectionConfig.Builder` |
-| CppWAMP, WampSharp | |
+| autobahn-java with Netty, without its convenience APIs | WebSocket | JSON, CBOR |
+| nexus 3 for Go | WebSocket, RawSocket | JSON, MessagePack, CBOR |
+| Thruway for PHP, without Pawl | WebSocket | JSON |
+| wamp_async for Rust, without tokio-tungstenite | WebSocket | JSON, MessagePack |
+| wamp_client 0.2 for Ruby | WebSocket | JSON |
 """
 
 
 def page(results: Results) -> str:
-    """The whole page."""
     table = [*_table(results), "", _COLUMNS, *_remarks(), ""]
     return "\n".join([_INTRODUCTION, *table, *_libraries(results), "", _OTHERS, *_runs(results)]) + "\n"
 
 
 def _table(results: Results) -> Iterator[str]:
-    yield "| library | transport | " + " | ".join(scenario.title for scenario in SCENARIOS) + " |"
+    yield "| Library | Transport | " + " | ".join(scenario.title for scenario in SCENARIOS) + " |"
     yield "| --- | --- |" + " --- |" * len(SCENARIOS)
     service = [results.outcome(scenario.name, ROUTER) for scenario in SCENARIOS]
-    yield "| *the service itself* | | " + " | ".join("-" if each is None else str(each) for each in service) + " |"
-    for way in WAYS:
-        cells = (_cell(results, scenario, way) for scenario in SCENARIOS)
-        yield f"| {way.library.title} | {way.transport}, {way.serializer} | {' | '.join(cells)} |"
+    yield "| *router* | | " + " | ".join("-" if each is None else str(each) for each in service) + " |"
+    for (library, transport), group in groupby(WAYS, lambda way: (way.library.title, way.transport)):
+        ways = list(group)
+        cells = (_cell(results, scenario, ways) for scenario in SCENARIOS)
+        yield f"| {library} | {transport} | {' | '.join(cells)} |"
 
 
-def _cell(results: Results, scenario: Scenario, way: Way) -> str:
-    if way.why_not(scenario.name):
-        return f"no [{1 + _reasons().index(way.why_not(scenario.name))}]"
-    outcome = results.outcome(scenario.name, way.name)
-    if outcome is None:
+def _cell(results: Results, scenario: Scenario, ways: list[Way]) -> str:
+    """Format the worst outcome of `ways`, which differ only in their serializer."""
+    if reason := ways[0].why_not(scenario.name):
+        return f"no [{1 + _reasons().index(reason)}]"
+    outcomes = [outcome for way in ways if (outcome := results.outcome(scenario.name, way.name))]
+    if len(outcomes) < len(ways):
         return "**not tried**"
-    told = f"**{outcome}**" if outcome.seconds is None else str(outcome)
-    helped = scenario.loses_connections and not way.library.by_itself
-    return f"{told} \\*" if helped else told
+    worst = max(outcomes, key=lambda outcome: math.inf if outcome.seconds is None else outcome.seconds)
+    text = f"**{worst}**" if worst.seconds is None else str(worst)
+    helped = scenario.loses_connections and not ways[0].library.by_itself
+    return f"{text} \\*" if helped else text
 
 
 def _reasons() -> list[str]:
@@ -104,7 +94,7 @@ def _reasons() -> list[str]:
 
 
 def _remarks() -> Iterator[str]:
-    yield "\\* The library does not connect again by itself; its program did, a second after the loss."
+    yield "\\* The library does not reconnect automatically, so the test program reconnects after one second."
     for number, reason in enumerate(_reasons(), 1):
         yield f"\n[{number}] {reason}"
 
@@ -112,7 +102,7 @@ def _remarks() -> Iterator[str]:
 def _libraries(results: Results) -> Iterator[str]:
     yield "## Libraries"
     yield ""
-    yield "| library | package | its program |"
+    yield "| Library | Package | Test program |"
     yield "| --- | --- | --- |"
     for library in LIBRARIES:
         package = f"`{library.package}` {results.versions.get(library.name, '')}"
@@ -122,9 +112,9 @@ def _libraries(results: Results) -> Iterator[str]:
 def _runs(results: Results) -> Iterator[str]:
     yield "## Runs"
     yield ""
-    yield "`load` is that of the machine in the minute before the end of the run; `+` after a commit: with changes."
+    yield "Load is the machine's load average in the run's last minute. A `+` after a commit means uncommitted changes."
     yield ""
-    yield "| command | date | commit | machine | load |"
+    yield "| Command | Date | Commit | Machine | Load |"
     yield "| --- | --- | --- | --- | --- |"
     for run in results.runs.values():
         command = " ".join(["python -m tests.clients", *run["arguments"]])
@@ -133,5 +123,4 @@ def _runs(results: Results) -> Iterator[str]:
 
 
 def write(results: Results) -> None:
-    """Write the page."""
     PAGE.write_text(page(results))

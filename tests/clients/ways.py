@@ -68,8 +68,8 @@ class Way:
         return next((why for what, why in self.library.cannot.items() if fnmatchcase(asked, what)), "")
 
 
-_HALF_DEAF: Final = "Over RawSocket autobahn-js notices the end of its connection only when it sends something."
-_DEAF: Final = "Over RawSocket swampyer does not notice that its connection has ended, and asks for more without end."
+_HALF_DEAF: Final = "Over RawSocket, autobahn-js notices a closed connection only when it sends."
+_DEAF: Final = "Over RawSocket, swampyer never notices a closed connection and keeps reading from it."
 LIBRARIES: Final = (
     Library("autobahn_twisted", "Autobahn\\|Python, Twisted", "autobahn", "autobahn_twisted.py"),
     Library(

@@ -66,7 +66,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(WIRE, "black_and_white_lists"),
         ),
         NEITHER,
-        remark="lists are bounded by `limits.publish_receivers_max`",
+        remark="`limits.publish_receivers_max` limits the lists",
     ),
     Feature(
         "publisher_exclusion",
@@ -83,14 +83,14 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(WIRE, "publisher_identification_and_patterns"),
         ),
         NEITHER,
-        remark="on request, or by `disclose.publisher` of a permission",
+        remark="on request, or if a permission sets `disclose.publisher`",
     ),
     Feature(
         "publication_trustlevels",
         "broker",
         _of(EVENTS, "a_permission_may_disclose_every_publisher_and_say_how_far_it_is_trusted"),
         NEITHER,
-        remark="where a permission states a `trustlevel`",
+        remark="if a permission sets `trustlevel`",
     ),
     Feature(
         "pattern_based_subscription",
@@ -128,7 +128,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(EVENTS, "a_binary_payload_is_the_only_argument_of_an_event_for_whom_it_is_new"),
         ),
         NEITHER,
-        remark="Autobahn's older form (`enc_*`); who does not announce it gets the binary as the only argument",
+        remark="Autobahn's older passthru mode (`enc_*`); clients without it get one binary argument",
     ),
     Feature(
         "payload_transparency",
@@ -138,7 +138,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(CALLS, "a_binary_payload_is_the_only_argument_for_whom_it_is_new"),
         ),
         ENDS,
-        remark="likewise",
+        remark="the same for calls",
     ),
     Feature(
         "progressive_call_results",
@@ -176,7 +176,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(CALLS, "the_caller_s_home_keeps_the_time_though_the_callee_s_node_hangs"),
             *_of(WIRE, "a_timeout_is_kept_while_the_node_of_the_callee_stands_still"),
         ),
-        remark="milliseconds; from Autobahn Python seconds, as it says: `call_timeout_unit`",
+        remark="see [the unit of timeouts](#where-the-specification-leaves-a-choice)",
     ),
     Feature(
         "call_canceling",
@@ -188,7 +188,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(LIBRARIES, "options_on_one_node", "options_across_nodes"),
         ),
         _of(CALLS, "the_callee_learns_that_the_caller_s_node_is_lost"),
-        remark="Autobahn JS forgets a call that it cancels, and gets no ERROR for it",
+        remark="autobahn-js forgets a canceled call, so the router sends it no ERROR",
     ),
     Feature(
         "caller_identification",
@@ -199,14 +199,14 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(WIRE, "caller_identification"),
         ),
         ENDS,
-        remark="on request of either side, or by `disclose.caller` of a permission",
+        remark="if caller or callee requests it, or a permission sets `disclose.caller`",
     ),
     Feature(
         "call_trustlevels",
         "dealer",
         _of(CALLS, "a_permission_may_disclose_every_caller_and_say_how_far_it_is_trusted"),
         ENDS,
-        remark="where a permission states a `trustlevel`",
+        remark="if a permission sets `trustlevel`",
     ),
     Feature(
         "pattern_based_registration",
@@ -281,7 +281,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(HISTORY, "every_node_gives_the_same_answer_and_a_late_one_too"),
             *_of(KEPT, "what_is_kept_survives_its_node_and_reaches_late_joiners"),
         ),
-        remark="of the topics in a realm's `history`; see [event history](meta-api.md#event-history)",
+        remark="for topics in the realm's `history`; see [event history](meta-api.md#event-history)",
     ),
     Feature(
         "event_retention",
@@ -317,7 +317,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(LIBRARIES, "shared_procedures_on_one_node", "shared_procedures_across_nodes"),
         ),
         _of(SHARED, "the_callees_of_a_dead_node_are_gone_in_one_entry_and_the_others_stay"),
-        remark="Crossbar's `concurrency` and `force_reregister`, too; see [shared procedures](shared.md)",
+        remark="includes `concurrency` and `force_reregister`; see [shared procedures](shared.md)",
     ),
     Feature(
         "call_reroute",
@@ -329,7 +329,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(SHARING, "rerouting", "a_callee_that_is_lost"),
         ),
         _of(SHARED, "a_call_to_a_node_that_is_lost_is_repeated_only_if_it_may_be"),
-        remark="after the loss of a callee or its node only with `_repeatable`; see [shared procedures](shared.md)",
+        remark="see [retries](shared.md#retries-on-another-callee)",
     ),
     Feature(
         "registration_meta_api",
@@ -381,7 +381,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(META, "registration_revocation"),
         ),
         _of(SHARED, "who_was_put_out_while_its_node_slept_does_not_come_back_by_a_snapshot"),
-        remark="by `force_reregister` and `wamp.registration.remove_callee`",
+        remark="through `force_reregister` and `wamp.registration.remove_callee`",
     ),
     Feature(
         "sharded_registration",
@@ -399,7 +399,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(META, "subscription_revocation"),
         ),
         "its clients get no revocation",
-        remark="by `wamp.subscription.remove_subscriber`",
+        remark="through `wamp.subscription.remove_subscriber`",
     ),
     Feature(
         "x_resumable_sessions",
@@ -418,7 +418,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             "autobahn_resumes_across_nodes",
         ),
         _of(RESUMING, "when_the_home_node_died_the_session_goes_on_and_is_told_what_is_lost"),
-        remark="not in the specification; see [resumable sessions](resumable-sessions.md)",
+        remark="an extension; see [resumable sessions](resumable-sessions.md)",
     ),
     *(Feature(name, role, (), NOT_YET, announced=False) for role, name in _MISSING),
 )

@@ -1,4 +1,4 @@
-"""`docs/guide/clients.md` says what was tried, and nothing is left out."""
+"""Check that `docs/development/client-tests.md` is current and complete."""
 
 from __future__ import annotations
 

@@ -33,8 +33,7 @@ def test_the_manual_has_every_option_of_every_command() -> None:
 
 
 def test_the_tables_of_metrics_are_current() -> None:
-    page = metrics.PAGE.read_text()
-    assert page == metrics.written(page), "run: make reference"
+    assert metrics.PAGE.read_text() == metrics.page(), "run: make reference"
 
 
 def test_the_measured_figures_are_those_that_were_recorded() -> None:

@@ -94,7 +94,7 @@ class Launcher:
 
 
 class ProcessRun(ProcessProtocol):
-    """One run of a child process, from start to exit."""
+    """A single run of a child process, from start to exit."""
 
     transport: Any
 

@@ -17,7 +17,6 @@ from typing import Any, Final
 import attrs
 from twisted.internet import defer
 
-from wampha.clock import ReactorClock
 from wampha.components import COMPONENT, NODE, REALM, SOCKET, URL
 from wampha.components.child_process import Variables, hidden_variables, python_command
 from wampha.components.processes import STOP_S, ChildOwner, ChildProcess, ChildProcesses
@@ -39,7 +38,7 @@ RUN_CLASS: Final = python_command("wampha.components.run_class")
 
 
 class Component(ChildOwner):
-    """One configured component and its process on this node."""
+    """A configured component and its process on this node."""
 
     _log = Logger(namespace="wampha.components")
 
@@ -133,9 +132,8 @@ class Component(ChildOwner):
             return
         self._child.start()
         if self.settings.watch and self._watch is None:
-            self._watch = watch(
-                self.settings.watch, self._restart, clock=self._group.clock, workers=self._group.workers
-            )
+            group = self._group
+            self._watch = watch(self.settings.watch, self._restart, clock=group.children.clock, workers=group.workers)
             self._watch.start()
 
     def _restart(self) -> None:
@@ -162,7 +160,7 @@ class Component(ChildOwner):
             )
             self._lose()
             self._give_up()
-            self._retry_timer = self._group.clock.call_later(RETRY_S, self._retry)
+            self._retry_timer = self._group.children.clock.call_later(RETRY_S, self._retry)
 
     def _retry(self) -> None:
         self._retry_timer = None
@@ -180,7 +178,8 @@ class Component(ChildOwner):
 
     def _make_child(self) -> ChildProcess:
         settings = self.settings
-        return self._group.children.add(
+        return ChildProcess(
+            self._group.children,
             settings.name,
             settings.command or RUN_CLASS,
             setting=f"components[{settings.name}]",
@@ -255,7 +254,6 @@ class Components:
     stop_s: float = STOP_S  # between SIGTERM and SIGKILL
 
     def __attrs_post_init__(self) -> None:
-        self.clock = ReactorClock(self._reactor)
         self.children = ChildProcesses(self._reactor, self.singletons)
         self.sockets = ComponentSockets(self._listeners, self.children, self._run_dir)
         self._components: dict[str, Component] = {}

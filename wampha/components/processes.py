@@ -1,7 +1,7 @@
 """Supervise a node's child processes: start them, restart them with exponential backoff, and stop them.
 
     children = ChildProcesses(reactor)      # one per node
-    child = children.add("backend", ["python3", "backend.py"], setting="components[backend]")
+    child = ChildProcess(children, "backend", ["python3", "backend.py"], setting="components[backend]")
     child.start()
     child.stop()                            # fires when the child and its descendants have exited
     children.stop()                         # the same for all children
@@ -27,7 +27,7 @@ from wampha.components.child_process import SUCCESS, Launcher, Lease, ProcessRun
 from wampha.components.output import Output, OutputLog
 from wampha.errors import StartError
 from wampha.logger import Logger
-from wampha.routing.ports import Cancellable, Clock
+from wampha.routing.ports import Cancellable
 
 FIRST_PAUSE_S: Final = 0.5  # before the first restart; each further delay doubles
 PAUSE_MAX_S: Final = 30.0  # the longest that an operator waits after fixing the cause
@@ -72,46 +72,16 @@ class ChildProcesses:
 
         Exclusive children are killed soon after `lease` is lost. All children inherit the descriptors in `files`.
         """
-        self._clock: Final = ReactorClock(reactor)
-        self._launcher: Final = Launcher(reactor, self._clock, lease, files)
+        self.clock: Final = ReactorClock(reactor)
+        self._launcher: Final = Launcher(reactor, self.clock, lease, files)
         self._spare_command: tuple[str, ...] = ()
         self._spare: ProcessRun | None = None
         self._spare_timer: Cancellable | None = None
         self._spare_waiters: Final[list[defer.Deferred[None]]] = []  # fire when the spare has exited
         self._children: Final[list[ChildProcess]] = []
 
-    def add(
-        self,
-        name: str,
-        command: Sequence[str],
-        *,
-        setting: str,
-        directory: str | None = None,
-        owner: ChildOwner | None = None,
-        always: bool = True,
-        exclusive: bool = False,
-        stop_s: float = STOP_S,
-        output: Output | None = None,
-    ) -> ChildProcess:
-        """Add a child without starting it. See `ChildProcess` for the arguments.
-
-        By default, the child runs in the node's directory and its output goes to the node's log.
-        """
-        child = ChildProcess(
-            name=name,
-            command=tuple(command),
-            setting=setting,
-            directory=directory or ".",
-            owner=owner or ChildOwner(),
-            always=always,
-            exclusive=exclusive,
-            stop_s=stop_s,
-            output=output or OutputLog(name, self._clock),
-            children=self,
-            clock=self._clock,
-        )
+    def add(self, child: ChildProcess) -> None:
         self._children.append(child)
-        return child
 
     def keep_spare(self, command: Sequence[str]) -> None:
         """Keep one process of `command` started and waiting for its input. An empty command kills the spare."""
@@ -119,7 +89,7 @@ class ChildProcesses:
         if not command and self._spare is not None:
             self._spare.signal(signal.SIGKILL)
         elif command and self._spare is None and self._spare_timer is None:
-            self._spare_timer = self._clock.call_later(SPARE_S, self._make_spare)
+            self._spare_timer = self.clock.call_later(SPARE_S, self._make_spare)
 
     @property
     def spare_pid(self) -> int | None:
@@ -166,25 +136,26 @@ class ChildProcesses:
         return gone.addCallback(lambda _: self._launcher.guard.stop())
 
 
-@attrs.define(eq=False, repr=False, kw_only=True, slots=False)
+@attrs.define(eq=False, repr=False, slots=False)
 class ChildProcess:
-    """A supervised command, across its restarts."""
+    """A supervised command, across its restarts. It adds itself to `children`, and runs once `start` is called."""
 
     _log = Logger(namespace="wampha.components")
 
-    name: str  # the prefix of its log lines
-    _command: tuple[str, ...]
-    _setting: str  # what the operator should check if it keeps failing
-    _directory: str
-    _owner: ChildOwner
-    _always: bool  # restart it even after exit status 0
-    _exclusive: bool  # it may run on only one node, so it is killed if this node stops serving
-    _stop_s: float  # between SIGTERM and SIGKILL
-    _output: Output
     _children: ChildProcesses
-    _clock: Clock
+    name: str  # the prefix of its log lines
+    _command: Sequence[str]
+    _setting: str  # what the operator should check if it keeps failing
+    _directory: str | None = None  # default: the node's
+    _owner: ChildOwner = attrs.field(factory=ChildOwner)
+    _always: bool = True  # restart it even after exit status 0
+    _exclusive: bool = False  # it may run on only one node, so it is killed if this node stops serving
+    _stop_s: float = STOP_S  # between SIGTERM and SIGKILL
+    _output: Output = attrs.Factory(lambda self: OutputLog(self.name, self._children.clock), takes_self=True)
 
     def __attrs_post_init__(self) -> None:
+        self._children.add(self)
+        self._clock = self._children.clock
         self._wanted = False
         self._finished = False
         self._run: ProcessRun | None = None
@@ -270,7 +241,7 @@ class ChildProcess:
         self._output.last.clear()
         try:
             environment = self._owner.environment()
-            run = self._children.launch(self._command, self._directory, environment)
+            run = self._children.launch(tuple(self._command), self._directory or ".", environment)
         # The system is out of processes, descriptors or space, or rejects a variable or argument.
         except (OSError, StartError, ValueError, TypeError) as error:
             self.last_end = f"could not be started ({_error_text(error)})"

@@ -8,6 +8,7 @@ The class is an ApplicationSession of Autobahn|Python. As in a Crossbar.io conta
 node restarts it, so the class needs no reconnect logic.
 """
 
+# ruff: noqa: E402 - txaio must select Twisted before Autobahn is imported
 from __future__ import annotations
 
 import importlib
@@ -23,17 +24,14 @@ import txaio
 
 txaio.use_twisted()  # type: ignore[no-untyped-call]
 
-from autobahn.exception import PayloadExceededError  # noqa: E402 - txaio comes first
-from autobahn.twisted.rawsocket import (  # noqa: E402
-    WampRawSocketClientFactory,
-    WampRawSocketClientProtocol,
-)
-from autobahn.wamp.exception import Error, SerializationError  # noqa: E402
-from autobahn.wamp.types import ComponentConfig  # noqa: E402
-from twisted.internet import defer, reactor  # noqa: E402
-from twisted.internet.address import UNIXAddress  # noqa: E402
-from twisted.internet.endpoints import UNIXClientEndpoint  # noqa: E402
-from twisted.logger import (  # noqa: E402
+from autobahn.exception import PayloadExceededError
+from autobahn.twisted.rawsocket import WampRawSocketClientFactory, WampRawSocketClientProtocol
+from autobahn.wamp.exception import Error, SerializationError
+from autobahn.wamp.types import ComponentConfig
+from twisted.internet import defer, reactor
+from twisted.internet.address import UNIXAddress
+from twisted.internet.endpoints import UNIXClientEndpoint
+from twisted.logger import (
     FileLogObserver,
     FilteringLogObserver,
     LogEvent,
@@ -43,9 +41,9 @@ from twisted.logger import (  # noqa: E402
     globalLogBeginner,
 )
 
-from wampha.components import REALM, SOCKET  # noqa: E402
-from wampha.components.functions import FunctionCallee, callback_session  # noqa: E402
-from wampha.names.urls import shown_error, shown_url  # noqa: E402
+from wampha.components import REALM, SOCKET
+from wampha.components.functions import FunctionCallee, callback_session
+from wampha.names.urls import shown_error, shown_url
 
 if TYPE_CHECKING:
     from wampha.components.router_client import Router

@@ -142,12 +142,12 @@ class LedgerEventDispatcher(LedgerEvents):
                 self._links.on_ledger_tick()
 
 
+@attrs.define(eq=False, repr=False, slots=False)
 class LinkMessageDispatcher(LinkOwner):
     """Passes messages and events from the links to the ledger, the router and `Delivery`."""
 
-    def __init__(self, name: str, parts: NodeParts) -> None:
-        self._name: Final = name
-        self._parts: Final = parts
+    _name: str  # of this node
+    _parts: NodeParts
 
     @cached_property
     def _raft(self) -> RaftLedger:
@@ -197,44 +197,33 @@ class LinkMessageDispatcher(LinkOwner):
         self._parts.delivery.unblock(owner)
 
 
+@attrs.define(eq=False, repr=False, kw_only=True, slots=False)
 class ClusterLayer:
-    """A node's ledger and links. A standalone node has a local ledger and no links."""
+    """A node's ledger and links. A standalone node has a local ledger and no links.
 
-    def __init__(
-        self,
-        *,
-        settings: Settings,
-        parts: NodeParts,
-        reactor: Any,
-        clock: Clock,
-        rng: random.Random,
-        limits: Limits,
-        counters: Counters,
-        machine: Callable[[Counters], Machine],
-        options: Options | None,
-        endpoints: TcpEndpoints | None,
-        fresh_ids: bool,
-    ) -> None:
-        """See `Node` for the arguments. Raises CertificateError, or StartError for an unusable directory."""
-        node, cluster, admission = settings.node, settings.cluster, Admission.of(settings)
-        self._name: Final = node.name
-        self._parts: Final = parts
-        self._reactor: Final = reactor
-        self._clock: Final = clock
-        self._rng: Final = rng
-        self._limits: Final = limits
-        self._counters: Final = counters
-        self._machine: Final = machine
-        self._endpoints: Final = endpoints
-        self._fresh_ids: Final = fresh_ids
-        self.incarnation_lock: Final = (
-            IncarnationLock(Path(node.run_dir), node.name) if cluster and node.run_dir else None
-        )
+    See `Node` for the arguments. The constructor raises CertificateError, or StartError for an unusable directory.
+    """
+
+    _settings: Settings
+    _parts: NodeParts
+    _reactor: Any
+    _clock: Clock
+    _rng: random.Random
+    _limits: Limits
+    _counters: Counters
+    _machine: Callable[[Counters], Machine]
+    _options: Options | None
+    _endpoints: TcpEndpoints | None
+    _fresh_ids: bool
+
+    def __attrs_post_init__(self) -> None:
+        node, cluster, admission = self._settings.node, self._settings.cluster, Admission.of(self._settings)
+        self._name, self._data_dir = node.name, node.data_dir
+        self.incarnation_lock = IncarnationLock(Path(node.run_dir), node.name) if cluster and node.run_dir else None
         tls = cluster.tls if cluster else None
-        self.encryption: Final = Encryption(tls, node.name, reactor, admission) if tls else None
-        self._data_dir: Final = node.data_dir
-        self.links: Final = self._make_links(cluster) if cluster else None
-        self.ledger: Final = self._raft(cluster, self.links, options) if cluster and self.links else self._local()
+        self.encryption = Encryption(tls, node.name, self._reactor, admission) if tls else None
+        self.links = self._make_links(cluster) if cluster else None
+        self.ledger = self._raft(cluster, self.links) if cluster and self.links else self._local()
 
     @property
     def flush(self) -> Callable[[], None]:
@@ -287,7 +276,7 @@ class ClusterLayer:
         ledger = self.ledger
         return self._parts.delivery.write_batcher.in_chunk or (isinstance(ledger, RaftLedger) and ledger.ticking)
 
-    def _raft(self, cluster: ClusterSettings, links: Links, options: Options | None) -> RaftLedger:
+    def _raft(self, cluster: ClusterSettings, links: Links) -> RaftLedger:
         return RaftLedger(
             name=self._name,
             voters=tuple(voter.name for voter in cluster.voters),
@@ -301,7 +290,7 @@ class ClusterLayer:
             version=__version__,
             incarnations=self.incarnation_lock,
             timing=Timing.of(cluster.election_timeout_s),
-            options=options,
+            options=self._options,
         )
 
     def _make_machine(self, cluster: int | None) -> Machine:

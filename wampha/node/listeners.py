@@ -5,8 +5,9 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
+import attrs
 from twisted.internet import defer
 
 from wampha.auth.listener_methods import ListenerAuth
@@ -43,64 +44,52 @@ if TYPE_CHECKING:
     from wampha.web.longpoll_sessions import LongPollSessions
 
 
+@attrs.define(eq=False, repr=False, kw_only=True, slots=False)
 class ClientListeners:
-    """A node's listeners, and the limits, thread pools and programs that they share."""
+    """A node's listeners, and the limits, thread pools and programs that they share. Can raise CertificateError."""
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(
-        self,
-        *,
-        settings: Settings,
-        points: AccessPoints,
-        router: Router,
-        cluster: ClusterLayer,
-        lease_gate: LeaseGate,
-        delivery: Delivery,
-        rng: random.Random,
-        limits: Limits,
-        counters: Counters,
-        audit: Audit,
-        reactor: Any,
-        new_connections: NewConnections,
-        opened: Callable[[], None],
-        config_file: ConfigFile | None,
-    ) -> None:
-        """`opened` is called each time the ports open. Raises CertificateError for an unusable certificate."""
-        self._settings: Final = settings  # at the start
-        self._cluster: Final = cluster
-        self._opened: Final = opened
-        self._limits: Final = limits
-        self._audit: Final = audit
-        self._slow: Final = SlowClients(limits=limits, counters=counters, reactor=reactor)
-        self._descriptors: Final = DescriptorReserve(descriptors=descriptors(), limits=limits, counters=counters)
-        self.connection_limit: Final = ConnectionLimit(limits=limits, counters=counters, audit=audit)
-        self._serializers: Final = serializers(limits, counters)
-        self._router: Final = router
-        self._config_file: Final = config_file
-        self._rng: Final = rng
-        self._reactor: Final = reactor
-        self._counters: Final = counters
+    _settings: Settings  # at the start
+    _points: AccessPoints
+    _router: Router
+    _cluster: ClusterLayer
+    _lease_gate: LeaseGate
+    _delivery: Delivery
+    _rng: random.Random
+    _limits: Limits
+    _counters: Counters
+    _audit: Audit
+    _reactor: Any
+    _new_connections: NewConnections
+    _opened: Callable[[], None]  # called each time the ports open
+    _config_file: ConfigFile | None
+
+    def __attrs_post_init__(self) -> None:
+        limits, counters, audit, reactor = self._limits, self._counters, self._audit, self._reactor
+        self._slow = SlowClients(limits=limits, counters=counters, reactor=reactor)
+        self._descriptors = DescriptorReserve(descriptors=descriptors(), limits=limits, counters=counters)
+        self.connection_limit = ConnectionLimit(limits=limits, counters=counters, audit=audit)
+        self._serializers = serializers(limits, counters)
         self._programs: Programs | None = None
-        self._behind: Final = delivery.behind
         self._longpoll_sessions: LongPollSessions | None = None
-        self._threads: Final[list[Threads]] = []  # the paths' thread pools
+        self._threads: list[Threads] = []  # the paths' thread pools
         self._compression: Compression | None = None
-        self._service: Final = partial(
+        self._service = partial(
             Service,
-            router=router,
-            lease_gate=lease_gate,
-            write_batcher=delivery.write_batcher,
-            backpressure=delivery.backpressure,
+            router=self._router,
+            lease_gate=self._lease_gate,
+            write_batcher=self._delivery.write_batcher,
+            backpressure=self._delivery.backpressure,
             slow=self._slow,
             audit=audit,
             counters=counters,
             reactor=reactor,
-            new_connections=new_connections,
+            new_connections=self._new_connections,
             groups=FrameGroups(),
         )
-        ports = [self._make_listener(listener, points) for listener in settings.listeners]
-        self.listeners: Final = Listeners(listeners=ports, owner=self, reactor=reactor)
+        ports = [self._make_listener(listener, self._points) for listener in self._settings.listeners]
+        self.listeners = Listeners(listeners=ports, owner=self, reactor=reactor)
 
     def _make_listener(self, listener: ListenerSettings, points: AccessPoints) -> Listener:
         proxies = self._trusted_proxies(listener)
@@ -214,7 +203,7 @@ class ClientListeners:
             self._longpoll_sessions = LongPollSessions(
                 ledger=self._cluster.ledger,
                 cluster_queries=self._router.cluster_queries,
-                behind=self._behind,
+                behind=self._delivery.behind,
                 reactor=self._reactor,
             )
         return self._longpoll_sessions

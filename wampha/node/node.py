@@ -38,7 +38,14 @@ from wampha.node.decoy_key import DecoyKey
 from wampha.node.lifecycle import Lifecycle
 from wampha.node.listeners import ClientListeners
 from wampha.node.page_address import page_address, page_hosts
-from wampha.node.reload import Reloader, ReloadResult, live_parts
+from wampha.node.reload import (
+    LogLevelPart,
+    Reloader,
+    ReloadResult,
+    prepare_link_certificates,
+    prepare_realms,
+    prepare_voters,
+)
 from wampha.node.shutdown import Shutdown
 from wampha.observe.logs import Audit, Logs
 from wampha.observe.monitor import Monitor
@@ -123,7 +130,7 @@ class Node:
         )
         self.links: Final = self.cluster.links
         self.ledger: Final = self.cluster.ledger
-        self.delivery: Final = self._make_delivery()
+        self.delivery: Final = Delivery(links=self.links, cluster=self.cluster, counters=self.counters, reactor=reactor)
         self._decoy_key: Final = DecoyKey(self._rng.randbytes(32), self._clock)
         self._access_points: Final = AccessPoints(self._decoy_key.value)  # type: ignore[arg-type]  # it changes in place
         self._certificates: Final = NodeCertificates(self._access_points, self.cluster.encryption)
@@ -165,7 +172,7 @@ class Node:
             except StartError as problem:
                 if "monitoring" in self.settings.model_fields_set:
                     raise
-                # Monitoring is only on by default, and another node on this machine may have the default port.
+                # The operator did not configure monitoring, and another node here may use its default port.
                 self._log.warn("running without dashboard and metrics; {problem}", problem=problem)
         if check_ports:
             self.listeners.bind_now(keep=self.links is None)
@@ -179,8 +186,7 @@ class Node:
             self._expiry_watch.start()
 
     def stop(self) -> defer.Deferred[None]:
-        """Drain connections and leave the cluster. The Deferred fires when all is closed, within
-        `node.drain.deadline_s`.
+        """Drain connections and leave the cluster. The Deferred fires when done, within `node.drain.deadline_s`.
 
         Components stop first, so that another node can take them over at once.
         """
@@ -226,9 +232,7 @@ class Node:
         exchange = partial(DecoyExchange, ledger=self.ledger, queries=self.router.cluster_queries, clock=self._clock)
         self._decoy_key.load(self._compared(self.settings), exchange)  # a worker's own settings have another secret
 
-    def _publish_fingerprints(
-        self, settings: Settings, fingerprints: tuple[Mapping[str, str], Mapping[str, str]]
-    ) -> None:
+    def _publish_fingerprints(self, settings: Settings, fingerprints: tuple[Mapping[str, str], ...]) -> None:
         """Publish the fingerprints of `settings` for comparison with other nodes, unless a reload replaced them."""
         if settings is self.settings:
             self.router.configuration_check.set_fingerprint(*fingerprints)
@@ -277,9 +281,7 @@ class Node:
             "config": self.router.configuration_check.status(),
             "config_refused": self._reloader.file_rejected,
             "realms": self.router.realms(),
-            "certificates": {
-                apply: expiry and expiry.expires_at for apply, expiry in self._certificates.expiries().items()
-            },
+            "certificates": {kind: each and each.expires_at for kind, each in self._certificates.expiries().items()},
             "certificates_late": self._expiry_watch.warnings(),
             **self.client_listeners.status(),
             "components": self.components.status(),
@@ -292,9 +294,6 @@ class Node:
         }
 
     # ---- parts
-
-    def _make_delivery(self) -> Delivery:
-        return Delivery(links=self.links, cluster=self.cluster, counters=self.counters, reactor=self._reactor)
 
     def _make_router(self) -> Router:
         realms, templates = rules_of(self.settings, self._compared(self.settings).components)
@@ -351,20 +350,17 @@ class Node:
         )
 
     def _make_reloader(self, logs: Logs | None) -> Reloader:
+        encryption = self.cluster.encryption
         return Reloader(
             file=self._config_file,
             node=self,
             parts=(
-                *live_parts(
-                    limits=self._limits,
-                    level=self.settings.log.level,
-                    logs=logs,
-                    access_points=self._access_points,
-                    encryption=self.cluster.encryption,
-                    links=self.links,
-                    router=self.router,
-                    as_node=self._compared,
-                ),
+                lambda settings: lambda: self._limits.replace(settings.limits),
+                *((LogLevelPart(self.settings.log.level, logs).prepare,) if logs else ()),
+                *((partial(prepare_link_certificates, encryption),) if encryption else ()),
+                *((partial(prepare_voters, self.links),) if self.links else ()),
+                self._access_points.prepare,
+                lambda settings: prepare_realms(self.router, settings, self._compared(settings)),
                 self.components.prepare,
                 self._prepare_settings,
             ),

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass
-from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
 import attrs
@@ -21,10 +20,8 @@ from wampha.config.difference import Difference, differences, merged
 from wampha.config.load import ConfigFile
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
-from wampha.limits import LiveLimits
 from wampha.logger import Logger
 from wampha.metrics import Counters
-from wampha.node.access_points import AccessPoints
 from wampha.node.certificates import NodeCertificates
 from wampha.observe.logs import Logs
 from wampha.routing.ports import Audit, Workers
@@ -215,7 +212,7 @@ class LogLevelPart:
         return apply
 
 
-def _link_certificates(encryption: Encryption, settings: Settings) -> Callable[[], None]:
+def prepare_link_certificates(encryption: Encryption, settings: Settings) -> Callable[[], None]:
     use_certificates = encryption.prepare(Admission.of(settings))
 
     def apply() -> None:
@@ -225,37 +222,13 @@ def _link_certificates(encryption: Encryption, settings: Settings) -> Callable[[
     return apply
 
 
-def live_parts(
-    *,
-    limits: LiveLimits,
-    level: str,
-    logs: Logs | None,
-    access_points: AccessPoints,
-    encryption: Encryption | None,
-    links: Links | None,
-    router: Router,
-    as_node: Callable[[Settings], Settings],
-) -> Sequence[Part]:
-    """Return the reloadable parts, in the order in which they are applied.
-
-    `level` is the initial log level. `as_node` returns the whole node's settings, given those of a worker.
-    """
-    return (
-        lambda settings: lambda: limits.replace(settings.limits),
-        *((LogLevelPart(level, logs).prepare,) if logs else ()),
-        *((partial(_link_certificates, encryption),) if encryption else ()),
-        *((lambda settings: _voters(links, settings),) if links else ()),
-        access_points.prepare,
-        lambda settings: _realms(router, settings, as_node(settings)),
-    )
-
-
-def _voters(links: Links, settings: Settings) -> Callable[[], None]:
+def prepare_voters(links: Links, settings: Settings) -> Callable[[], None]:
     assert settings.cluster is not None, "a reload cannot remove the cluster section"
     voters = {voter.name: voter.address for voter in settings.cluster.voters}
     return lambda: links.readdress(voters)
 
 
-def _realms(router: Router, settings: Settings, node: Settings) -> Callable[[], None]:
+def prepare_realms(router: Router, settings: Settings, node: Settings) -> Callable[[], None]:
+    """Prepare the realms' rules. In a worker, `node` holds the settings of the whole node."""
     rules, templates = rules_of(settings, node.components)
     return lambda: router.reconfigure(rules, templates)

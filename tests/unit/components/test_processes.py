@@ -20,7 +20,7 @@ from twisted.logger import LogEvent, formatEvent, globalLogPublisher
 
 from wampha.components import processes
 from wampha.components.child_process import Variables, hidden_variables
-from wampha.components.processes import ChildOwner, ChildProcesses, State
+from wampha.components.processes import ChildOwner, ChildProcess, ChildProcesses, State
 
 TIMEOUT_S = 20.0  # generous, for a busy machine
 
@@ -52,6 +52,10 @@ class Owner(ChildOwner):
         self.ends += 1
 
 
+def test_the_repr_shows_the_state(children: ChildProcesses) -> None:
+    assert repr(ChildProcess(children, "it", ["true"], "here")) == "<ChildProcess it stopped pid=None restarts=0>"
+
+
 @pytest.fixture
 def children() -> ChildProcesses:
     return ChildProcesses(reactor)
@@ -76,7 +80,7 @@ def alive(pid: int) -> bool:
 def test_an_invalid_variable_or_argument_is_logged_as_a_failure(children: ChildProcesses, log: list[str]) -> None:
     for name, command, variable in (("one", "true", "A=B"), ("two", "tr\0ue", "A")):
         owner = Owner({variable: "c"})
-        child = children.add(name, [command], setting=f"components[{name}]", owner=owner)
+        child = ChildProcess(children, name, [command], setting=f"components[{name}]", owner=owner)
         child.start()
         assert child.last_end.startswith("could not be started (")
         assert log[-1].startswith(f"{name} could not be started (") and f"check components[{name}]" in log[-1]
@@ -87,8 +91,8 @@ def test_an_invalid_variable_or_argument_is_logged_as_a_failure(children: ChildP
 @inlineCallbacks
 def test_output_is_logged_line_by_line(children: ChildProcesses, log: list[str], tmp_path: Path):
     script = r"printf '\033[31mred\033[0m\none\033[2Jtwo\n'; echo $GIVEN >&2; pwd; printf 'no end'; exec sleep 60"
-    child = children.add(
-        "it", ["sh", "-c", script], setting="here", directory=str(tmp_path), owner=Owner({"GIVEN": "{x}"})
+    child = ChildProcess(
+        children, "it", ["sh", "-c", script], setting="here", directory=str(tmp_path), owner=Owner({"GIVEN": "{x}"})
     )
     child.start()
     yield until(lambda: f"it: {tmp_path}" in log)
@@ -111,7 +115,7 @@ def test_a_child_gets_only_the_inherited_variables(
     monkeypatch.setenv("KNOWN", "2")
     for name, inherited, expected in (("some", ["KNOWN"], "secret= known=2"), ("all", None, "secret=1 known=2")):
         variables = {**hidden_variables(inherited), "GIVEN": "3"}
-        children.add(name, ["tell"], setting="here", owner=Owner(variables)).start()
+        ChildProcess(children, name, ["tell"], setting="here", owner=Owner(variables)).start()
         yield until(lambda name=name, expected=expected: f"{name}: {expected} given=3" in log)
 
 
@@ -121,7 +125,9 @@ def test_a_failing_child_restarts_with_exponential_backoff(
 ):
     monkeypatch.setattr(processes, "FIRST_PAUSE_S", 0.01)
     monkeypatch.setattr(processes, "PAUSE_MAX_S", 0.02)
-    child = children.add("it", ["sh", "-c", "echo first; echo 'no module x' >&2; exit 3"], setting="components[it]")
+    child = ChildProcess(
+        children, "it", ["sh", "-c", "echo first; echo 'no module x' >&2; exit 3"], setting="components[it]"
+    )
     child.start()
     yield until(lambda: child.restarts >= 3)
     yield children.stop()
@@ -139,7 +145,7 @@ def test_a_failing_child_restarts_with_exponential_backoff(
 def test_a_long_run_resets_the_backoff(children: ChildProcesses, log: list[str], monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(processes, "FIRST_PAUSE_S", 0.01)
     monkeypatch.setattr(processes, "STABLE_S", 0.0)
-    child = children.add("it", ["true"], setting="here")
+    child = ChildProcess(children, "it", ["true"], setting="here")
     child.start()
     yield until(lambda: child.restarts >= 2)
     yield children.stop()
@@ -159,7 +165,7 @@ def test_a_long_run_resets_the_backoff(children: ChildProcesses, log: list[str],
 def test_a_failed_start_logs_the_reason(
     children: ChildProcesses, log: list[str], command: list[str], directory: str | None, message: str
 ):
-    children.add("it", command, setting="here", directory=directory).start()
+    ChildProcess(children, "it", command, setting="here", directory=directory).start()
     yield until(lambda: any("and restarts in" in line for line in log))
     yield children.stop()
     assert message in next(line for line in log if "and restarts in" in line)
@@ -168,7 +174,7 @@ def test_a_failed_start_logs_the_reason(
 @inlineCallbacks
 def test_stop_kills_descendants_that_ignore_sigterm(children: ChildProcesses, log: list[str]):
     script = "trap '' TERM; (trap '' TERM; echo pid $$ $(sh -c 'echo $PPID'); while :; do sleep 0.1; done) & wait; wait"
-    child = children.add("it", ["sh", "-c", script], setting="here", stop_s=0.3)
+    child = ChildProcess(children, "it", ["sh", "-c", script], setting="here", stop_s=0.3)
     child.start()
     yield until(lambda: any(line.startswith("it: pid") for line in log))
     pids = [int(pid) for line in log if line.startswith("it: pid") for pid in line.split()[2:]]
@@ -182,7 +188,7 @@ def test_stop_kills_descendants_that_ignore_sigterm(children: ChildProcesses, lo
 @inlineCallbacks
 def test_the_stop_deadline_can_be_extended(children: ChildProcesses, log: list[str]):
     slow = "trap 'sleep 0.6; echo done; exit' TERM; echo there; while :; do sleep 0.02; done"
-    child = children.add("it", ["sh", "-c", slow], setting="here", stop_s=0.3)
+    child = ChildProcess(children, "it", ["sh", "-c", slow], setting="here", stop_s=0.3)
     child.start()
     yield until(lambda: "it: there" in log)
     child.set_stop_deadline(0.0)  # no effect, since it is not stopping yet
@@ -195,7 +201,7 @@ def test_the_stop_deadline_can_be_extended(children: ChildProcesses, log: list[s
 
 @inlineCallbacks
 def test_a_child_started_while_it_stops_restarts(children: ChildProcesses, log: list[str]):
-    child = children.add("it", ["sleep", "60"], setting="here")
+    child = ChildProcess(children, "it", ["sleep", "60"], setting="here")
     child.start()
     first = child.pid
     gone = child.stop()
@@ -212,7 +218,7 @@ def test_endless_output_is_suppressed_and_throttled(
 ):
     monkeypatch.setattr("wampha.components.output.PRINTED_LINES_MAX", 10)
     monkeypatch.setattr("wampha.components.output.PRINTED_BYTES_MAX", 100_000)
-    child = children.add("it", ["yes", "line"], setting="here")
+    child = ChildProcess(children, "it", ["yes", "line"], setting="here")
     child.start()
     yield until(lambda: log.count("it: line") == 10)
     yield deferLater(reactor, 0.3, lambda: None)
@@ -229,12 +235,12 @@ def test_a_spare_process_is_used_if_it_fits(children: ChildProcesses, log: list[
     children.keep_spare(command)
     yield until(lambda: children.spare_pid)
     spare = children.spare_pid
-    child = children.add("it", command, setting="here", owner=Owner({}, "hello\n"))
+    child = ChildProcess(children, "it", command, setting="here", owner=Owner({}, "hello\n"))
     child.start()
     yield until(lambda: f"it: {spare} hello" in log)
     assert child.pid == spare
     yield until(lambda: children.spare_pid not in (None, spare))
-    other = children.add("other", command, setting="here", owner=Owner({"LD_DEBUG": ""}, "you\n"))
+    other = ChildProcess(children, "other", command, setting="here", owner=Owner({"LD_DEBUG": ""}, "you\n"))
     other.start()
     yield until(lambda: any(line.endswith(" you") for line in log))
     assert other.pid != children.spare_pid, "the spare would have ignored the variable"
@@ -255,7 +261,7 @@ def test_stop_waits_for_the_spare_process(children: ChildProcesses, monkeypatch:
 
 @inlineCallbacks
 def test_a_long_line_is_split(children: ChildProcesses, log: list[str]):
-    children.add("it", ["sh", "-c", "printf '%020000d' 7; exec sleep 60"], setting="here").start()
+    ChildProcess(children, "it", ["sh", "-c", "printf '%020000d' 7; exec sleep 60"], setting="here").start()
     yield until(lambda: len([line for line in log if line.startswith("it: 0")]) >= 2)
     yield children.stop()
     pieces = [line.removeprefix("it: ") for line in log if line.startswith("it: ")]
@@ -266,14 +272,14 @@ def test_a_long_line_is_split(children: ChildProcesses, log: list[str]):
 NODE = """
 import sys
 from twisted.internet import reactor
-from wampha.components.processes import ChildOwner, ChildProcesses
+from wampha.components.processes import ChildOwner, ChildProcess, ChildProcesses
 children = ChildProcesses(reactor)
 script = "echo $$ > {0}/$NAME.child; sleep 61 & echo $! > {0}/$NAME.grandchild; wait"
 for name in ("each", "one"):
     owner = ChildOwner()
     owner.environment = lambda name=name: dict(NAME=name)
     values = dict(setting="here", owner=owner, exclusive=name == "one")
-    children.add(name, ["sh", "-c", script], **values).start()
+    ChildProcess(children, name, ["sh", "-c", script], **values).start()
 reactor.run()
 """
 

@@ -133,6 +133,7 @@ def test_a_stopping_node_does_not_reopen_its_listeners(node: FakeNode) -> None:
     node.serve(True)
     node.lifecycle.on_stop_requested()
     assert node.lifecycle.stage.value == "draining"
+    assert repr(node.lifecycle) == "<Lifecycle a draining>"
     assert not node.lifecycle.ready
     assert "listeners open" not in node.serve(True)
     node.lifecycle.on_drained()

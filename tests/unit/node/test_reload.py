@@ -274,6 +274,7 @@ def test_nodes_compare_the_settings_that_are_in_effect() -> None:
         config_file=ConfigFile("a.yaml", lambda _: Loaded(one)),
         compared=lambda _: read[0],
     )
+    assert repr(node) == "<Node a joining>"
     cast(Any, node)._threads.run = late.run
     before = node.router.configuration_check.status()
     read[0] = one

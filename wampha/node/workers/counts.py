@@ -42,7 +42,7 @@ def clear_table(descriptor: int, worker: int) -> None:
 
 
 class WorkerCounts:
-    """One worker's view of the tables; implements `throttle.SharedCounts`."""
+    """A worker's view of the tables; implements `throttle.SharedCounts`."""
 
     def __init__(self, descriptor: int, worker: int, secret: str) -> None:
         """`secret` is the same for all workers. It keeps clients from choosing keys that fill a row."""

@@ -7,6 +7,7 @@ import os
 from collections.abc import Mapping
 from typing import Any, Final
 
+import attrs
 from twisted.internet import defer
 from twisted.internet.endpoints import UNIXClientEndpoint, UNIXServerEndpoint
 
@@ -42,12 +43,12 @@ class WorkerEndpoints(TcpEndpoints):
         return own if self._standalone else _Both(super().server(description), own)
 
 
+@attrs.define(eq=False, repr=False)
 class _Both:
     """A server endpoint that listens on two endpoints."""
 
-    def __init__(self, first: Any, second: Any) -> None:
-        self._first: Final = first
-        self._second: Final = second
+    _first: Any
+    _second: Any
 
     @defer.inlineCallbacks
     def listen(self, factory: Any) -> Any:

@@ -33,7 +33,7 @@ class MetricsRequest(Question, frozen=True, tag="FiguresOf"):
 
 
 class WorkerMetrics(msgspec.Struct, frozen=True, array_like=True):
-    """One worker's metrics."""
+    """The metrics of a single worker."""
 
     status: dict[str, Any]
     sessions: list[tuple[str, str, str, int]]
@@ -43,14 +43,7 @@ class WorkerMetrics(msgspec.Struct, frozen=True, array_like=True):
 class NodeMetrics:
     """Answers requests for this worker's metrics, and in the first worker adds up those of all."""
 
-    def __init__(
-        self,
-        *,
-        ledger: Ledger,
-        cluster_queries: ClusterQueries,
-        monitor: Monitor,
-        clock: Clock,
-    ) -> None:
+    def __init__(self, *, ledger: Ledger, cluster_queries: ClusterQueries, monitor: Monitor, clock: Clock) -> None:
         self._clock: Final = clock
         self._started_at: Final = clock.now()
         self._ledger: Final = ledger

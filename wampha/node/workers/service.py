@@ -26,7 +26,7 @@ from twisted.internet import defer
 
 from wampha.clock import ReactorClock
 from wampha.components.child_process import Variables, python_command
-from wampha.components.processes import ChildOwner, ChildProcesses
+from wampha.components.processes import ChildOwner, ChildProcess, ChildProcesses
 from wampha.components.sockets import private_directory
 from wampha.config.load import Loaded
 from wampha.config.schema import Settings
@@ -87,13 +87,13 @@ class _SupervisedWorker(ChildOwner):
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(self, service: WorkersService, worker: Worker, children: ChildProcesses, clock: ReactorClock) -> None:
+    def __init__(self, service: WorkersService, worker: Worker, children: ChildProcesses) -> None:
         self._service: Final = service
         self.worker: Final = worker
-        self.reports: Final = WorkerReports(
-            f"{worker.folder}/notify-{worker.number}", self, logs=service.logs, clock=clock
-        )
-        self.child: Final = children.add(
+        path = f"{worker.folder}/notify-{worker.number}"
+        self.reports: Final = WorkerReports(path, self, logs=service.logs, clock=children.clock)
+        self.child: Final = ChildProcess(
+            children,
             f"worker {worker.number}",
             service.command,
             setting="its earlier log lines",
@@ -196,7 +196,7 @@ class WorkersService(Service):
                 fresh_ids=self.settings.cluster is None,
                 counts=counts,
             )
-            self._processes.append(_SupervisedWorker(self, worker, self._children, clock))
+            self._processes.append(_SupervisedWorker(self, worker, self._children))
             self._processes[-1].reports.listen(reactor)
         self._install_signal_handlers(reactor, clock)
         clock.call_later(SPARE_S, self._children.keep_spare, self.command)

@@ -63,7 +63,8 @@ class Programs:
 
     def make_child(self, program: Program, settings: Any) -> ChildProcess:
         """Add the supervised child process for a program, without starting it."""
-        return self._children.add(
+        return ChildProcess(
+            self._children,
             settings.path,
             (sys.executable, _MAIN),
             setting=f"listeners[].paths[{settings.path}]",

@@ -354,7 +354,7 @@ def test_new_certificates_are_shown_after_sighup_and_no_session_is_dropped(
         write(tmp_path, "server", *authority.sign("localhost", ["127.0.0.1"], 60))
         os.kill(running.pid, signal.SIGHUP)
         section = r"listeners\[tcp:\S+\].tls"
-        running.wait_for_log(rf"changed: {section}.certificate \(its file\), {section}.key \(its file\)$")
+        running.wait_for_log(rf"changed: {section}.certificate \(file content\), {section}.key \(file content\)$")
         with Encrypted(running, context(folder)) as after:
             assert after.join()[0] == WELCOME
             assert after.shown != before.shown
@@ -366,10 +366,10 @@ def test_files_that_do_not_fit_leave_the_old_ones_in_place(
     node: Callable[..., NodeProcess], folder: Path, tmp_path: Path
 ) -> None:
     running = node()
-    running.expect_log("the configuration stays as it was")
+    running.expect_log("reload failed, keeping the old configuration")
     running.expect_log(r"yaml:\d+:\d+: listeners\[0\].tls.key: .*server.key is not a PEM private key")
     shutil.copy(folder / "joe.key", tmp_path / "server.key")
     os.kill(running.pid, signal.SIGHUP)
-    eventually(lambda: "stays as it was" in running.log(), 5, "the refusal", running.log)
+    eventually(lambda: "keeping the old configuration" in running.log(), 5, "the refusal", running.log)
     with Encrypted(running, context(folder)) as client:
         assert client.join()[0] == WELCOME

@@ -130,9 +130,9 @@ def test_function_authenticators_work_for_each_method_from_the_start(tmp_path: P
         stranger = "org.tide.error.stranger"
         assert told == {("ticket", "onJoin"): stranger, ("wampcra", "nobody"): REFUSED, ("wampcra", "joe"): REFUSED}
     log = node.log()
-    assert "the answer is of type int, and should be a text or a dict" in log
+    assert "the function must return a str, bool, dict or None, not int" in log
     assert log.count("was started, pid") == 3, "one process for each function"
-    assert "is started again" not in log
+    assert " restarts in " not in log
 
 
 TOLD_S: Final = 30.0  # the node waits 10 s for the function
@@ -144,6 +144,7 @@ def fails(config, controller):
 async def makes_nothing(config, controller):
     pass
 """
+REPAIRED: Final = "create = fails = makes_nothing = lambda config, controller: print"
 
 
 def test_a_missing_function_does_not_block_other_logins(tmp_path: Path) -> None:
@@ -158,7 +159,7 @@ def test_a_missing_function_does_not_block_other_logins(tmp_path: Path) -> None:
         "gate": "cannot load the function gate.create_for_tickets: ModuleNotFoundError: No module named 'gate'",
         "importing": "cannot load the function importing.create: ModuleNotFoundError: No module named 'nothing'",
         "broken": "KeyError: 'none'",
-        "broken-2": "TypeError: makes_nothing should return a function, and has returned None",
+        "broken-2": "TypeError: makes_nothing must return a function, but returned None",
     }
     with accepting(tmp_path, project({"broken.py": BROKEN, "importing.py": "import nothing"}, auth)) as node:
         warned = "auth.ticket.create: warning: names a module gate, which is not in"
@@ -166,8 +167,10 @@ def test_a_missing_function_does_not_block_other_logins(tmp_path: Path) -> None:
         with node.client() as client:
             assert client.role == "anonymous"
         for name, sentence in sentences.items():
-            words = rf"{name} ended with status 1 after .* is started again in .*{re.escape(sentence)}"
+            words = rf"{name} ended with status 1 after .* restarts in .*{re.escape(sentence)}"
             eventually(lambda words=words: re.search(words, node.log()), START_S, sentence, node.log)
+        for name in ("importing.py", "broken.py"):  # their restarts would only cost time from here on
+            (tmp_path / name).write_text(REPAIRED)
         joe = case(node, "ticket", "joe", TICKETS["joe"])
         with ThreadPoolExecutor() as pool, connect(node.port) as connection:
             told = pool.submit(ask, "autobahn-python", [joe])
@@ -218,7 +221,7 @@ def test_a_callback_component_gets_its_session_events(tmp_path: Path) -> None:
     with accepting(tmp_path, project({"setup.py": SETUP}, auth, components=[component])) as node:
         with node.client(authmethods=["ticket"], authid="joe", proof=lambda _: "") as client, pytest.raises(Refused):
             client.call("org.tide.leave")
-        words = "setup: connected True.*it stays.*setup: left by .*setup: disconnected.*is not started again"
+        words = "setup: connected True.*it stays.*setup: left by .*setup: disconnected.*is not restarted"
         eventually(lambda: re.search(words, node.log(), re.DOTALL), START_S, "all events", node.log)
 
 

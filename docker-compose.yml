@@ -3,7 +3,7 @@
 #   docker compose up --build --wait
 #
 # 127.0.0.1:8080  load balancer for WebSocket (ws://127.0.0.1:8080/ws) and RawSocket clients
-# 127.0.0.1:9181 ... 9183  each node's status page, health and metrics
+# 127.0.0.1:9181 ... 9183  each node's dashboard, health and metrics
 # 127.0.0.1:9090  Prometheus        127.0.0.1:3000  Grafana (no login)        127.0.0.1:8404  HAProxy statistics
 #
 # The default cluster secret is only for testing. Set your own: WAMPHA_SECRET=$(openssl rand -hex 32) docker compose up ...

@@ -1,4 +1,4 @@
-"""Take a screenshot of the status page of three busy nodes, in a headless browser. Run by `make screenshot`."""
+"""Take a screenshot of the dashboard of three busy nodes, in a headless browser. Run by `make screenshot`."""
 
 from __future__ import annotations
 

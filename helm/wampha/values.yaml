@@ -72,7 +72,7 @@ config:
   limits: {}
   # `level`, `format`
   log: {}
-  # `show_clients`: list clients on the status page, which has no login
+  # `show_clients`: list clients on the dashboard, which has no login
   monitoring: {}
 
 # Client ports by name, each for WebSocket and RawSocket. Required: `port`, `auth` (docs/guide/authentication.md).

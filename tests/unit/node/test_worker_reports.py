@@ -36,7 +36,7 @@ def clock() -> FakeClock:
 def test_a_worker_reports_with_the_systemd_protocol(tmp_path: Path, clock: FakeClock) -> None:
     ends_within: list[float] = []
     levels: list[str] = []
-    logs = SimpleNamespace(take_by_hand=levels.append)
+    logs = SimpleNamespace(apply_level_overrides=levels.append)
     supervisor = SimpleNamespace(on_stopping=ends_within.append)
     reports = WorkerReports(str(tmp_path / "1"), supervisor, logs=logs, clock=clock)
     reactor = Reactor()

@@ -33,12 +33,12 @@ _ADVICE: Final = ("deprecation", "intervention", "recommendation")
 
 
 def program() -> str | None:
-    """The browser, if there is one."""
+    """Return the path of the browser, or None if it is not installed."""
     return next(filter(None, map(shutil.which, PROGRAMS)), None)
 
 
 class Page:
-    """One tab, and everything that went wrong in it."""
+    """A browser tab and the errors that occurred in it."""
 
     def __init__(self, connection: ClientConnection) -> None:
         self._connection: Final = connection
@@ -50,7 +50,7 @@ class Page:
             self.call(f"{domain}.enable")
 
     def call(self, method: str, **parameters: Any) -> dict[str, Any]:
-        """One command of the protocol, and its result."""
+        """Send a DevTools command and return its result."""
         self._number += 1
         number = self._number
         self._connection.send(json.dumps({"id": number, "method": method, "params": parameters}))
@@ -91,7 +91,7 @@ class Page:
         self._connection.send(json.dumps(request))
 
     def intercept(self, replace: Callable[[str], dict[str, Any] | None]) -> None:
-        """From now on `replace(url)` gives what is answered for a server: JSON, {} for no answer, None to ask it."""
+        """Intercept requests. `replace(url)` returns the JSON response, {} for no response, or None to pass through."""
         self.replace = replace
         self.call("Fetch.enable", patterns=[{"urlPattern": "*"}])
 
@@ -110,13 +110,13 @@ class Page:
         self.call("Page.navigate", url=url)
 
     def value(self, expression: str) -> Any:
-        """What an expression of JavaScript gives, as JSON."""
+        """Evaluate a JavaScript expression and return its JSON value."""
         result = self.call("Runtime.evaluate", expression=expression, returnByValue=True, awaitPromise=True)
         assert "exceptionDetails" not in result, f"{expression}: {result['exceptionDetails']}"
         return result["result"].get("value")
 
     def wait_for(self, expression: str, within_s: float = 15.0) -> Any:
-        """Wait until an expression is true, and give it; fails with the text of the page."""
+        """Wait until an expression is true and return its value. On timeout, fail with the page's text."""
         deadline = time.monotonic() + within_s
         guarded = f"(() => {{ try {{ return {expression}; }} catch {{ return false; }} }})()"  # not there yet
         while not (found := self.value(guarded)):
@@ -125,7 +125,7 @@ class Page:
         return found
 
     def screenshot(self, path: Path, height: int) -> None:
-        """The upper part of the page as a PNG."""
+        """Save the top of the page as a PNG."""
         area = {"x": 0, "y": 0, "width": self.value("innerWidth"), "height": height, "scale": 1}
         shot = self.call("Page.captureScreenshot", format="png", clip=area, captureBeyondViewport=True)
         path.write_bytes(base64.b64decode(shot["data"]))
@@ -133,7 +133,7 @@ class Page:
 
 @contextlib.contextmanager
 def browser(folder: Path) -> Iterator[Callable[[], contextlib.AbstractContextManager[Page]]]:
-    """A browser whose profile is in `folder`; gives what opens a tab."""
+    """Start a browser with its profile in `folder`, and yield a function that opens a tab."""
     command = program()
     assert command is not None, HOW
     log = folder / "browser.log"

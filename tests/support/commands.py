@@ -1,4 +1,4 @@
-"""The `wampha` command as a process of its own, forked from one that has imported it."""
+"""Run the `wampha` command in its own process, forked from one that has already imported it."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ WAMPHA: Final = (sys.executable, "-m", "wampha")
 
 
 def environment(**variables: str) -> dict[str, str]:
-    """That of the tests, without what would tell commands where the router is."""
+    """Return the test environment, without the variables that tell commands where the router is."""
     ours = {name: value for name, value in os.environ.items() if not name.startswith("WAMPHA_")}
     return {**ours, **variables}
 
 
 class Done:
-    """How a command ended."""
+    """The exit status and output of a finished command."""
 
     def __init__(self, arguments: Sequence[str], code: int, out: str, err: str) -> None:
         self.code: Final = code
@@ -36,12 +36,12 @@ class Done:
 
     @property
     def lines(self) -> list[dict[str, Any]]:
-        """Standard output: each line is a JSON object."""
+        """Return standard output, parsed as one JSON object per line."""
         return [json.loads(line) for line in self.out.splitlines()]
 
 
 class Command:
-    """A command that runs."""
+    """A running command."""
 
     def __init__(self, arguments: Sequence[str], folder: Path, variables: dict[str, str], given: str) -> None:
         self._arguments: Final = arguments
@@ -59,16 +59,16 @@ class Command:
 
     @property
     def out(self) -> str:
-        """What it has printed."""
+        """Return the standard output so far."""
         return (self._folder / "out").read_text()
 
     @property
     def err(self) -> str:
-        """What it has said on standard error."""
+        """Return the standard error so far."""
         return (self._folder / "err").read_text()
 
     def wait_for(self, pattern: str) -> None:
-        """Wait until it has printed or said something that matches; fails if it ends before."""
+        """Wait for matching text on standard output or error. Fail if the command exits first."""
 
         def found() -> bool:
             ended = self._process.poll() is not None
@@ -80,24 +80,24 @@ class Command:
         eventually(found, LIMIT_S, f"{pattern!r} from wampha {' '.join(self._arguments)}", lambda: self.out + self.err)
 
     def end(self, number: int = signal.SIGINT) -> Done:
-        """Interrupt it, as Ctrl-C does, and wait for the end."""
+        """Interrupt the command, as Ctrl-C does, and wait for it to exit."""
         self._process.send_signal(number)
         return self.done()
 
     def done(self) -> Done:
-        """Wait until it ends by itself."""
+        """Wait for the command to exit."""
         code = self._process.wait(LIMIT_S)
         return Done(self._arguments, code, self.out, self.err)
 
     def kill(self) -> None:
-        """As a clean-up."""
+        """Kill the command during clean-up."""
         if self._process.poll() is None:
             self._process.kill()
             self._process.wait(LIMIT_S)
 
 
 class Commands:
-    """Starts commands in folders of their own, with variables that all of them get."""
+    """Starts commands in separate directories, with shared environment variables."""
 
     def __init__(self, folder: Path, **variables: str) -> None:
         self._folder: Final = folder
@@ -105,25 +105,25 @@ class Commands:
         self._started: Final[list[Command]] = []
 
     def start(self, *arguments: str, given: str = "", **variables: str) -> Command:
-        """Start one, and return at once; `given` is its standard input."""
+        """Start a command without waiting. `given` is its standard input."""
         folder = self._folder / f"command{len(self._started)}"
         folder.mkdir()
         self._started.append(Command(arguments, folder, {**self._variables, **variables}, given))
         return self._started[-1]
 
     def __call__(self, *arguments: str, given: str = "", **variables: str) -> Done:
-        """Run one to its end."""
+        """Run a command to completion."""
         return self.start(*arguments, given=given, **variables).done()
 
     def kill_all(self) -> None:
-        """As a clean-up."""
+        """Kill all commands during clean-up."""
         for command in self._started:
             command.kill()
 
 
 @contextmanager
 def commands(folder: Path, **variables: str) -> Iterator[Commands]:
-    """Commands that are ended with the test."""
+    """Yield a `Commands` whose processes are killed after the test."""
     made = Commands(folder, **variables)
     try:
         yield made

@@ -1,4 +1,4 @@
-"""A router that only remembers, and a serializer that only knows JSON, for tests of the transport."""
+"""A recording router and a JSON-only serializer, for transport tests."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class JsonStandIn:
 
 
 class MsgpackStandIn(JsonStandIn):
-    """Binary frames, so that mixing up the two can be tested; what is in them is JSON too."""
+    """Uses binary frames, to test a mix-up of frame types. The content is still JSON."""
 
     SERIALIZER_ID = "msgpack"
     RAWSOCKET_SERIALIZER_ID = 2
@@ -60,7 +60,7 @@ class MsgpackStandIn(JsonStandIn):
 
 
 class FakeConversation:
-    """Remembers what it was told; violations are answered like the core does."""
+    """Records all calls, and answers violations as the core does."""
 
     session: Any = None
     established = True
@@ -102,7 +102,7 @@ LISTENER_AUTH = ListenerAuth({"anonymous": Anonymous("anonymous")})
 
 
 class FakeRouter:
-    """Keeps the conversations in the order in which they began; `on_message(client_handler, message)` is the test's."""
+    """Keeps the client handlers in creation order. The test supplies `on_message(client_handler, message)`."""
 
     def __init__(
         self, on_message: Callable[[FakeConversation, Any], None] = lambda client_handler, message: None

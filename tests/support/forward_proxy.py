@@ -1,4 +1,4 @@
-"""The HTTP proxy of a company: it connects to one port of this machine, whatever the name that it is asked for."""
+"""An HTTP forward proxy that connects every request to one local port, whatever host it names."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _WAIT_S: Final = 20.0
 
 
 class CompanyProxy:
-    """Lets everybody through to `port`, or says `answer` to all."""
+    """Forwards all clients to `port`, or sends them all `answer`."""
 
     def __init__(self, port: int, answer: bytes | None = None) -> None:
         self._to: Final = port
@@ -23,7 +23,7 @@ class CompanyProxy:
         self.asked: Final[list[str]] = []  # heads of requests
 
     def serve(self, client: socket.socket) -> None:
-        """One connection."""
+        """Handle one connection."""
         client.settimeout(_WAIT_S)
         head = b""
         while b"\r\n\r\n" not in head:
@@ -47,7 +47,7 @@ def _pass_on(source: socket.socket, target: socket.socket) -> None:
 
 @contextlib.contextmanager
 def company_proxy(port: int, answer: bytes | None = None) -> Iterator[CompanyProxy]:
-    """One that runs."""
+    """Run a proxy for the duration of the `with` block."""
     proxy = CompanyProxy(port, answer)
     with serving(proxy.serve) as own:
         proxy.address = f"127.0.0.1:{own}"

@@ -13,10 +13,10 @@ HELLO: Final = [1, "realm1", {"roles": {"subscriber": {}, "publisher": {}, "call
 
 
 class LongPollClient:
-    """A session by plain requests, each with a connection of its own, as many programs send them."""
+    """A long-poll session that uses a new connection for each request, as many programs do."""
 
     def __init__(self, port: int, path: str = "/lp", connect: Callable[[], HTTPConnection] | None = None) -> None:
-        """`connect` makes a connection, if not to that port of this host."""
+        """`connect` opens a connection. The default connects to the port on this host."""
         self._connect: Final = connect or (lambda: HTTPConnection("127.0.0.1", port, timeout=20))
         self._path = path
         status, body = self.post("open", {"protocols": ["wamp.2.json"]})
@@ -25,7 +25,7 @@ class LongPollClient:
         self._path = f"{path}/{self.id}"
 
     def post(self, step: str, document: Any = None) -> tuple[int, bytes]:
-        """One request, and its answer."""
+        """Send a request and return the response."""
         connection = self._connect()
         try:
             connection.request("POST", f"{self._path}/{step}", None if document is None else json.dumps(document))
@@ -35,11 +35,11 @@ class LongPollClient:
             connection.close()
 
     def send(self, *message: Any) -> None:
-        """Send a message that is taken."""
+        """Send a message and check that the server accepts it."""
         assert self.post("send", message) == (204, b"")
 
     def receive(self) -> Any:
-        """The next message; it may take several requests. Raises TimeoutError."""
+        """Return the next message, polling several times if needed. Raises TimeoutError."""
         until = time.monotonic() + WAIT_S
         while time.monotonic() < until:
             status, body = self.post("receive")

@@ -15,12 +15,12 @@ _WAIT_S: Final = 20.0
 
 
 class LosingProxy:
-    """One thread for each connection, with one of its own to the server; each request waits for its answer."""
+    """Uses one thread and one server connection per browser connection. Requests are not pipelined."""
 
     def __init__(self, port: int, loses: Callable[[bytes, bytes], bool]) -> None:
-        """`port` of the server; `loses(request, answer)` says whether the browser does not get this answer.
+        """`port` is the server's. The proxy drops a response if `loses(request, answer)` is true.
 
-        It is asked only where the browser has used the connection before, and so repeats its request without a word.
+        It drops responses only on reused connections, where the browser silently repeats its request.
         """
         self._server: Final = port
         self._loses: Final = loses
@@ -28,7 +28,7 @@ class LosingProxy:
         self.lost = 0
 
     def serve(self, client: socket.socket) -> None:
-        """One connection of a browser."""
+        """Handle one browser connection."""
         with socket.create_connection(("127.0.0.1", self._server)) as server:
             client.settimeout(_WAIT_S)
             server.settimeout(_WAIT_S)
@@ -46,7 +46,7 @@ class LosingProxy:
 
 
 def _message(connection: socket.socket) -> bytes:
-    """A request or an answer, whole; empty if the connection ends."""
+    """Read a whole request or response. Return empty bytes if the connection ends."""
     data = b""
     while b"\r\n\r\n" not in data:
         part = connection.recv(65536)
@@ -66,7 +66,7 @@ def _message(connection: socket.socket) -> bytes:
 
 @contextlib.contextmanager
 def losing_proxy(port: int, loses: Callable[[bytes, bytes], bool]) -> Iterator[LosingProxy]:
-    """One before the server at that port of this machine."""
+    """Run the proxy in front of the server on that local port."""
     proxy = LosingProxy(port, loses)
     with serving(proxy.serve) as proxy.port:
         yield proxy

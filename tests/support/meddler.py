@@ -1,4 +1,4 @@
-"""Somebody between clients and a router, who does something to what they say until a session is open."""
+"""A proxy between clients and a router that tampers with their messages until a session is open."""
 
 from __future__ import annotations
 
@@ -26,24 +26,21 @@ _AT_ONCE: Final = struct.pack("ii", 1, 0)  # SO_LINGER: a reset, no orderly end
 
 
 def kept(message: list[Any]) -> None:
-    """The other side never sees it."""
+    """Drop the message."""
 
 
 def reset(message: list[Any]) -> None:
-    """Client and router see their connection fail."""
+    """Reset the connections of both client and router."""
     raise ConnectionAbortedError
 
 
 def ended(message: list[Any]) -> None:
-    """Client and router each see the other one end the connection."""
+    """Close the connections of both client and router cleanly."""
     raise EOFError
 
 
 class Meddler:
-    """Listens wherever he is wanted, for clients that speak JSON over either transport.
-
-    A context manager, with a thread of its own.
-    """
+    """A tampering proxy for JSON clients on either transport. Use it as a context manager; it runs in a thread."""
 
     def __init__(self) -> None:
         self._loop: Final = asyncio.new_event_loop()
@@ -65,9 +62,9 @@ class Meddler:
         assert not self._errors, self._errors
 
     def before(self, port: int, deeds: Deeds, certificate: Path | None = None) -> int:
-        """A port that leads to `port`, where this is done to the messages of each connection.
+        """Return a port that forwards to `port` and applies the tampering to each connection.
 
-        `certificate`: the path, without endings, of one that he shows to both sides; then he speaks TLS with them.
+        With `certificate` (a path without extension), the proxy uses TLS and presents it to both sides.
         """
         shown = believing = None
         if certificate:
@@ -119,7 +116,7 @@ def _passed_on(message: list[Any]) -> list[Any]:
 
 
 async def _carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """All that comes, until the end, which is that of the other direction too."""
+    """Forward all data until the stream ends, then end the other direction too."""
     while data := await reader.read(65536):
         writer.write(data)
         await writer.drain()
@@ -127,7 +124,7 @@ async def _carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
 
 
 async def _meddle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, deeds: Deeds, mask: bytes | None) -> None:
-    """From one side: its part of the handshake, each CHALLENGE and the message behind them, the rest."""
+    """Forward one direction. Tamper with messages up to the first one that is not a CHALLENGE."""
     head = await reader.readexactly(4)
     is_raw = head[0] == 0x7F
     writer.write(head if is_raw else head + await reader.readuntil(b"\r\n\r\n"))
@@ -142,7 +139,7 @@ async def _meddle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, de
 
 
 async def _payload(reader: asyncio.StreamReader, is_raw: bool) -> bytes:
-    """Of the next frame; EOFError if that is WebSocket's close. He expects no pings."""
+    """Return the next frame's payload. Raises EOFError for a WebSocket close. Pings are not supported."""
     if is_raw:
         return await reader.readexactly(int.from_bytes((await reader.readexactly(4))[1:], "big"))
     kind, size = await reader.readexactly(2)

@@ -1,6 +1,6 @@
-"""wampha nodes as real `twistd` processes: alone, or as a cluster on loopback.
+"""Run wampha nodes as real `twistd` processes, standalone or as a cluster on loopback.
 
-A node's log is read by the tests: after each test, a line that nobody expected (an error, a traceback) fails it.
+After each test, an unexpected error or traceback in a node's log fails the test.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ MEANT: Final = {
 
 
 def eventually(holds: Callable[[], Any], within_s: float, what: str, log: Callable[[], str] = str) -> Any:
-    """Poll until `holds()` is true and give its value; fails with `what` and `log()` after `within_s` seconds."""
+    """Poll until `holds()` is true and return its value. After `within_s` seconds, fail with `what` and `log()`."""
     deadline = time.monotonic() + within_s
     while not (value := holds()):
         assert time.monotonic() < deadline, f"not within {within_s} s: {what}\n{log()}"
@@ -77,22 +77,22 @@ def eventually(holds: Callable[[], Any], within_s: float, what: str, log: Callab
 
 
 def error_lines(log: str) -> list[str]:
-    """The lines that no log of a healthy node has."""
+    """Return the log lines that indicate an error."""
     return [line for line in log.splitlines() if _BAD_LINE.search(line)]
 
 
 def twistd() -> str:
-    """The `twistd` of the environment that runs the tests."""
+    """Return the path of `twistd` in the test environment."""
     return str(Path(sys.executable).with_name("twistd"))
 
 
 def serves(port: int) -> bool:
-    """Whether a session can be joined at a port of this host."""
+    """Return True if a client can join at this local port."""
     return is_joined(lambda: Session(port))
 
 
 def is_joined(join: Callable[[], Session]) -> bool:
-    """Whether `join` gets a session, which leaves again."""
+    """Return True if `join` opens a session. The session leaves again."""
     try:
         join().leave()
     except (OSError, ConnectionEndedError):
@@ -101,7 +101,7 @@ def is_joined(join: Callable[[], Session]) -> bool:
 
 
 def client_settings(port: int) -> dict[str, Any]:
-    """A configuration without a cluster: one realm, and one listener in which anyone may do anything."""
+    """Return a standalone configuration: one realm, and one listener that allows everything."""
     return {
         "realms": [
             {"name": REALM, "roles": [ALL_RIGHTS], "history": [HISTORY]},
@@ -120,9 +120,9 @@ class NodeProcess:
     """One `twistd -n wampha` with its configuration and log in `folder`."""
 
     def __init__(self, folder: Path, name: str, port: int, settings: dict[str, Any]) -> None:
-        """`port` is where clients connect; `settings` is the whole configuration but for the name.
+        """`port` is the client port. `settings` is the whole configuration except the node's name.
 
-        Monitoring is off unless `settings` say where: all nodes of a test run would want the same port.
+        Monitoring is off unless `settings` enables it, because all test nodes would use the same default port.
         """
         self.name: Final = name
         self.port: Final = port
@@ -161,12 +161,12 @@ class NodeProcess:
         return self
 
     def wait_until_serving(self) -> None:
-        """Return when a session can be joined; fails with the log if the process ends or takes too long."""
+        """Wait until a client can join. Fail with the log if the process exits or takes too long."""
         eventually(self._accepts_a_session, START_S, f"a session on node {self.name}", self.log)
 
     @contextmanager
     def serving(self) -> Iterator[NodeProcess]:
-        """The node, started and at last ended; its log is looked at if the test passed."""
+        """Run the node during the `with` block, and check its log if the test passed."""
         try:
             self.launch().wait_until_serving()
             yield self
@@ -175,32 +175,32 @@ class NodeProcess:
             self.end()
 
     def session(self, transport: str = "websocket", serializer: str = "json", realm: str = REALM) -> Session:
-        """A new session on this node."""
+        """Open a session on this node."""
         return Session(self.port, transport, serializer, realm)
 
     def kill(self) -> None:
-        """SIGKILL, and wait for the end."""
+        """Send SIGKILL and wait for the exit."""
         assert self._process is not None
         self._process.kill()
         self._process.wait(STOP_S)
 
     def stop(self) -> None:
-        """SIGTERM, and wait for an orderly end."""
+        """Send SIGTERM and wait for a clean exit."""
         assert self._process is not None
         self._process.terminate()
         # twistd shuts down, and then ends itself by the signal that it got.
         assert self._process.wait(STOP_S) in (0, -signal.SIGTERM), self.log()
 
     def pause(self) -> None:
-        """SIGSTOP: the process stands still, its connections stay."""
+        """Send SIGSTOP. The connections stay open."""
         os.kill(self.pid, signal.SIGSTOP)
 
     def resume(self) -> None:
-        """SIGCONT."""
+        """Send SIGCONT."""
         os.kill(self.pid, signal.SIGCONT)
 
     def running(self) -> bool:
-        """Whether the process lives."""
+        """Return True if the process is alive."""
         return self._process is not None and self._process.poll() is None
 
     def exit_status(self) -> int:
@@ -209,11 +209,11 @@ class NodeProcess:
         return self._process.wait(START_S)
 
     def log(self) -> str:
-        """All that the node has written, standard output and error included."""
+        """Return the node's whole log, including standard output and error."""
         return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
 
     def wait_for_log(self, pattern: str, within_s: float = START_S) -> str:
-        """Wait for a line that matches, and give it."""
+        """Wait for a matching log line and return it."""
         found = eventually(
             lambda: re.search(f"^.*(?:{pattern}).*$", self.log(), re.MULTILINE),
             within_s,
@@ -224,7 +224,7 @@ class NodeProcess:
         return line
 
     def status(self) -> dict[str, Any]:
-        """What the node tells about itself, asked by SIGUSR2 as soon as it starts to listen."""
+        """Request the node's status with SIGUSR2, as soon as it listens, and return it."""
         eventually(lambda: " is starting on " in self.log()[self._launched :], START_S, f"{self.name} starts", self.log)
         seen = len(self._statuses())
         os.kill(self.pid, signal.SIGUSR2)
@@ -236,24 +236,24 @@ class NodeProcess:
         return re.findall(r"^.* status (\{.*\})$", self.log(), re.MULTILINE)
 
     def expect_log(self, pattern: str) -> None:
-        """From now on, error lines that match are no failure."""
+        """Allow matching error lines from now on."""
         self._expected.append(re.compile(pattern))
 
     def check_log(self) -> None:
-        """Fail if the log has, since the last check, an error that nobody expected."""
+        """Fail if the log has an unexpected error since the last check."""
         news = self.log()[self._checked :]
         self._checked += len(news)
         bad = [line for line in error_lines(news) if not any(pattern.search(line) for pattern in self._expected)]
         assert not bad, f"node {self.name} logged:\n" + "\n".join(bad) + f"\n\nits last lines:\n{news[-6000:]}"
 
     def ask_to_end(self) -> None:
-        """SIGTERM, if the process lives; it may be paused."""
+        """Send SIGTERM if the process is alive, even if it is paused."""
         if self.running():
             os.kill(self.pid, signal.SIGTERM)
             self.resume()
 
     def wait_for_end(self) -> None:
-        """Wait until the process that was asked to end has done so; fails, and kills it, if that takes too long."""
+        """Wait for the exit after `ask_to_end`. If it takes too long, kill the process and fail."""
         if self._process is None:
             return
         try:
@@ -263,7 +263,7 @@ class NodeProcess:
             raise AssertionError(f"node {self.name} did not end within {STOP_S} s of SIGTERM") from None
 
     def end(self) -> None:
-        """End the process whatever its state, as a clean-up."""
+        """Stop the process during clean-up, whatever its state."""
         self.ask_to_end()
         self.wait_for_end()
 
@@ -276,7 +276,7 @@ Kind = TypeVar("Kind", bound=NodeProcess)
 
 
 class Nodes(Generic[Kind]):
-    """Several nodes by name, in `nodes`; a subclass makes them."""
+    """Several nodes by name, in `nodes`. A subclass creates them."""
 
     nodes: dict[str, Kind]
 
@@ -295,7 +295,7 @@ class Nodes(Generic[Kind]):
         return self
 
     def check_logs(self) -> None:
-        """Fail if any node logged an error that nobody expected."""
+        """Fail if any node logged an unexpected error."""
         for node in self:
             node.check_log()
 
@@ -308,7 +308,7 @@ class Nodes(Generic[Kind]):
 
 
 class Cluster(Nodes[NodeProcess]):
-    """Nodes `a`, `b`, `c`, ... on loopback: the voters, and whatever observers are added."""
+    """A cluster on loopback: voters `a`, `b`, `c`, ... and any added observers."""
 
     def __init__(self, folder: Path, size: int = 3) -> None:
         names = [chr(ord("a") + index) for index in range(size)]
@@ -322,14 +322,14 @@ class Cluster(Nodes[NodeProcess]):
         }
 
     def observer(self, name: str, changes: Mapping[str, Any] = MappingProxyType({})) -> NodeProcess:
-        """One more node that is no voter, not started; `changes` are made to its section `cluster`."""
+        """Add an observer without starting it. `changes` override its `cluster` section."""
         port, self.peer_ports[name] = free_ports(2)
         section = {**self.cluster_settings(name), **changes}
         self.nodes[name] = NodeProcess(self._folder, name, port, {**client_settings(port), "cluster": section})
         return self.nodes[name]
 
     def cluster_settings(self, name: str) -> dict[str, Any]:
-        """The section `cluster` of one node."""
+        """Return the `cluster` section for one node."""
         return {
             "name": "test",
             "listen": f"tcp:{self.peer_ports[name]}:interface=127.0.0.1",
@@ -339,7 +339,7 @@ class Cluster(Nodes[NodeProcess]):
         }
 
     def tear_down(self) -> None:
-        """End all processes, paused ones too: one voter, which could not leave without the others, by SIGKILL."""
+        """Stop all processes, including paused ones. One voter gets SIGKILL, because it cannot leave alone."""
         running = [node for node in self if node.running()]
         last = next((node for node in reversed(running) if node.name in self.voters), None)
         for node in running:
@@ -352,7 +352,7 @@ class Cluster(Nodes[NodeProcess]):
             last.kill()
 
     def leader(self) -> NodeProcess:
-        """The node that leads by the logs of all."""
+        """Return the leader, according to the nodes' logs."""
         lines = [re.findall(r"([\w.-]+) leads the cluster in term (\d+)", node.log()) for node in self]
         terms = [(int(term), name) for found in lines for name, term in found]
         return self.nodes[max(terms)[1]]
@@ -361,9 +361,9 @@ class Cluster(Nodes[NodeProcess]):
 def spawn(
     command: list[str], folder: Path, log: IO[bytes], environment: Mapping[str, str] = MappingProxyType({})
 ) -> subprocess.Popen[bytes]:
-    """Start a process in `folder` that writes to `log` and gets no signal of the terminal's process group.
+    """Start a process in `folder` that writes to `log` and gets no signals from the terminal.
 
-    `environment` is added to our own.
+    `environment` is added to the current environment.
     """
     return subprocess.Popen(
         command,

@@ -1,7 +1,7 @@
-"""Ports of loopback for nodes of tests, however many processes run tests on this machine at once.
+"""Allocate loopback ports for test nodes, safely across parallel test processes.
 
-Each process of tests takes ports from a block of its own, below those from which the system gives connections theirs:
-nobody else takes one between the choice and the bind. Who needs a certain port holds all of those while it does.
+Each process takes ports from its own block, below the ephemeral range, so nothing else takes a port before the bind.
+Tests that need a fixed port share one lock for all fixed ports.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _LISTENS: Final = "0A"  # a state in /proc/net/tcp
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports of loopback on which nobody listens now, each different; none comes again soon."""
+    """Return distinct, unused loopback ports that will not be handed out again soon."""
     global _block, _next  # noqa: PLW0603 - what a process owns
     with _lock:
         if not _block:
@@ -41,7 +41,7 @@ def free_ports(count: int) -> list[int]:
 
 
 def holders() -> str:
-    """Who listens on ports of this process, a line for each: perhaps nodes that an interrupted run has left."""
+    """List the processes that listen on this process's ports, such as nodes left by an interrupted run."""
     ports = dict(_listening())
     lines = []
     for link in Path("/proc").glob("[0-9]*/fd/*"):
@@ -56,7 +56,7 @@ def holders() -> str:
 
 
 def holder(client: socket.socket, processes: Iterable[int]) -> int | None:
-    """Which of the processes has the other end of a TCP connection over IPv4; None: no one of them."""
+    """Return the process that holds the other end of an IPv4 TCP connection, or None if none of them does."""
     near, far = (f":{port:04X}" for _, port in (client.getsockname(), client.getpeername()))
     for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
         _, local, remote, *_, inode = line.split()[:10]
@@ -70,7 +70,7 @@ def holder(client: socket.socket, processes: Iterable[int]) -> int | None:
 
 
 def _listening() -> Iterator[tuple[str, int]]:
-    """How the descriptors of sockets that listen are called in /proc, and their ports; nothing where there is none."""
+    """Return the /proc descriptor names of listening sockets with their ports, or nothing without /proc."""
     for table in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")):
         for line in table.read_text().splitlines()[1:] if table.exists() else ():
             _, address, _, state, *_, inode = line.split()[:10]
@@ -79,7 +79,7 @@ def _listening() -> Iterator[tuple[str, int]]:
 
 
 def _own_block() -> range:
-    """The ports of this process, until it ends."""
+    """Reserve a block of ports until this process exits."""
     for first in range(_FIRST, _END - _BLOCK, _BLOCK):
         try:
             file = os.open(_FOLDER / f"wampha-ports-{first}.lock", os.O_RDWR | os.O_CREAT, 0o600)
@@ -106,7 +106,7 @@ def _is_free(port: int) -> bool:
 
 @contextmanager
 def fixed_ports() -> Iterator[None]:
-    """Wait until no other test of this machine uses ports that are written down somewhere, and keep them to oneself."""
+    """Hold the machine-wide lock for fixed ports, waiting for other tests to release it."""
     file = os.open(_FOLDER / f"wampha-fixed-ports-{os.getuid()}.lock", os.O_RDWR | os.O_CREAT, 0o600)
     try:
         fcntl.flock(file, fcntl.LOCK_EX)

@@ -1,4 +1,4 @@
-"""What `promtool check metrics` would say of an exposition, and that no label has many values."""
+"""Check metrics as `promtool check metrics` does, and check that no label has many values."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ SERIES_MAX: Final = 2000
 
 
 def families(text: str) -> dict[str, Any]:
-    """The families of an exposition by name, as prometheus-client's own parser reads them."""
+    """Parse an exposition with prometheus-client, and return its metric families by name."""
     return {family.name: family for family in text_string_to_metric_families(text)}
 
 
 def value(text: str, name: str, **labels: str) -> float:
-    """The one sample of that name with those labels among its own."""
+    """Return the value of the only sample that has this name and these labels."""
     found = [
         sample.value
         for family in text_string_to_metric_families(text)
@@ -53,7 +53,7 @@ def value(text: str, name: str, **labels: str) -> float:
 
 
 def complaints(text: str) -> list[str]:
-    """Everything that is wrong with it."""
+    """Return all problems in an exposition."""
     return list(_complaints(text))
 
 

@@ -1,6 +1,6 @@
-"""Clients that speak the two transports octet by octet, for tests that must send what no library would.
+"""Byte-level clients for both transports, for tests that must send what no library would.
 
-Blocking sockets with a timeout: the server runs in another process, or in a thread (`support.reactors`).
+They use blocking sockets with a timeout, so the server must run in another process or thread (`support.reactors`).
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ class RawClient:
         self._unread = b""
 
     def send(self, data: bytes) -> None:
-        """Send all of it."""
+        """Send all bytes."""
         self.socket.sendall(data)
 
     def dribble(self, data: bytes, step: int = 1) -> None:
-        """Send in pieces of `step` octets, each its own segment."""
+        """Send in separate TCP segments of `step` bytes."""
         for at in range(0, len(data), step):
             self.socket.sendall(data[at : at + step])
 
     def read(self, count: int) -> bytes:
-        """Exactly `count` octets; EOFError if the server ends the stream before."""
+        """Read exactly `count` bytes. Raises EOFError if the stream ends first."""
         while len(self._unread) < count:
             data = self.socket.recv(65536)
             if not data:
@@ -48,7 +48,7 @@ class RawClient:
         return data
 
     def read_until(self, mark: bytes) -> bytes:
-        """Everything up to and with `mark`."""
+        """Read up to and including `mark`."""
         while mark not in self._unread:
             data = self.socket.recv(65536)
             if not data:
@@ -59,7 +59,7 @@ class RawClient:
         return data
 
     def at_end(self) -> bool:
-        """Whether the server has ended the stream, orderly or not; waits for it, and skips what comes before."""
+        """Discard input until the stream ends. Return True if the server closed or reset it."""
         self._unread = b""
         try:
             while self.socket.recv(65536):
@@ -86,7 +86,7 @@ class RawClient:
 def ws_frame(
     payload: bytes, opcode: int = TEXT, *, fin: bool = True, mask: bytes | None = b"\x11\x22\x33\x44"
 ) -> bytes:
-    """A frame as a client sends it; `mask=None`: unmasked, which a server must refuse."""
+    """Return a client frame. `mask=None` leaves it unmasked, which a server must refuse."""
     length = len(payload)
     masked = 0x80 if mask is not None else 0
     head = bytes([(0x80 if fin else 0) | opcode])
@@ -103,12 +103,12 @@ def ws_frame(
 
 
 class WebSocketClient(RawClient):
-    """A WebSocket client; `shake_hands` first."""
+    """A WebSocket client. Call `shake_hands` first."""
 
     def request(
         self, path: str = "/ws", subprotocols: str | None = "wamp.2.json", headers: tuple[str, ...] = ()
     ) -> bytes:
-        """The opening request, not sent."""
+        """Build the opening request without sending it."""
         lines = [
             f"GET {path} HTTP/1.1",
             "Host: localhost",
@@ -122,16 +122,16 @@ class WebSocketClient(RawClient):
         return "\r\n".join([*lines, "", ""]).encode()
 
     def shake_hands(self, path: str = "/ws", subprotocols: str | None = "wamp.2.json") -> bytes:
-        """Send the opening request; returns the head of the answer."""
+        """Send the opening request and return the response head."""
         self.send(self.request(path, subprotocols))
         return self.read_until(b"\r\n\r\n")
 
     def send_json(self, *message: Any) -> None:
-        """One WAMP message in a text frame."""
+        """Send a WAMP message in a text frame."""
         self.send(ws_frame(json.dumps(message).encode()))
 
     def read_frame(self) -> tuple[int, bytes]:
-        """Opcode and payload of the next message or control frame, which must be unmasked."""
+        """Return the opcode and payload of the next frame, which must be unmasked."""
         first, payload = self._read_fragment()
         while not first & 0x80:
             fin, more = self._read_fragment()
@@ -151,13 +151,13 @@ class WebSocketClient(RawClient):
         return first, self.read(length)
 
     def read_json(self) -> Any:
-        """The next WAMP message; control frames before it are an error."""
+        """Return the next WAMP message. A control frame before it is an error."""
         opcode, payload = self.read_frame()
         assert opcode == TEXT, (opcode, payload)
         return json.loads(payload)
 
     def read_close(self) -> tuple[int, str]:
-        """Code and reason of the close frame, skipping what comes before."""
+        """Skip to the close frame, and return its code and reason."""
         while True:
             opcode, payload = self.read_frame()
             if opcode == CLOSE:
@@ -170,24 +170,24 @@ def raw_frame(payload: bytes, kind: int = RAW_MESSAGE) -> bytes:
 
 
 class RawSocketClient(RawClient):
-    """A RawSocket client; `shake_hands` first."""
+    """A RawSocket client. Call `shake_hands` first."""
 
     def shake_hands(self, serializer: int = RAW_JSON, length: int = 15, reserved: bytes = b"\x00\x00") -> bytes:
-        """Send the four octets; returns the four of the answer."""
+        """Send the four handshake bytes and return the server's four."""
         self.send(bytes([0x7F, length << 4 | serializer]) + reserved)
         return self.read(4)
 
     def send_json(self, *message: Any) -> None:
-        """One WAMP message."""
+        """Send a WAMP message."""
         self.send(raw_frame(json.dumps(message).encode()))
 
     def read_frame(self) -> tuple[int, bytes]:
-        """Kind and payload of the next frame."""
+        """Return the type and payload of the next frame."""
         prefix = self.read(4)
         return prefix[0], self.read(int.from_bytes(prefix[1:], "big"))
 
     def read_json(self) -> Any:
-        """The next WAMP message; pings before it are an error."""
+        """Return the next WAMP message. A ping before it is an error."""
         kind, payload = self.read_frame()
         assert kind == RAW_MESSAGE, (kind, payload)
         return json.loads(payload)

@@ -1,6 +1,6 @@
-"""A reactor of its own, in a thread, for tests that block on their sockets.
+"""A separate reactor in a thread, for tests that block on their sockets.
 
-pytest-twisted runs every test in the thread of the global reactor: a test that blocks there would wait for itself.
+pytest-twisted runs tests in the global reactor's thread, where a blocking test would deadlock.
 """
 
 from __future__ import annotations

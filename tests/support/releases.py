@@ -1,4 +1,4 @@
-"""The code of a release, taken out of this clone's own history, to run beside the code that is here."""
+"""Extract the code of an earlier release from the git history, to run it next to the current code."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ ROOT: Final = Path(__file__).parents[2]
 
 
 def unpacked(commit: str, folder: Path) -> Path:
-    """The packages of a commit, in `folder`, which say that this is their version.
+    """Unpack a commit's packages into `folder`, with the commit as their version.
 
-    Skips the test where the clone does not reach back so far.
+    Skips the test if the clone does not contain the commit.
     """
     found = _git("cat-file", "-e", f"{commit}^{{commit}}")
     if found.returncode:

@@ -1,6 +1,6 @@
-"""A systemd of our own, in namespaces above this machine's files: services run as they will, restrictions included.
+"""Boot a private systemd in namespaces over this machine's files, to run services with their real restrictions.
 
-Nothing that happens in it is seen outside but what is written to its folder `/out`.
+Only files written to its directory `/out` are visible outside.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ exec env -i container=wampha-test PATH=/usr/sbin:/usr/bin:/sbin:/bin \
 
 
 def why_impossible() -> str | None:
-    """What keeps systemd from running here, as a sentence; None if nothing does."""
+    """Return the reason why systemd cannot run here, or None if it can."""
     if os.geteuid() != 0:
         return "a systemd of one's own needs root"
     for tool, package in ((str(_PROGRAM), "systemd"), ("unshare", "util-linux"), ("ip", "iproute2")):
@@ -79,9 +79,9 @@ def _folders_of_groups() -> list[Path]:
 
 
 def boot(folder: Path, files: Mapping[str, str], places: Mapping[Path, str], script: str, within_s: float) -> str:
-    """Boot with `files` (path -> content) and folders of this machine at other `places`; give what `script` prints.
+    """Boot with `files` (path -> content) and with local directories mounted at `places`. Return `script`'s output.
 
-    It is run by root's shell as a service; when it ends, all else is killed.
+    The script runs as a service in root's shell. When it exits, everything else is killed.
     """
     units = {
         _TRIAL: "[Unit]\nWants=trial.service\n",
@@ -131,7 +131,7 @@ def boot(folder: Path, files: Mapping[str, str], places: Mapping[Path, str], scr
 
 
 def _remove(group: Path) -> None:
-    """Remove a control group with those below it, once their last processes have gone."""
+    """Remove a control group and its children, once their processes have exited."""
     deadline = time.monotonic() + 5
     while group.exists() and time.monotonic() < deadline:
         for each in sorted((path for path in group.rglob("*") if path.is_dir()), reverse=True):

@@ -1,4 +1,4 @@
-"""A server of a test, with a thread for each connection."""
+"""A test server with one thread per connection."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 
 @contextlib.contextmanager
 def serving(serve: Callable[[socket.socket], None]) -> Iterator[int]:
-    """The port of this machine where each connection is handed to `serve`, which may end by an OSError."""
+    """Listen on a local port and yield it. `serve` handles each connection and may raise OSError."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         threading.Thread(target=_accept, args=(listener, serve), daemon=True).start()
         try:

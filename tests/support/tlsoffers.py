@@ -1,7 +1,7 @@
-"""What a TLS server offers, asked by ClientHellos of our own: a modern OpenSSL would not even say what is asked here.
+"""Find out what a TLS server offers, with hand-built ClientHellos that a modern OpenSSL would refuse to send.
 
-RFC 5246 and RFC 8446. No handshake is completed: the server's first answer says which version and cipher it has chosen,
-or, as an alert, that it has found nothing.
+See RFC 5246 and RFC 8446. No handshake completes: the server's first answer names the chosen version and cipher, or is
+an alert.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ FORWARD_SECRET_AEAD: Final = frozenset(
 
 
 class Answer(NamedTuple):
-    """What the server has chosen, or the number of its alert (-1: it just closed)."""
+    """The server's choice, or its alert number (-1 if it just closed the connection)."""
 
     version: int = 0
     suite: int = 0
@@ -39,7 +39,7 @@ class Answer(NamedTuple):
 
 
 def client_hello(version: int, suites: Iterable[int], compressions: bytes = b"\0") -> bytes:
-    """A record with a ClientHello that speaks `version` and nothing newer."""
+    """Return a ClientHello record that offers `version` and nothing newer."""
     offered = list(suites)
     modern = version == TLS13
     body = struct.pack(">H", min(version, TLS12)) + os.urandom(32)
@@ -75,7 +75,7 @@ def _long(body: bytes) -> bytes:
 
 
 def ask(connect: Callable[[], socket.socket], hello: bytes) -> Answer:
-    """The server's answer to this ClientHello."""
+    """Send a ClientHello and return the server's answer."""
     with connect() as plain:
         plain.sendall(hello)
         try:
@@ -114,7 +114,7 @@ def _take(plain: socket.socket, count: int) -> bytes:
 
 
 def suites_of(connect: Callable[[], socket.socket], version: int) -> list[int]:
-    """All suites that the server takes in this version, in its order: what it has chosen is not offered again."""
+    """Return the server's cipher suites for this version in its order, by removing each choice from the next offer."""
     left = list(NEW_SUITES if version == TLS13 else OLD_SUITES)
     chosen = []
     while left:

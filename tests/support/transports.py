@@ -1,4 +1,4 @@
-"""A transport without a socket, and a whole listener's worth of parts around it, for unit tests."""
+"""A transport without a socket, and the parts of a listener around it, for unit tests."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from wampha.transport.websocket_factory import WebSocketFactory
 
 
 class System:
-    """A TCP socket of Linux, as far as it is asked: the system at its other end answers, or is gone."""
+    """A fake Linux TCP socket whose peer either acknowledges or has vanished."""
 
     family = socket.AF_INET
 
@@ -44,7 +44,7 @@ class System:
         self.asked = 0  # how often it was told to ask from here on
 
     def getsockopt(self, level: int, option: int, size: int) -> bytes:
-        """TCP_INFO; each look finds one more segment while the other end answers."""
+        """Return TCP_INFO. While the peer answers, each call reports one more received segment."""
         assert (level, option) == (socket.IPPROTO_TCP, socket.TCP_INFO)
         self.segments += self.answers
         told = bytearray(256)
@@ -54,7 +54,7 @@ class System:
         return bytes(told[:size])
 
     def setsockopt(self, level: int, option: int, value: int) -> None:
-        """Remember it."""
+        """Record the option."""
         if level == socket.IPPROTO_TCP:
             self.options[option] = value
         else:
@@ -62,7 +62,7 @@ class System:
 
 
 class RecordingTransport(StringTransport):
-    """Remembers each write by itself, and how it was closed; `full()` and `drained()` act for a slow peer."""
+    """Records each write and how it was closed. `full()` and `drained()` simulate a slow peer."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -80,17 +80,17 @@ class RecordingTransport(StringTransport):
         self.writes.append(data)
 
     def taken(self) -> bytes:
-        """Everything written so far; forgets it."""
+        """Return and clear everything written so far."""
         data = b"".join(self.writes)
         self.writes.clear()
         return data
 
     def full(self) -> None:
-        """The peer does not read, and more than 64 KiB wait."""
+        """Simulate a peer that does not read, with more than 64 KiB queued."""
         self.producer.pauseProducing()
 
     def drained(self) -> None:
-        """The peer has read everything."""
+        """Simulate that the peer has read everything."""
         self.producer.resumeProducing()
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
@@ -106,12 +106,12 @@ class RecordingTransport(StringTransport):
         self.aborted = True
 
     def loseConnection(self) -> None:  # noqa: N802 - Twisted's name
-        """Closed in order, as soon as the system has taken what was written: here that is at once."""
+        """Close cleanly. This transport has no buffer to flush, so it closes at once."""
         super().loseConnection()
         self.lose()
 
     def lose(self, orderly: bool = True) -> None:
-        """The connection is gone, as Twisted reports it."""
+        """Report the connection as lost, as Twisted does."""
         producer, self.producer = self.producer, None
         if producer is not None:
             producer.stopProducing()
@@ -119,7 +119,7 @@ class RecordingTransport(StringTransport):
 
 
 class Bench:
-    """The parts that a connection needs, on a clock that stands still."""
+    """The parts that a connection needs, with a manually advanced clock."""
 
     def __init__(
         self,
@@ -133,7 +133,7 @@ class Bench:
         unnamed_subprotocol: str | None = None,
         **limits: Any,
     ) -> None:
-        """`proxies`: as `trusted_proxies` of a configuration has them."""
+        """`proxies` has the format of the setting `trusted_proxies`."""
         self.get_status = get_status
         self.unnamed_subprotocol = unnamed_subprotocol
         self.router = router or FakeRouter()
@@ -176,11 +176,11 @@ class Bench:
         )
 
     def serve(self, entry: Any) -> Service:
-        """What the connections share that come in by an `Entry`."""
+        """Return the state that all connections of an `Entry` share."""
         return self._make_service(listener_auth=entry.listener_auth, limits=entry.limits, origins=entry.origins)
 
     def connect(self, factory: WebSocketFactory | RawSocketFactory) -> RecordingTransport:
-        """A connection of this kind, before its opening handshake."""
+        """Return a connection of this kind, before its opening handshake."""
         transport = RecordingTransport()
         transport.protocol = factory.protocol()
         transport.protocol.factory = factory
@@ -188,7 +188,7 @@ class Bench:
         return transport
 
     def open_websocket(self, subprotocol: str = "wamp.2.json", *more: str) -> RecordingTransport:
-        """An open WebSocket connection; what was written for the handshake is forgotten. `more`: lines of its head."""
+        """Return an open WebSocket connection, with the handshake output cleared. `more` adds request headers."""
         transport = self.connect(self.websocket)
         transport.protocol.dataReceived(websocket_request(subprotocol, "/ws", *more))
         self._let_answer(transport)
@@ -196,7 +196,7 @@ class Bench:
         return transport
 
     def open_rawsocket(self, second: int = 0xF1) -> RecordingTransport:
-        """An open RawSocket connection; `second`: the octet with LENGTH and SERIALIZER."""
+        """Return an open RawSocket connection. `second` is the handshake byte with LENGTH and SERIALIZER."""
         transport = self.connect(self.rawsocket)
         transport.protocol.dataReceived(bytes((0x7F, second, 0, 0)))
         self._let_answer(transport)
@@ -209,18 +209,18 @@ class Bench:
 
     @property
     def counted(self) -> dict[str, int]:
-        """The counters that are not zero."""
+        """Return the nonzero counters."""
         return {name: count for name, count in self.counters.snapshot().items() if count}
 
     def turn(self) -> None:
-        """One turn of a reactor: what is due at its beginning. `Clock.advance` would go on to what that schedules."""
+        """Run one event-loop iteration. Unlike `Clock.advance`, it does not run calls scheduled during it."""
         for call in [each for each in self.clock.getDelayedCalls() if each.getTime() <= self.clock.seconds()]:
             self.clock.calls.remove(call)  # type: ignore[arg-type]  # Twisted's interface hides its own class
             call.called = 1  # type: ignore[attr-defined]
             call.func(*call.args, **call.kw)  # type: ignore[attr-defined]
 
     def pass_time(self, seconds: float) -> None:
-        """Let the clock run in steps that no timer notices; a little longer, or it would be late for sums of them."""
+        """Advance the clock in small steps. Add a little extra, because their sum may fall short of a deadline."""
         for _ in range(round(seconds / 0.05)):
             self.clock.advance(0.05 + 1e-9)
 

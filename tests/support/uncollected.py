@@ -1,6 +1,6 @@
-"""A node that keeps its cyclic garbage until it is asked: `python uncollected.py FILE twistd ...`.
+"""Run a node that keeps its cyclic garbage until asked: `python uncollected.py FILE twistd ...`.
 
-At each SIGRTMIN it writes into FILE what there is. Tests see it through `Uncollected`.
+On each SIGRTMIN it writes the garbage to FILE. Tests use it through `Uncollected`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _SHARED: Final = "Provides"  # zope.interface makes them for the first connectio
 
 
 class Uncollected:
-    """What a node leaves for the garbage collector; made before the node is started."""
+    """Inspects a node's cyclic garbage. Create it before the node starts."""
 
     def __init__(self, node: Any) -> None:
         """`node` is a `tests.support.nodes.NodeProcess`."""
@@ -30,7 +30,7 @@ class Uncollected:
         node.prefix[:] = [sys.executable, __file__, str(self._file)]
 
     def garbage(self, staying: int = 0) -> dict[str, int]:
-        """The cycles that only the collector could free, once no more clients are connected than these; frees them."""
+        """Wait until at most this many clients are connected, then return and free the reference cycles."""
         from tests.support.nodes import eventually
 
         found: Counter[str] = Counter()
@@ -53,7 +53,7 @@ class Uncollected:
 
 
 def _cycles(garbage: list[Any]) -> Counter[str]:
-    """Who refers to whom, as in `Session -> dict`, without all that only hangs on a cycle."""
+    """Describe the references within cycles, such as `Session -> dict`. Omit objects that are not part of a cycle."""
     known = {id(each): each for each in garbage if type(each).__name__ != _SHARED}
     edges = {(id(each), id(to)) for each in known.values() for to in gc.get_referents(each) if id(to) in known}
     while True:

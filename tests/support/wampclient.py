@@ -1,9 +1,8 @@
-"""A small blocking WAMP client that sends and shows every message as it is on the wire.
+"""A small blocking WAMP client that exposes every message as it is on the wire.
 
-Tests of the router's rules need to send what no client library would send, and the mass tests need thousands of
-sequential requests in seconds. So this client has no rules of its own: a message is a list that begins with its WAMP
-code. It speaks WebSocket and RawSocket with JSON, MessagePack and CBOR over plain sockets, answers pings, and can send
-raw bytes.
+Tests need to send what no client library would, and mass tests need thousands of sequential requests in seconds. So
+this client enforces no rules: a message is a list that starts with its WAMP code. It supports WebSocket and RawSocket
+with JSON, MessagePack and CBOR over plain sockets. It answers pings and can send raw bytes.
 """
 
 from __future__ import annotations
@@ -80,7 +79,7 @@ class ConnectionEndedError(Exception):
     """The router closed the connection; `code` and `reason` are those of a WebSocket close frame, if there was one."""
 
     def __init__(self, code: int | None = None, reason: str = "", *, sent_away: bool = False) -> None:
-        """`sent_away`: it ended behind all that was sent, and in the way after which client libraries come back."""
+        """`sent_away`: the router closed after sending everything, in a way that makes client libraries reconnect."""
         super().__init__(f"connection closed by the router (code {code}, reason {reason!r})")
         self.code: Final = code
         self.reason: Final = reason
@@ -97,7 +96,7 @@ class AnsweredError(Exception):
 
 
 class Connection:
-    """One client connection; `send` and `receive` take and give whole WAMP messages."""
+    """A client connection that sends and receives whole WAMP messages."""
 
     def __init__(self, port: int, transport: str, serializer: str, connected: socket.socket | None = None) -> None:
         """Connect, unless a connected socket is given, and do the opening handshake of `transport`.
@@ -124,7 +123,7 @@ class Connection:
         self.close()
 
     def close(self) -> None:
-        """Close the socket without any farewell, as a client that crashes does."""
+        """Close the socket without a closing handshake, like a crashed client."""
         self.socket.close()
 
     def send(self, message: list[Any]) -> None:
@@ -154,7 +153,7 @@ class Connection:
             self._fill(deadline)
 
     def frame(self, payload: bytes) -> bytes:
-        """`payload` as one frame from a client."""
+        """Return `payload` as one client frame."""
         raise NotImplementedError
 
     def _open(self) -> None:
@@ -179,7 +178,7 @@ class Connection:
         self._buffer += data
 
     def _take(self, count: int) -> bytes | None:
-        """The first `count` bytes received, or None if fewer are here."""
+        """Take the first `count` received bytes, or return None if fewer have arrived."""
         if len(self._buffer) < count:
             return None
         data = bytes(self._buffer[:count])
@@ -194,7 +193,7 @@ class Connection:
 
 
 class WebSocketConnection(Connection):
-    """RFC 6455 from the client's side."""
+    """The client side of RFC 6455."""
 
     path = "/ws"
 
@@ -215,17 +214,17 @@ class WebSocketConnection(Connection):
         self.answered(head.decode("latin-1"))
 
     def headers(self) -> str:
-        """More headers for the request, each with its line end."""
+        """Return extra request headers, each with its line ending."""
         return ""
 
     def answered(self, head: str) -> None:
-        """The router's answer to the request."""
+        """Handle the router's response to the opening request."""
 
     def frame(self, payload: bytes) -> bytes:
         return self.frame_of(TEXT if self.serializer.startswith("json") else BINARY, payload)
 
     def frame_of(self, opcode: int, payload: bytes) -> bytes:
-        """One final frame with any opcode."""
+        """Return one final frame with the given opcode."""
         return ws_frame(payload, opcode, mask=NO_MASK)
 
     def _take_message(self) -> bytes | None:
@@ -330,7 +329,7 @@ class RawSocketConnection(Connection):
 def connect(
     port: int, transport: str = "websocket", serializer: str = "json", connected: socket.socket | None = None
 ) -> Connection:
-    """A connection over the named transport, with its opening handshake done."""
+    """Connect over the named transport and complete the opening handshake."""
     kind = WebSocketConnection if transport == "websocket" else RawSocketConnection
     return (BatchedConnection if serializer in BATCHED else kind)(port, transport, serializer, connected)
 
@@ -353,10 +352,10 @@ class Session:
         after: int = 0,
         connected: socket.socket | None = None,
     ) -> None:
-        """Connect, or use what is connected, and join; every feature is announced unless `roles` says otherwise.
+        """Connect, or use the given connection, and join. All features are announced unless `roles` is given.
 
-        `details` are added to those of HELLO. `after`: the last request id that the session used, if it is resumed.
-        Raises ConnectionEndedError if anything but WELCOME is the answer.
+        `details` are added to HELLO. `after` is the last request id that a resumed session has used. Raises
+        ConnectionEndedError if the answer is not WELCOME.
         """
         self.connection: Final = connect(port, transport, serializer, connected)
         self.inbox: Final[deque[list[Any]]] = deque()
@@ -383,14 +382,14 @@ class Session:
         self.connection.close()
 
     def leave(self) -> str:
-        """Say GOODBYE; gives the reason of the router's answer."""
+        """Send GOODBYE and return the reason in the router's answer."""
         self.connection.send([GOODBYE, {}, "wamp.close.close_realm"])
         reason: str = self.next(GOODBYE)[2]
         self.close()
         return reason
 
     def is_sent_away(self, timeout_s: float = WAIT_S) -> bool:
-        """Wait for the end; whether client libraries come back after such a one. What came before is in `inbox`."""
+        """Wait for the close. Return True if client libraries would reconnect. Earlier messages go to `inbox`."""
         try:
             self._next(lambda _: False, timeout_s)
         except ConnectionEndedError as ended:
@@ -398,7 +397,7 @@ class Session:
         raise AssertionError("it never ends")
 
     def subscribe(self, topic: str, **options: Any) -> int:
-        """Subscribe and wait for SUBSCRIBED; gives the subscription id."""
+        """Subscribe, wait for SUBSCRIBED and return the subscription id."""
         subscription: int = self.ask(SUBSCRIBE, options, topic)[2]
         return subscription
 
@@ -412,7 +411,7 @@ class Session:
         return publication
 
     def register(self, procedure: str, **options: Any) -> int:
-        """Register and wait for REGISTERED; gives the registration id."""
+        """Register, wait for REGISTERED and return the registration id."""
         registration: int = self.ask(REGISTER, options, procedure)[2]
         return registration
 
@@ -421,7 +420,7 @@ class Session:
         self.ask(UNREGISTER, registration)
 
     def call(self, procedure: str, *payload: Any, **options: Any) -> list[Any]:
-        """Call and wait; gives the payload of RESULT: nothing, args, or args and kwargs."""
+        """Call and return the payload of RESULT: nothing, args, or args and kwargs."""
         return self.ask(CALL, options, procedure, *payload)[3:]
 
     def ask(self, code: int, *rest: Any) -> list[Any]:
@@ -429,7 +428,7 @@ class Session:
         return self.answer(self.start(code, *rest))
 
     def start(self, code: int, *rest: Any) -> int:
-        """Send a request without waiting; gives its request id, for `answer`."""
+        """Send a request without waiting. Return its request id, for `answer`."""
         self.requests += 1
         self.connection.send([code, self.requests, *rest])
         return self.requests
@@ -448,17 +447,19 @@ class Session:
         return message
 
     def next(self, code: int, timeout_s: float = WAIT_S) -> list[Any]:
-        """The next message with this code, from the inbox or the wire."""
+        """Return the next message with this code, from the inbox or the wire."""
         return self._next(lambda message: message[0] == code, timeout_s)
 
     def answer_invocation(self, *payload: Any, timeout_s: float = WAIT_S) -> list[Any]:
-        """Wait for an INVOCATION, YIELD `payload` (default: what came), and give the INVOCATION."""
+        """Wait for an INVOCATION, answer it with `payload` (default: an echo), and return it."""
         invocation = self.next(INVOCATION, timeout_s)
         self.connection.send([YIELD, invocation[1], {}, *(payload or invocation[4:])])
         return invocation
 
     def synchronize(self) -> None:
-        """Wait until the router has handled all that this session sent: a question that it answers in order."""
+        """Wait until the router has handled everything that this session sent, using a request that it answers in
+        order.
+        """
         try:
             self.ask(UNSUBSCRIBE, 1)
         except AnsweredError:

@@ -1,4 +1,4 @@
-"""Starts Python programs as forks of a process that has imported what they need: a tenth of the work of a start.
+"""Start Python programs as forks of a process that has preloaded their imports, at a tenth of the cost.
 
 The caller becomes their parent, as with `subprocess.Popen`. A fork cannot have a command prefix or its own interpreter
 variables. Only a node may have its own PYTHONPATH, which gets its own server.
@@ -63,7 +63,7 @@ class Fork:
         self._lock: Final = threading.Lock()
 
     def poll(self) -> int | None:
-        """The exit status, negative for a signal; None while it runs."""
+        """Return the exit status (negative for a signal), or None while it runs."""
         with self._lock:
             if self.returncode is None:
                 ended, status = os.waitpid(self.pid, os.WNOHANG)
@@ -114,7 +114,7 @@ def is_for_interpreter(variable: str) -> bool:
 def wampha(
     arguments: Sequence[str], folder: Path, environment: Mapping[str, str], *, given: int, out: int, errors: int
 ) -> Fork:
-    """Run the `wampha` command in `folder`; it reads the descriptor `given`."""
+    """Run the `wampha` command in `folder`, with the descriptor `given` as standard input."""
     command = [str(Path(sys.executable).with_name("wampha")), *arguments]
     server = _server(0, (*_TWISTD, _NODE)) if arguments[0] in ("run", "start") else _server(0, _COMMANDS, "")
     return _fork(server, command, folder, out, errors, given=given, environment=environment)
@@ -190,7 +190,7 @@ def _server(
 
 
 def _import(modules: Sequence[str]) -> None:
-    """Import these, but no reactor: it opens descriptors, which are for one process only."""
+    """Import these modules but no reactor, whose descriptors cannot be shared between processes."""
     import txaio
 
     txaio.use_twisted()
@@ -202,7 +202,7 @@ def _import(modules: Sequence[str]) -> None:
 
 
 def _serve(requests: socket.socket) -> list[str]:
-    """Answer each request with the id of a new process, in which this returns the command."""
+    """Fork for each request and answer with the new pid. In the fork, return the command."""
     while True:
         message, descriptors, _, _ = socket.recv_fds(requests, _REQUEST_BYTES_MAX, 4)
         if not message:
@@ -225,7 +225,7 @@ def _serve(requests: socket.socket) -> list[str]:
 
 
 def _become(request: dict[str, Any], out: int, errors: int, network: int, given: int | None = None) -> list[str]:
-    """Let this process have what a started one would be given; gives the command."""
+    """Set up this fork like a newly started process, and return its command."""
     os.setsid()
     os.chdir(request["folder"])
     os.environ.clear()
@@ -243,14 +243,14 @@ def _become(request: dict[str, Any], out: int, errors: int, network: int, given:
 
 
 def _enter(network: int) -> None:
-    """Move to another network, if this is not the one."""
+    """Enter the given network namespace, unless this process is already in it."""
     if os.fstat(network).st_ino != os.stat(_NETWORK).st_ino and _LIBC.setns(network, _CLONE_NEWNET) != 0:
         raise OSError(ctypes.get_errno(), "setns")
     os.close(network)
 
 
 def main(descriptor: int, home: int, modules: Sequence[str]) -> None:
-    """Serve until nobody is left to ask; each fork becomes the program that it shall be."""
+    """Serve fork requests until the caller is gone. Each fork runs its requested program."""
     _enter(home)
     gc.disable()
     _import(modules)

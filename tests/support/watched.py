@@ -1,4 +1,4 @@
-"""Nodes that can be watched: with a monitoring port and an admin socket each."""
+"""Nodes with a monitoring port and an admin socket each."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.web import Answer, ask
 
 
 class Watched:
-    """A cluster that has not been started, and what its nodes tell."""
+    """A cluster, not yet started, with access to its nodes' monitoring data."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         self.cluster = cluster

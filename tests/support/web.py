@@ -12,7 +12,7 @@ PATIENCE_S = 10.0
 
 
 class Answer(NamedTuple):
-    """What came."""
+    """An HTTP response."""
 
     status: int
     headers: dict[str, str]
@@ -39,7 +39,7 @@ class _UnixConnection(http.client.HTTPConnection):
 
 
 def ask(where: int | Path, path: str, method: str = "GET", timeout: float = PATIENCE_S, **headers: str) -> Answer:
-    """One request to a port of loopback or to a socket; OSError if nobody answers in time."""
+    """Send a request to a loopback port or a Unix socket. Raises OSError if no answer arrives in time."""
     connection = (
         http.client.HTTPConnection("127.0.0.1", where, timeout=timeout)
         if isinstance(where, int)

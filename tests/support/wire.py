@@ -1,4 +1,4 @@
-"""The client wire for tests: our serializers, and the plain encoders of a client."""
+"""The router's serializers and a client's plain encoders, for tests."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ class Wire:
         return self._by_family[family]
 
     def refusal(self, family: Family, data: bytes) -> str:
-        """The sentence for who sent a message whose payload cannot be carried; its session goes on."""
+        """Return the error text for the sender of a payload that cannot be forwarded. Its session continues."""
         uncarried = self[family].parse(data)
         assert isinstance(uncarried, Uncarried)
         return str(uncarried.error)
 
     def parse(self, family: Family, message: Any) -> Any:
-        """What the node reads when a client of `family` sends `message`."""
+        """Return what the node parses when a client of `family` sends `message`."""
         return self[family].parse(ENCODE[family](message))

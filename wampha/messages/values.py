@@ -1,4 +1,4 @@
-"""Encodes payload values, and converts those that the target format lacks.
+"""Encodes payload values, and converts any value that the target format lacks.
 
 All formats support null, booleans, 64-bit integers, finite floats, strings, binary, lists and maps with string keys.
 JSON writes binary as a string: NUL, then base64 (advanced profile, "Binary support in JSON"). Between clients with the

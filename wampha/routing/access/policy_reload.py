@@ -27,7 +27,6 @@ from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Session
 
 CLOSE_REALM: Final = "wamp.close.close_realm"
-NO_SUCH_ROLE: Final = "wamp.error.no_such_role"
 _LOOKED_AT_MAX: Final = 500  # entitlements checked per event-loop iteration: about 10 ms if all are revoked
 _EXAMINED_MAX: Final = 10_000  # queued messages examined per event-loop iteration: about 40 ms
 _ASKED_MAX: Final = 100  # concurrent authorizer calls
@@ -205,7 +204,6 @@ def _of_roles(entitlements: Iterator[Entitlement], roles: Collection[str]) -> It
 
 
 def _check_permission(permissions: Rights, action: str, match: str, uri: str) -> NotAuthorized | None:
-    """Return the error if the entitlement is now forbidden. May raise AwaitingAuthorization."""
     try:
         permissions.require_pattern(action, match, uri)
     except NotAuthorized as refused:

@@ -149,7 +149,7 @@ def _config_file(options: Options) -> ConfigFile | None:
     monitoring = {"endpoint": options["monitoring"]} if options["monitoring"] else None
     read = partial(
         examine,
-        folder=Path(options["cbdir"]) if options["cbdir"] else None,
+        directory=Path(options["cbdir"]) if options["cbdir"] else None,
         given={"log": {"level": options["loglevel"], "format": options["logformat"]}, "monitoring": monitoring},
     )
     return ConfigFile(options["crossbar"], read)

@@ -176,7 +176,7 @@ class Company:
                     history_as_list=True,
                 )
             ],
-            attends=True,
+            reports_sessions=True,
             clock=ReactorClock(self.reactor),
             outbox=self.delivery,
         )

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.support.core import Cluster, Node, SentBack
+from tests.support.core import Cluster, Node, Reconnect
 from tests.unit.routing.test_internal_session import AUTHENTICATOR, Guest
 from wampha.errors import RetryLater
 from wampha.limits import Limits
@@ -160,7 +160,7 @@ class Scene:
             questions = node.router._questions
             assert not questions._logins
             assert not any(sought.waiting for sought in questions._by_procedure.values())
-            assert not any(each.waits for each in questions._internal_sessions._by_realm.values())
+            assert not any(each.has_pending_calls for each in questions._internal_sessions._by_realm.values())
             assert node.counters["calls"] == node.counters["calls_ended"]
             assert not node.router.session_manager.sessions
             assert node.clock.pending() == 0
@@ -172,7 +172,7 @@ def test_every_login_ends_and_every_message_is_answered_once(seed: int) -> None:
     scene.rage()
     scene.calm(30)
     for _, guest in scene.guests:
-        ends = [message for message in guest.client.take() if isinstance(message, Welcome | Abort | SentBack)]
+        ends = [message for message in guest.client.take() if isinstance(message, Welcome | Abort | Reconnect)]
         assert len(ends) == 1, ends
     for subscriber in scene.subscribers:
         assert sorted(subscriber.answered) == list(range(1, subscriber.sent + 1))

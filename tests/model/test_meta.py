@@ -66,7 +66,7 @@ class History:
 
     def __init__(self, seed: int) -> None:
         self.chance: Final = random.Random(seed)
-        self.cluster: Final = Cluster(*SAFE, "c", permissions=PERMISSIONS, attends=True)
+        self.cluster: Final = Cluster(*SAFE, "c", permissions=PERMISSIONS, reports_sessions=True)
         self.players: Final[list[Player]] = []
         self.named = 0
         self.begun: Final[dict[str, Counter[Any]]] = defaultdict(Counter)  # event -> expected arguments and their count

@@ -65,7 +65,7 @@ class History:
 
     def __init__(self, seed: int, names: tuple[str, ...] = NODES) -> None:
         self.chance: Final = random.Random(seed)
-        self.cluster: Final = Cluster(*names, permissions=(ALL, MEANT), attends=True)
+        self.cluster: Final = Cluster(*names, permissions=(ALL, MEANT), reports_sessions=True)
         self.players: Final[list[Player]] = []
         self.things: Final[list[Thing]] = []
         self.questions: Final[list[Question]] = []
@@ -213,11 +213,11 @@ def test_all_subscriptions_of_a_session_are_gone_even_if_removal_takes_several_i
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(subscriptions, "_DROPPED_MAX", 2)
-    cluster = Cluster("a", "b", attends=True)
+    cluster = Cluster("a", "b", reports_sessions=True)
     asker, leaver = cluster["a"].join(), cluster["b"].join()
     for number in range(7):
         leaver.subscribe(f"u.{number}")
-    cluster.attend()
+    cluster.report_sessions()
     leaver.goodbye()
     asker.ask("wamp.subscription.list")
     while not (answers := asker.take()):
@@ -254,10 +254,10 @@ def older(node: Node) -> None:
 
 
 def test_a_node_of_the_first_release_is_asked_once_and_the_answer_is_as_good_as_before() -> None:
-    cluster = Cluster("a", "b", attends=True)
+    cluster = Cluster("a", "b", reports_sessions=True)
     older(cluster["b"])
     asker, known = cluster["a"].join(), cluster["b"].join()
-    cluster.attend()
+    cluster.report_sessions()
     for _ in range(3):
         asker.ask("wamp.session.list")
         cluster.hear("a")
@@ -268,9 +268,9 @@ def test_a_node_of_the_first_release_is_asked_once_and_the_answer_is_as_good_as_
 
 
 def test_many_calls_need_only_two_rounds() -> None:
-    cluster = Cluster("a", "b", attends=True)
+    cluster = Cluster("a", "b", reports_sessions=True)
     askers = [cluster["a"].join() for _ in range(50)]
-    cluster.attend()
+    cluster.report_sessions()
     before = cluster["a"].counters["gathers"]
     for asker in askers:
         asker.ask("wamp.session.count")
@@ -282,9 +282,9 @@ def test_many_calls_need_only_two_rounds() -> None:
 
 
 def test_an_unresponsive_node_times_out_and_is_named_in_errors() -> None:
-    cluster = Cluster("a", "b", attends=True)
+    cluster = Cluster("a", "b", reports_sessions=True)
     asker, known = cluster["a"].join(), cluster["b"].join()
-    cluster.attend()
+    cluster.report_sessions()
     cluster.hold("b")
     asker.ask("wamp.session.count")
     asker.ask("wamp.session.get", known.session + 1)

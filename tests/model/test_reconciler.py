@@ -28,7 +28,7 @@ class Watcher:
         self._world = world
         self._key = key
 
-    def waits(self) -> bool:
+    def is_pending(self) -> bool:
         return self._key not in self._world.acknowledged
 
     def confirmed(self, row_id: int) -> None:
@@ -58,7 +58,7 @@ class World:
         self.ledger.events = self
         self.applied = self.rows.applied
         self.installed = self.rows.installed
-        self.safe_moved = self.rows.claim
+        self.safe_moved = self.rows.notify_confirmed
         self.ledger.hold = True
         self.ledger.claim_at_once = False
         self.wanted: dict[RowKey, Want] = dict.fromkeys(KEYS, NOTHING)
@@ -77,7 +77,7 @@ class World:
         getattr(self, action)(choice)
         for key, row_id in self.acknowledged.items():
             assert self.have(key) == self.wanted[key], "an acknowledged row stays while it is wanted"
-            assert self.rows.standing(key) in (0, row_id), "and keeps its id"
+            assert self.rows.confirmed_id(key) in (0, row_id), "and keeps its id"
 
     # ---- local truth
 
@@ -124,7 +124,7 @@ class World:
 
     def serve(self, choice: int) -> None:
         self.ledger.is_serving = bool(choice % 2)
-        self.rows.claim()
+        self.rows.notify_confirmed()
 
     def tick(self, _: int) -> None:
         self.rows.ticked()

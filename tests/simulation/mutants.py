@@ -378,7 +378,7 @@ def _a_snapshot_raises_no_doubt() -> Iterator[None]:
         yield
 
 
-_replaced("33-tick", Rows, "ticked", lambda self: self.claim())
+_replaced("33-tick", Rows, "ticked", lambda self: self.notify_confirmed())
 _replaced("33-applied", Rows, "applied", lambda self, changes: None)
 
 

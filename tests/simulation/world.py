@@ -79,7 +79,7 @@ class Want:
         self.owner = host.ledger.owner
         self.acknowledged = False
 
-    def waits(self) -> bool:
+    def is_pending(self) -> bool:
         return not self.acknowledged
 
     def confirmed(self, row_id: int) -> None:
@@ -195,7 +195,7 @@ class Host:
     def join(self, key: RowKey) -> None:
         """Simulate a further subscriber, which is acknowledged at once if the row is in the tables (rule 23)."""
         want = self.wants.get(key)
-        if want and want.acknowledged and self.rows.standing(key):
+        if want and want.acknowledged and self.rows.confirmed_id(key):
             self.world.invariants.check_rows(key)
 
     def publish(self) -> None:
@@ -221,13 +221,13 @@ class Host:
 
     def safe_moved(self) -> None:
         self.world.invariants.check_claim(self)
-        self.rows.claim()
+        self.rows.notify_confirmed()
 
     def serving_changed(self, serving: bool) -> None:
         self.told.append(serving)
         self.world.trace.append(f"{self.world.clock.time:.4f} {self.name} serves {serving}")
         if serving:
-            self.rows.claim()
+            self.rows.notify_confirmed()
 
     def fenced(self, sentence: str) -> None:
         self.fences.append(sentence)

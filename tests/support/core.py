@@ -146,11 +146,13 @@ class FakeLedger:
     """A ledger that decides when the test says so.
 
     With `hold`, proposals wait in `queue` for `commit()`. With `claim_at_once`, `safe` follows `applied`. Session
-    reports are dropped unless `attends` is set.
+    reports are dropped unless `reports_sessions` is set.
     """
 
-    def __init__(self, log: Log, owner: Owner, events: Any, counters: Counters, *, attends: bool = False) -> None:
-        self.attends = attends
+    def __init__(
+        self, log: Log, owner: Owner, events: Any, counters: Counters, *, reports_sessions: bool = False
+    ) -> None:
+        self.reports_sessions = reports_sessions
         self.log = log
         self.owner = owner
         self.events = events
@@ -176,7 +178,7 @@ class FakeLedger:
         return self.is_serving
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
-        if isinstance(command, Report) and not self.attends:
+        if isinstance(command, Report) and not self.reports_sessions:
             return
         self.proposed.append(command)
         self.queue.append((command, outcome))
@@ -248,7 +250,7 @@ def auth_for(role: str | None) -> ListenerAuth:
     return ListenerAuth({} if role is None else {"anonymous": Anonymous(role)})
 
 
-class SentBack(NamedTuple):
+class Reconnect(NamedTuple):
     """Recorded as the last message when the router closes a connection so that the client reconnects."""
 
     sentence: str
@@ -286,7 +288,7 @@ class RecorderClient:
         self.finished = True
 
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
-        self.send(SentBack(message, clean))
+        self.send(Reconnect(message, clean))
         self.finished = True
 
     def certificate(self) -> Any:
@@ -485,11 +487,11 @@ class Node:
         role_limits: Mapping[str, RoleLimits] | None = None,
         realms: Iterable[RealmRules] = (),
         up: bool = True,
-        attends: bool = False,
+        reports_sessions: bool = False,
         clock: Any = None,
         outbox: Any = None,
     ) -> None:
-        """See `FakeLedger` for `attends`. `realms` are added to realm1 and realm2."""
+        """See `FakeLedger` for `reports_sessions`. `realms` are added to realm1 and realm2."""
         self.counters = Counters()
         self.clock = clock or FakeClock()
         self.outbox = outbox or RecorderOutbox()
@@ -499,7 +501,7 @@ class Node:
         self.listener_auths: list[ListenerAuth] = [Trusting({})]  # for sessions that migrate here
         self.log = log or Log()
         self.owner = Owner(name, int.from_bytes(name.encode()[-7:]))
-        self.ledger = FakeLedger(self.log, self.owner, None, self.counters, attends=attends)
+        self.ledger = FakeLedger(self.log, self.owner, None, self.counters, reports_sessions=reports_sessions)
         self.router = Router(
             Ports(
                 ledger=self.ledger,
@@ -534,7 +536,7 @@ class Node:
             agent="wampha-test",
         )
         self.ledger.events = self.router
-        if not attends:  # disable session reports and the waits for them
+        if not reports_sessions:  # disable session reports and the waits for them
             self.router._session_updates._reported_at = math.inf
             self.router._session_updates.after = lambda do, **_: do()  # type: ignore[method-assign]
         if up:
@@ -614,7 +616,7 @@ class Cluster:
         assert isinstance(peer.one(), Subscribed)
         return peer
 
-    def attend(self, seconds: float = 0.05) -> None:
+    def report_sessions(self, seconds: float = 0.05) -> None:
         """Let every node report its sessions, and settle."""
         for _ in range(3):  # what follows from a report is reported by the next one
             for node in self.nodes.values():

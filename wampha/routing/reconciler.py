@@ -152,7 +152,7 @@ _DEFAULT_REVOKE_REASON: Final = "wampha.revoked"  # the reason if a snapshot ski
 class Watcher(Protocol):
     """The object that wants a row and is notified of the outcome."""
 
-    def waits(self) -> bool:
+    def is_pending(self) -> bool:
         """Return True if `confirmed` should be called. Checked whenever the table has the wanted row."""
 
     def confirmed(self, row_id: int) -> None:
@@ -268,7 +268,7 @@ class Rows:
         only_keys = all(isinstance(token, RowKey) for token in self._removals)
         self._awaiting.append((set(self._removals), callback if only_keys else partial(self.after_removals, callback)))
 
-    def standing(self, key: RowKey) -> int:
+    def confirmed_id(self, key: RowKey) -> int:
         """Return the row's id if it is confirmed and this node is serving (rules 22 and 23), else 0."""
         row = self._rows.get(key)
         table_row = None if row is None else self._agreed(row)
@@ -328,7 +328,7 @@ class Rows:
         for owner in [owner for owner in self._blocked if not self._may_be_dead(owner)]:
             self._due.update(self._blocked.pop(owner))
         self._reconcile_due(min(_RETRIES_PER_TICK, _FLIGHTS_MAX - self._flights))
-        self.claim()
+        self.notify_confirmed()
 
     def _reconcile_due(self, count: int) -> None:
         if count > len(self._due):
@@ -339,7 +339,7 @@ class Rows:
             if row is not None:
                 self._reconcile(row)
 
-    def claim(self) -> None:
+    def notify_confirmed(self) -> None:
         """Notify the watchers of newly confirmed rows. Call this when `safe` advances or the lease returns."""
         safe = self._ledger.safe
         if not self._unclaimed or self._unclaimed[0][0] > safe or not self._ledger.serving():
@@ -402,7 +402,7 @@ class Rows:
             self._propose(row, have)
         elif table_row is None:
             self._rows.pop(row.key, None)
-        elif row.watcher is not None and row.watcher.waits():
+        elif row.watcher is not None and row.watcher.is_pending():
             self._confirm(row, row.watcher, table_row)
         if self._removals and not dirty and (table_row is None or row.want != NOTHING):
             self.removal_done(row.key)

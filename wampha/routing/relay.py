@@ -22,7 +22,7 @@ from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.ports import Ports
 from wampha.routing.realm import Realm
 from wampha.routing.rpc.calls import Calls
-from wampha.routing.rpc.deferred_calls import not_delivered
+from wampha.routing.rpc.queued_calls import not_delivered
 from wampha.routing.rpc.rerouting import NotTaken
 from wampha.state.commands import Owner
 

@@ -127,7 +127,7 @@ class Router:
         self._internal_sessions.forget(name)
 
     def has_internal_calls(self, name: str) -> bool:
-        return self._internal_sessions.waits(name)
+        return self._internal_sessions.has_pending_calls(name)
 
     def reconfigure(self, realms: Iterable[RealmRules], templates: Iterable[RealmTemplate] = ()) -> None:
         """Replace the realms and templates. `access/policy_reload.py` describes the effect on open sessions."""
@@ -234,18 +234,18 @@ class Router:
 
     def safe_moved(self) -> None:
         """Send the acknowledgements that became due because all possible lease holders applied more (rule 22)."""
-        self._rows.claim()
+        self._rows.notify_confirmed()
         self._session_updates.notify_safe()
-        self._event_store_writer.claim()
+        self._event_store_writer.notify_confirmed()
         self._questions.retry()
         self._read_index.applied()
 
     def serving_changed(self, serving: bool) -> None:
         """Resume the work that waited for a lease, if this node has one again."""
         if serving:
-            self._rows.claim()
+            self._rows.notify_confirmed()
             self._session_updates.notify_safe()
-            self._event_store_writer.claim()
+            self._event_store_writer.notify_confirmed()
             self._calls.queued.release()
             self.session_manager.open_sessions()
             self._questions.retry(serving=True)

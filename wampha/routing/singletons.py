@@ -37,7 +37,7 @@ class Singleton:
         self.held = False
         self._candidate: Final = candidate
 
-    def waits(self) -> bool:
+    def is_pending(self) -> bool:
         return not self.held
 
     def confirmed(self, row_id: int) -> None:

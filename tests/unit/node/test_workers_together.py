@@ -128,7 +128,7 @@ def test_a_key_that_finds_its_row_full_is_not_shared(tables: int, monkeypatch: p
 
 
 @pytest.mark.parametrize(
-    ("ticket", "outcome"), [("wrong", {"Abort": 10, "SentBack": 30}), ("right", {"Welcome": 40})], ids=str
+    ("ticket", "outcome"), [("wrong", {"Abort": 10, "Reconnect": 30}), ("right", {"Welcome": 40})], ids=str
 )
 def test_parallel_logins_share_one_limit_at_all_workers_and_no_other_node(
     cluster: Cluster, tables: int, ticket: str, outcome: dict[str, int]

@@ -15,7 +15,7 @@ class Operator:
     """Sends kill requests to node `a`."""
 
     def __init__(self) -> None:
-        self.cluster = Cluster("a", "b", attends=True)
+        self.cluster = Cluster("a", "b", reports_sessions=True)
         node = self.cluster["a"]
         registry = node.router.session_manager.session_registry
         self.kills = Kills(ledger=node.ledger, session_updates=registry.session_updates, clock=node.clock)
@@ -23,7 +23,7 @@ class Operator:
 
     def join(self, name: str) -> Peer:
         peer = self.cluster[name].join()
-        self.cluster.attend()
+        self.cluster.report_sessions()
         return peer
 
     def ask(self, **query: str) -> None:

@@ -21,7 +21,7 @@ class Watch:
 
     def __init__(self, *names: str, without: str = "") -> None:
         """`without` names a node that runs an older version and does not know these queries."""
-        self.cluster = Cluster(*names, attends=True)
+        self.cluster = Cluster(*names, reports_sessions=True)
         self.lists = {name: self._lists(self.cluster[name]) for name in names if name != without}
         self.responses: list[HttpResponse] = []
 
@@ -50,7 +50,7 @@ class Watch:
     def join(self, node: str, **options: Any) -> Peer:
         peer = self.cluster[node].join(**options)
         assert peer.session
-        self.cluster.attend()
+        self.cluster.report_sessions()
         return peer
 
 

@@ -101,19 +101,19 @@ def test_general_access_is_enough_without_a_provider_and_check_warns(config: Con
 
 
 def test_a_component_that_has_registered_it_keeps_it_on_all_nodes_while_it_is_away(config: Config) -> None:
-    cluster = Cluster("a", "b", attends=True)
+    cluster = Cluster("a", "b", reports_sessions=True)
     home, other = (config.apply(cluster[name], components=[PROGRAM]) for name in "ab")
     early, provider = other.join(features=REVOCABLE), component(home)
     early.register("com.", match="prefix")
     early.register(URI)
-    cluster.attend()
+    cluster.report_sessions()
     provider.register(URI)
-    cluster.attend(0.5)
-    cluster.attend(0.5)
+    cluster.report_sessions(0.5)
+    cluster.report_sessions(0.5)
     assert [type(each) for each in early.take()] == [Registered, Registered, Revoked, Revoked]
     assert isinstance(provider.one(), Registered)
     provider.client_leaves()
-    cluster.attend()
+    cluster.report_sessions()
     assert_refused(config.apply(other, components=[PROGRAM]).join())
     config.apply(other).join().register(URI)  # the operator has removed the component
     cluster.settle()
@@ -157,14 +157,14 @@ def test_a_reload_revokes_registrations_of_a_procedure_that_it_reserves(config: 
 
 
 def test_a_resumed_session_loses_a_procedure_that_its_new_node_reserves(config: Config) -> None:
-    cluster = Cluster("a", "b", attends=True)
+    cluster = Cluster("a", "b", reports_sessions=True)
     user = config.apply(cluster["a"]).join(features=REVOCABLE, resumable=True)
     token = user.opening[0].details["resume_token"]
     user.register(URI)
-    cluster.attend()
+    cluster.report_sessions()
     user.client_leaves()
     back = config.apply(cluster["b"], NAMED).join(resume_session=user.session, resume_token=token, features=REVOCABLE)
-    cluster.attend()
+    cluster.report_sessions()
     welcome, revoked = back.take()
     assert welcome.session == user.session and isinstance(revoked, Revoked)
     assert cluster["b"].ledger.tables.registration("realm1", "exact", URI) is None

@@ -6,7 +6,7 @@ from typing import Any
 
 from autobahn.wamp import message as autobahn
 
-from tests.support.core import ALL, MEANT, Node, RecorderClient, SentBack, hello
+from tests.support.core import ALL, MEANT, Node, Reconnect, RecorderClient, hello
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.dynamic import Dynamic
 from wampha.auth.listener_methods import ListenerAuth
@@ -49,7 +49,7 @@ def attempt(
     client_handler.receive(hello(realm, authmethods=[method], authid=authid))
     if client.sent and not isinstance(client.sent[-1], (Abort, Welcome)):
         client_handler.receive(autobahn.Authenticate(ticket))
-    return None if isinstance(client.sent[-1], SentBack) else client.sent[-1]
+    return None if isinstance(client.sent[-1], Reconnect) else client.sent[-1]
 
 
 def test_a_throttled_name_is_rejected_even_with_the_right_secret() -> None:
@@ -162,7 +162,7 @@ def test_visitors_redirected_to_a_login_page_lock_no_one_out() -> None:
             if isinstance(client.sent[-1], Challenge):
                 client_handler.receive(autobahn.Authenticate(""))
                 authenticator.error(authenticator.one().request, "com.example.log_in_first")
-        assert isinstance(client.sent[-1], SentBack) == counts
+        assert isinstance(client.sent[-1], Reconnect) == counts
 
 
 def test_success_costs_nothing() -> None:
@@ -232,7 +232,7 @@ def test_every_failure_is_audited() -> None:
 
 
 def test_a_kill_is_audited() -> None:
-    node = Node(permissions=[ALL, MEANT], attends=True)
+    node = Node(permissions=[ALL, MEANT], reports_sessions=True)
     killer, victim = node.join(), node.join()
     killer.ask("wamp.session.kill", victim.session, reason="com.enough")
     for _ in range(3):

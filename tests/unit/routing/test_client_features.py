@@ -9,7 +9,7 @@ import pytest
 from autobahn.wamp import message as autobahn
 from autobahn.wamp.role import DEFAULT_CLIENT_ROLES
 
-from tests.support.core import ALL, MEANT, Cluster, Node, Peer, RecorderClient, SentBack
+from tests.support.core import ALL, MEANT, Cluster, Node, Peer, Reconnect, RecorderClient
 from tests.support.wire import Wire
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.principals import Principals
@@ -235,10 +235,10 @@ def test_a_session_of_a_node_that_stops_ends_in_a_way_that_the_client_notices(
     client = Library(node, details)
     client.client.kind = (transport, "json")
     node.router.close()
-    assert client.take() == [SentBack(STOPPING.message or "", clean)]
+    assert client.take() == [Reconnect(STOPPING.message or "", clean)]
 
 
-@pytest.mark.parametrize(("details", "told"), [(AUTOBAHN_JS, SentBack), (AUTOBAHN_PYTHON, Abort), (WAMPY, Abort)])
+@pytest.mark.parametrize(("details", "told"), [(AUTOBAHN_JS, Reconnect), (AUTOBAHN_PYTHON, Abort), (WAMPY, Abort)])
 def test_only_some_libraries_get_abort_for_a_temporary_refusal(details: Mapping[str, Any], told: type) -> None:
     node = Node()
     node.router.drain(spread_s=0.0, answer_s=0.0, done=lambda: None)

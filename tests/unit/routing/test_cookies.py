@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from autobahn.wamp import message as autobahn
 
-from tests.support.core import ALL, MEANT, Cluster, Node, RecorderClient, SentBack, hello
+from tests.support.core import ALL, MEANT, Cluster, Node, Reconnect, RecorderClient, hello
 from tests.unit.routing.test_resumption import RULES
 from tests.unit.routing.test_takeover import run
 from wampha.auth.cookie import LOGOUT, METHOD, Cookie, digest_of
@@ -230,7 +230,7 @@ def test_a_logout_stops_a_cookie_login_in_progress() -> None:
     first.log_out()
     cluster.settle()
     cluster["b"].ledger.serve(True)
-    assert isinstance(second.last, SentBack), "it may try again, and is asked for a proof then"
+    assert isinstance(second.last, Reconnect), "it may try again, and is asked for a proof then"
 
 
 def test_an_ordinary_goodbye_is_no_logout() -> None:
@@ -240,13 +240,13 @@ def test_an_ordinary_goodbye_is_no_logout() -> None:
 
 
 def test_a_kill_with_the_logout_reason_logs_out() -> None:
-    cluster = Cluster("a", "b", attends=True, permissions=[ALL, MEANT])
+    cluster = Cluster("a", "b", reports_sessions=True, permissions=[ALL, MEANT])
     Browser(cluster["a"], authid="joe")
-    cluster.attend()
+    cluster.report_sessions()
     admin = cluster["b"].join()
-    cluster.attend()
+    cluster.report_sessions()
     admin.ask("wamp.session.kill_by_authid", "joe", reason=LOGOUT)
-    cluster.attend()
+    cluster.report_sessions()
     assert isinstance(Browser(cluster["b"]).last, Abort)
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.core import Cluster, Node, Peer, RecorderClient, SentBack, auth_for, hello
+from tests.support.core import Cluster, Node, Peer, Reconnect, RecorderClient, auth_for, hello
 from wampha.messages.model import Error, Event, Invocation, Registered, Result
 from wampha.routing.sessions.drain import BEAT_S, RATE_MIN
 from wampha.routing.sessions.end_reasons import STOPPING
@@ -36,7 +36,7 @@ def gone(peers: list[Peer]) -> int:
 
 def last_messages(messages: list[Any]) -> list[Any]:
     """Return all messages before the close, which comes without GOODBYE."""
-    assert messages[-1] == SentBack(STOPPING.message or "", True)
+    assert messages[-1] == Reconnect(STOPPING.message or "", True)
     return messages[:-1]
 
 
@@ -93,7 +93,7 @@ def test_a_client_without_a_session_is_disconnected() -> None:
     drain = Drain(node)
     node.router.connected(clients[1], auth_for("user")).receive(hello())
     for client in clients:
-        assert client.take() == [SentBack(STOPPING.message or "", False)]
+        assert client.take() == [Reconnect(STOPPING.message or "", False)]
     drain.wait(1.0)
     assert drain.done == 1
 

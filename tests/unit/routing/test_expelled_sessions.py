@@ -24,13 +24,13 @@ KILLS: dict[str, Any] = {"kill": None, "kill_by_authid": "joe", "kill_by_authrol
 
 @pytest.fixture
 def cluster() -> Cluster:
-    return Cluster("a", "b", "c", resumption=RULES, attends=True, permissions=[ALL, MEANT])
+    return Cluster("a", "b", "c", resumption=RULES, reports_sessions=True, permissions=[ALL, MEANT])
 
 
 def logged_in(cluster: Cluster) -> Welcome:
     """Open joe's resumable session at node a, with a cookie."""
     welcome: Welcome = Browser(cluster["a"], authid="joe", resumable=True).last
-    cluster.attend()
+    cluster.report_sessions()
     return welcome
 
 
@@ -67,7 +67,7 @@ def assert_stays_out(cluster: Cluster, welcome: Welcome) -> None:
 @pytest.mark.parametrize("dies", ["before the call", "before the log has the kill"])
 def test_a_kill_ends_and_lists_a_session_whose_node_died(cluster: Cluster, procedure: str, dies: str) -> None:
     joe, admin = logged_in(cluster), cluster["c"].join()
-    cluster.attend()
+    cluster.report_sessions()
     if dies == "before the call":
         cluster.die("a")
     kill(admin, procedure, joe.session)
@@ -83,10 +83,10 @@ def test_a_kill_ends_and_lists_a_session_whose_node_died(cluster: Cluster, proce
 def test_killing_a_lost_session_publishes_no_event_and_spares_others(cluster: Cluster) -> None:
     logged_in(cluster)
     eva, admin = Browser(cluster["a"], SECOND, authid="eva", resumable=True).last, cluster["c"].join()
-    cluster.attend()
+    cluster.report_sessions()
     cluster.die("a")
     watcher = cluster.subscribed("b", "wamp.session.on_", match="prefix")
-    cluster.attend()
+    cluster.report_sessions()
     kill(admin, "kill_by_authid", 0)
     answer(cluster, admin)
     assert watcher.take() == []
@@ -124,7 +124,7 @@ def test_a_killed_session_that_an_older_node_resumes_is_killed_again(cluster: Cl
     if how == "revived":
         fact = Revive(*names, digest=table.locks.active()[joe.session].digest)
         cluster.die("a")
-    cluster.attend()
+    cluster.report_sessions()
     kill(admin, "kill", joe.session)
     cluster.hear("c")
     cluster["c"].ledger.commit()
@@ -165,7 +165,7 @@ def test_a_lost_session_stays_out_after_the_record_of_the_logout_expired(cluster
 
 def test_a_logout_that_a_snapshot_skips_ends_the_session(cluster: Cluster) -> None:
     browser = Browser(cluster["a"], authid="joe")
-    cluster.attend()
+    cluster.report_sessions()
     Browser(cluster["c"]).log_out()
     cluster["c"].ledger.commit()
     cluster["a"].ledger.install(cluster["c"].ledger.machine, cluster["c"].ledger.applied)
@@ -203,7 +203,7 @@ def shuffle(cluster: Cluster, chance: random.Random, steps: int) -> None:
 @pytest.mark.parametrize("how", ["kill", "logout"])
 def test_a_session_stays_out_however_its_resume_races_with_its_end(how: str) -> None:
     for seed in range(60):
-        cluster = Cluster("a", "b", "c", resumption=RULES, attends=True, permissions=[ALL, MEANT])
+        cluster = Cluster("a", "b", "c", resumption=RULES, reports_sessions=True, permissions=[ALL, MEANT])
         chance, joe, admin = random.Random(seed), logged_in(cluster), cluster["c"].join()
         program = resuming(cluster["b"], joe)
         shuffle(cluster, chance, chance.randrange(150))
@@ -243,7 +243,7 @@ def test_the_meta_api_shows_the_address_of_the_new_connection(
 ) -> None:
     joe, admin = logged_in(cluster), cluster["c"].join()
     watcher = cluster.subscribed("c", "wamp.session.on_", match="prefix")
-    cluster.attend()
+    cluster.report_sessions()
     watcher.take()
     monkeypatch.setattr(RecorderClient, "describe", lambda _: "tcp4:192.0.2.9:1 rawsocket cbor")
     resuming(cluster[name], joe)
@@ -259,7 +259,10 @@ def test_the_meta_api_shows_the_address_of_the_new_connection(
 def test_details_like_crossbar_show_the_headers_of_the_new_connection(
     monkeypatch: pytest.MonkeyPatch, name: str, headers: dict[str, str]
 ) -> None:
-    cluster, transport = Cluster("a", "b", attends=True), {"http_headers_received": {"x-forwarded-for": "192.0.2.8"}}
+    cluster, transport = (
+        Cluster("a", "b", reports_sessions=True),
+        {"http_headers_received": {"x-forwarded-for": "192.0.2.8"}},
+    )
     rules = RealmRules("realm1", {"user": Permissions((ALL,))}, resumption=RULES, sessions_like_crossbar=True)
     for node in cluster.nodes.values():
         node.router.reconfigure([rules])

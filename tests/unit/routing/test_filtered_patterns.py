@@ -94,17 +94,17 @@ def test_a_reload_applies_at_once_to_existing_subscriptions() -> None:
 
 
 def test_filtering_continues_after_a_session_migrates() -> None:
-    cluster = Cluster("a", "b", attends=True)
+    cluster = Cluster("a", "b", reports_sessions=True)
     for node in cluster.nodes.values():
         node.router.reconfigure([realm(resumption=ResumptionRules(30.0, 100_000, 10))])
     one = cluster["a"].join(resumable=True)
     one.subscribe("com.", match="prefix")
     cluster.commit()
-    cluster.attend()
+    cluster.report_sessions()
     one.client_leaves()
     back = Peer(cluster["b"], resume_session=one.session, resume_token=one.opening[0].details["resume_token"])
     for _ in range(20):
-        cluster.attend(0.2)
+        cluster.report_sessions(0.2)
     publisher = cluster["a"].join(role="other")
     back.take()
     publisher.publish("com.secret.x")

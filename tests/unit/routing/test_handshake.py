@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from autobahn.wamp import message as autobahn
 
-from tests.support.core import Node, Peer, RecorderClient, SentBack, auth_for, hello
+from tests.support.core import Node, Peer, Reconnect, RecorderClient, auth_for, hello
 from wampha.errors import ProtocolViolation, SessionUnavailable, Unavailable
 from wampha.messages.model import (
     NO_OPTIONS,
@@ -133,7 +133,7 @@ def test_a_role_that_the_realm_does_not_have_is_refused(node: Node) -> None:
 def test_a_temporary_refusal_sends_no_abort_because_clients_treat_it_as_final(node: Node) -> None:
     client, client_handler = connect(node)
     client_handler.refused(SessionUnavailable(Unavailable.uri, "Not yet."))
-    assert client.take() == [SentBack("Not yet.", False)]
+    assert client.take() == [Reconnect("Not yet.", False)]
     assert node.counters["hello_refused"] == 1
 
 
@@ -353,7 +353,7 @@ def test_a_long_suspension_disconnects_clients_without_a_session(node: Node) -> 
     node.ledger.serve(False)
     assert client.take() == [], "the lease may be back in a moment"
     node.router.refuse_new_clients()
-    assert client.take() == [SentBack(SUSPENDED.message or "", False)]
+    assert client.take() == [Reconnect(SUSPENDED.message or "", False)]
     client_handler.receive(hello())
     assert client.sent == [] and kept.take() == []
     node.ledger.serve(True)
@@ -367,8 +367,8 @@ def test_closing_the_router_disconnects_all_clients_without_goodbye(node: Node) 
     proposed = len(node.ledger.proposed)
     node.router.close()
     for peer in (ours, theirs):
-        assert peer.take() == [SentBack(STOPPING.message or "", True)]
-    assert waiting.take() == [SentBack(STOPPING.message or "", False)]
+        assert peer.take() == [Reconnect(STOPPING.message or "", True)]
+    assert waiting.take() == [Reconnect(STOPPING.message or "", False)]
     assert len(node.ledger.proposed) == proposed, "the rows go with the incarnation, in one entry"
 
 
@@ -385,7 +385,7 @@ def test_rule_4_a_fenced_node_ends_every_session_and_forgets_what_it_had() -> No
     node.ledger.owner = Owner(node.owner.name, 99)
     node.router.fenced("this node was cut off")
     for peer in (subscriber, callee, caller, waiting):
-        assert peer.take()[-1] == SentBack("This node was cut off; connect to another node.", True)
+        assert peer.take()[-1] == Reconnect("This node was cut off; connect to another node.", True)
     assert node.router.sessions() == 0
     assert node.counters["calls"] == node.counters["calls_ended"] == 1
     _, outcome = node.ledger.forget()

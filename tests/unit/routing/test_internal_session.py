@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from autobahn.wamp import message as autobahn
 
-from tests.support.core import Cluster, Node, Peer, RecorderClient, SentBack, hello
+from tests.support.core import Cluster, Node, Peer, Reconnect, RecorderClient, hello
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.dynamic import Dynamic
 from wampha.auth.listener_methods import ListenerAuth
@@ -47,7 +47,7 @@ class Guest:
 
     def sent_away(self) -> bool:
         """Return True if the connection closed without ABORT, so that the client retries."""
-        assert all(isinstance(message, SentBack) for message in self.client.take())
+        assert all(isinstance(message, Reconnect) for message in self.client.take())
         return self.client.finished
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from tests.support.core import ALL, AtOnce, FakeClock, Peer, RecorderClient, RecorderOutbox, SentBack, auth_for, hello
+from tests.support.core import ALL, AtOnce, FakeClock, Peer, Reconnect, RecorderClient, RecorderOutbox, auth_for, hello
 from wampha.auth.steps import RandomSource
 from wampha.ledger.local import LocalLedger
 from wampha.limits import Limits
@@ -95,7 +95,7 @@ def test_a_clean_stop_ends_every_connection_and_leaves() -> None:
     node.clock.advance(0)
     node.router.close()
     node.ledger.leave(lambda: None)
-    assert isinstance(peer.one(), SentBack)
+    assert isinstance(peer.one(), Reconnect)
     assert node.ledger.tables.up == {}
     node.ledger.stop()
     assert node.clock.pending() == 0

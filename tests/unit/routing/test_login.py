@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from autobahn.wamp import message as autobahn
 
-from tests.support.core import Node, RecorderClient, SentBack, hello
+from tests.support.core import Node, Reconnect, RecorderClient, hello
 from tests.unit.auth.test_scram import verifier
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth
@@ -75,7 +75,7 @@ class Guest:
 
     def sent_back(self) -> bool:
         """Return True if the connection was closed without ABORT, so that the client reconnects."""
-        return isinstance(self.one(), SentBack) and self.client.finished
+        return isinstance(self.one(), Reconnect) and self.client.finished
 
     def refused(self) -> str:
         abort = self.one()

@@ -58,7 +58,7 @@ class Device(RecorderClient):
 
     @property
     def state(self) -> str:
-        """Welcome, Abort (wrong), SentBack (not checked), or Challenge or None while it waits."""
+        """Welcome, Abort (wrong), Reconnect (not checked), or Challenge or None while it waits."""
         return type(self.sent[-1]).__name__ if self.sent else "None"
 
 
@@ -100,7 +100,7 @@ def test_only_ten_parallel_guesses_are_hashed(node: Node, by: ListenerAuth, meth
     devices = [Device(node, by, "wrong", method=method) for _ in range(30)]
     assert len(later.jobs) == 10
     calculate(node, later)
-    assert states(devices) == {"Abort": 10, "SentBack": 20}
+    assert states(devices) == {"Abort": 10, "Reconnect": 20}
     assert (node.counters["authentications_throttled"], later.jobs) == (20, [])
 
 
@@ -109,7 +109,7 @@ def test_an_authenticator_gets_only_ten_parallel_guesses(node: Node, method: str
     authenticator, by = authenticator_of(node), methods(**{method: DYNAMIC})
     devices = [Device(node, by, "wrong", method=method) for _ in range(30)]
     assert [answer(node, authenticator, authenticator.take()) for _ in range(2)] == [10, 0]
-    assert states(devices) == {"Abort": 10, "SentBack": 20}
+    assert states(devices) == {"Abort": 10, "Reconnect": 20}
 
 
 def test_parallel_guesses_under_many_names_stop_at_the_limit_of_the_address() -> None:
@@ -117,7 +117,7 @@ def test_parallel_guesses_under_many_names_stop_at_the_limit_of_the_address() ->
     later = threads(node)
     devices = [Device(node, HASHED, "wrong", authid=f"name{number}") for number in range(20)]
     calculate(node, later)
-    assert states(devices) == {"Abort": 5, "SentBack": 15}
+    assert states(devices) == {"Abort": 5, "Reconnect": 15}
 
 
 def test_a_fleet_with_one_name_and_address_logs_in(node: Node) -> None:
@@ -148,11 +148,11 @@ def test_a_right_guess_does_not_overtake_ten_slower_wrong_ones(node: Node) -> No
     assert (first.state, right.state) == ("Welcome", "Challenge")
     answer(node, authenticator, [*slow, tenth])
     assert states(wrong) == {"Abort": 10}
-    assert right.state == last.state == "SentBack"  # at the same moment, whatever the authenticator has answered
+    assert right.state == last.state == "Reconnect"  # at the same moment, whatever the authenticator has answered
 
 
 @pytest.mark.parametrize("noticed", [True, False])
-@pytest.mark.parametrize(("ticket", "then"), [("wrong", "SentBack"), ("right", "Challenge")])
+@pytest.mark.parametrize(("ticket", "then"), [("wrong", "Reconnect"), ("right", "Challenge")])
 def test_a_guess_counts_if_the_client_leaves_before_the_answer(
     node: Node, ticket: str, then: str, noticed: bool
 ) -> None:
@@ -171,7 +171,7 @@ def test_a_wrong_signature_counts_if_the_client_leaves_during_the_key_derivation
     threads(node)
     for _ in range(10):
         Device(node, SALTED, "wrong", method="wampcra").handler.lost()
-    assert Device(node, SALTED, "wrong", method="wampcra").state == "SentBack"
+    assert Device(node, SALTED, "wrong", method="wampcra").state == "Reconnect"
 
 
 def test_logins_that_wait_for_an_absent_authenticator_do_not_block_its_own_login() -> None:
@@ -185,7 +185,7 @@ def test_a_shared_authenticator_counts_a_name_over_all_realms(node: Node) -> Non
     authenticator, by = authenticator_of(node), methods(ticket={**DYNAMIC, "authenticator-realm": "realm1"})
     devices = [Device(node, by, "wrong", realm=realm) for realm in ("realm1", "realm2", "invented") * 10]
     answer(node, authenticator, authenticator.take())
-    assert states(devices) == {"Abort": 10, "SentBack": 20}
+    assert states(devices) == {"Abort": 10, "Reconnect": 20}
 
 
 def test_a_device_with_an_old_ticket_blocks_no_other_address(node: Node) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.core import Node, Peer, SentBack
+from tests.support.core import Node, Peer, Reconnect
 from wampha.messages.model import Error, Unregistered
 from wampha.state.commands import Outcome, Owner
 
@@ -96,7 +96,7 @@ def test_fencing_ends_the_session_and_no_answer_follows(request_of: Request) -> 
     send()
     node.ledger.owner = Owner(node.owner.name, 99)
     node.router.fenced("this node was cut off")
-    assert peer.take() == [SentBack("This node was cut off; connect to another node.", True)]
+    assert peer.take() == [Reconnect("This node was cut off; connect to another node.", True)]
     while node.ledger.queue:
         node.ledger.forget()[1](Outcome.UNKNOWN)
     pass_time(node, 2 * node.limits.decide_timeout_s)

@@ -394,7 +394,7 @@ def test_a_session_that_is_about_to_end_has_no_permissions(monkeypatch: pytest.M
 def moved(there: RealmRules) -> tuple[list[Any], Cluster]:
     """Resume a session with two subscriptions at a node with these rules, and return its messages."""
     resumption = ResumptionRules(30.0, 100_000, 10)
-    cluster = Cluster("a", "b", attends=True)
+    cluster = Cluster("a", "b", reports_sessions=True)
     cluster["a"].router.reconfigure([realm1(resumption=resumption)])
     cluster["b"].router.reconfigure([there])
     user = cluster["a"].join(features=REVOCABLE, resumable=True)
@@ -402,12 +402,12 @@ def moved(there: RealmRules) -> tuple[list[Any], Cluster]:
         user.subscribe(topic)
         cluster.commit()
         assert isinstance(user.one(), Subscribed)
-    cluster.attend()
+    cluster.report_sessions()
     token = user.opening[0].details["resume_token"]
     user.client_leaves()
     back = Peer(cluster["b"], features=REVOCABLE, resume_session=user.session, resume_token=token)
     for _ in range(20):
-        cluster.attend(0.2)
+        cluster.report_sessions(0.2)
     return back.take(), cluster
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.core import Node, SentBack
+from tests.support.core import Node, Reconnect
 from tests.unit.routing.test_handshake import connect
 from wampha.messages.model import Registered
 from wampha.state.commands import RemoveRegistration, RemoveRoute
@@ -66,7 +66,7 @@ def test_sessions_of_a_dead_incarnation_end_at_once_and_are_notified_over_severa
     assert sum(peer.client.finished for peer in peers) == 500
     node.clock.advance(0)
     for peer in peers:
-        assert isinstance(peer.one(), SentBack)
+        assert isinstance(peer.one(), Reconnect)
 
 
 def test_calls_of_a_dead_incarnation_end_at_once_and_are_answered_before_the_end() -> None:
@@ -84,8 +84,8 @@ def test_calls_of_a_dead_incarnation_end_at_once_and_are_answered_before_the_end
     for caller, request in zip(callers, requests, strict=True):
         error, end = caller.take()
         assert (error.request, error.error) == (request, "wamp.error.canceled")
-        assert isinstance(end, SentBack)
-    assert [type(message) for message in callee.take()] == [SentBack]
+        assert isinstance(end, Reconnect)
+    assert [type(message) for message in callee.take()] == [Reconnect]
 
 
 def offered(node: Node) -> int:

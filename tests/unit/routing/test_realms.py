@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.core import ALL, Cluster, Node, Peer, SentBack
+from tests.support.core import ALL, Cluster, Node, Peer, Reconnect
 from tests.unit.routing.test_authentication import attempt
 from wampha.auth.listener_methods import listener_auth
 from wampha.auth.steps import CallProcedure, ProcedureResult
@@ -46,7 +46,7 @@ def refused(node: Node, realm: str, **options: Any) -> str:
 
 def too_many(node: Node, realm: str) -> bool:
     """Return True if a new client is disconnected without ABORT, so that it retries later."""
-    return isinstance(node.join(realm=realm).opening[0], SentBack)
+    return isinstance(node.join(realm=realm).opening[0], Reconnect)
 
 
 def pass_s(node: Node, seconds: float) -> None:
@@ -68,7 +68,7 @@ def test_a_principal_is_assigned_to_its_dynamic_realm() -> None:
 
 
 def test_a_join_creates_the_realm_and_it_works_like_any_other() -> None:
-    node = templated(Node(attends=True))
+    node = templated(Node(reports_sessions=True))
     assert there(node) == set()
     one, two = node.join(realm="tenants.a"), node.join(realm="tenants.a")
     assert isinstance(one.opening[0], Welcome)
@@ -142,7 +142,7 @@ def test_the_number_of_realms_is_limited_and_refused_clients_can_retry() -> None
 
 
 def cluster(**options: Any) -> Cluster:
-    made = Cluster("a", "b", "c", attends=True, **options)
+    made = Cluster("a", "b", "c", reports_sessions=True, **options)
     for node in made.nodes.values():
         templated(node, template(resumption=ResumptionRules(30.0, 100_000, 10)))
     return made
@@ -160,7 +160,7 @@ def test_it_is_the_same_realm_on_all_nodes() -> None:
     nodes.settle()
     assert isinstance(one.one(), Event)
     assert isinstance(two.one(), Invocation)
-    nodes.attend()
+    nodes.report_sessions()
     two.ask("wamp.session.count")
     nodes.hear("b")
     assert two.one().payload.args() == [2]
@@ -170,7 +170,7 @@ def test_it_is_the_same_realm_on_all_nodes() -> None:
 def test_the_limit_counts_the_realms_of_all_nodes() -> None:
     nodes = cluster(limits=Limits(dynamic_realms_max=1))
     nodes["a"].join(realm="tenants.x")
-    nodes.attend()
+    nodes.report_sessions()
     assert too_many(nodes["b"], "tenants.y")
     assert isinstance(nodes["b"].join(realm="tenants.x").opening[0], Welcome)
 
@@ -178,12 +178,12 @@ def test_the_limit_counts_the_realms_of_all_nodes() -> None:
 def test_a_session_resumes_on_a_node_that_did_not_know_its_realm() -> None:
     nodes = cluster()
     one = nodes["a"].join(realm="tenants.x", resumable=True)
-    nodes.attend()
+    nodes.report_sessions()
     token = one.opening[0].details["resume_token"]
     one.client_leaves()
     back = Peer(nodes["b"], realm="tenants.x", resume_session=one.session, resume_token=token)
     for _ in range(20):
-        nodes.attend(0.2)
+        nodes.report_sessions(0.2)
     (welcome,) = [each for each in back.take() if isinstance(each, Welcome)]
     assert welcome.session == one.session
     assert there(nodes["b"]) == {"tenants.x"}
@@ -289,11 +289,11 @@ def test_a_realm_stays_until_its_routes_are_withdrawn() -> None:
         peer.subscribe(topic)
         nodes.commit()
         assert isinstance(peer.one(), Subscribed)
-    nodes.attend()
+    nodes.report_sessions()
     one.client_leaves()
     pass_s(nodes["a"], LINGER_S + 3)  # and the cluster decides nothing
     assert there(nodes["a"]) == {"tenants.x"}
-    nodes.attend()
+    nodes.report_sessions()
     pass_s(nodes["a"], 2)
     assert there(nodes["a"]) == set()
     nodes.settle()
@@ -332,7 +332,7 @@ def test_opening_a_realm_does_not_recheck_the_existing_ones(monkeypatch: pytest.
     nodes = cluster(limits=Limits(dynamic_realms_max=250))
     for number in range(200):
         nodes["a"].join(realm=f"tenants.{number}")
-    nodes.attend()
+    nodes.report_sessions()
     node = nodes["b"]
     looked_for: list[str] = []
     template_of = node.router._all_realms._template

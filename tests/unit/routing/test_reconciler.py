@@ -21,7 +21,7 @@ class Watcher:
         self.told: list[int | str] = []
         self.waiting = False
 
-    def waits(self) -> bool:
+    def is_pending(self) -> bool:
         return self.waiting
 
     def confirmed(self, row_id: int) -> None:
@@ -63,7 +63,7 @@ class Events:
     def __init__(self, rows: Rows) -> None:
         self.applied = rows.applied
         self.installed = rows.installed
-        self.safe_moved = rows.claim
+        self.safe_moved = rows.notify_confirmed
 
 
 @pytest.fixture
@@ -109,13 +109,13 @@ def test_rule_32_an_outcome_that_is_not_known_makes_the_row_dirty(bench: Bench, 
     bench.ledger.apply()
     outcome(doubt)
     assert bench.owned()
-    assert bench.rows.standing(KEY) == 0
+    assert bench.rows.confirmed_id(KEY) == 0
     assert bench.watcher.told == []
     bench.rows.ticked()
     assert bench.proposed() == [(AddRoute, 1), (AddRoute, 2)], "sent although the table looks right"
     bench.ledger.commit()
     assert bench.watcher.told == [2]
-    assert bench.rows.standing(KEY) == 2
+    assert bench.rows.confirmed_id(KEY) == 2
 
 
 def test_rule_32_a_stale_removal_that_is_applied_late_has_no_effect(bench: Bench) -> None:
@@ -126,7 +126,7 @@ def test_rule_32_a_stale_removal_that_is_applied_late_has_no_effect(bench: Bench
     outcome(Outcome.UNKNOWN)
     bench.want()
     bench.ledger.commit()
-    assert bench.rows.standing(KEY) == 2
+    assert bench.rows.confirmed_id(KEY) == 2
     bench.log.append(removal)
     bench.ledger.apply()
     assert bench.owned()
@@ -212,13 +212,13 @@ def test_rows_of_others_are_left_alone(bench: Bench) -> None:
 def test_rule_32_after_a_snapshot_every_row_is_proposed_again(bench: Bench) -> None:
     bench.want()
     bench.ledger.commit()
-    assert bench.rows.standing(KEY) == 2
+    assert bench.rows.confirmed_id(KEY) == 2
     bench.ledger.install(bench.ledger.machine, bench.ledger.applied)
-    assert bench.rows.standing(KEY) == 0
+    assert bench.rows.confirmed_id(KEY) == 0
     bench.rows.ticked()
     bench.ledger.commit()
     assert bench.proposed() == [(AddRoute, 1), (AddRoute, 2)]
-    assert bench.rows.standing(KEY) == 2, "under the same id"
+    assert bench.rows.confirmed_id(KEY) == 2, "under the same id"
 
 
 def test_rule_32_a_snapshot_puts_all_rows_in_doubt_and_they_are_checked_in_portions(
@@ -233,13 +233,13 @@ def test_rule_32_a_snapshot_puts_all_rows_in_doubt_and_they_are_checked_in_porti
         bench.rows._number += 1
     bench.ledger.machine.take_changes()
     bench.ledger.install(bench.ledger.machine, bench.ledger.applied)
-    assert not any(bench.rows.standing(key) for key in keys)
+    assert not any(bench.rows.confirmed_id(key) for key in keys)
     proposed = len(bench.ledger.proposed)
     for expected in (500, 1000, 1100):
         bench.rows.ticked()
         assert len(bench.ledger.proposed) - proposed == expected
     bench.ledger.commit()
-    assert all(bench.rows.standing(key) for key in keys)
+    assert all(bench.rows.confirmed_id(key) for key in keys)
     assert len(bench.ledger.tables.routes["r"]) == 700
     bench.rows.ticked()
     assert len(bench.ledger.proposed) - proposed == 1100
@@ -264,12 +264,12 @@ def test_rule_22_a_row_is_confirmed_when_its_index_is_safe(bench: Bench) -> None
     bench.want()
     bench.ledger.commit()
     assert bench.watcher.told == []
-    assert bench.rows.standing(KEY) == 0
+    assert bench.rows.confirmed_id(KEY) == 0
     bench.ledger.claim(1)
     assert bench.watcher.told == []
     bench.ledger.claim(2)
     assert bench.watcher.told == [2]
-    assert bench.rows.standing(KEY) == 2
+    assert bench.rows.confirmed_id(KEY) == 2
 
 
 def test_rule_22_no_row_is_confirmed_while_the_node_does_not_serve(bench: Bench) -> None:
@@ -277,9 +277,9 @@ def test_rule_22_no_row_is_confirmed_while_the_node_does_not_serve(bench: Bench)
     bench.want()
     bench.ledger.commit()
     assert bench.watcher.told == []
-    assert bench.rows.standing(KEY) == 0
+    assert bench.rows.confirmed_id(KEY) == 0
     bench.ledger.is_serving = True
-    bench.rows.claim()
+    bench.rows.notify_confirmed()
     assert bench.watcher.told == [2]
 
 

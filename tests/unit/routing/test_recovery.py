@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.core import Cluster, Peer, SentBack
+from tests.support.core import Cluster, Peer, Reconnect
 from tests.unit.routing.test_resumption import GRACE_S, NO_GAP, RULES, gap_of, joined, number, numbers, token_of
 from tests.unit.routing.test_takeover import arrived, asking, at_rest, moved, refusal, registered, run, subscribed
 from wampha.messages.model import Welcome
@@ -14,7 +14,7 @@ from wampha.state.session_updates import SESSION, Kill
 
 @pytest.fixture
 def cluster() -> Cluster:
-    return Cluster("a", "b", "c", resumption=RULES, attends=True)
+    return Cluster("a", "b", "c", resumption=RULES, reports_sessions=True)
 
 
 def reported(cluster: Cluster) -> None:
@@ -132,7 +132,7 @@ def test_an_undecided_recovery_is_refused_temporarily(cluster: Cluster) -> None:
     for _ in range(3):
         cluster["b"].clock.advance(5.0)
         cluster["b"].router.ticked()
-    assert isinstance(again.one(), SentBack)
+    assert isinstance(again.one(), Reconnect)
     reported(cluster)  # the Revive is applied after all, but its client has left
     assert len(cluster["c"].ledger.tables.session_table) == 0
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from autobahn.wamp import message as autobahn
 
-from tests.support.core import EVERYTHING, Node, Peer, SentBack
+from tests.support.core import EVERYTHING, Node, Peer, Reconnect
 from wampha.limits import MIB, Limits
 from wampha.messages.model import Abort, Error, Event, Goodbye, Interrupt, Invocation, Result, Subscribed, Welcome
 from wampha.messages.payload import Payload
@@ -387,7 +387,7 @@ def test_a_fenced_node_keeps_no_detached_sessions(node: Node) -> None:
     peer.client_handler.lost()
     node.router.fenced("it was declared dead")
     assert node.router.sessions() == 0
-    assert type(other.one()) is SentBack
+    assert type(other.one()) is Reconnect
     refused(back(node, peer))
 
 
@@ -396,7 +396,7 @@ def test_a_stopping_node_keeps_no_detached_sessions(node: Node) -> None:
     peer.client_handler.lost()
     node.router.drain(spread_s=1.0, answer_s=1.0, done=lambda: None)
     other.client_handler.lost()
-    assert type(back(node, peer).opening[0]) is SentBack
+    assert type(back(node, peer).opening[0]) is Reconnect
     node.router.close()
     assert node.router.sessions() == 0
 
@@ -405,7 +405,7 @@ def test_a_suspended_node_keeps_sessions_but_resumes_none(node: Node) -> None:
     peer = joined(node)
     peer.client_handler.lost()
     node.ledger.serve(False)
-    assert type(back(node, peer).opening[0]) is SentBack
+    assert type(back(node, peer).opening[0]) is Reconnect
     node.ledger.serve(True)
     assert back(node, peer).session == peer.session
 
@@ -524,7 +524,7 @@ def test_a_resumed_session_ends_if_its_queue_overflows() -> None:
     for _ in range(10):
         publisher.publish("a", KIB)
     node.clock.advance(0)
-    assert (type(again.take()[-1]), node.router.sessions()) == (SentBack, 1)
+    assert (type(again.take()[-1]), node.router.sessions()) == (Reconnect, 1)
     assert not session.open
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from autobahn.wamp import message as autobahn
 
-from tests.support.core import ALL, Cluster, Node, RecorderClient, SentBack, hello
+from tests.support.core import ALL, Cluster, Node, Reconnect, RecorderClient, hello
 from tests.unit.routing.test_cookies import approve_everybody, path
 from tests.unit.routing.test_recovery import reported
 from tests.unit.routing.test_resumption import RULES
@@ -87,7 +87,7 @@ def change(node: Node, principals: Any = None, **methods: Any) -> None:
 @pytest.fixture
 def cluster() -> Cluster:
     roles = {"other": Permissions((ALL,))}
-    cluster = Cluster("a", "b", "c", resumption=RULES, attends=True, roles=roles)
+    cluster = Cluster("a", "b", "c", resumption=RULES, reports_sessions=True, roles=roles)
     for node in cluster.nodes.values():
         node.listener_auths[:] = [listener()]
     return cluster
@@ -120,7 +120,7 @@ def test_a_login_in_progress_retries_with_the_new_principals(cluster: Cluster, c
     assert isinstance(joe.last, Challenge)
     change(node, CHANGES[changed])
     joe.say("right")
-    assert isinstance(joe.last, SentBack) and node.router.sessions() == 0
+    assert isinstance(joe.last, Reconnect) and node.router.sessions() == 0
     again = Client(node)
     if changed == "another role":
         assert again.welcome.details["authrole"] == "other"

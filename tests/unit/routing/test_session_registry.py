@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.core import ALL, MEANT, Cluster, Node, SentBack
+from tests.support.core import ALL, MEANT, Cluster, Node, Reconnect
 from wampha.messages.model import Goodbye
 from wampha.routing.sessions import session_updates as reporting
 from wampha.routing.sessions.end_reasons import ID_TAKEN
@@ -12,7 +12,7 @@ from wampha.state.session_updates import Bequeath, End, Join, Modify
 
 
 def nodes() -> Cluster:
-    return Cluster("a", "b", attends=True, permissions=(ALL, MEANT))
+    return Cluster("a", "b", reports_sessions=True, permissions=(ALL, MEANT))
 
 
 def rows(node: Node, realm: str = "realm1") -> list[int]:
@@ -32,10 +32,10 @@ def test_welcome_does_not_wait_for_the_session_to_reach_all_nodes() -> None:
     peer = cluster["a"].join()
     assert peer.session
     assert rows(cluster["b"]) == []
-    cluster.attend()
+    cluster.report_sessions()
     assert rows(cluster["a"]) == rows(cluster["b"]) == [peer.session]
     peer.client_leaves()
-    cluster.attend()
+    cluster.report_sessions()
     assert rows(cluster["a"]) == rows(cluster["b"]) == []
 
 
@@ -76,7 +76,7 @@ def test_a_session_can_join_and_leave_within_one_report() -> None:
     a.join()
     for _ in range(2):
         a.join().client_leaves()
-    cluster.attend()
+    cluster.report_sessions()
     assert [kinds(report) for report in session_updates(a)] == [[Join, Join, End, Join, End]]
 
 
@@ -93,7 +93,7 @@ def test_a_report_of_unknown_outcome_is_repeated_unchanged_and_takes_effect_once
     again, _ = a.ledger.queue[0]
     assert again == lost
     a.log.append(lost)  # the first proposal is committed after all, before the second
-    cluster.attend()
+    cluster.report_sessions()
     assert rows(a) == rows(b) == []
     assert a.counters["commands_stale"] == b.counters["commands_stale"] == 1
     assert [kinds(report) for report in session_updates(a)] == [[Join], [Join], [End]]
@@ -107,7 +107,7 @@ def test_a_missing_outcome_does_not_block_reports_once_the_table_shows_it() -> N
     command, _ = a.ledger.forget()
     a.log.append(command)
     a.join()
-    cluster.attend()
+    cluster.report_sessions()
     assert len(rows(cluster["b"])) == 2
 
 
@@ -116,9 +116,9 @@ def test_a_migrated_session_is_listed_once_and_unchanged() -> None:
     a, b = (cluster[name].router.session_manager for name in "ab")
     session = a.sessions[cluster["a"].join().session]
     a.session_registry.session_updates.report(Modify("realm1", session.id, {"colour": "red"}))
-    cluster.attend()
+    cluster.report_sessions()
     b.session_registry.came(session, join_of(session, "tcp4:192.0.2.1:50000 websocket json"))
-    cluster.attend()
+    cluster.report_sessions()
     (member,) = cluster["a"].ledger.tables.session_table
     assert (member.owner.name, member.more) == ("b", {"colour": "red"})
 
@@ -128,7 +128,7 @@ def test_a_duplicate_id_on_the_same_node_is_refused() -> None:
     draw(a, [77, 77])
     first, second = a.join(), a.join()
     assert first.session == 77
-    assert isinstance(second.opening[0], SentBack), "the client reconnects and gets another id"
+    assert isinstance(second.opening[0], Reconnect), "the client reconnects and gets another id"
     assert a.router.sessions() == 1
 
 
@@ -138,8 +138,8 @@ def test_of_two_sessions_with_one_id_the_later_is_ended_and_the_first_stays() ->
         draw(node, [77])
     first, second = cluster["a"].join(), cluster["b"].join()
     assert first.session == second.session == 77
-    cluster.attend()
-    assert second.take() == [SentBack(ID_TAKEN.message or "", True)], "the client reconnects and gets another id"
+    cluster.report_sessions()
+    assert second.take() == [Reconnect(ID_TAKEN.message or "", True)], "the client reconnects and gets another id"
     assert not first.take()
     assert rows(cluster["a"]) == rows(cluster["b"]) == [77]
     assert cluster["a"].ledger.tables.session_table.owned(cluster["a"].owner)
@@ -164,7 +164,7 @@ def test_sessions_of_a_dead_incarnation_are_removed_and_reports_restart() -> Non
     cluster = nodes()
     a = cluster["a"]
     a.join()
-    cluster.attend()
+    cluster.report_sessions()
     cluster.log.append(Lead(2, "b"))
     cluster.log.append(Down(a.owner, 2))
     a.ledger.owner = Owner("a", 2)
@@ -173,7 +173,7 @@ def test_sessions_of_a_dead_incarnation_are_removed_and_reports_restart() -> Non
     cluster.settle()
     assert rows(cluster["b"]) == []
     peer = a.join()
-    cluster.attend()
+    cluster.report_sessions()
     assert rows(a) == rows(cluster["b"]) == [peer.session]
     assert session_updates(a)[-1].number == 1
 
@@ -182,7 +182,7 @@ def test_a_node_that_leaves_reports_nothing_more() -> None:
     cluster = nodes()
     a = cluster["a"]
     peer = a.join()
-    cluster.attend()
+    cluster.report_sessions()
     a.router.close()
     assert peer.client.finished
     a.tick()
@@ -196,14 +196,14 @@ def test_a_kill_inside_a_snapshot_ends_the_session() -> None:
     cluster = nodes()
     a, b = cluster["a"], cluster["b"]
     killed, killer = a.join(), b.join()
-    cluster.attend()
+    cluster.report_sessions()
     killer.ask("wamp.session.kill", killed.session)
     cluster.hear("b")
     b.ledger.commit()
     a.ledger.install(b.ledger.machine, b.ledger.applied)
     (goodbye,) = killed.take()
     assert (goodbye.reason, goodbye.details) == ("wamp.close.killed", {})
-    cluster.attend()
+    cluster.report_sessions()
     assert rows(a) == rows(b) == [killer.session]
     assert not a.ledger.tables.session_table.killed(a.owner)
 
@@ -213,7 +213,7 @@ def test_sessions_of_a_node_declared_dead_end_by_fencing_and_not_by_a_kill() -> 
         cluster = nodes()
         a, b = cluster["a"], cluster["b"]
         peer = a.join()
-        cluster.attend()
+        cluster.report_sessions()
         cluster.log.append(Down(a.owner, 1))
         b.ledger.apply()
         if by_snapshot:
@@ -224,14 +224,14 @@ def test_sessions_of_a_node_declared_dead_end_by_fencing_and_not_by_a_kill() -> 
         assert peer.take() == []
         a.ledger.owner = Owner("a", 999)
         a.router.fenced("this node was declared dead")
-        assert isinstance(peer.one(), SentBack)
+        assert isinstance(peer.one(), Reconnect)
 
 
 def test_a_fact_inside_a_snapshot_reports_an_unknown_outcome() -> None:
     cluster = nodes()
     a, b = cluster["a"], cluster["b"]
     killed, killer = a.join(), b.join()
-    cluster.attend()
+    cluster.report_sessions()
     killer.ask("wamp.session.kill_all")
     cluster.hear("b")
     b.ledger.claim_at_once = True
@@ -248,7 +248,7 @@ def test_an_undecided_request_is_refused_although_it_may_take_effect() -> None:
     cluster = nodes()
     a = cluster["a"]
     peer = a.join()
-    cluster.attend()
+    cluster.report_sessions()
     peer.ask("wamp.session.add_testament", "t.a", [], {})
     a.ledger.forget()
     a.tick(9.9)

@@ -18,7 +18,7 @@ class Place:
 
     def __init__(self) -> None:
         self.node = Node(log=Log())
-        self.node.ledger.attends = True
+        self.node.ledger.reports_sessions = True
         self.node.ledger.hold = True
         node = self.node
         self.session_updates = SessionUpdates(

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.core import EVERYTHING, Cluster, Node, Peer, SentBack
+from tests.support.core import EVERYTHING, Cluster, Node, Peer, Reconnect
 from tests.unit.routing.test_resumption import GRACE_S, NO_GAP, RULES, gap_of, joined, number, numbers, token_of
 from wampha.messages.model import Abort, Error, Goodbye, Invocation, Published, Result, Welcome
 from wampha.messages.payload import Payload
@@ -86,7 +86,7 @@ def refusal(peer: Peer) -> str:
 
 def may_return(peer: Peer) -> bool:
     """Return True if the connection was closed without ABORT, so that the client may retry."""
-    return type(peer.opening[0]) is SentBack and peer.client.finished
+    return type(peer.opening[0]) is Reconnect and peer.client.finished
 
 
 def at_rest(cluster: Cluster) -> None:
@@ -652,7 +652,7 @@ def test_an_unfetched_queue_is_discarded(cluster: Cluster) -> None:
 
 
 def test_a_session_is_reported_as_left_if_its_new_node_dies_before_it_arrives() -> None:
-    cluster = Cluster("a", "b", "c", resumption=RULES, attends=True)
+    cluster = Cluster("a", "b", "c", resumption=RULES, reports_sessions=True)
     peer = joined(cluster["a"])
     run(cluster)
     peer.client_handler.lost()
@@ -795,7 +795,7 @@ def test_sessions_of_a_stopping_node_can_resume_elsewhere(cluster: Cluster) -> N
     over: list[bool] = []
     cluster["a"].router.drain(spread_s=0.0, answer_s=1.0, done=lambda: over.append(True))
     run(cluster, 0.1)
-    assert [type(each) for each in peer.take()] == [type(each) for each in plain.take()] == [SentBack]
+    assert [type(each) for each in peer.take()] == [type(each) for each in plain.take()] == [Reconnect]
     publisher.publish("t", number(1))
     request = publisher.call("p", number(2))
     run(cluster, 0.1)

@@ -25,36 +25,36 @@ _ALREADY_REPORTED: Final = "names a module crossbar,"  # the conversion already 
 def examine(
     path: Path,
     *,
-    folder: Path | None = None,
+    directory: Path | None = None,
     environment: Mapping[str, str] = os.environ,
     given: Mapping[str, Any] | None = None,
 ) -> Loaded:
     """Read, convert and validate a Crossbar node configuration. Raises ConfigError with all problems.
 
-    Relative paths start at the node directory, `folder`, which defaults to the file's directory. The Wampha sections in
+    Relative paths start at `directory`, the node directory, which defaults to the file's own. The Wampha sections in
     `given` override the converted ones.
     """
-    folder = (folder or path.parent).absolute()
-    conversion = read_and_convert(path, Relocation(folder), Variables(environment))
+    directory = (directory or path.parent).absolute()
+    conversion = read_and_convert(path, Relocation(directory), Variables(environment))
     sections: dict[str, Any] = {"node": {"drain": _DRAIN}, "monitoring": None, **(given or {})}
-    node, remarks = _writable_data_dir(conversion.settings.get("node", {}), folder)
+    node, remarks = _writable_data_dir(conversion.settings.get("node", {}), directory)
     sections["node"] = {**node, **sections["node"]}
     document = _Converted(str(path), frozen({**conversion.settings, **sections}), files={path})
     document.conversion = conversion
-    loaded = check(document, folder, converted=True)
+    loaded = check(document, directory, converted=True)
     return loaded._replace(
-        private=loaded.private | PrivateFiles.named(folder / name for name in _OWN_FILES),
+        private=loaded.private | PrivateFiles.named(directory / name for name in _OWN_FILES),
         warnings=(*loaded.warnings, *(f"{path}: {line}" for line in conversion.missing)),
         remarks=tuple(f"{path}: {line}" for line in (*ignored_file_remarks(path), *conversion.different, *remarks)),
     )
 
 
-def _writable_data_dir(node: Mapping[str, Any], folder: Path) -> tuple[Mapping[str, Any], Sequence[str]]:
+def _writable_data_dir(node: Mapping[str, Any], directory: Path) -> tuple[Mapping[str, Any], Sequence[str]]:
     """Return the `node` section and any remarks. Drop `data_dir` if it is not writable, as in a read-only container."""
-    data_dir = Path(node.get("data_dir", folder))
-    if not node or os.access(data_dir if data_dir.exists() else folder, os.W_OK):
+    data_dir = Path(node.get("data_dir", directory))
+    if not node or os.access(data_dir if data_dir.exists() else directory, os.W_OK):
         return node, ()
-    return {}, [f"{folder} is not writable, so a restart loses login cookies and event histories"]
+    return {}, [f"{directory} is not writable, so a restart loses login cookies and event histories"]
 
 
 def read_and_convert(path: Path, relocation: Relocation, variables: Variables | None = None) -> Conversion:

@@ -54,8 +54,7 @@ class InternalSession(Unconnected):
             self._finish(request, ProcedureResult(error=error.uri))
 
     @property
-    def waits(self) -> bool:
-        """True if a call is pending."""
+    def has_pending_calls(self) -> bool:
         return bool(self._pending)
 
     def send(self, message: Any) -> None:
@@ -106,10 +105,9 @@ class InternalSessions:
             internal_session = self._by_realm[ask.realm] = InternalSession(realm, self._ids.session())
         internal_session.call(ask.procedure, ask.args, self._timeout_s, on_result)
 
-    def waits(self, realm: str) -> bool:
-        """Return True if the router has a pending call in this realm."""
+    def has_pending_calls(self, realm: str) -> bool:
         internal_session = self._by_realm.get(realm)
-        return internal_session is not None and internal_session.waits
+        return internal_session is not None and internal_session.has_pending_calls
 
     def forget(self, realm: str) -> None:
         """Close the router's session in a realm that was removed. Its pending calls fail."""

@@ -18,5 +18,5 @@ def publish_here(
 
     `number` must identify the event within its topic. All nodes derive the same publication id from it.
     """
-    if realm is not None and realm.subscriptions.hears(topic):
+    if realm is not None and realm.subscriptions.has_subscribers(topic):
         realm.broker.publish_here(topic, derived_publication(topic, number), Payload.of(args), options=options)

@@ -144,7 +144,7 @@ class SessionApi:
         """Publish `on_join` to this node's subscribers."""
         member = change.member
         realm = self._realms.get(member.realm)
-        if realm is not None and realm.subscriptions.hears(ON_JOIN) and member.transport != DISCARDED:
+        if realm is not None and realm.subscriptions.has_subscribers(ON_JOIN) and member.transport != DISCARDED:
             # Added details follow the join in the log, so read the current row.
             now = self._sessions_in(realm).get(member.id) if realm.rules.sessions_like_crossbar else None
             # Exclude the new session: WELCOME does not wait for the log, so it may already have subscribed.
@@ -180,7 +180,7 @@ def undecided(limits: Limits) -> WampError:
 
 def _details(realm: Realm, member: SessionRow) -> dict[str, Any]:
     """Return a session's details in the realm's format."""
-    return details_like_crossbar.told(member) if realm.rules.sessions_like_crossbar else member.details()
+    return details_like_crossbar.session_details(member) if realm.rules.sessions_like_crossbar else member.details()
 
 
 def _roles(call: MetaCall) -> frozenset[str] | None:

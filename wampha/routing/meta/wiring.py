@@ -134,7 +134,7 @@ class MetaApis:
     def installed(self) -> None:
         """Publish `wampha.meta.on_gap` after a snapshot, since the meta events that it skipped are lost (P5)."""
         for name, realm in self._realms.by_name.items():
-            if any(realm.subscriptions.hears(*topics) for topics in _TOPICS.values()):
+            if any(realm.subscriptions.has_subscribers(*topics) for topics in _TOPICS.values()):
                 self._realms.announce(ON_GAP, [], realm=name)
 
     def reset(self) -> None:
@@ -149,7 +149,7 @@ class MetaApis:
 
     def _has_subscribers(self, name: str, topics: Sequence[str]) -> bool:
         realm = self._realms.by_name.get(name)
-        return realm is not None and realm.subscriptions.hears(*topics)
+        return realm is not None and realm.subscriptions.has_subscribers(*topics)
 
     def publish_pending(self) -> None:
         if not self._scheduled:

@@ -86,9 +86,9 @@ class EventStoreWriter(LogWriter[_Write]):
     def _answered(self) -> None:
         if not self._batch:
             self._write()
-        self.claim()
+        self.notify_confirmed()
 
-    def claim(self) -> None:
+    def notify_confirmed(self) -> None:
         """Run the callbacks of events that all possible lease holders have applied.
 
         Call this when `safe` advances or the lease returns.
@@ -114,7 +114,7 @@ class EventStoreWriter(LogWriter[_Write]):
         if self._batch or self._waiting:
             self._write()
         if self._applied:
-            self.claim()
+            self.notify_confirmed()
 
     def reset(self) -> None:
         """Drop all pending writes without calling their callbacks, since the incarnation is dead."""

@@ -59,7 +59,7 @@ class Subscription:
         # Session -> log index at which it got its retained events. It skips live events retained up to there.
         self.retained_indexes: dict[Session, int] | None = None
 
-    def waits(self) -> bool:
+    def is_pending(self) -> bool:
         return not self.id or bool(self.waiting)
 
     def add_pending(self, pending_request: PendingSubscribe | Adoption) -> None:
@@ -168,7 +168,7 @@ class Subscriptions:
             self._rows.want(key, SUBSCRIBERS, subscription, session.id)
             confirmed = subscription.id != 0  # a standalone node's ledger decides at once
         else:
-            confirmed = subscription.id != 0 and subscription.id == self._rows.standing(subscription.key)
+            confirmed = subscription.id != 0 and subscription.id == self._rows.confirmed_id(subscription.key)
             if not (confirmed and session in subscription.members):  # a repeated SUBSCRIBE gets the same id
                 self._check_session_limit(session)
         if confirmed:
@@ -189,7 +189,7 @@ class Subscriptions:
             subscription = self._subscriptions[key] = Subscription(self, key)
         if followed.point:
             subscription.record_retained(session, followed.point)
-        if subscription.id and subscription.id == self._rows.standing(subscription.key):
+        if subscription.id and subscription.id == self._rows.confirmed_id(subscription.key):
             adoption.answer(None)
             self._add_subscriber(session, subscription, retained=False, moves=True)
             return
@@ -349,7 +349,7 @@ class Subscriptions:
             for each in self._of(session)
         ]
 
-    def hears(self, *topics: str) -> bool:
+    def has_subscribers(self, *topics: str) -> bool:
         """Return True if any of these topics matches a subscription that has local subscribers."""
         routes = self._ledger.tables.routes.get(self._realm)
         if routes is not None:

@@ -18,7 +18,7 @@ from wampha.messages.payload import Payload
 from wampha.messages.relayed import CallEnd, CancelInvoke, Reply
 from wampha.routing.ports import Client, Ports
 from wampha.routing.replies import CALL, error_payload, refusal
-from wampha.routing.rpc.deferred_calls import QueuedCalls
+from wampha.routing.rpc.queued_calls import QueuedCalls
 from wampha.routing.rpc.timeouts import Timeouts
 from wampha.routing.sessions.session import BaseCall, IncomingCall, PendingCall, Session
 from wampha.state.commands import Owner

@@ -28,7 +28,7 @@ from wampha.routing.details import details_for_callee
 from wampha.routing.ports import Ports
 from wampha.routing.replies import error_payload
 from wampha.routing.rpc.calls import KILLNOWAIT, Calls
-from wampha.routing.rpc.deferred_calls import not_delivered
+from wampha.routing.rpc.queued_calls import not_delivered
 from wampha.routing.rpc.registrations import Offer, Offers
 from wampha.routing.rpc.rerouting import NotTaken
 from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session

@@ -72,7 +72,7 @@ class Offer:
         self.pending_request: PendingRequest | None = None
         self.examined = False  # True once the conflicting callees were probed
 
-    def waits(self) -> bool:
+    def is_pending(self) -> bool:
         return self.id == 0
 
     def confirmed(self, row_id: int) -> None:
@@ -188,13 +188,13 @@ class Offers:
         if not others:
             return None
         mine = others.get(session.id)
-        if mine is not None and (mine.waits() or not terms.force):
+        if mine is not None and (mine.is_pending() or not terms.force):
             raise ProcedureAlreadyExists(f"This session has registered {procedure!r} already.")
         first, last = next(iter(others.values())), next(reversed(others.values()))
         if terms.force or first.terms.policy == terms.policy != SINGLE:
             return None
         conflict = Outcome.TAKEN if first.terms.policy == SINGLE else Outcome.CONFLICT
-        if last.waits():  # an earlier REGISTER is still pending
+        if last.is_pending():  # an earlier REGISTER is still pending
             raise _refusal(procedure, conflict)
         return conflict
 

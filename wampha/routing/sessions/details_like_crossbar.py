@@ -58,7 +58,7 @@ def connection_details(transport: Mapping[str, Any]) -> dict[str, Any]:
     return {_HEADERS: portable_authextra(headers) or None}
 
 
-def told(member: SessionRow) -> dict[str, Any]:
+def session_details(member: SessionRow) -> dict[str, Any]:
     """Build the details for `wamp.session.get` and `on_join`, with all keys that programs for Crossbar expect."""
     details = member.details()
     transport = {**details["transport"], _HEADERS: details.pop(_HEADERS, {})}

@@ -19,7 +19,7 @@ class Place:
     """The caller is on node `a`, and the other sessions are on `home`. A third node is called `c`."""
 
     def __init__(self, home: str, **options: Any) -> None:
-        self.cluster: Final = Cluster("a", "b", "c", **{"permissions": MEANT, "attends": True, **options})
+        self.cluster: Final = Cluster("a", "b", "c", **{"permissions": MEANT, "reports_sessions": True, **options})
         self.home: Final = self.cluster[home]
         self.asker: Final = self.cluster["a"].join()
 

@@ -22,7 +22,7 @@ class Leaving:
         self.watcher = self.place.watch("t.own")
         for topic in ("t.last", ON_LEAVE):
             self.watcher.subscribe(topic)
-        self.place.cluster.attend()
+        self.place.cluster.report_sessions()
         peer = self.place.join()
         self.place.result("add_testament", "t.last", ["last"], {}, by=peer)
         self.watcher.take()
@@ -129,7 +129,7 @@ def test_a_node_that_is_fenced_or_stops_waits_for_nothing(leaving: Leaving) -> N
 def test_a_node_that_has_stopped_waits_for_nothing() -> None:
     place = Place("b")
     place.watch(ON_LEAVE)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     peer = place.join()
     peer.client_leaves()
     place.b.tick()

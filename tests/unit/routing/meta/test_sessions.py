@@ -26,7 +26,7 @@ class Place:
     """Two nodes: the caller, or watcher, sits on `a`; the others on `home`."""
 
     def __init__(self, home: str, **options: Any) -> None:
-        self.cluster = Cluster("a", "b", attends=True, permissions=(ALL, MEANT), **options)
+        self.cluster = Cluster("a", "b", reports_sessions=True, permissions=(ALL, MEANT), **options)
         self.a, self.b, self.home = self.cluster["a"], self.cluster["b"], self.cluster[home]
         for node in self.cluster.nodes.values():
             for name in ("admin", "guest"):
@@ -35,13 +35,13 @@ class Place:
 
     def join(self, node: Any = None, **options: Any) -> Peer:
         peer: Peer = (node or self.home).join(**options)
-        self.cluster.attend()
+        self.cluster.report_sessions()
         return peer
 
     def ask(self, procedure: str, *args: Any, by: Peer | None = None, **kwargs: Any) -> Result | Error:
         caller = by or self.caller
         caller.ask(f"wamp.session.{procedure}", *args, **kwargs)
-        self.cluster.attend()
+        self.cluster.report_sessions()
         answer = next(each for each in caller.take() if isinstance(each, Result | Error))
         return answer
 
@@ -61,7 +61,7 @@ class Place:
     def watch(self, topic: str, node: Any = None) -> Peer:
         peer = self.join(node or self.a)
         peer.subscribe(topic)
-        self.cluster.attend()
+        self.cluster.report_sessions()
         peer.take()
         return peer
 
@@ -124,7 +124,7 @@ def test_a_realm_can_show_sessions_in_crossbar_format(home: str, extra: dict[str
     watcher = place.a.join(realm="like")
     for topic in (ON_JOIN, ON_LEAVE):
         watcher.subscribe(topic)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     watcher.take()
     peer = place.home.join(realm="like", authextra=extra)
     early = place.ask("get", peer.session, by=place.home.join(realm="like")).payload.args()  # not reported yet
@@ -134,7 +134,7 @@ def test_a_realm_can_show_sessions_in_crossbar_format(home: str, extra: dict[str
     small = extra if extra and "authid" in extra else {}
     assert (joined["session"], joined["realm"], joined["authextra"]) == (peer.session, "like", small)
     peer.client_leaves()
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert events(watcher) == [[peer.session]]
     (killed,) = place.ask("kill_by_authrole", "user", by=watcher).payload.args()
     assert len(killed) == 1
@@ -161,12 +161,12 @@ def test_crossbar_details_are_complete_when_many_sessions_join_at_once(home: str
     place = Place(home, realms=[rules])
     watcher = place.a.join(realm="like")
     watcher.subscribe(ON_JOIN)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     watcher.take()
     extras = [{"number": number, "text": "x" * 3000} for number in range(60)]  # more than a report has room for
     for extra in extras:
         place.home.join(realm="like", authextra=extra)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert [joined["authextra"] for (joined,) in events(watcher)] == extras
 
 
@@ -267,7 +267,7 @@ def test_a_killed_session_gets_the_reason_and_on_leave_is_published(place: Place
     assert events(watcher) == [[peer.session, peer.opening[0].details["authid"], "user"]]
     assert place.error("kill", peer.session) == "wamp.error.no_such_session"
     assert place.result("count") == [2]
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert events(watcher) == []
 
 
@@ -326,14 +326,14 @@ def test_sessions_are_killed_by_role_on_every_node(place: Place) -> None:
 
 def test_kill_all_spares_the_caller_and_other_realms_and_publishes_no_events(place: Place) -> None:
     place.caller.subscribe(ON_LEAVE)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     others, realm2 = [place.join(), place.join(place.b), place.join(role="admin")], place.join(realm="realm2")
     others[0].ask("wamp.session.add_testament", "t.a", [], {})
     place.caller.subscribe("t.a")
-    place.cluster.attend()
+    place.cluster.report_sessions()
     place.caller.take()
     place.caller.ask("wamp.session.kill_all")
-    place.cluster.attend()
+    place.cluster.report_sessions()
     (answer,) = place.caller.take()  # no event
     assert answer.payload.args() == [3]
     assert [goodbye(each).reason for each in others] == ["wamp.close.killed"] * 3
@@ -345,24 +345,24 @@ def test_a_killed_session_sends_and_receives_nothing_more(place: Place) -> None:
     peer = place.join()
     peer.register("p.a")
     peer.subscribe("t.a")
-    place.cluster.attend()
+    place.cluster.report_sessions()
     place.caller.call("p.a")
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert isinstance(peer.take()[-1], Invocation)
     place.caller.ask("wamp.session.kill", peer.session)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     canceled, result = sorted(place.caller.take(), key=lambda message: type(message).__name__)
     assert (canceled.error, canceled.payload.kwargs()) == ("wamp.error.canceled", {"outcome": "unknown"})
     assert isinstance(result, Result)
     assert isinstance(peer.take()[-1], Goodbye)
     place.caller.call("p.a")
     place.caller.publish("t.a")
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert place.caller.one().error == "wamp.error.no_such_procedure"
     assert not peer.take()
     again = place.join()
     again.register("p.a")
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert type(again.one()).__name__ == "Registered"
 
 
@@ -398,7 +398,7 @@ def test_a_session_that_joins_during_a_kill_is_killed_too() -> None:
     place.a.ledger.commit()
     place.b.ledger.apply()
     assert goodbye(peer).reason == "wamp.close.killed"
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert list(place.a.ledger.tables.session_table.within("realm1")) == [place.caller.session]
 
 
@@ -462,14 +462,14 @@ def test_on_join_and_on_leave_are_published_once_on_every_node_with_equal_ids(pl
     joined = [each.one() for each in watchers[0]]
     assert [each.payload.args() for each in joined] == [details, details]
     peer.client_leaves()
-    place.cluster.attend()
+    place.cluster.report_sessions()
     left = [each.one() for each in watchers[1]]
     assert [each.payload.args() for each in left] == [[peer.session, details[0]["authid"], "admin"]] * 2
     for of_both in (joined, left):
         assert of_both[0].publication == of_both[1].publication
         assert [each.details for each in of_both] == [NO_OPTIONS] * 2
     assert joined[0].publication != left[0].publication
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert [each.take() for both in watchers for each in both] == [[]] * 4
 
 
@@ -477,7 +477,7 @@ def test_a_session_gets_on_join_for_others_but_not_for_itself(place: Place) -> N
     newcomer = place.home.join()
     newcomer.subscribe(ON_JOIN)
     place.cluster.commit()
-    place.cluster.attend()
+    place.cluster.report_sessions()
     other = place.join()
     events = [each for each in newcomer.take() if isinstance(each, Event)]
     assert [each.payload.args()[0]["session"] for each in events] == [other.session]
@@ -486,7 +486,7 @@ def test_a_session_gets_on_join_for_others_but_not_for_itself(place: Place) -> N
 def test_events_stay_in_their_realm(place: Place) -> None:
     watcher = place.watch(ON_JOIN)
     place.join(realm="realm2").client_leaves()
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert not watcher.take()
 
 
@@ -511,7 +511,7 @@ def test_no_event_is_built_without_a_subscriber(monkeypatch: pytest.MonkeyPatch)
 
     monkeypatch.setattr(publishing, "derived_publication", never)
     place.join().client_leaves()
-    place.cluster.attend()
+    place.cluster.report_sessions()
 
 
 def test_thousands_are_killed_over_several_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -526,7 +526,7 @@ def test_thousands_are_killed_over_several_iterations(monkeypatch: pytest.Monkey
     killed[2].client_leaves()
     place.b.clock.advance(0)
     assert [bool(each.client.sent) for each in killed] == [True, True, False, True, True]
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert not place.b.ledger.tables.session_table.killed(place.b.owner)
 
 

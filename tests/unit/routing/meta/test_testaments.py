@@ -23,7 +23,7 @@ def place(request: pytest.FixtureRequest) -> Place:
 
 def leave(place: Place, peer: Peer) -> None:
     peer.client_leaves()
-    place.cluster.attend()
+    place.cluster.report_sessions()
 
 
 def got(peer: Peer) -> list[Event]:
@@ -46,7 +46,7 @@ def test_a_testament_is_published_however_the_session_ends(place: Place) -> None
     polite.goodbye()
     rude.second_hello()
     place.result("kill", killed.session)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     left = got(watcher)
     assert [(event.payload.args(), event.payload.kwargs()) for event in left] == [([1, "x"], {"k": [2.5, None]})] * 4
     assert [event.details for event in left] == [NO_OPTIONS] * 4
@@ -61,7 +61,7 @@ def test_the_event_is_the_same_on_every_node_and_comes_once(place: Place) -> Non
     events = [got(each) for each in watchers]
     assert [len(each) for each in events] == [1, 1, 1]
     assert len({each[0].publication for each in events}) == 1
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert [each.take() for each in watchers] == [[], [], []]
 
 
@@ -69,7 +69,7 @@ def test_testaments_come_by_scope_and_in_order_before_on_leave(place: Place) -> 
     watcher = place.watch("t.", place.a)
     watcher.subscribe("t.", match="prefix")
     watcher.subscribe(ON_LEAVE)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     watcher.take()
     peer = place.join()
     for text, more in (
@@ -80,7 +80,7 @@ def test_testaments_come_by_scope_and_in_order_before_on_leave(place: Place) -> 
     ):
         place.result(ADD, f"t.x{text}", [text], {}, by=peer, **more)
     peer.publish("t.own", acknowledge=True)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     peer.take()
     watcher.take()
     leave(place, peer)
@@ -145,11 +145,11 @@ def test_detaching_a_resumable_session_publishes_its_detached_testaments(place: 
     for scope in ("detached", "destroyed"):
         place.result(ADD, "t.last", [scope], {}, scope=scope, by=peer)
     peer.subscribe("t.last")
-    place.cluster.attend()
+    place.cluster.report_sessions()
     peer.take()
     session = place.home.router._sessions[peer.session]
     place.home.router._session_registry.detached(session)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     assert texts(watcher) == ["detached"]
     assert not peer.take()  # a publisher does not get its own event
     assert place.result("get", peer.session)[0]["session"] == peer.session
@@ -177,7 +177,7 @@ def test_publish_options_select_the_receivers(place: Place, options: dict[str, A
         watcher.subscribe("t.last")
     peer = place.join()
     place.result(ADD, "t.last", ["x"], {}, publish_options=options, by=peer)
-    place.cluster.attend()
+    place.cluster.report_sessions()
     for watcher in watchers.values():
         watcher.take()
     leave(place, peer)

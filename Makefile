@@ -250,17 +250,17 @@ systemd:
 		echo "the test of the systemd unit will be skipped; on Debian, as root: apt-get install systemd"; \
 	fi
 
-# What the status page is tested in. Without it those tests are skipped (in CI: they fail).
+# What the dashboard is tested in. Without it those tests are skipped (in CI: they fail).
 .PHONY: browser screenshot
 browser:
 	@if command -v chromium-headless-shell >/dev/null || command -v chromium >/dev/null; then exit 0; fi; \
 	if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
 		apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium-headless-shell fonts-dejavu-core >/dev/null; \
 	else \
-		echo "tests of the status page will be skipped; on Debian, as root: apt-get install chromium-headless-shell"; \
+		echo "tests of the dashboard will be skipped; on Debian, as root: apt-get install chromium-headless-shell"; \
 	fi
 
-screenshot: $(READY) browser ## take the picture of the status page that the handbook shows
+screenshot: $(READY) browser ## take the picture of the dashboard that the handbook shows
 	$(BIN)/python -m docs.screenshot
 
 # The JavaScript clients of the integration tests.

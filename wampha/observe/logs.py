@@ -32,7 +32,6 @@ from twisted.logger import (
     eventAsText,
     formatEvent,
 )
-from zope.interface import implementer
 
 from wampha.observe.log_queue import nonblocking
 from wampha.routing.ports import Cancellable, Clock
@@ -206,14 +205,18 @@ class Logs:
         for observer in tuple(publisher._observers):
             if not isinstance(observer, _LineWriter):
                 publisher.removeObserver(observer)
-                publisher.addObserver(cast(ILogObserver, _LevelFilter(self, observer)))
+                publisher.addObserver(cast(ILogObserver, partial(self._forward, observer)))
 
-    def is_enabled(self, event: LogEvent) -> bool:
+    def _forward(self, observer: Any, event: LogEvent) -> None:
+        if self._is_enabled(event):
+            observer(event)
+
+    def _is_enabled(self, event: LogEvent) -> bool:
         return bool(event.get("log_level", LogLevel.info) >= self._effective)
 
     def render(self, event: LogEvent) -> str:
         """Format an event, after any due summaries of suppressed lines. Omit the event if it is filtered out."""
-        if not self.is_enabled(event):
+        if not self._is_enabled(event):
             return ""
         is_exempt = event.get("log_namespace") == AUDIT or event.get(_ASKED)
         return "".join(map(self._formatter, [event] if is_exempt else self._log_limiter.filter(event)))
@@ -275,19 +278,6 @@ def _loss_event(lost: int, why: str) -> LogEvent:
         "why": why,
         _ASKED: True,  # each failed write renders this event, which would use up the rate limit
     }
-
-
-@implementer(ILogObserver)
-@attrs.define(eq=False, repr=False)
-class _LevelFilter:
-    """Passes only events of an enabled level to another observer."""
-
-    _logs: Logs
-    _observer: Any
-
-    def __call__(self, event: LogEvent) -> None:
-        if self._logs.is_enabled(event):
-            self._observer(event)
 
 
 def _as_text(event: LogEvent) -> str:

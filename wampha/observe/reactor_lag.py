@@ -29,7 +29,7 @@ _SOCKETS_MAX: Final = 8
 
 
 class ReactorLag:
-    """Statistics of one reactor's iterations since `watch` or `reset`."""
+    """Statistics of one reactor's iterations since `watch`."""
 
     _log = Logger(namespace="wampha.observe")
 
@@ -70,13 +70,6 @@ class ReactorLag:
         distribution.counts[:] = [self._short + self._buckets[0], *self._buckets[1:]]
         distribution.sum = self._total_s
         return distribution
-
-    def reset(self) -> None:
-        """Clear the statistics, as before a benchmark."""
-        self.longest_s = 0.0
-        self._short = 0
-        self._total_s = 0.0
-        self._buckets = [0] * len(self._buckets)
 
     def end_iteration(self, wait_s: float = math.inf) -> None:
         """Record the iteration that just ended. Called before a poll that waits for at most `wait_s`."""
@@ -123,9 +116,8 @@ class _TimedPoller:
 
     def poll(self, timeout: float = -1, count: int | None = None) -> Any:
         """Call the wrapped poller. Only epoll takes `count`, the maximum number of sockets to return."""
-        self._reactor_lag.end_iteration(
-            math.inf if count is None or timeout < 0 else timeout
-        )  # only epoll passes seconds
+        # Only epoll passes seconds; the poll reactor passes milliseconds.
+        self._reactor_lag.end_iteration(math.inf if count is None or timeout < 0 else timeout)
         try:
             if count is None:
                 return self._poller.poll(timeout)

@@ -101,13 +101,8 @@ class SessionList:
             def merge(found: SearchResult[SessionRow]) -> None:
                 entries = [*answered, *(_NodeSession(row.owner.name, _from_table(row)) for row in found.rows)]
                 first = sorted(entries, key=lambda each: (sort(each), each.session.id))[: question.limit]
-                callback(
-                    {
-                        "count": count + found.total,
-                        "sessions": [_to_json(each) for each in first],
-                        "missing": list(result.missing),
-                    }
-                )
+                sessions = [_to_json(each) for each in first]
+                callback({"count": count + found.total, "sessions": sessions, "missing": list(result.missing)})
 
             if result.missing:
                 self._searches.run(

@@ -97,10 +97,7 @@ class TopicList:
 
         def done(found: SearchResult[_RealmRow]) -> None:
             if query.sort == "subscribers" and found.total > 1:
-                self._ask_popular(
-                    query,
-                    lambda rows, missing: self._add_subscribers(SearchResult(rows, found.total), callback, missing),
-                )
+                self._ask_popular(query, found.total, callback)
             else:
                 self._add_subscribers(found, callback)
 
@@ -114,14 +111,13 @@ class TopicList:
         """Query the subscribers of the found topics. `missing` names the nodes that did not answer `PopularTopics`."""
         nodes = dict.fromkeys(owner for entry in found.rows for owner in entry.row.owners)
         question = SubscribersOf([(entry.realm, entry.row.id) for entry in found.rows])
+        queries = self._router.cluster_queries
         try:
-            self._router.cluster_queries.ask(
-                question, lambda result: callback(_topics_json(found, result, missing)), nodes=nodes
-            )
+            queries.ask(question, lambda result: callback(_topics_json(found, result, missing)), nodes=nodes)
         except Unavailable:  # too many pending queries
             callback(_topics_json(found, QueryResult({}, tuple(owner.name for owner in nodes)), missing))
 
-    def _ask_popular(self, query: ListQuery, callback: Callable[[list[_RealmRow], tuple[str, ...]], None]) -> None:
+    def _ask_popular(self, query: ListQuery, total: int, callback: Callable[[dict[str, Any]], None]) -> None:
         """Find the topics with the most subscribers, by adding up the top `ROWS_MAX` of each node."""
 
         def on_result(result: QueryResult) -> None:
@@ -132,12 +128,15 @@ class TopicList:
                 _RealmRow(realm, self._ledger.tables.subscription(realm, subscription))
                 for (realm, subscription), _ in counts.most_common(query.limit)
             )
-            callback([entry for entry in rows if entry.row is not None], result.missing)
+            existing = [entry for entry in rows if entry.row is not None]
+            self._add_subscribers(SearchResult(existing, total), callback, result.missing)
 
         try:
             self._router.cluster_queries.ask(PopularTopics(query.search, query.realm), on_result)
         except Unavailable:  # too many pending queries
-            callback([], tuple(owner.name for owner in self._ledger.tables.up))
+            self._add_subscribers(
+                SearchResult([], total), callback, tuple(owner.name for owner in self._ledger.tables.up)
+            )
 
     def _answer_popular(self, question: PopularTopics, answer: Callable[[list[Popular]], None]) -> None:
         def key(entry: _RealmRow) -> tuple[Any, ...] | None:
@@ -181,13 +180,8 @@ class ProcedureList:
             return (sort(registration), registration.id)
 
         def done(found: SearchResult[_RealmRow]) -> None:
-            callback(
-                {
-                    "count": found.total,
-                    "procedures": [self._procedure_json(*each) for each in found.rows],
-                    "missing": [],
-                }
-            )
+            procedures = [self._procedure_json(*each) for each in found.rows]
+            callback({"count": found.total, "procedures": procedures, "missing": []})
 
         self._searches.run(
             lambda: _iter_rows(self._ledger.tables.registrations, query.realm), key=key, limit=query.limit, done=done

@@ -90,8 +90,6 @@ def test_the_distribution_matches_the_status(scene: Scene) -> None:
     assert counts == list(scene.reactor_lag.status()["lasting_s"].values())
     assert total == pytest.approx(2.0521)
     assert scene.reactor_lag.status()["total_s"] == pytest.approx(2.052)
-    scene.reactor_lag.reset()
-    assert scene.reactor_lag.distribution().reading() == ([0] * len(counts), 0.0)
 
 
 def test_the_start_of_the_iteration_is_available_without_reading_a_clock(scene: Scene) -> None:
@@ -106,8 +104,6 @@ def test_iterations_above_100_ms_are_counted(scene: Scene) -> None:
         scene.iteration(seconds)
     assert scene.counters["turns_long"] == 3
     assert scene.reactor_lag.longest_s == pytest.approx(3.0)
-    scene.reactor_lag.reset()
-    assert scene.reactor_lag.status()["count"] == 0
 
 
 def test_iterations_above_250_ms_are_logged_with_a_rate_limit(scene: Scene, warnings: list[Any]) -> None:

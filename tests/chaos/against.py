@@ -1,14 +1,14 @@
-"""Nodes of an earlier commit and of the code that is here: the same faults in turn, and the same idle minute.
+"""Compare an earlier commit with the current code, under the same faults and during an idle minute.
 
     python -m tests.chaos.against 0d2ede2 --times 30
 
-Two clusters of three voters, which know nothing of each other, run the whole time. First nobody wants anything of them,
-and the CPU time of each node is counted. Then one node is killed after the other: a leader of each cluster, a follower
-of each, and so on; who begins alternates. So what else the machine does falls on both alike. The load is that of
-`tests.chaos.kills`, without its random clients.
+Two independent clusters of three voters run throughout. First both are idle, and each node's CPU time is measured. Then
+nodes are killed one after another: each cluster's leader, then a follower of each, and so on. The clusters take turns
+going first, so that machine noise affects both equally. The load is that of `tests.chaos.kills`, without its random
+clients.
 
-Both run by the libraries of this environment and have the same configuration. After every fault each node that was
-started again is asked what it runs.
+Both clusters use this environment's libraries and the same configuration. After each fault, the restarted node's
+version is checked.
 """
 
 from __future__ import annotations

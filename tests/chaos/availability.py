@@ -1,12 +1,11 @@
-"""Sessions are opened and closed all the time while nodes are killed: how many attempts succeed.
+"""Open and close sessions continuously while nodes are killed, and measure the success rate.
 
     python -m tests.chaos.availability
 
-Five voters; ten clients per node, each of which opens a session and closes it, once a second, and has one second for
-it. It begins at its own node and knows the addresses of all five: refused, or without an answer for a quarter of a
-second, it tries the next. Every 30 s for five minutes a node is killed (-9), the leader first and then each, and
-restarted a second later. Next to them are sessions that stay open: each may be interrupted once by each kill of its own
-node, and by nothing else.
+Five voters, with ten clients each. Every second, each client opens and closes a session, with a deadline of one second.
+It starts at its own node, and tries the next one after a refusal or 0.25 s without an answer. Every 30 s for five
+minutes a node is killed (-9), the leader first, and restarted a second later. Other sessions stay open. Only a kill of
+its own node may interrupt such a session, and only once.
 """
 
 from __future__ import annotations

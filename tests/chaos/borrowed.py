@@ -1,4 +1,4 @@
-"""Figures of the fault matrix whose commands stand in `tests/integration`, since they need no hosts of their own.
+"""Record the fault matrix figures from the commands in `tests/integration`, which need no network namespaces.
 
     python -m tests.chaos.borrowed
 

@@ -1,10 +1,10 @@
-"""An hour of coming and going, as fast as the machine allows: does anything stay behind?
+"""Connect and disconnect clients for an hour, as fast as possible, and check for leaks.
 
     python -m tests.chaos.churn --operations 200000
 
-Three voters. Clients on all nodes join, subscribe, register, publish, call, unsubscribe, unregister and leave or
-vanish, over and over, until so many operations are done. Memory of each node is looked at all the time; in the
-end nobody is there, and so must nothing be.
+Three voters. Clients on all nodes repeatedly join, subscribe, register, publish, call, unsubscribe, unregister, and
+leave or vanish, until the number of operations is reached. Each node's memory is sampled throughout. When the last
+client is gone, no state may remain.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Clients that do a bit of everything at random, answer their calls, and write down what they asked for and saw.
+"""Clients that perform random operations, answer calls, and record their requests and observations.
 
-Each is a thread with one session at a time, on the host of its node. When the session ends it joins again, on its next
-node.
+Each client is a thread with one session at a time, on its node's host. When the session ends, it joins its next node.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""The wall clock is stepped by an hour, back and forth, under the feet of nodes: nobody may notice.
+"""Step the nodes' wall clock back and forth by an hour, and check that clients are unaffected.
 
     python -m tests.chaos.clocks --rounds 5
 
-Three voters under libfaketime, which changes the wall clock of one process and leaves the others alone: of the leader,
-of a follower, of all. Random clients on all nodes, sessions that stay, and 2,000 events a second.
+Three voters run under libfaketime, which changes the wall clock per process: on the leader, on a follower, and on all.
+The load is random clients on all nodes, long-lived sessions and 2,000 events per second.
 """
 
 from __future__ import annotations

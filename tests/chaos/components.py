@@ -1,10 +1,10 @@
-"""A component that runs once (`run: one`): its node is killed, stands still, is cut off or leaves.
+"""Kill, pause, partition or stop the node that runs a `run: one` component.
 
     python -m tests.chaos.components --times 30
 
-Three voters. The component, a Python class, publishes every 20 ms who it is and when it sent that. Sessions on all
-nodes listen: once anything has come from a new one, nothing may come from an old one. A node that stood still for
-longer than its cluster waits has events of its component in its sockets when it goes on.
+Three voters. The component, a Python class, publishes its identity and the time every 20 ms. Sessions on all nodes
+listen: after the first event from a new instance, none may come from an old one. The hard case is a node paused until
+it is declared dead, which resumes with its component's events still in its sockets.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Chaos tests need network namespaces: CI must run them, and where they cannot run it is said why."""
+"""Chaos tests need network namespaces. CI must run them; elsewhere they skip with a reason."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checkers' word on what random clients saw."""
+"""Run the checkers on the histories of random clients."""
 
 from __future__ import annotations
 

@@ -1,11 +1,13 @@
-"""Nodes are killed, or asked to leave, under load: how long the others wait, and what is lost.
+"""Kill or stop nodes under load, and measure delays and losses on the other nodes.
 
     python -m tests.chaos.kills --times 50
 
-Three voters and an observer. Of each kind so many times: kill -9 of the leader, of a follower and of the observer, each
-restarted after half a second, with and without a certificate of its death (`node.run_dir`); and a clean leave of a
-follower and of the leader. Load: random clients on all nodes, 2,000 events a second between two survivors,
-subscriptions on both, one after the other, and calls of a procedure whose callee comes back to a survivor.
+Three voters and an observer. Each case runs --times times. The leader, a follower or the observer is killed (-9) and
+restarted after half a second, with and without `node.run_dir`, which proves the old process dead. A follower or the
+leader also leaves cleanly.
+
+The load is random clients on all nodes, 2,000 events per second between two survivors, and consecutive subscriptions on
+both. It also calls a procedure whose callee fails over to a survivor.
 """
 
 from __future__ import annotations

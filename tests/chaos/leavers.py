@@ -2,10 +2,10 @@
 
     python -m tests.chaos.leavers --times 50
 
-Three voters and an observer, which are killed (-9) in turn, and restarted after half a second. Each death takes some
-sessions with it. All have left two testaments, acknowledged; some of them leave by themselves at about the moment of
-the kill, and others come and go on the nodes that live. On each of those two watchers
-hear of all that. What no watcher was told in time is missing; then they listen for a while longer, for what is doubled.
+Three voters and an observer are killed (-9) in turn, and restarted after half a second. Each kill ends some sessions,
+which all have two acknowledged testaments. Some of them leave by themselves at about the time of the kill, and other
+sessions come and go on the surviving nodes. Two watchers on each surviving node record the events. An event that
+arrives too late counts as missing. The watchers then listen a little longer to detect duplicates.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A session whose every message is written down as it comes, by a thread; it answers its INVOCATIONs."""
+"""A session that records every message in a thread, and answers its INVOCATIONs."""
 
 from __future__ import annotations
 

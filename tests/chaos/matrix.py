@@ -29,7 +29,7 @@ ROWS: Final = (
     Row(
         2,
         "kill -9 of a follower, of an observer",
-        (f"{_FAULTS}::test_nodes_are_killed_or_leave", f"{_FAULTS}::test_nodes_are_killed_whose_death_is_certain"),
+        (f"{_FAULTS}::test_nodes_are_killed_or_leave", f"{_FAULTS}::test_nodes_with_a_provable_death_are_killed"),
     ),
     Row(
         3,
@@ -41,7 +41,7 @@ ROWS: Final = (
         4,
         "leader stopped for 0.2 to 30 s",
         (
-            f"{_FAULTS}::test_nodes_stand_still",
+            f"{_FAULTS}::test_nodes_are_paused",
             f"{_NODES}::test_a_stopped_process_that_goes_on_within_5_s_costs_no_session",
             f"{_NODES}::test_a_stopped_process_is_followed_by_others_and_serves_nobody_by_its_old_table",
         ),
@@ -50,35 +50,38 @@ ROWS: Final = (
         5,
         "follower stopped, its sockets full",
         (
-            f"{_FAULTS}::test_nodes_stand_still",
-            "tests/integration/cluster/test_real_links.py::test_a_peer_that_stops_reading_is_cut_and_costs_a_bounded_queue",
+            f"{_FAULTS}::test_nodes_are_paused",
+            "tests/integration/cluster/test_real_links.py::test_a_peer_that_stops_reading_is_disconnected_and_its_queue_is_limited",
         ),
     ),
     Row(
         6,
         "partition into majority and minority",
         (
-            f"{_FAULTS}::test_three_nodes_are_parted",
+            f"{_FAULTS}::test_three_nodes_are_partitioned",
             f"{_NODES}::test_a_minority_serves_no_longer_than_its_lease_and_the_tables_are_equal_within_5_s",
         ),
     ),
     Row(
         7,
         "links open one way only",
-        (f"{_FAULTS}::test_three_nodes_are_parted", f"{_NODES}::test_a_one_way_cut_moves_the_leader_once_at_most"),
+        (f"{_FAULTS}::test_three_nodes_are_partitioned", f"{_NODES}::test_a_one_way_cut_moves_the_leader_once_at_most"),
     ),
     Row(
         8,
         "bridge: two that see a third, not each other",
-        (f"{_FAULTS}::test_a_bridge_stays", f"{_NODES}::test_a_bridge_loses_nothing_in_silence"),
+        (
+            f"{_FAULTS}::test_a_partial_partition_with_a_bridge_node_is_tolerated",
+            f"{_NODES}::test_a_bridge_loses_nothing_in_silence",
+        ),
     ),
     Row(
         9,
         "a link that flaps",
         (f"{_FAULTS}::test_links_flap", f"{_NODES}::test_a_flapping_link_doubles_nothing_and_reorders_nothing"),
     ),
-    Row(10, "loss of 1, 5, 20 %", (f"{_FAULTS}::test_links_are_bad",)),
-    Row(11, "delay of 50 and 200 ms, jitter, 1 kB/s", (f"{_FAULTS}::test_links_are_bad",)),
+    Row(10, "loss of 1, 5, 20 %", (f"{_FAULTS}::test_links_are_lossy_or_slow",)),
+    Row(11, "delay of 50 and 200 ms, jitter, 1 kB/s", (f"{_FAULTS}::test_links_are_lossy_or_slow",)),
     _nothing_on_disk(12, "disk full"),
     _nothing_on_disk(13, "journal or snapshot damaged"),
     _nothing_on_disk(14, "disk errors"),
@@ -99,7 +102,7 @@ ROWS: Final = (
         "a thousand slow subscribers of a busy topic",
         (
             "tests/integration/test_slow_clients.py"
-            "::test_a_thousand_slow_subscribers_of_a_hot_topic_stay_within_the_bound_of_all",
+            "::test_a_thousand_slow_subscribers_of_a_busy_topic_stay_within_the_total_limit",
         ),
     ),
     Row(
@@ -113,14 +116,14 @@ ROWS: Final = (
     Row(
         19,
         "half-open link between nodes",
-        (f"{_FAULTS}::test_links_are_bad", f"{_NODES}::test_a_half_open_link_is_noticed_within_3_s"),
+        (f"{_FAULTS}::test_links_are_lossy_or_slow", f"{_NODES}::test_a_half_open_link_is_noticed_within_3_s"),
     ),
     Row(
         20,
         "all clients of a killed node reconnect at once",
-        (f"{_FAULTS}::test_all_clients_of_a_node_come_to_the_others",),
+        (f"{_FAULTS}::test_all_clients_of_a_node_fail_over",),
     ),
-    Row(21, "churn of sessions, subscriptions, registrations", (f"{_FAULTS}::test_nothing_stays_behind",)),
+    Row(21, "churn of sessions, subscriptions, registrations", (f"{_FAULTS}::test_churn_leaks_nothing",)),
     Row(
         22,
         "rolling restart, clean leave",
@@ -139,8 +142,8 @@ ROWS: Final = (
             "tests/integration/test_rolling_restart.py"
             "::test_nodes_of_two_versions_serve_together_while_they_are_upgraded_in_turn",
             "tests/integration/test_rolling_restart.py"
-            "::test_a_node_that_speaks_no_version_of_the_others_stays_outside_and_all_say_why",
-            "tests/helm/test_install.py::test_it_began_with_the_image_and_the_chart_of_an_earlier_commit",
+            "::test_a_node_without_a_common_version_cannot_join_and_all_nodes_log_why",
+            "tests/helm/test_install.py::test_the_run_starts_with_the_image_and_chart_of_an_earlier_commit",
         ),
         "`tests.helm.install --earlier` takes any commit with a chart, and `rolling_restart --earlier` any checkout",
     ),
@@ -160,7 +163,7 @@ ROWS: Final = (
     ),
     Row(26, "wall clock stepped by an hour", (f"{_FAULTS}::test_wall_clocks_are_stepped",)),
     Row(27, "machine frozen for a minute", (f"{_NODES}::test_a_frozen_machine_is_like_a_stopped_process",)),
-    Row(28, "oversized frames", (f"{_FAULTS}::test_frames_promise_too_much",)),
+    Row(28, "oversized frames", (f"{_FAULTS}::test_frames_announce_oversized_messages",)),
     Row(
         38,
         "log commands that a node cannot read or apply",

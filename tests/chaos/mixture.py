@@ -1,10 +1,10 @@
-"""Whatever can go wrong, in random order and at the same time, for as long as one likes.
+"""Inject all kinds of faults, in random order and overlapping, for a chosen time.
 
     python -m tests.chaos.mixture --minutes 10 --seed 7
 
-Three voters and an observer with random clients on all nodes; the checkers read what those saw. Rounds of faults, of
-which several may last at once: nodes are killed, stopped for up to 8 s or asked to leave; links are cut, both ways or
-one, or lose packets. After each round all is mended, and the cluster must be whole and of one mind again.
+Three voters and an observer, with random clients on all nodes, whose histories the checkers read. Each round injects
+overlapping faults. Nodes are killed, paused for up to 8 s or asked to leave. Links are cut in one or both directions,
+or lose packets. After each round all faults are removed, and the cluster must be complete and consistent again.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Hosts of our own: network namespaces, each with one interface on a bridge that leads nowhere else.
+"""Test hosts: network namespaces, each with one interface on an isolated bridge.
 
     host a (10.203.0.1) ---.
     host b (10.203.0.2) ----+--- bridge, in a namespace of its own

@@ -1,4 +1,4 @@
-"""What is done to a cluster, written down as faults for the checkers."""
+"""Inject faults into a cluster, and record them for the checkers."""
 
 from __future__ import annotations
 

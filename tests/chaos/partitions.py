@@ -1,11 +1,13 @@
-"""The network is cut between nodes: who goes on serving, for how long, and how fast all is one again.
+"""Partition the network, and measure which nodes keep serving, for how long, and how fast the cluster recovers.
 
     python -m tests.chaos.partitions --rounds 5
 
-Clusters of three and of five voters with random clients on all nodes, which contend for the same procedures. Cuts that
-take everything both ways (the leader alone, a follower alone, of five also two with the leader), one way only (the node
-is not heard, or hears nothing), and bridges (two cannot talk, and both see the others). Each lasts longer than it takes
-to declare a node dead. Times of a minority are those of the last acknowledged publication on its nodes.
+Clusters of three and five voters, with random clients on all nodes that compete for the same procedures. Full
+partitions isolate the leader, a follower, or two of five nodes including the leader. One-way partitions stop a node
+from sending or from receiving. In a bridge, two nodes cannot reach each other but both reach the rest.
+
+Each partition lasts longer than it takes to declare a node dead. A minority counts as serving until the last
+acknowledged publication on its nodes.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Nodes stand still (SIGSTOP) for moments or for long, and go on: nobody may notice but by waiting.
+"""Pause nodes with SIGSTOP for short and long times. Clients may notice only a delay.
 
     python -m tests.chaos.pauses --rounds 5
 
-Three voters, random clients on all of them. The leader and a follower are stopped for 0.2 to 30 s. On the stopped node
-there are sessions that subscribed and registered before; while it is stopped, clients elsewhere subscribe, and register
-what its callee has lost; and before it goes on, requests of its clients lie in its sockets: a publication for the new
-subscriber, and a call of the procedure that may have a new owner.
+Three voters, with random clients on all of them. The leader and a follower are paused for 0.2 to 30 s. The paused node
+has sessions with subscriptions and registrations. During the pause, clients elsewhere subscribe, and register the
+procedure that its callee has lost. When it resumes, two requests are waiting in its sockets: a publication for the new
+subscriber, and a call to the procedure that may have a new callee.
 """
 
 from __future__ import annotations

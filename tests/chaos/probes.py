@@ -1,6 +1,6 @@
-"""What stands still, and for how long: threads that do one thing over and over while something is broken.
+"""Threads that repeat one operation during a fault, to measure what stalls and for how long.
 
-Each is a context manager; what it found is complete when it has been left.
+Each probe is a context manager. Its results are complete after the `with` block.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What a bad line does, for kernels that cannot: a TCP proxy that delays, trickles, or swallows all and says nothing.
+"""A TCP proxy that delays, trickles or silently drops data, for kernels that cannot emulate a bad link.
 
-It stands between nodes: each node dials its peers through a listener on its own host.
+It sits between nodes: each node dials its peers through a listener on its own host.
 """
 
 from __future__ import annotations

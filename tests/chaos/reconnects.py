@@ -1,12 +1,13 @@
-"""All clients of a node that was killed come to the others at once.
+"""All clients of a killed node reconnect to the other nodes at once.
 
     python -m tests.chaos.reconnects --clients 5000
 
-Three voters. One follower has all the clients, each with a subscription to a topic of its own, and is killed (-9).
-Each client waits for a random time of up to one second, as client libraries do, and joins one of the other two; where
-that fails it tries the other one, after a pause that doubles from 0.1 to 2 s. It is back when it is subscribed again;
-then one event for each must come exactly once. Then all leave, the node is restarted, and all of it happens once
-more: memory of the survivors after the second time is compared with that after the first.
+Three voters. All clients connect to one follower, each subscribed to its own topic, and that follower is killed (-9).
+Like a client library, each client waits a random time of up to one second, then joins one of the other two nodes. If
+that fails, it tries the other, with exponential backoff from 0.1 to 2 s.
+
+A client has recovered when it is subscribed again. It must then receive one event exactly once. Afterwards all clients
+leave, the node restarts and the run repeats. The survivors' memory is compared between the two runs.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""All nodes die at once; and members come, go, and come back at another address.
+"""Kill all nodes at once. Also add and remove members, and restart them at new addresses.
 
     python -m tests.chaos.restarts --times 100
 
-Three voters are killed (-9) in the same moment and restarted half a second later: how long it takes until a
-subscription is acknowledged again, and that nothing of before has returned. Then, under load, an observer is added,
-taken away, and replaced by one of the same name on another host with another address; and so is a voter, whose host
-name leads to the new address.
+Three voters are killed (-9) at once and restarted half a second later. The command measures the time until a
+subscription is acknowledged again, and checks that no old state returns. Then, under load, an observer is added,
+removed, and replaced by one with the same name at another address. A voter is replaced too, and its host name resolves
+to the new address.
 """
 
 from __future__ import annotations

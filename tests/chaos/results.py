@@ -1,4 +1,4 @@
-"""Figures of chaos runs: told in lines, and kept as JSON lines for `RESULTS.md`."""
+"""Print the figures of chaos runs, and store them as JSON lines for `RESULTS.md`."""
 
 from __future__ import annotations
 

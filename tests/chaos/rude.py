@@ -1,10 +1,10 @@
-"""Clients that vanish without a word, and frames that promise more than anybody may send.
+"""Clients that vanish without closing, and frames that announce oversized messages.
 
     python -m tests.chaos.rude
 
-Half-open: the packets of a client's host are dropped, so that neither side hears of an end; how long the client's
-procedure stays taken, and its session. Oversized: frames whose header declares up to an exabyte, to each port of a
-node, by many connections: how much memory that costs.
+Half-open: all packets of a client's host are dropped, so neither side sees a close. The command measures how long the
+client's registration and session remain. Oversized: many connections send frame headers that announce up to an exabyte
+to each port of a node. The command measures the memory that this costs.
 """
 
 from __future__ import annotations

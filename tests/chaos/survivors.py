@@ -1,4 +1,4 @@
-"""What clients of two nodes notice while a third one is taken away, and comes back."""
+"""Observe the clients of two nodes while a third node fails and returns."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes of two releases beside each other are what they are taken for."""
+"""The comparison of two releases runs the right code on each side."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_nodes_run_the_code_that_they_were_given(tmp_path: Path) -> None:
 
 
 @pytest.mark.needs_no_hosts
-def test_the_figures_of_both_stand_beside_each_other() -> None:
+def test_the_results_of_both_releases_are_shown_side_by_side() -> None:
     sides = [Side(name, name, cast(Nemesis, None)) for name in ("old", "new")]
     for side, seconds in zip(sides, (1.5, 0.5), strict=True):
         side.idle_s = [seconds, seconds, seconds]

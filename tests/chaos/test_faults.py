@@ -1,6 +1,6 @@
-"""Each fault once or twice, with all that must hold while it lasts and after it; `python -m tests.chaos.*` measure it.
+"""Inject each fault once or twice, and check the guarantees. `python -m tests.chaos.*` takes the measurements.
 
-Nothing here asserts how fast something was: two shared cores say nothing of that.
+These tests assert no timings, which would be meaningless on two shared cores.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def test_a_component_runs_on_one_node_at_a_time() -> None:
     check(components.run(1, ("killed", "silent"), settle_s=0))
 
 
-def test_nodes_are_killed_whose_death_is_certain() -> None:
+def test_nodes_with_a_provable_death_are_killed() -> None:
     check(kills.run(1, ("follower", "observer"), certificates=True))
 
 
@@ -57,12 +57,12 @@ def test_workers_are_killed() -> None:
     check(workers.run(2))
 
 
-def test_three_nodes_are_parted() -> None:
+def test_three_nodes_are_partitioned() -> None:
     cuts = tuple(cut for cut in partitions.CUTS if cut.name in ("leader alone", "follower deaf"))
     check(partitions.run("abc", cuts, 1))
 
 
-def test_nodes_stand_still() -> None:
+def test_nodes_are_paused() -> None:
     check(pauses.run((0.3, 2.5, 6.0), 1))
 
 
@@ -70,7 +70,7 @@ def test_clients_come_and_go_while_nodes_are_killed() -> None:
     check(availability.run(2, 4.0, 3, "abc"))
 
 
-def test_all_clients_of_a_node_come_to_the_others() -> None:
+def test_all_clients_of_a_node_fail_over() -> None:
     check(reconnects.run(200))
 
 
@@ -78,7 +78,7 @@ def test_sessions_leave_once_when_their_node_dies() -> None:
     check(leavers.run(2, certificates=True))
 
 
-def test_nothing_stays_behind() -> None:
+def test_churn_leaks_nothing() -> None:
     check(churn.run(8_000))
 
 
@@ -86,7 +86,7 @@ def test_links_flap() -> None:
     check(weather.run(5.0, ("flapping",)))
 
 
-def test_links_are_bad() -> None:
+def test_links_are_lossy_or_slow() -> None:
     check(weather.run(3.0, ("loss", "delay", "half-open", "vanishing")))
 
 
@@ -107,14 +107,14 @@ def test_clients_vanish_without_a_word() -> None:
     check([rude.run_silent(rude.SHORT_PINGS, 8.0)])
 
 
-def test_frames_promise_too_much() -> None:
+def test_frames_announce_oversized_messages() -> None:
     check([rude.run_oversized(5)])
 
 
-def test_a_bridge_stays() -> None:
+def test_a_partial_partition_with_a_bridge_node_is_tolerated() -> None:
     cuts = tuple(cut for cut in partitions.CUTS if cut.name == "bridge between leader and follower")
     check(partitions.run("abc", cuts, 1))
 
 
-def test_whatever_can_go_wrong_at_once() -> None:
+def test_random_faults_overlap() -> None:
     check(mixture.run(0.3, seed=0))

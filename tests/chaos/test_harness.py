@@ -1,4 +1,4 @@
-"""The faults are what they say, and nothing is left of them."""
+"""The harness injects the faults that it claims, and cleans up afterwards."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_a_cut_has_a_direction_and_heals(network: Network) -> None:
     assert reaches(network, "a", "b")
 
 
-def test_a_partition_cuts_all_between_its_sides_and_nothing_else(network: Network) -> None:
+def test_a_partition_blocks_only_traffic_between_its_sides(network: Network) -> None:
     network.part("a", "bc")
     assert not any(reaches(network, *pair) for pair in ("ab", "ba", "ac", "ca"))
     assert reaches(network, "b", "c") and reaches(network, "c", "b")
@@ -89,7 +89,7 @@ def test_a_share_of_the_packets_is_lost(network: Network) -> None:
     assert 700 < arrived < 900  # of 1,000; eight standard deviations to each side
 
 
-def test_what_a_killed_run_has_left_is_cleared_away() -> None:
+def test_leftovers_of_a_killed_run_are_removed() -> None:
     script = (
         "import subprocess, sys; from tests.chaos.namespaces import Network\n"
         "network = Network('a')\n"
@@ -116,7 +116,7 @@ def _lives(pid: int) -> bool:
         return False
 
 
-def test_nothing_of_another_living_run_is_cleared_away(network: Network) -> None:
+def test_resources_of_another_running_test_are_kept(network: Network) -> None:
     clear_away()
     assert len(list(NAMESPACES.glob(f"{PREFIX}{os.getpid()}-*"))) >= 4
     assert reaches(network, "a", "b")
@@ -126,14 +126,14 @@ def test_nothing_of_another_living_run_is_cleared_away(network: Network) -> None
 
 
 @pytest.mark.needs_no_hosts
-def test_a_figure_tells_whether_its_goal_was_reached() -> None:
+def test_a_figure_shows_whether_its_goal_was_reached() -> None:
     assert Figure((1,), "x", 2.0, "s", goal=2.0).kept
     assert not Figure((1,), "x", 2.1, "s", goal=2.0).kept
     assert str(Figure((1,), "x", 99.8, "%", goal=99.9, least=True)) == "x: 99.8 % (at least 99.9 %: MISSED)"
 
 
 @pytest.mark.needs_no_hosts
-def test_a_report_tells_violations_before_goals() -> None:
+def test_a_report_lists_violations_before_goals() -> None:
     report = Report("kills", figures=[Figure((1,), "x", 3, goal=2)])
     assert report.verdict == "every promise kept; 1 goals missed"
     report.violations.append("P4: twice")

@@ -1,4 +1,4 @@
-"""A name service that keeps silent holds lookups for a moment only, so that there is room for the next ones."""
+"""Lookups at an unresponsive DNS server time out quickly, so that they do not block later ones."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def host() -> Iterator[Host]:
             yield host
 
 
-def test_the_system_gives_a_lookup_up_before_there_are_too_many(host: Host) -> None:
+def test_dns_lookups_time_out_before_they_reach_the_limit(host: Host) -> None:
     ran = subprocess.run(
         ["ip", "netns", "exec", host.namespace, sys.executable, "-c", LOOK_UP],
         env={name: value for name, value in os.environ.items() if name != "RES_OPTIONS"},

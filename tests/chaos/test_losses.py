@@ -1,4 +1,4 @@
-"""Clients whose network is cut, so that neither side hears of an end: others get their procedures as soon as asked."""
+"""When a client's network fails silently, other clients can register its procedures promptly."""
 
 from __future__ import annotations
 
@@ -47,7 +47,9 @@ def taken_over(node: HostNode, procedure: str) -> float:
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("home", ["a", "b"])
-def test_a_procedure_of_who_is_cut_off_is_free_at_any_node(cluster: HostCluster, transport: str, home: str) -> None:
+def test_the_procedure_of_a_disconnected_callee_is_released_on_any_node(
+    cluster: HostCluster, transport: str, home: str
+) -> None:
     name = f"lost{next(_NUMBERS)}"
     lost = session_from(cluster.network.add(name), cluster[home], transport)
     lost.register(f"test.{name}")
@@ -56,7 +58,7 @@ def test_a_procedure_of_who_is_cut_off_is_free_at_any_node(cluster: HostCluster,
     lost.connection.close()
 
 
-def test_so_it_is_if_events_wait_for_him(cluster: HostCluster) -> None:
+def test_the_procedure_is_also_released_with_events_queued(cluster: HostCluster) -> None:
     name = f"lost{next(_NUMBERS)}"
     lost = session_from(cluster.network.add(name), cluster["a"], "websocket")
     lost.register(f"test.{name}")
@@ -72,7 +74,9 @@ def test_so_it_is_if_events_wait_for_him(cluster: HostCluster) -> None:
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("other", ["a", "b"])
-def test_who_reads_nothing_but_is_there_keeps_his(cluster: HostCluster, transport: str, other: str) -> None:
+def test_a_connected_callee_that_does_not_read_keeps_its_procedure(
+    cluster: HostCluster, transport: str, other: str
+) -> None:
     name = f"busy{next(_NUMBERS)}"
     busy = session_from(cluster.network.add(name), cluster["a"], transport)
     busy.register(f"test.{name}")

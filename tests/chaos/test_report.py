@@ -1,4 +1,4 @@
-"""`RESULTS.md` says what was measured, and names tests that exist."""
+"""`RESULTS.md` matches the measurements and names tests that exist."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[2]
 ASKED_FOR = {*range(1, 12), *range(15, 29), 38, 40}  # 12 to 14 are disk faults, which do not apply
 
 
-def test_the_page_is_what_the_results_say() -> None:
+def test_the_page_matches_the_results() -> None:
     assert PAGE.read_text() == page(runs(FILE.read_text().splitlines())), "run: make reliability"
 
 
@@ -36,7 +36,7 @@ def test_the_worst_rate_is_the_lowest_even_if_some_cases_have_no_goal(tmp_path: 
     assert "| 80 % | at least 30 % |" in page(runs(file.read_text().splitlines()))
 
 
-def test_every_row_that_is_asked_for_is_there_once_and_has_a_test() -> None:
+def test_every_required_row_appears_once_and_has_a_test() -> None:
     numbers = [row.number for row in ROWS]
     assert len(numbers) == len(set(numbers)) and set(numbers) >= ASKED_FOR
     assert [row.number for row in ROWS if not row.tests and row.number in ASKED_FOR] == []

@@ -1,4 +1,4 @@
-"""A client whose network was away hears that its session has ended, even if it never says anything."""
+"""After a network outage, a client learns that its session has ended, even if it never sends anything."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ HEARD_S: Final = 30.0  # the system waits twice as long each time before it trie
 
 
 @pytest.mark.parametrize("kind", [WebSocketConnection, RawSocketConnection])
-def test_who_was_given_up_during_a_cut_hears_of_it_afterwards(tmp_path: Path, kind: type[Connection]) -> None:
+def test_a_client_dropped_during_an_outage_learns_of_it_afterwards(tmp_path: Path, kind: type[Connection]) -> None:
     with HostCluster(tmp_path, "a", limits=LIMITS) as cluster:
         node = cluster.start()["a"]
         with cluster.clients.inside():

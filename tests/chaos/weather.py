@@ -2,10 +2,10 @@
 
     python -m tests.chaos.weather
 
-Three voters with random clients on all, and 2,000 events a second from one to another. Flapping: a pair is cut and
-healed, every 0.1 to 2 s. Loss: 1, 5 and 20 % of all packets between nodes. Delay: 50 and 200 ms round trip with as
-much jitter as half of it, and a line of 1 kB/s between two nodes, through a proxy. Half-open: a link that swallows
-everything, and how soon both ends notice; the same when every packet is dropped, and what then comes all the same.
+Three voters with random clients, and 2,000 events per second from one node to another. Flapping: a link is cut and
+healed every 0.1 to 2 s. Loss: 1, 5 and 20 % of the packets between nodes. Delay, through a proxy: round trips of 50 and
+200 ms with 50 % jitter, and a 1 kB/s link between two nodes. Half-open: a proxy discards all data, or the network drops
+every packet. That case measures how soon both ends notice, and what still arrives.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Workers of a node are killed under load: what clients of the others notice.
+"""Kill workers of a node under load, and observe the clients of the other workers.
 
     python -m tests.chaos.workers --kills 100
 
-A node of three workers on its own. One after the other is ended by kill -9, and started again by their parent. Load:
-2,000 events a second between clients of the other two, subscriptions on both, one after the other, and calls of a
-procedure whose callee comes back to a survivor.
+A standalone node with three workers. The workers are killed (-9) in turn, and their parent restarts them. The load is
+2,000 events per second between clients of the other two workers, and consecutive subscriptions on both. It also calls a
+procedure whose callee fails over to a survivor.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ def class_of(code: int, elements: list[Any]) -> Any:
 
 @pytest.mark.parametrize("family", FAMILIES)
 @pytest.mark.parametrize(("code", "sample"), FROM_CLIENTS, ids=titles(FROM_CLIENTS))
-def test_all_spellings_of_a_clients_message_are_read_alike(family: Family, code: int, sample: dict[str, Any]) -> None:
+def test_all_encodings_of_a_client_message_are_parsed_alike(family: Family, code: int, sample: dict[str, Any]) -> None:
     wire = Wire()
     for data in variants(sample, family):
         agrees(wire[family].parse(data), sample["expected_attributes"])
@@ -92,7 +92,7 @@ def agrees(message: Any, expected: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("family", FAMILIES)
 @pytest.mark.parametrize(("code", "sample"), FROM_ROUTERS, ids=titles(FROM_ROUTERS))
-def test_our_spelling_of_a_routers_message_is_one_of_theirs(family: Family, code: int, sample: dict[str, Any]) -> None:
+def test_our_encoding_of_a_router_message_matches_a_sample(family: Family, code: int, sample: dict[str, Any]) -> None:
     spellings = variants(sample, family)
     elements = load(family, spellings[-1])
     kind = class_of(code, elements)

@@ -124,7 +124,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "payload_transparency",
         "broker",
         (
-            *_of(WIRE, "payloads_of_autobahn_s_older_form_go_both_ways"),
+            *_of(WIRE, "payloads_in_autobahns_legacy_format_go_both_ways"),
             *_of(EVENTS, "a_binary_payload_is_the_only_argument_of_an_event_for_whom_it_is_new"),
         ),
         NEITHER,
@@ -134,7 +134,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "payload_transparency",
         "dealer",
         (
-            *_of(WIRE, "payloads_of_autobahn_s_older_form_go_both_ways"),
+            *_of(WIRE, "payloads_in_autobahns_legacy_format_go_both_ways"),
             *_of(CALLS, "a_binary_payload_is_the_only_argument_for_whom_it_is_new"),
         ),
         ENDS,
@@ -174,7 +174,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
         ),
         (
             *_of(CALLS, "the_caller_s_home_keeps_the_time_though_the_callee_s_node_hangs"),
-            *_of(WIRE, "a_timeout_is_kept_while_the_node_of_the_callee_stands_still"),
+            *_of(WIRE, "a_timeout_fires_while_the_callees_node_is_paused"),
         ),
         remark="see [the unit of timeouts](#where-the-specification-leaves-a-choice)",
     ),
@@ -235,8 +235,12 @@ FEATURES: Final[tuple[Feature, ...]] = (
                 *_of(SESSIONS, "kill_all_spares_the_caller_and_other_realms_and_publishes_no_events"),
                 *_of(SESSIONS, "a_killed_session_sends_and_receives_nothing_more"),
                 *_of(SESSIONS, "on_join_and_on_leave_are_published_once_on_every_node_with_equal_ids"),
-                *_of(WIRE_SESSIONS, "sessions_are_found_described_and_counted", "joining_and_leaving_are_told_once"),
-                *_of(WIRE_SESSIONS, "a_killed_session_gets_goodbye_and_answers_nobody", "details_are_modified"),
+                *_of(
+                    WIRE_SESSIONS,
+                    "sessions_are_found_described_and_counted",
+                    "join_and_leave_events_are_published_once",
+                ),
+                *_of(WIRE_SESSIONS, "a_killed_session_gets_goodbye_and_answers_no_calls", "details_are_modified"),
                 *_of(LIBRARIES, "sessions_and_testaments_on_one_node", "sessions_and_testaments_across_nodes"),
             ),
             (
@@ -257,7 +261,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
                 TESTAMENTS, "testaments_come_by_scope_and_in_order_before_on_leave", "testaments_are_flushed_by_scope"
             ),
             *_of(TESTAMENTS, "publish_options_select_the_receivers", "lists_of_sessions_are_respected"),
-            *_of(WIRE_SESSIONS, "testaments_come_by_scope_before_on_leave"),
+            *_of(WIRE_SESSIONS, "testaments_are_published_by_scope_before_on_leave"),
             *_of(LIBRARIES, "sessions_and_testaments_on_one_node", "sessions_and_testaments_across_nodes"),
         ),
         (
@@ -275,11 +279,13 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(HISTORY, "limit_and_reverse", "times", "publications"),
             *_of(HISTORY, "name_lists_are_respected_and_events_for_specific_sessions_are_not_stored"),
             *_of(HISTORY, "unknown_subscription_and_missing_history_have_their_own_errors"),
-            *_of(KEPT, "history", "bad_questions_for_history", "library_on_one_node", "library_across_nodes"),
+            *_of(
+                KEPT, "history", "invalid_history_requests_are_refused", "library_on_one_node", "library_across_nodes"
+            ),
         ),
         (
             *_of(HISTORY, "every_node_gives_the_same_answer_and_a_late_one_too"),
-            *_of(KEPT, "what_is_kept_survives_its_node_and_reaches_late_joiners"),
+            *_of(KEPT, "stored_events_survive_their_node_and_reach_late_joiners"),
         ),
         remark="for topics in the realm's `history`; see [event history](meta-api.md#event-history)",
     ),
@@ -291,12 +297,12 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(RETAINED, "live_events_are_not_marked_and_follow"),
             *_of(RETAINED, "a_pattern_gets_the_event_of_every_topic_in_the_order_in_which_they_were_kept"),
             *_of(RETAINED, "an_excluded_subscriber_gets_the_last_event_that_was_for_all"),
-            *_of(KEPT, "the_last_retained_event", "retained_events_of_a_pattern_and_of_lists"),
+            *_of(KEPT, "the_last_retained_event", "retained_events_work_with_patterns_and_receiver_lists"),
             *_of(KEPT, "library_on_one_node", "library_across_nodes"),
         ),
         (
             *_of(RETAINED, "a_retained_event_outlives_its_publisher_and_its_node"),
-            *_of(KEPT, "what_is_kept_survives_its_node_and_reaches_late_joiners"),
+            *_of(KEPT, "stored_events_survive_their_node_and_reach_late_joiners"),
         ),
         remark="see [retained events](meta-api.md#retained-events)",
     ),
@@ -326,7 +332,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(SHARED, "who_is_unavailable_is_passed_over_by_the_rules_of_the_policy"),
             *_of(SHARED, "random_gives_it_to_each_of_the_others_before_it_gives_up"),
             *_of(SHARED, "a_single_callee_that_is_unavailable_leaves_nobody"),
-            *_of(SHARING, "rerouting", "a_callee_that_is_lost"),
+            *_of(SHARING, "rerouting", "calls_to_a_lost_callee"),
         ),
         _of(SHARED, "a_call_to_a_node_that_is_lost_is_repeated_only_if_it_may_be"),
         remark="see [retries](shared.md#retries-on-another-callee)",
@@ -342,12 +348,14 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(REGISTRATIONS, "get_returns_the_details_of_a_registration", "callees_are_listed_and_counted"),
             *_of(REGISTRATIONS, "every_node_gives_the_same_answers", "an_unknown_registration_is_an_error"),
             *_of(REGISTRATIONS, "registration_events_are_published_once_and_in_order_on_every_node"),
-            *_of(META, "registrations_are_found_described_and_counted", "the_life_of_a_registration_is_told"),
+            *_of(
+                META, "registrations_are_found_described_and_counted", "a_registration_publishes_its_lifecycle_events"
+            ),
             *_of(LIBRARIES, "meta_api_on_one_node", "meta_api_across_nodes"),
         ),
         (
             *_of(REGISTRATIONS, "the_death_of_a_node_publishes_an_event_for_each_of_its_callees"),
-            *_of(META, "deaths_and_returns_of_nodes_are_told"),
+            *_of(META, "node_failures_and_rejoins_publish_events"),
         ),
         remark="see [meta API](meta-api.md)",
     ),
@@ -362,7 +370,9 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(SUBSCRIPTIONS, "subscribers_of_all_nodes_are_listed_and_counted"),
             *_of(SUBSCRIPTIONS, "every_node_gives_the_same_answers", "an_unknown_subscription_is_an_error"),
             *_of(SUBSCRIPTIONS, "subscription_events_are_published_once_and_in_order_on_every_node"),
-            *_of(META, "subscriptions_are_found_described_and_counted", "the_life_of_a_subscription_is_told"),
+            *_of(
+                META, "subscriptions_are_found_described_and_counted", "a_subscription_publishes_its_lifecycle_events"
+            ),
             *_of(LIBRARIES, "meta_api_on_one_node", "meta_api_across_nodes"),
         ),
         (
@@ -408,7 +418,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             RESUMING,
             "resumed_on_one_node_with_nothing_lost_twice_or_out_of_order",
             "resumed_on_one_node_over_another_transport",
-            "calls_and_registrations_go_on_on_one_node",
+            "calls_and_registrations_continue_on_one_node",
             "the_old_connection_is_closed_when_its_session_is_resumed_on_one_node",
             "tokens_are_refused_on_one_node_when_wrong_used_or_late",
             "autobahn_resumes_on_one_node",
@@ -417,7 +427,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             "of_many_that_resume_at_once_across_nodes_exactly_one_wins",
             "autobahn_resumes_across_nodes",
         ),
-        _of(RESUMING, "when_the_home_node_died_the_session_goes_on_and_is_told_what_is_lost"),
+        _of(RESUMING, "a_session_resumes_after_its_node_died_and_learns_what_was_lost"),
         remark="an extension; see [resumable sessions](resumable-sessions.md)",
     ),
     *(Feature(name, role, (), NOT_YET, announced=False) for role, name in _MISSING),
@@ -465,8 +475,8 @@ TRANSPORTS: Final[tuple[Way, ...]] = (
         "a path of type `longpoll`; supports the same serializers as WebSocket",
         _of(
             LONGPOLL,
-            "by_plain_requests_and_to_clients_of_websocket",
-            "a_request_that_was_given_up_takes_no_message_along_and_one_who_vanishes_is_noticed",
+            "plain_http_requests_exchange_messages_with_websocket_clients",
+            "an_abandoned_request_loses_no_message_and_a_vanished_client_is_detected",
             "autobahn_js_publishes_calls_and_logs_in",
         ),
     ),

@@ -1,10 +1,11 @@
-"""Look for inputs that do harm: `python -m tests.fuzz --runs 1000000 json`.
+"""Search for harmful inputs: `python -m tests.fuzz --runs 1000000 json`.
 
-With atheris installed (`make fuzz`) the search is guided by coverage; without it, inputs are mutations at random. What
-was interesting stays in `.fuzz/TARGET`, from where the next run goes on; `--keep` chooses from there, and from what is
-kept, the few inputs that together reach all lines and branches that all of them reach, for `corpus/`. An input that
-does harm ends the run; it is in `.fuzz/TARGET-crash-*`, or printed. Since a node meets many, and it may take several to
-do harm, it is also in `.fuzz/TARGET-former.txt` behind those before it, for `--replay`.
+With atheris installed (`make fuzz`), coverage guides the search. Otherwise inputs are random mutations. Interesting
+inputs are saved in `.fuzz/TARGET`, where the next run continues. `--keep` reduces those and the corpus to a small set
+with the same line and branch coverage, and writes it to `corpus/`.
+
+A harmful input ends the run, and is printed or saved as `.fuzz/TARGET-crash-*`. A failure may need several inputs, so
+`.fuzz/TARGET-former.txt` also lists the preceding ones, for `--replay`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How a stream of octets is cut."""
+"""Split a byte stream into chunks."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Strangers at a node that stands for long: what they say, in what situation, and that it harms nobody.
+"""Fuzz client messages against a long-running node in various situations, and check that other clients are unharmed.
 
-The first octets of an input are its head: the situation (`situations.py`), flags, and for octets of a transport the
-length of each chunk (0: all in one). What follows are messages, each with its length in two octets before it, or the
-octets of the transport. A connection that an input leaves open and in between two messages meets the next one too.
+An input starts with a header: the situation (`situations.py`), flags and, for raw transport bytes, the chunk length (0
+for one chunk). The rest is either messages, each with a two-byte length prefix, or raw transport bytes. If an input
+leaves its connection open at a message boundary, the next input reuses it.
 """
 
 from __future__ import annotations

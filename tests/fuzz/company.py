@@ -1,8 +1,8 @@
-"""A node that stands for long, with others on it whom nothing that a stranger does may disturb.
+"""A long-running node with bystander sessions that no fuzzed client may disturb.
 
-Ana and Ben talk to each other about what only they may: `check` has them do so. Cara hears all that strangers publish
-and answers their calls, in another format than they have. A neighbour has subscriptions and procedures too. Nothing of
-what strangers leave behind may stay: `nothing_is_left` counts what there is.
+Ana and Ben exchange messages on URIs that only they may use; `check` triggers that. Cara receives everything that
+fuzzed clients publish and answers their calls, using another serializer. A neighbour also has subscriptions and
+procedures. `nothing_is_left` checks that fuzzed clients leave no state behind.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The inputs that are kept: one text file for each target, one input a line, in hexadecimal digits."""
+"""The saved inputs: one text file per target, with one hexadecimal input per line."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""How WAMP messages are made, and what goes wrong with them: one grammar, whatever the format.
+"""A grammar of valid and broken WAMP messages, independent of the serializer.
 
-A message is a tree. It is mutated where it hurts: another type, a request that exists, an option of the specification
-with a value that it may or may not have, a wrong type at any place, elements too many or too few, a payload that no
-client can hold. Numbers from `ID_FIRST` on stand for ids that exist: see `tokens.py`.
+A message is a tree. Mutations target the risky parts: another message type, an existing request id, a specified option
+with a valid or invalid value, a wrong type anywhere, too many or too few elements, or a payload that no client can
+represent. Numbers from `ID_FIRST` on are placeholders for existing ids: see `tokens.py`.
 """
 
 from __future__ import annotations

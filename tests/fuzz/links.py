@@ -1,4 +1,4 @@
-"""Other nodes, or who says that it is one: from the first octet on the wire to the core."""
+"""Fuzz the links between nodes, from the first byte on the wire to the core."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Inputs that are nearly right: what was right, with a few octets changed."""
+"""Create nearly valid inputs by changing a few bytes of valid ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What proxies say of their clients: a client, or a refusal in a few words, and the same however it is cut."""
+"""Fuzz proxy headers. The result is a client or a short refusal, however the input is split."""
 
 from __future__ import annotations
 

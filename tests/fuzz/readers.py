@@ -1,7 +1,7 @@
-"""What a client's octets mean by the specifications, read slowly and all at once: what the framing must make of them.
+"""Simple reference parsers that follow the specifications. The production framing must agree with them.
 
-The core behind it does the same for the same message, told by its first octet. So what it gets is known beforehand, and
-so is what the client is answered.
+The stub core reacts to each message according to its first byte. So both the messages that it receives and the answers
+to the client are predictable.
 """
 
 from __future__ import annotations

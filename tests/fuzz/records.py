@@ -1,4 +1,4 @@
-"""What nodes agree about: frames of the control link, entries of the log, and snapshots."""
+"""Fuzz the consensus data: control link frames, log entries and snapshots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients of the fuzzer by the octets of their transport: what they say, and what they hear, as a client reads it."""
+"""The fuzzer's clients, which write and parse the raw bytes of their transport."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""In what a stranger's messages arrive: what was said before, by it and by others, and how its node fares."""
+"""The situations in which fuzzed messages arrive: earlier messages of all clients, and the node's state."""
 
 from __future__ import annotations
 

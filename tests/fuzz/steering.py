@@ -1,7 +1,7 @@
-"""Mutations of inputs that know what is in them: an input is taken apart, changed by the grammar, and put together.
+"""Structure-aware mutations: parse an input, change it with the grammar, and encode it again.
 
-A `Layout` says how: where the head is, how messages are framed, in which format they are. What cannot be read stays as
-octets. One input in four is changed by its octets alone, so that what no writer would write is met too.
+A `Layout` describes the header, the framing and the serializer. Parts that cannot be parsed stay as bytes. One input in
+four gets plain byte mutations, to cover encodings that no serializer would write.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What is fuzzed: one target for each wire format. A target takes any bytes, and raises for what must not happen.
+"""The fuzz targets, one per wire format. A target takes any bytes, and raises if a rule is broken.
 
-What strangers send arrives at the core itself, by the production path. Where a stream is cut into chunks is the first
-octet of such an input: 0 for not at all, else the length of each chunk.
+Inputs reach the real core through the production code. For a stream, the input's first byte is the chunk length, or 0
+for one chunk.
 """
 
 from __future__ import annotations

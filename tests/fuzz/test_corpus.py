@@ -1,6 +1,6 @@
-"""Every wire format against what was found to be interesting, and against a few mutations of it.
+"""Run every fuzz target on its saved inputs and on a few mutations of them.
 
-Without coverage guidance, and the same inputs each time: `python -m tests.fuzz` looks for new ones.
+These tests use the same inputs each time, without coverage guidance. `python -m tests.fuzz` searches for new ones.
 """
 
 from __future__ import annotations
@@ -66,13 +66,13 @@ def test_an_exception_that_is_caught_and_logged_is_noticed(watch: Watch) -> None
     assert watch.run(one(lambda data: True), b"a"), "what was told is forgotten"
 
 
-def test_mutations_are_the_same_each_time_and_not_what_they_began_with() -> None:
+def test_mutations_are_deterministic_and_change_the_input() -> None:
     few = list(islice(mutations([b"abc", b"def"], "seed"), 100))
     assert few == list(islice(mutations([b"abc", b"def"], "seed"), 100))
     assert len(set(few)) > 90
 
 
-def test_what_is_kept_is_the_least_that_reaches_all() -> None:
+def test_the_corpus_is_reduced_to_a_minimal_covering_set() -> None:
     machine = [recorded([encode(Lead(term, "a"))]) for term in (5, 6)]
     nonsense = [b"\0\1\x01", b"\0\1\x02"]
     chosen = least(TARGETS["log"], seeds=[b""], found=[*machine, *nonsense, b"\0"])

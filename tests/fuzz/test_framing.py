@@ -1,4 +1,4 @@
-"""What judges the framing: faults in it must be noticed."""
+"""The framing target detects injected faults."""
 
 from __future__ import annotations
 

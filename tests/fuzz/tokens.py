@@ -1,7 +1,7 @@
-"""What an input cannot know: ids that exist. Numbers and texts that stand for them are replaced before it arrives.
+"""Placeholders for existing ids, which an input cannot know. They are replaced before the input is sent.
 
-So an input means the same whenever it runs, whatever ids the core has drawn, and needs no octet more: an id is written
-in the place of a number of two octets, which the three formats allow anywhere, and a text has as many octets as before.
+An input then has the same meaning in every run, whatever ids the core has generated. An id replaces a two-byte number,
+which all three formats allow anywhere. A replaced string keeps its length.
 """
 
 from __future__ import annotations

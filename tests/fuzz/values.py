@@ -1,4 +1,4 @@
-"""Values as octets in each format, also such as no library writes: what a message is made of before it is mutated."""
+"""Encode values in each format, including encodings that no library writes, as the basis for mutations."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """A toy Kubernetes API server: as much of the interface as Helm and kubectl use, over plain HTTP on loopback.
 
-Discovery, reading, writing, server-side apply, watching. It checks nothing: that is for the static tests of the chart.
+It supports discovery, reads, writes, server-side apply and watches. It validates nothing; the chart's static tests do.
 """
 
 from __future__ import annotations

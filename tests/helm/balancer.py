@@ -1,7 +1,7 @@
-"""A balancer of TCP connections: a port of this machine's loopback that leads into the containers' namespace.
+"""A TCP load balancer that forwards a loopback port into the containers' network namespace.
 
-Each new connection goes to the next of the targets that there are at that moment, as through a Kubernetes Service; what
-is connected stays where it is, whatever becomes of its target.
+Like a Kubernetes Service, it sends each new connection to the next current target. Open connections stay with their
+target, even if it is removed.
 """
 
 from __future__ import annotations

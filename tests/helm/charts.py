@@ -1,4 +1,4 @@
-"""Helm, behind a few functions: nothing else in the tests knows which library it is."""
+"""Functions that wrap Helm, so that no other test depends on the Helm library."""
 
 from __future__ import annotations
 

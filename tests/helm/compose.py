@@ -1,9 +1,9 @@
-"""docker-compose.yml, really run by `docker compose`: clients go on through the balancer while nodes die and restart.
+"""Run docker-compose.yml with `docker compose`, and check that clients keep working while nodes die and restart.
 
     python -m tests.helm.compose [--engine FOLDER]
 
-Uses the `docker` of this machine, or, with --engine, Docker's own engine from Debian's packages and stand-ins for
-images, which it makes in FOLDER (as root, 3 GB, some minutes the first time). Grafana is left out: Debian has none.
+It uses this machine's `docker`. With --engine it builds a Docker engine and substitute images from Debian packages in
+FOLDER (needs root and 3 GB, and takes minutes the first time). Grafana is left out, because Debian does not package it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tests of the image and the chart. CI must run containers; where they cannot run it is said why."""
+"""Fixtures for the image and chart tests. CI must run containers; elsewhere the tests skip with a reason."""
 
 from __future__ import annotations
 

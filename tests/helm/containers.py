@@ -1,7 +1,7 @@
-"""Containers as these tests run them: root's podman, on a network in a namespace of its own.
+"""Run containers with podman as root, on a network in a separate namespace.
 
-The machine's own network stays as it is: bridge, firewall rules and name server live in the namespace, and only
-connections that are made `inside()` it reach a container. One run at a time uses podman; others wait for it.
+The machine's own network is untouched: the bridge, firewall rules and DNS server live in the namespace. Only
+connections made `inside()` it reach a container. Only one run uses podman at a time; others wait.
 """
 
 from __future__ import annotations

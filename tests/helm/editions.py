@@ -1,4 +1,4 @@
-"""What is released together: an image and the chart that belongs to it, of the working tree or of an earlier commit."""
+"""An image and its matching chart, built from the working tree or from an earlier commit."""
 
 from __future__ import annotations
 

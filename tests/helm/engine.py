@@ -1,8 +1,7 @@
-"""Docker's own engine with `docker compose`, from Debian's packages, apart from the network of the machine.
+"""Run Debian's Docker engine and `docker compose`, isolated from the machine's network.
 
-The engine lives in a Debian 13 that is made in a folder, in a network namespace whose way out is in user space. No
-registry can be reached where the tests run: for the images that docker-compose.yml names stand such of Debian's
-packages of the same programs.
+The engine runs in a Debian 13 directory tree, in a network namespace with user-space networking. The tests cannot reach
+a registry, so images built from Debian packages replace those that docker-compose.yml names.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the life of a release measured, as the table in RESULTS.md has it."""
+"""Format the measurements of an installation run as the table in RESULTS.md."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Images as these tests build them, without a registry of images: the base is made from Debian's packages.
+"""Build images without a registry. The base image is made from Debian packages.
 
     python -m tests.helm.images [--revision HEAD~1]
 
-An image is built once for what is in it: its tag is a hash of all that the Dockerfile copies. Files go into the build
-with one and the same time, so that podman finds the layers of earlier builds again.
+An image's tag is a hash of all files that the Dockerfile copies, so the same content is built only once. All files get
+the same timestamp, so that podman reuses the layers of earlier builds.
 """
 
 from __future__ import annotations

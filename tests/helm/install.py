@@ -1,11 +1,10 @@
-"""The chart, really installed in a toy Kubernetes, and everything that happens to a release in its life.
+"""Install the chart in a toy Kubernetes, and take the release through its whole life cycle.
 
     python -m tests.helm.install [--short] [--earlier COMMIT] [--logs FOLDER]
 
-It begins with the image and the chart of an earlier commit, is upgraded to what this checkout has, and goes back in the
-end. Helm installs, upgrades, rolls back and uninstalls; a pod is deleted, another one hangs, a third is cut off;
-observers come and go. Meanwhile clients work through the Service; what must hold for them is in `load.py`. Needs root,
-podman and what `make container-tools` installs.
+The run installs the image and chart of an earlier commit, upgrades to this checkout, rolls back and uninstalls. Along
+the way one pod is deleted, one hangs and one is partitioned, and observers are added and removed. Clients keep working
+through the Service, and `load.py` checks their guarantees. Needs root, podman and `make container-tools`.
 """
 
 from __future__ import annotations

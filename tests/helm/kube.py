@@ -1,7 +1,7 @@
 """A toy Kubernetes on this machine: API server, StatefulSets, a node agent with podman, and Services for clients.
 
-What it does not prove: admission and defaults of a real API server, scheduling, network plugins and policies, load
-balancers of clouds.
+It does not simulate a real API server's admission and defaults, scheduling, network plugins and policies, or cloud load
+balancers.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Clients that come through a Service while things are done to a cluster, and what must hold for them.
+"""Clients that connect through a Service during cluster operations, and the checks of their guarantees.
 
-Each subscribes to a topic that all share, offers a procedure that another one calls, and publishes numbers; it comes
-again when its session ends (`tests/integration/rolling_restart.py`).
+Each client subscribes to a shared topic, registers a procedure that another one calls, and publishes numbers. It
+reconnects when its session ends (`tests/integration/rolling_restart.py`).
 """
 
 from __future__ import annotations

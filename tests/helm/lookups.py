@@ -1,4 +1,4 @@
-"""A Kubernetes that only answers questions: what stands in it is what the test says. For charts that look things up."""
+"""A read-only Kubernetes API with objects that the test supplies, for the chart's `lookup` calls."""
 
 from __future__ import annotations
 

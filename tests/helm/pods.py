@@ -1,4 +1,4 @@
-"""What a rendered pod is told: its environment and files as Kubernetes would give them to it."""
+"""Build a rendered pod's environment and files as Kubernetes would."""
 
 from __future__ import annotations
 

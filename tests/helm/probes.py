@@ -1,4 +1,4 @@
-"""Probes and hooks of a pod's container, asked from the node's side as a kubelet does."""
+"""Run a container's probes and hooks from outside the pod, as a kubelet does."""
 
 from __future__ import annotations
 

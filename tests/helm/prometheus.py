@@ -1,4 +1,4 @@
-"""promtool, Prometheus' own tool: what it says of rules, and which alerts fire for given series or real nodes."""
+"""Use promtool to check rules and to find which alerts fire for given series or real nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A release of the chart in a toy Kubernetes: what `helm install`, `upgrade`, `rollback`, `test` and `uninstall` do."""
+"""Run `helm install`, `upgrade`, `rollback`, `test` and `uninstall` against a toy Kubernetes."""
 
 from __future__ import annotations
 

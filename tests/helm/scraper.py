@@ -1,4 +1,4 @@
-"""A real Prometheus, with a configuration of its own, and what its HTTP API says."""
+"""Run a real Prometheus with its own configuration, and query its HTTP API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The objects of a toy Kubernetes, with versions and watchers: what its API server serves and its controllers use."""
+"""The versioned, watchable object store behind the toy Kubernetes API server and controllers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The alerts and the dashboard: Prometheus accepts and fires them, and wampha exports what they ask for."""
+"""The alerts and the dashboard: Prometheus accepts and fires the rules, and wampha exports their metrics."""
 
 from __future__ import annotations
 
@@ -57,13 +57,13 @@ def asked_for(query: str) -> set[str]:
     return set(re.findall(r"\b([a-z_:][a-z0-9_:]*)\{", query))
 
 
-def test_alerts_ask_for_metrics_that_there_are(rules: dict[str, Any]) -> None:
+def test_alerts_query_only_exported_metrics(rules: dict[str, Any]) -> None:
     for name, rule in alerts(rules).items():
         assert asked_for(rule["expr"]), name
         assert asked_for(rule["expr"]) <= exported() | OF_PROMETHEUS, name
 
 
-def test_the_dashboard_asks_for_metrics_that_there_are() -> None:
+def test_the_dashboard_queries_only_exported_metrics() -> None:
     dashboard = json.loads((CHART / "files" / "dashboard.json").read_text())
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", ())]
     queries += [each["query"]["query"] for each in dashboard["templating"]["list"] if each["type"] == "query"]
@@ -74,7 +74,7 @@ def test_the_dashboard_asks_for_metrics_that_there_are() -> None:
         assert names <= exported(), query
 
 
-def test_labels_of_the_dashboard_are_those_of_the_metrics() -> None:
+def test_dashboard_labels_match_the_metrics() -> None:
     known = {label for family in (*GAUGES, *COUNTERS, LINK_HISTOGRAM) for label in family.labels}
     text = (CHART / "files" / "dashboard.json").read_text()
     used = {label for labels in re.findall(r"by \(([^)]*)\)", text) for label in labels.split(", ")}
@@ -82,7 +82,7 @@ def test_labels_of_the_dashboard_are_those_of_the_metrics() -> None:
     assert used <= known | {"job", "instance", "le"}
 
 
-def test_the_dashboard_is_that_of_the_table() -> None:
+def test_the_dashboard_file_is_up_to_date() -> None:
     assert (CHART / "files" / "dashboard.json").read_text() == generate.dashboard_text(), "run: make chart"
 
 
@@ -108,7 +108,7 @@ def test_every_alert_has_a_section_that_says_what_to_do(rules: dict[str, Any]) -
         assert rule["labels"]["team"] == "messaging"
 
 
-def test_alerts_are_of_their_release_alone(rules: dict[str, Any]) -> None:
+def test_alerts_match_only_their_own_release(rules: dict[str, Any]) -> None:
     for name, rule in alerts(rules).items():
         selectors = re.findall(r"\w\{([^}]*)\}", rule["expr"])
         assert selectors, name
@@ -210,7 +210,7 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
 }
 
 
-def test_every_alert_is_tried(rules: dict[str, Any]) -> None:
+def test_every_alert_has_a_test_case(rules: dict[str, Any]) -> None:
     assert list(CAUSES) == list(alerts(rules))
 
 
@@ -220,7 +220,7 @@ def test_prometheus_accepts_the_rules(rules: dict[str, Any], tmp_path: Path) -> 
 
 
 @pytest.mark.promtool
-def test_prometheus_without_its_operator_knows_the_cluster_by_the_name_that_alerts_go_by(tmp_path: Path) -> None:
+def test_the_documented_scrape_config_uses_the_job_name_of_the_alerts(tmp_path: Path) -> None:
     page = (CHART.parents[1] / "docs" / "guide" / "monitoring.md").read_text()
     (text,) = re.findall(r"^```yaml\n(scrape_configs:.*?)^```$", page, flags=re.MULTILINE | re.DOTALL)
     (job,) = yaml.safe_load(text)["scrape_configs"]
@@ -237,7 +237,7 @@ def test_prometheus_without_its_operator_knows_the_cluster_by_the_name_that_aler
 
 
 @pytest.mark.promtool
-def test_alerts_fire_for_what_they_are_for_and_for_nothing_less(rules: dict[str, Any], tmp_path: Path) -> None:
+def test_alerts_fire_for_their_cause_and_not_below_the_threshold(rules: dict[str, Any], tmp_path: Path) -> None:
     for name, rule in alerts(rules).items():
         causes, harmless = CAUSES[name]
         fired = {"exp_labels": _labels(rule, causes)}
@@ -253,7 +253,7 @@ def test_an_alert_names_the_node(rules: dict[str, Any], tmp_path: Path) -> None:
 
 
 @pytest.mark.promtool
-def test_a_cluster_that_is_well_is_silent(rules: dict[str, Any], tmp_path: Path) -> None:
+def test_a_healthy_cluster_fires_no_alert(rules: dict[str, Any], tmp_path: Path) -> None:
     """Nodes that have just started, as a real one shows itself; see test_monitoring.py for the numbers."""
     values = {
         "up": 1, "wampha_ready": 1, "wampha_serving": 1, "wampha_raft_has_leader": 1, "wampha_link_up": 1,

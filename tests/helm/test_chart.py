@@ -105,7 +105,7 @@ def test_kubernetes_accepts_every_object(objects: list[Object]) -> None:
         accept(json.dumps(each))
 
 
-def test_every_object_has_the_labels_of_the_release_and_a_name_of_its_own(objects: list[Object]) -> None:
+def test_every_object_has_the_release_labels_and_a_unique_name(objects: list[Object]) -> None:
     named = [(each["kind"], each["metadata"]["name"]) for each in objects]
     assert len(named) == len(set(named))
     for each in objects:
@@ -122,7 +122,7 @@ def test_the_chart_has_the_version_of_the_program() -> None:
 # ---- who finds whom
 
 
-def test_selectors_find_the_pods_that_they_mean(objects: list[Object]) -> None:
+def test_selectors_match_the_intended_pods(objects: list[Object]) -> None:
     templates = [each["spec"]["template"] for each in sets(objects)]
     for each in sets(objects):
         labels = each["spec"]["template"]["metadata"]["labels"]
@@ -140,7 +140,7 @@ def test_selectors_find_the_pods_that_they_mean(objects: list[Object]) -> None:
         assert not NODES.items() <= test["metadata"]["labels"].items()
 
 
-def test_every_port_of_a_service_is_one_of_the_pods(objects: list[Object]) -> None:
+def test_every_service_port_targets_a_pod_port(objects: list[Object]) -> None:
     for template in (each["spec"]["template"] for each in sets(objects)):
         ports = {port["name"]: port["containerPort"] for port in router(template)["ports"]}
         assert len(set(ports.values())) == len(ports)
@@ -161,7 +161,7 @@ def test_nodes_find_each_other_before_they_are_ready(objects: list[Object]) -> N
     assert "publishNotReadyAddresses" not in find(objects, "Service", name)["spec"]
 
 
-def test_what_leads_clients_in_ends_at_a_port_of_the_service(objects: list[Object]) -> None:
+def test_ingress_and_route_point_to_a_service_port(objects: list[Object]) -> None:
     name = voters(objects)["metadata"]["name"]
     ports = {port["name"]: port["port"] for port in find(objects, "Service", name)["spec"]["ports"]}
     for ingress in of_kind(objects, "Ingress"):
@@ -173,7 +173,7 @@ def test_what_leads_clients_in_ends_at_a_port_of_the_service(objects: list[Objec
         ]
 
 
-def test_a_gateway_is_told_that_a_listener_is_encrypted() -> None:
+def test_a_tls_listener_gets_a_backend_tls_policy() -> None:
     objects = render(CASES["gateway"])
     (policy,) = of_kind(objects, "BackendTLSPolicy")
     (target,) = policy["spec"]["targetRefs"]
@@ -231,7 +231,7 @@ def test_pods_are_restricted(objects: list[Object]) -> None:
         assert account["automountServiceAccountToken"] is False
 
 
-def test_pods_of_a_kind_keep_apart_unless_told_otherwise(objects: list[Object], values: dict[str, Any]) -> None:
+def test_pods_of_a_kind_are_spread_by_default(objects: list[Object], values: dict[str, Any]) -> None:
     for each in sets(objects):
         spec, alike = each["spec"]["template"]["spec"], each["spec"]["selector"]
         for constraint in spec.get("topologySpreadConstraints", ()):
@@ -245,7 +245,7 @@ def test_pods_of_a_kind_keep_apart_unless_told_otherwise(objects: list[Object], 
         assert (term["topologyKey"], term["labelSelector"]) == ("kubernetes.io/hostname", alike)
 
 
-def test_only_nodes_reach_the_port_of_nodes(objects: list[Object], values: dict[str, Any]) -> None:
+def test_only_nodes_reach_the_peer_port(objects: list[Object], values: dict[str, Any]) -> None:
     policies = of_kind(objects, "NetworkPolicy")
     assert bool(policies) == values.get("networkPolicy", {}).get("enabled", True)
     for policy in policies:
@@ -258,7 +258,7 @@ def test_only_nodes_reach_the_port_of_nodes(objects: list[Object], values: dict[
         assert ["from" in rule for rule in open_to] == ["clients" in values.get("networkPolicy", {})]
 
 
-def test_nodes_reach_one_another_s_workers() -> None:
+def test_nodes_reach_the_workers_of_other_nodes() -> None:
     """At the ports behind that of the node, of which the node may need some itself."""
     (policy,) = of_kind(render({"config": {"node": {"workers": 3}}}), "NetworkPolicy")
     for way in ("ingress", "egress"):
@@ -267,7 +267,7 @@ def test_nodes_reach_one_another_s_workers() -> None:
         assert further["port"] == 8072 and further["endPort"] >= 8073
 
 
-def test_nodes_may_ask_for_names_wherever_name_servers_listen() -> None:
+def test_nodes_can_reach_dns_on_ports_53_and_5353() -> None:
     """Kubernetes' listen on port 53, OpenShift's on 5353 behind a service whose port is 53."""
     (policy,) = of_kind(render({}), "NetworkPolicy")
     anywhere = [port for rule in policy["spec"]["egress"] if "to" not in rule for port in rule["ports"]]
@@ -276,7 +276,7 @@ def test_nodes_may_ask_for_names_wherever_name_servers_listen() -> None:
     }
 
 
-def test_a_restart_hides_nothing_from_the_next_process(objects: list[Object]) -> None:
+def test_the_run_directory_survives_a_container_restart(objects: list[Object]) -> None:
     """The folder of the death certificate lives as long as the pod, and is the only place that a node writes to."""
     assert configuration(objects)["node"]["run_dir"] == "/run/wampha"
     for _, template in nodes(objects):
@@ -361,7 +361,7 @@ def test_the_values_of_the_readme_make_a_cluster(foreign: dict[str, dict[str, by
 
 
 @pytest.mark.parametrize("text", README_VALUES)
-def test_values_that_are_shown_can_be_installed(text: str) -> None:
+def test_documented_values_can_be_installed(text: str) -> None:
     assert lint(yaml.safe_load(text)) == []
 
 
@@ -375,23 +375,23 @@ def test_the_proxies_of_the_readme_are_trusted_by_each_node(tmp_path: Path) -> N
     assert proxies and (proxies.addresses, proxies.header) == (("10.244.0.0/16",), "x-forwarded-for")
 
 
-def test_roles_whose_names_only_a_node_knows_are_left_to_it() -> None:
+def test_role_names_from_references_are_not_checked() -> None:
     assert render({"config": {"realms": [{"name": "a", "roles": [{"name": {"env": "ROLE"}}]}]}})
 
 
-def test_numbers_arrive_as_they_are() -> None:
+def test_large_numbers_are_rendered_unchanged() -> None:
     limits = configuration(render({"config": {"limits": {"message_bytes_max": 10485760}}}))["limits"]
     assert limits == {"message_bytes_max": 10485760}
 
 
-def test_a_listener_of_the_values_is_one_of_the_configuration() -> None:
+def test_listener_values_become_listener_settings() -> None:
     first, second = configuration(render(CASES["tls"]))["listeners"]
     assert (first["endpoint"], "tls" in first, first["protocols"]) == ("tcp:8081", False, ["rawsocket"])
     assert (second["endpoint"], second["tls"]["client_certificate"]) == ("tcp:8443", "optional")
     assert set(second["auth"]) == {"ticket", "wampcra"}
 
 
-def test_certificates_of_a_secret_of_one_pair_are_that_pair() -> None:
+def test_all_nodes_share_the_pair_in_an_existing_secret() -> None:
     (template, *_) = [each["spec"]["template"] for each in sets(render({"peerTls": {"existingSecret": "node-tls"}}))]
     variables = {entry["name"]: entry.get("value") for entry in router(template)["env"]}
     assert variables["WAMPHA_PEER_CERTIFICATE"] == "/etc/wampha-tls/peers/tls.crt"
@@ -477,9 +477,7 @@ def settings_of(objects: list[Object], folder: Path) -> Settings:
 
 
 @pytest.mark.parametrize("values", CHANGES, ids=[str(values)[:70] for values in CHANGES])
-def test_nodes_restart_when_and_only_when_they_cannot_take_over_a_change(
-    values: dict[str, Any], tmp_path: Path
-) -> None:
+def test_nodes_restart_only_for_changes_that_they_cannot_reload(values: dict[str, Any], tmp_path: Path) -> None:
     before, after = render({}), render(values)
     found = differences(settings_of(before, tmp_path / "before"), settings_of(after, tmp_path / "after"))
     changed = [each for each in found if each.path[:2] != ("cluster", "tls")]  # only the folders of this test differ
@@ -488,13 +486,13 @@ def test_nodes_restart_when_and_only_when_they_cannot_take_over_a_change(
     assert (checksum(before) != checksum(after)) == needed, [str(each) for each in changed]
 
 
-def test_another_minimum_of_tls_restarts_nobody_and_tls_itself_does() -> None:
+def test_enabling_tls_restarts_nodes_but_changing_its_minimum_version_does_not() -> None:
     encrypted = {"tls": {"enabled": True, "existingSecret": "router-tls"}}
     stricter = {"tls": {**encrypted["tls"], "minimumVersion": "1.3"}}
     assert checksum(render(encrypted)) == checksum(render(stricter)) != checksum(render({}))
 
 
-def test_rendering_twice_restarts_nobody() -> None:
+def test_rendering_twice_gives_the_same_checksum() -> None:
     assert checksum(render({})) == checksum(render({}))
 
 
@@ -560,7 +558,7 @@ def test_a_value_that_cannot_be_meant_is_refused(values: dict[str, Any], words: 
 # ---- generated files
 
 
-def test_every_value_has_a_text() -> None:
+def test_every_value_has_a_description() -> None:
     assert [value.path for value in generate.values() if not value.text and not value.is_section] == []
 
 
@@ -577,7 +575,7 @@ def test_every_value_is_in_the_schema_and_the_other_way_round() -> None:
 # ---- notes
 
 
-def test_the_notes_warn_of_what_is_for_trying_out() -> None:
+def test_the_notes_warn_about_settings_unfit_for_production() -> None:
     told = notes({"voters": {"replicas": 1}, "peerTls": {"enabled": False}})
     for word in ("Anyone can join", "not encrypted", "tolerates no failure", "Nodes do not encrypt"):
         assert word in told
@@ -585,7 +583,7 @@ def test_the_notes_warn_of_what_is_for_trying_out() -> None:
     assert f"helm test {RELEASE} --namespace {NAMESPACE}" in told
 
 
-def test_the_notes_tell_whose_clients_have_one_address() -> None:
+def test_the_notes_warn_if_a_proxy_hides_client_addresses() -> None:
     told = notes({"ingress": {"enabled": True}})
     assert "all clients at the Ingress's address. Set listeners.wamp.trusted_proxies" in told
     assert "Nodes see all clients" not in notes(yaml.safe_load(README_VALUES[1])) + notes({})
@@ -598,7 +596,7 @@ def test_the_notes_do_not_warn_without_reason() -> None:
     assert "wss://router-wampha.infra.svc.cluster.local:8443/ws" in told and "wss://wamp.example.org/ws" in told
 
 
-def test_the_notes_tell_of_a_gateway_that_speaks_plain_http_to_an_encrypted_listener() -> None:
+def test_the_notes_warn_if_a_gateway_sends_plain_http_to_a_tls_listener() -> None:
     route = {"enabled": True, "parentRefs": [{"name": "gateway"}]}
     assert "listeners.wamp uses TLS, but the gateway sends plain HTTP" in notes({**TLS, "httpRoute": route})
     for well in ({"httpRoute": route}, {**TLS, "httpRoute": {**route, "backendTls": CHECKED}}, TLS):

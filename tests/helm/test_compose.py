@@ -1,6 +1,6 @@
 """docker-compose.yml: each node's configuration, what is mounted, and the balancer in front of three real nodes.
 
-Prometheus and Grafana come from a registry that the tests have not; their files are only read here.
+The tests cannot pull the Prometheus and Grafana images, so they only read those configuration files.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def test_alerts_are_those_of_the_chart() -> None:
     assert (FOLDER / "alerts.yaml").read_text() == generate.compose_alerts_text(), "run: make chart"
 
 
-def test_only_this_machine_reaches_the_ports() -> None:
+def test_ports_are_bound_to_loopback() -> None:
     ports = [port for service in COMPOSE["services"].values() for port in service["ports"]]
     assert len(set(ports)) == 7
     assert [port for port in ports if not port.startswith("127.0.0.1:")] == []
@@ -67,7 +67,7 @@ def test_a_node_has_time_to_drain() -> None:
         assert int(service["stop_grace_period"].removesuffix("s")) >= settings.node.drain.deadline_s + 3
 
 
-def test_what_is_scraped_is_where_nodes_listen() -> None:
+def test_prometheus_scrapes_the_ports_of_the_nodes() -> None:
     (job,) = yaml.safe_load((FOLDER / "prometheus.yaml").read_text())["scrape_configs"]
     (targets,) = job["static_configs"]
     settings = load(FOLDER / "node.yaml", environment("node-0"))
@@ -144,7 +144,7 @@ def joined(way: Balancer) -> Session:
     return session
 
 
-def test_clients_come_to_nodes_that_serve_and_to_no_other(way: Balancer, nodes: dict[str, Container]) -> None:
+def test_the_load_balancer_sends_clients_only_to_serving_nodes(way: Balancer, nodes: dict[str, Container]) -> None:
     with joined(way) as first, joined(way) as second:
         first.subscribe("test.topic")
         second.publish("test.topic", [1])

@@ -1,4 +1,4 @@
-"""The image: what is in it, as whom and on which file systems it runs, how it stops, and that three make a cluster."""
+"""The image: contents, users, read-only file systems, shutdown, and a cluster of three containers."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_it_is_small(image: str) -> None:
     assert compressed_bytes(image) <= COMPRESSED_BYTES_MAX
 
 
-def test_it_says_what_it_is_and_how_it_runs(image: str) -> None:
+def test_the_image_has_its_labels_and_run_settings(image: str) -> None:
     (told,) = json.loads(podman("image", "inspect", image))
     config = told["Config"]
     assert config["User"] == "10001:10001"
@@ -63,13 +63,13 @@ def test_it_has_no_shell_no_pip_no_compiler_and_no_tests(root: Path) -> None:
     assert sources <= {"_utf8validator.c", "_xormasker.c"}  # Autobahn reads them when it is imported
 
 
-def test_nobody_can_change_it_but_root(root: Path) -> None:
+def test_only_root_can_modify_the_image(root: Path) -> None:
     changeable = [path for path in root.rglob("*") if not path.is_symlink() and path.stat().st_mode & 0o022]
     assert sorted(map(str, (path.relative_to(root) for path in changeable))) == ["run/wampha", "tmp"]
     assert {path.stat().st_mode & 0o7777 for path in (root / "tmp", root / "run/wampha")} == {0o1777}
 
 
-def test_every_module_is_compiled_for_good(root: Path) -> None:
+def test_every_module_is_precompiled(root: Path) -> None:
     sources = list(root.rglob("*.py"))
     assert len(sources) > 1000
     for source in sources:
@@ -78,7 +78,7 @@ def test_every_module_is_compiled_for_good(root: Path) -> None:
         assert flags == UNCHECKED, source
 
 
-def test_what_the_licences_ask_for_is_there(root: Path) -> None:
+def test_the_image_contains_the_required_licence_files(root: Path) -> None:
     packages = next(root.glob("opt/wampha/lib/python3*/site-packages"))
     licences = list(packages.glob("*.dist-info/licenses/**/*")) + list(packages.glob("*.dist-info/LICENSE*"))
     assert {path.name.split(".dist-info")[0] for path in packages.glob("wampha-*")} == {f"wampha-{__version__}"}
@@ -138,7 +138,7 @@ def test_it_serves_read_only_as_any_user_in_one_process(alone: Container, client
         alone.exec("sh", "-c", "true")
 
 
-def test_its_health_check_asks_whether_it_lives(alone: Container, clients: Ways) -> None:
+def test_the_health_check_probes_liveness(alone: Container, clients: Ways) -> None:
     joins(clients(alone), alone).leave()
     probe = ("python3", "-m", "wampha.observe.probe")
     alone.podman("healthcheck", "run", alone.name)  # fails if the check does; some versions say "healthy" besides
@@ -146,7 +146,7 @@ def test_its_health_check_asks_whether_it_lives(alone: Container, clients: Ways)
     assert alone.exec_status(*probe, "http://127.0.0.1:9180/nothing", timeout_s=START_S) == 1
 
 
-def test_sigterm_sends_clients_away_and_ends_well(alone: Container, clients: Ways) -> None:
+def test_sigterm_drains_clients_and_exits_cleanly(alone: Container, clients: Ways) -> None:
     with joins(clients(alone), alone) as session:
         assert alone.stop(GRACE_S) in (0, 143)
         assert session.is_sent_away()
@@ -165,11 +165,11 @@ def test_a_start_writes_nothing(image: str, network: Network, clients: Ways) -> 
         container.remove()
 
 
-def test_the_command_line_is_there(image: str) -> None:
+def test_the_image_has_the_wampha_command(image: str) -> None:
     assert run_once(image, "--entrypoint", '["wampha", "--version"]').output == f"wampha {__version__}"
 
 
-def test_a_configuration_that_cannot_be_used_is_told_in_one_sentence(image: str, tmp_path: Path) -> None:
+def test_an_invalid_configuration_is_reported_in_one_line(image: str, tmp_path: Path) -> None:
     (tmp_path / "config.yaml").write_text("realms: []\nlisteners: []\n")
     tmp_path.chmod(0o755)
     ended = run_once(image, "--volume", f"{tmp_path}:/etc/wampha:ro")
@@ -281,7 +281,7 @@ def sessions(three: dict[str, Container], clients: Ways) -> Iterator[Callable[[s
 
 
 @pytest.mark.alone
-def test_three_make_a_cluster_and_survive_the_death_of_the_leader(
+def test_three_containers_form_a_cluster_and_survive_losing_the_leader(
     three: dict[str, Container], sessions: Callable[[str], Any]
 ) -> None:
     first = {name: sessions(name) for name in NAMES}

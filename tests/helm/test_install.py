@@ -29,11 +29,11 @@ def lived(containers: None) -> Lived:
     return Lived(commit, told, run(short=True, commit=commit, tell=told.append))
 
 
-def test_a_release_lives_and_no_client_loses_anything(lived: Lived) -> None:
+def test_clients_lose_nothing_during_the_life_cycle_of_a_release(lived: Lived) -> None:
     assert not lived.problems, "\n".join([*lived.problems, *lived.told])
 
 
-def test_it_began_with_the_image_and_the_chart_of_an_earlier_commit(lived: Lived) -> None:
+def test_the_run_starts_with_the_image_and_chart_of_an_earlier_commit(lived: Lived) -> None:
     if lived.commit is None:
         pytest.skip("no earlier commit is in this clone: the upgrade and the way back were to the same code")
     assert [line for line in lived.told if f"install {lived.commit[:7]}" in line], lived.told

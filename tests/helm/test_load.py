@@ -1,4 +1,4 @@
-"""What is judged of clients while a release lives: each wrong that there can be is seen."""
+"""The client checks in `load.py` detect each kind of violation."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def well(client: int) -> list[Life]:
     return [life(client, 0, "pod-0", 12.0, SHUTDOWN), last]
 
 
-def test_clients_that_are_sent_away_once_are_well() -> None:
+def test_clients_that_are_drained_once_pass_the_check() -> None:
     assert crowd(*well(0), *well(1)).problems([], STOPPED) == []
 
 
@@ -48,14 +48,14 @@ WRONG = {
 
 
 @pytest.mark.parametrize("what", WRONG)
-def test_what_is_wrong_is_told(what: str) -> None:
+def test_each_violation_is_reported(what: str) -> None:
     lives = well(0)
     WRONG[what](lives)
     assert what in "\n".join(crowd(*lives, *well(1)).problems([], STOPPED))
 
 
 @pytest.mark.parametrize("answer", ["wamp.error.no_such_procedure", "wamp.error.unavailable", "wamp.error.canceled"])
-def test_a_call_that_is_refused_although_its_callee_is_there_is_told(answer: str) -> None:
+def test_a_refused_call_to_a_live_callee_is_reported(answer: str) -> None:
     made = crowd(*well(0), *well(1))
     made.clients[0].refusals.append((20.0, answer))
     assert f"ended with {answer} although its callee was at pod-1" in made.problems([], STOPPED)[0]
@@ -64,7 +64,7 @@ def test_a_call_that_is_refused_although_its_callee_is_there_is_told(answer: str
 
 
 @pytest.mark.parametrize("number", [0, 1], ids=["caller", "callee"])
-def test_a_call_from_or_to_a_pod_that_was_hurt_may_be_refused(number: int) -> None:
+def test_a_call_from_or_to_a_faulted_pod_may_be_refused(number: int) -> None:
     made = crowd(*well(0), *well(1))
     made.clients[number].lives[1] = life(number, 1, "pod-2", 22.0, "")
     made.clients[0].refusals.append((20.0, "wamp.error.unavailable"))
@@ -73,14 +73,14 @@ def test_a_call_from_or_to_a_pod_that_was_hurt_may_be_refused(number: int) -> No
     assert [problem for problem in made.problems([], STOPPED) if "a call of" in problem]
 
 
-def test_what_was_hurt_owes_nothing_and_may_end_without_a_word() -> None:
+def test_a_session_on_a_faulted_pod_may_end_without_goodbye() -> None:
     lives = well(0)
     lives[0].goodbye = ""
     step = Step("a pod hangs", 5.0, 15.0, hurt={"pod-0": 10.0})
     assert crowd(*lives, *well(1)).problems([step], STOPPED) == []
 
 
-def test_a_stop_by_the_last_means_is_none_by_itself() -> None:
+def test_a_killed_or_failed_pod_does_not_count_as_a_clean_stop() -> None:
     assert STOPPED[0].by_itself
     assert not Stopped("pod-0", 10.0, 40.5, 137, 30.0, False).by_itself
     assert not Stopped("pod-0", 10.0, 12.0, 1, 30.0, False).by_itself

@@ -1,4 +1,4 @@
-"""Values that come by other ways than a file of their own: from a parent chart, a GitOps tool, an earlier release."""
+"""Values from a parent chart, a GitOps tool or an earlier release."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def auth(objects: list[Object]) -> Any:
     return configuration(objects)["listeners"][0]["auth"]
 
 
-def test_a_parent_chart_can_close_the_door_for_anonymous_clients(tmp_path: Path) -> None:
+def test_a_parent_chart_can_disable_anonymous_access(tmp_path: Path) -> None:
     """Helm takes no `null` from there, so that a default of this chart would stay."""
     closed = {"listeners": {"wamp": {"auth": {"anonymous": {"enabled": False}, "ticket": TICKET}}}}
     assert auth(render_within(tmp_path, {"wampha": closed}, "wampha")) == {"ticket": TICKET}
@@ -34,13 +34,13 @@ def test_a_parent_chart_can_close_the_door_for_anonymous_clients(tmp_path: Path)
     assert "Anyone can join" not in notes(closed)
 
 
-def test_who_is_let_in_anonymously_may_be_said_in_full() -> None:
+def test_anonymous_access_can_be_enabled_explicitly() -> None:
     said = {"listeners": {"wamp": {"auth": {"anonymous": {"enabled": True}}}}}
     assert auth(render(said)) == {"anonymous": {"role": "anonymous"}}
     assert "Anyone can join" in notes(said)
 
 
-def test_a_listener_that_nobody_can_join_is_refused() -> None:
+def test_a_listener_without_authentication_methods_is_refused() -> None:
     with pytest.raises(Refused, match=r"listeners.wamp has no authentication method"):
         render({"listeners": {"wamp": {"auth": {"anonymous": {"enabled": False}}}}})
 
@@ -64,7 +64,7 @@ def test_two_clusters_of_one_parent_keep_their_clients_apart(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("case", sorted((CHART / "ci").glob("*.yaml")), ids=lambda path: path.stem)
-def test_an_upgrade_that_reuses_values_does_without_newer_ones(
+def test_an_upgrade_with_reused_values_works_without_newer_values(
     case: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     values = yaml.safe_load(case.read_text())
@@ -83,7 +83,7 @@ def test_an_upgrade_that_reuses_values_does_without_newer_ones(
 
 
 @pytest.mark.parametrize("section", ["topologySpread", "podSecurityContext", "securityContext"])
-def test_a_section_can_be_taken_away_as_a_whole(section: str) -> None:
+def test_a_whole_section_can_be_removed(section: str) -> None:
     given = {"topologySpread": "topologySpreadConstraints"}.get(section, section)
     (pods,) = of_kind(render({section: None}), "StatefulSet")
     spec = pods["spec"]["template"]["spec"]

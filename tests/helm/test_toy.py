@@ -1,4 +1,4 @@
-"""The toy Kubernetes where others rely on it: what an applier gave up goes, what others have set stays."""
+"""The behaviour of the toy Kubernetes that other tests rely on, such as server-side apply."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.nodes import eventually
 KEY = Key("apps", "statefulsets", "test", "router")
 
 
-def test_what_is_applied_no_more_is_removed_and_what_others_set_stays() -> None:
+def test_apply_removes_dropped_fields_and_keeps_those_of_other_managers() -> None:
     store = Store()
     store.apply(KEY, {"metadata": {"labels": {"a": "1", "b": "2"}}, "spec": {"template": {"x": 1}, "paused": True}})
     store.update(KEY, lambda found: found["spec"].update(replicas=4))
@@ -28,7 +28,7 @@ def test_what_is_applied_no_more_is_removed_and_what_others_set_stays() -> None:
     assert applied["metadata"]["labels"] == {"a": "3"}
 
 
-def test_a_change_of_the_spec_is_a_new_generation_and_a_status_is_none() -> None:
+def test_a_spec_change_raises_the_generation_but_a_status_change_does_not() -> None:
     store = Store()
     store.create(KEY, {"spec": {"replicas": 1}})
     store.update(KEY, lambda found: found.update(status={"replicas": 1}))
@@ -37,7 +37,7 @@ def test_a_change_of_the_spec_is_a_new_generation_and_a_status_is_none() -> None
     assert store.get(KEY)["metadata"]["generation"] == 2  # type: ignore[index]
 
 
-def test_a_watch_begins_with_what_there_is_and_a_mark() -> None:
+def test_a_watch_starts_with_existing_objects_and_a_bookmark() -> None:
     store = Store()
     store.create(KEY, {"spec": {}})
     with store.watching(lambda *_: True, initial=lambda meta: {"metadata": meta}) as watch:
@@ -46,7 +46,7 @@ def test_a_watch_begins_with_what_there_is_and_a_mark() -> None:
     assert kinds == ["ADDED", "BOOKMARK", "DELETED"]
 
 
-def test_an_empty_selector_chooses_nothing() -> None:
+def test_an_empty_selector_matches_nothing() -> None:
     pod = {"metadata": {"labels": {"app": "router", "role": "voter"}}}
     assert selects({"app": "router"}, pod) and selects({"matchLabels": {"role": "voter"}}, pod)
     assert not selects({}, pod) and not selects(None, pod) and not selects({"app": "other"}, pod)
@@ -59,11 +59,11 @@ def test_paths_name_objects() -> None:
     assert place_of("/apis/example.org/v1/things") is None
 
 
-def test_variables_stand_for_others_that_are_known() -> None:
+def test_only_known_variables_are_expanded() -> None:
     assert expanded("$(POD).peers:$(PORT)", {"POD": "router-0"}) == "router-0.peers:$(PORT)"
 
 
-def test_what_is_mounted_stays_when_its_source_is_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mounted_files_stay_when_their_source_is_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "chown", lambda *_: None)  # who runs this need not be root
     store, source = Store(), Key("", "configmaps", "test", "settings")
     store.create(source, {"data": {"config.yaml": "a: 1"}})
@@ -78,12 +78,12 @@ def test_what_is_mounted_stays_when_its_source_is_deleted(tmp_path: Path, monkey
     assert (tmp_path / "settings" / "config.yaml").read_text() == "a: 1"
 
 
-def test_it_is_the_oldest_version_that_the_chart_allows() -> None:
+def test_the_toy_reports_the_oldest_version_that_the_chart_allows() -> None:
     oldest = yaml.safe_load((CHART / "Chart.yaml").read_text())["kubeVersion"]
     assert oldest == f">={FIXED['/version']['gitVersion'][1:]}-0"
 
 
-def test_an_update_goes_on_as_soon_as_a_pod_is_ready_whatever_is_said_of_minimum_seconds() -> None:
+def test_a_parallel_update_ignores_min_ready_seconds() -> None:
     store, pods = Store(), [Key(*PODS, "test", f"router-{ordinal}") for ordinal in range(2)]
     spec = {"replicas": 2, "minReadySeconds": 3600, "podManagementPolicy": "Parallel"}
     ready = {"conditions": [{"type": "Ready", "status": "True"}]}

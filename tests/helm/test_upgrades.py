@@ -1,4 +1,4 @@
-"""What an upgrade finds in the cluster, it keeps; what it may not change, it refuses."""
+"""An upgrade keeps existing Secrets and refuses unsafe changes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_another_number_of_voters_is_refused() -> None:
         upgrade({"voters": {"replicas": 5}}, found)
 
 
-def test_voters_that_were_scaled_by_hand_come_back() -> None:
+def test_an_upgrade_restores_a_manually_scaled_voter_count() -> None:
     (found,) = of_kind(render({}), "StatefulSet")
     found["spec"]["replicas"] = 0
     (voters,) = of_kind(upgrade({}, [found]), "StatefulSet")
@@ -50,7 +50,7 @@ def pod(ordinal: int, is_ready: bool) -> Object:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"router-wampha-{ordinal}"}, "status": status}
 
 
-def test_an_upgrade_does_not_take_away_the_quorum() -> None:
+def test_an_upgrade_that_would_break_the_quorum_is_refused() -> None:
     """Kubernetes would replace the last pod, whether the others are ready or not."""
     later = {"image": {"tag": "2"}}
     with pytest.raises(Refused, match=r"only 2 of 3 voters are ready.*begin with router-wampha-2.*OnDelete"):
@@ -73,7 +73,7 @@ def test_an_upgrade_does_not_take_away_the_quorum() -> None:
         ({0, 2}, {"image": {"tag": "2"}, "updateStrategy": "OnDelete"}),
     ],
 )
-def test_an_upgrade_that_can_do_no_harm_or_may_help_goes_on(ready: set[int], change: dict[str, Any]) -> None:
+def test_a_harmless_or_helpful_upgrade_is_allowed(ready: set[int], change: dict[str, Any]) -> None:
     assert upgrade(change, running({}, ready))
 
 
@@ -93,14 +93,14 @@ def test_certificates_of_nodes_are_kept_and_only_new_nodes_get_one() -> None:
     )
 
 
-def test_certificates_that_were_deleted_are_made_anew_by_the_same_authority() -> None:
+def test_deleted_certificates_are_reissued_by_the_same_ca() -> None:
     before = of_kind(render({}), "Secret")
     after = upgrade({}, [find(before, "Secret", "router-wampha-peer-ca")])
     old, new = (find(each, "Secret", "router-wampha-peer-tls")["data"] for each in (before, after))
     assert old["ca.crt"] == new["ca.crt"] and old["router-wampha-0.crt"] != new["router-wampha-0.crt"]
 
 
-def test_certificates_of_another_authority_are_replaced() -> None:
+def test_certificates_from_another_ca_are_replaced() -> None:
     stale = find(render({}), "Secret", "router-wampha-peer-tls")
     new = find(upgrade({}, [stale]), "Secret", "router-wampha-peer-tls")["data"]
     assert not new.items() & stale["data"].items()
@@ -113,7 +113,7 @@ def test_the_secret_of_the_cluster_is_kept() -> None:
     assert new == old and len(base64.b64decode(old["secret"])) == 48
 
 
-def test_the_number_of_observers_is_left_to_who_scales_them() -> None:
+def test_an_upgrade_keeps_the_autoscaled_observer_count() -> None:
     values = {"observers": {"autoscaling": {"enabled": True}}}
     first = find(render(values), "StatefulSet", "router-wampha-observer")
     assert "replicas" not in first["spec"]
@@ -140,13 +140,13 @@ def test_a_secret_that_is_missing_is_said_before_pods_wait_for_it(
     assert upgrade(later, [])
 
 
-def test_a_secret_that_is_there_is_used() -> None:
+def test_an_existing_secret_is_used() -> None:
     there = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "node-tls"}, "data": {}}
     assert upgrade({"peerTls": {"existingSecret": "node-tls"}}, [there])
 
 
 @pytest.mark.parametrize(("version", "waits_s"), [("v1.30.0", 60), ("v1.33.5-gke.1", 60), ("v1.34.0+k3s1", 5)])
-def test_the_next_node_itself_waits_for_the_last_where_kubernetes_does_not(version: str, waits_s: int) -> None:
+def test_pre_stop_replaces_min_ready_seconds_on_older_kubernetes(version: str, waits_s: int) -> None:
     (voters,) = of_kind(upgrade({"minReadySeconds": 60}, [], version), "StatefulSet")
     assert voters["spec"]["minReadySeconds"] == 60
     pod = voters["spec"]["template"]["spec"]

@@ -8,7 +8,7 @@ from tests.helm.scraper import hurried, need_prometheus
 from tests.helm.watching import Scene, play
 
 
-def test_prometheus_sees_real_nodes_and_fires_for_what_is_done_to_them(tmp_path: Path) -> None:
+def test_prometheus_scrapes_real_nodes_and_fires_alerts_for_faults(tmp_path: Path) -> None:
     need_prometheus()
     told: list[str] = []
     scene = Scene(tmp_path, hurry=60, interval_s=1)
@@ -17,7 +17,7 @@ def test_prometheus_sees_real_nodes_and_fires_for_what_is_done_to_them(tmp_path:
     assert len(told) == 5
 
 
-def test_rules_in_a_hurry_are_the_same_rules() -> None:
+def test_shortened_rules_differ_only_in_their_durations() -> None:
     rules = {
         "groups": [{"name": "x", "rules": [{"alert": "A", "for": "5m"}, {"alert": "B", "for": "30s"}, {"alert": "C"}]}]
     }

@@ -1,4 +1,4 @@
-"""How clients come to the nodes of the chart, and what differs between clusters: ports, routes, meshes, OpenShift."""
+"""Client access to the chart's nodes, and platform differences: ports, routes, meshes and OpenShift."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def ports(objects: list[Object]) -> dict[str, Any]:
     return {port["name"]: port for port in find(objects, "Service", "router-wampha")["spec"]["ports"]}
 
 
-def test_clients_may_come_by_another_port_than_that_of_the_pods() -> None:
+def test_the_service_port_can_differ_from_the_pod_port() -> None:
     """Such as 443, which no pod that is not root could open, and which many firewalls let through alone."""
     values = {"listeners": {"wamp": {"servicePort": 443}}, "httpRoute": ROUTE}
     objects = render(values)
@@ -35,14 +35,14 @@ def test_two_listeners_do_not_share_a_port_of_the_service() -> None:
         render({"listeners": {"more": more}})
 
 
-def test_gateways_and_meshes_can_be_told_what_is_spoken() -> None:
+def test_app_protocol_is_set_on_the_service() -> None:
     objects = render({"listeners": {"wamp": {"appProtocol": "kubernetes.io/ws"}}})
     assert ports(objects)["wamp"]["appProtocol"] == "kubernetes.io/ws"
     assert "appProtocol" not in ports(render({}))["wamp"]
     assert configuration(objects)["listeners"] == configuration(render({}))["listeners"]
 
 
-def test_routes_lead_to_any_path_and_below_it() -> None:
+def test_routes_support_any_path_and_prefix_matching() -> None:
     objects = render(
         {
             "ingress": {"enabled": True, "path": "/app", "pathType": "Prefix"},
@@ -71,7 +71,7 @@ def test_a_route_to_a_listener_that_is_switched_off_is_refused() -> None:
 
 
 @pytest.mark.parametrize("gone", [None, {"enabled": False}], ids=["null", "off"])
-def test_the_test_and_the_notes_use_a_listener_that_is_there(gone: Any) -> None:
+def test_helm_test_and_the_notes_use_an_enabled_listener(gone: Any) -> None:
     values = {"listeners": {"wamp": gone, "web": {"port": 8090, "auth": ANYBODY}}}
     (pod,) = of_kind(render(values), "Pod")
     first = pod["spec"]["containers"][0]["env"][0]["value"]
@@ -79,7 +79,7 @@ def test_the_test_and_the_notes_use_a_listener_that_is_there(gone: Any) -> None:
     assert "port-forward service/router-wampha 8090\n" in notes(values)
 
 
-def test_a_public_authority_is_asked_for_public_names_alone() -> None:
+def test_a_public_ca_is_asked_only_for_public_names() -> None:
     """Let's Encrypt signs nothing that names a service of the cluster."""
 
     def names(**how: Any) -> Any:
@@ -93,13 +93,13 @@ def test_a_public_authority_is_asked_for_public_names_alone() -> None:
         names(serviceNames=False)
 
 
-def test_issuers_of_other_makers_may_sign() -> None:
+def test_external_issuers_are_accepted() -> None:
     issuer = {"name": "pca", "kind": "AWSPCAClusterIssuer", "group": "awspca.cert-manager.io"}
     objects = render({"peerTls": {"certManager": {"enabled": True, "issuerRef": issuer}}})
     assert of_kind(objects, "Certificate")[0]["spec"]["issuerRef"] == issuer
 
 
-def test_observers_are_counted_by_the_load_of_the_router_alone() -> None:
+def test_observers_scale_on_the_cpu_of_the_router_container() -> None:
     """Kubernetes has no figure for a pod of which one container asks for no CPU, as those that meshes add."""
     objects = render({"observers": {"autoscaling": {"enabled": True}}})
     (metric,) = of_kind(objects, "HorizontalPodAutoscaler")[0]["spec"]["metrics"]
@@ -108,14 +108,14 @@ def test_observers_are_counted_by_the_load_of_the_router_alone() -> None:
     assert router["resources"]["requests"]["cpu"]
 
 
-def test_the_network_policy_takes_further_rules_both_ways() -> None:
+def test_the_network_policy_accepts_extra_ingress_and_egress_rules() -> None:
     """A mesh brings all connections to a port of its own, and asks its control plane."""
     rule = {"ports": [{"port": 4143, "protocol": "TCP"}]}
     (policy,) = of_kind(render({"networkPolicy": {"extraIngress": [rule], "extraEgress": [rule]}}), "NetworkPolicy")
     assert policy["spec"]["ingress"][-1] == policy["spec"]["egress"][-1] == rule
 
 
-def test_a_service_can_have_addresses_of_both_kinds() -> None:
+def test_a_service_can_be_dual_stack() -> None:
     objects = render({"ipv6": True, "service": {"ipFamilyPolicy": "PreferDualStack"}})
     assert find(objects, "Service", "router-wampha")["spec"]["ipFamilyPolicy"] == "PreferDualStack"
 

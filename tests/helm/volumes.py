@@ -1,4 +1,4 @@
-"""What a pod's containers find in their environment and in their folders: configuration, secrets, scratch space."""
+"""Provide the environment and volumes of a pod's containers: configuration, secrets and scratch space."""
 
 from __future__ import annotations
 

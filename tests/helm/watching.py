@@ -2,8 +2,7 @@
 
     python -m tests.helm.watching             # alerts wait as long as the rules say: ten minutes
 
-The test does the same in a hurry: there what must hold for minutes must hold for a sixtieth of them. Needs what
-`make promtool` takes from Debian's package.
+The test runs the same steps with the rules' waiting times divided by 60. Needs `make promtool`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The controller of StatefulSets of a toy Kubernetes, with the order that the real one keeps.
+"""The StatefulSet controller of a toy Kubernetes. It replaces pods in the same order as the real one.
 
-Missing pods are created at once (`podManagementPolicy: Parallel`); an update replaces one pod at a time, from the
-highest ordinal down, and goes on when that pod is Ready; it never asks how lower ones are. Like the oldest Kubernetes
-that the chart allows, it does not wait for `minReadySeconds` (that came with 1.34).
+It creates missing pods at once (`podManagementPolicy: Parallel`). An update replaces one pod at a time, from the
+highest ordinal down. It continues when that pod is Ready, and never checks the lower ones. Like the oldest Kubernetes
+that the chart allows, it ignores `minReadySeconds`, which applies from 1.34 on.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What the tests with real processes share: a single node and a cluster for those of a file, and fresh ones to break.
+"""Fixtures with real processes: a node and a cluster shared within a file, and fresh ones for destructive tests.
 
-A node is started sooner than another file has been run beside an idle one.
+Fixtures are not shared between files: starting a node costs less than leaving an idle one running.
 """
 
 from __future__ import annotations

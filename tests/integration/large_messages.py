@@ -1,10 +1,10 @@
-"""How long other clients wait while one sends a large message.
+"""Measure how long other clients wait while one sends a large message.
 
     python -m tests.integration.large_messages --nodes 3 --megabytes 1,8,16
 
-A session calls a procedure every 10 ms, beside a caller and a callee that send each other one large message at a time.
-For each size, kind of connection and payload a line has the longest wait of that session, and the longest with no large
-message on its way, which is what the machine does to it: of several tries the smallest and the median.
+One session calls a procedure every 10 ms, while a caller and a callee exchange one large message at a time. Each output
+line covers one size, connection type and payload. It shows that session's longest wait with and without a large message
+in transit, as the minimum and median of several tries.
 """
 
 from __future__ import annotations

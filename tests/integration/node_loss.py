@@ -1,8 +1,9 @@
-"""One node of three is killed under traffic between the other two: what is lost, and how long the cluster stands.
+"""Kill one of three nodes under traffic between the other two, and measure losses and the length of the stall.
 
     python -m tests.integration.node_loss --kills 20
 
-prints one line for each kill, each of a fresh cluster, and the median and the worst time. The tests use `lose_a_node`.
+Each kill uses a fresh cluster and prints one line. A summary shows the median and worst time. The tests use
+`lose_a_node`.
 """
 
 from __future__ import annotations

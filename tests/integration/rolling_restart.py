@@ -1,4 +1,4 @@
-"""All nodes of a cluster are restarted in turn under load, with clients that reconnect: what is lost, and for how long.
+"""Restart all nodes in turn under load, with reconnecting clients, and measure losses and downtime.
 
     python -m tests.integration.rolling_restart --rounds 3 --clients 60
 

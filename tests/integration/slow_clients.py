@@ -1,9 +1,9 @@
-"""Clients that never read on a hot topic: what the node's memory does, and what the others notice.
+"""Measure memory use and the effect on other clients when subscribers of a busy topic never read.
 
     python -m tests.integration.slow_clients --slow 100 --seconds 60
 
-prints, for each policy of a realm, the growth of the node's memory beside the bound, what happened to the slow clients,
-and the others' latencies with slow clients as a ratio of those without. The tests use `crowd_out`.
+For each slow-client policy, it prints the node's memory growth next to the limit and what happened to the slow clients.
+It also prints the ratio of the other clients' latency with and without slow clients. The tests use `crowd_out`.
 """
 
 from __future__ import annotations

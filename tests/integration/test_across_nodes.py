@@ -96,7 +96,7 @@ def check_call(caller: Session, callee: Session, procedure: str, args: list[Any]
     assert caller.answer(request, LOST_S)[3:] == [args]
 
 
-def test_concurrent_registrations_have_one_winner_whom_all_callers_reach(sessions: dict[str, Session]) -> None:
+def test_one_concurrent_registration_wins_and_all_callers_reach_it(sessions: dict[str, Session]) -> None:
     for _ in range(RACES):
         procedure = fresh("race")
         winner = race_to_register(sessions["a"], sessions["b"], procedure)
@@ -182,7 +182,7 @@ PAYLOADS: Final[dict[str, list[Any]]] = {
 
 @pytest.mark.parametrize("payload", PAYLOADS.values(), ids=PAYLOADS)
 @pytest.mark.parametrize("giver", SERIALIZERS)
-def test_payloads_arrive_unchanged_on_other_nodes_in_every_family(
+def test_payloads_arrive_unchanged_on_other_nodes_for_every_serializer(
     cluster: Cluster, giver: str, payload: list[Any]
 ) -> None:
     topic, procedure = fresh("topic"), fresh("procedure")
@@ -214,7 +214,7 @@ def check_round_trip(callee: Session, caller: Session, procedure: str, payload: 
 
 
 @pytest.mark.parametrize("giver", SERIALIZERS)
-def test_binary_values_arrive_on_other_nodes_in_every_family(cluster: Cluster, giver: str) -> None:
+def test_binary_values_arrive_on_other_nodes_for_every_serializer(cluster: Cluster, giver: str) -> None:
     # Over JSON a binary value is a string: NUL and its base64 (basic profile, "Binary conversion of JSON strings").
     octets = bytes(range(256)) + b"\0"
     in_json = "\0" + base64.b64encode(octets).decode()
@@ -231,7 +231,7 @@ def test_binary_values_arrive_on_other_nodes_in_every_family(cluster: Cluster, g
             assert taker.next(EVENT)[4:] == [[wanted], {"named": wanted}]
 
 
-def test_callee_that_leaves_ends_its_callers_calls_on_other_nodes(cluster: Cluster) -> None:
+def test_calls_from_other_nodes_fail_when_the_callee_leaves(cluster: Cluster) -> None:
     procedure = fresh("procedure")
     with cluster["c"].session() as caller:
         callee = cluster["a"].session()

@@ -1,4 +1,4 @@
-"""The admin socket on a real file system: permissions, conflicts with other processes, and commands."""
+"""The admin socket on a real file system: permissions, conflicts with other processes, and routes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files of ZIP archives from real nodes: one of Crossbar.io's that fetches its archive, and one of two workers."""
+"""Real nodes serve files from ZIP archives: a Crossbar.io configuration that fetches one, and two workers."""
 
 from __future__ import annotations
 
@@ -112,7 +112,7 @@ def crossbar_node(folder: Path, port: int, origin: Origin) -> Path:
     return node
 
 
-def test_a_node_of_crossbar_serves_while_its_archive_is_fetched(tmp_path: Path, origin: Origin) -> None:
+def test_a_crossbar_node_serves_while_it_fetches_its_archive(tmp_path: Path, origin: Origin) -> None:
     (port,) = free_ports(1)
     node, log = crossbar_node(tmp_path, port, origin), tmp_path / "log"
     command = [str(Path(sys.executable).with_name("wampha")), "start", "--cbdir", str(node)]
@@ -139,7 +139,7 @@ def test_a_node_of_crossbar_serves_while_its_archive_is_fetched(tmp_path: Path, 
         process.wait(STOP_S)
 
 
-def test_all_workers_serve_the_archive_of_the_moment(tmp_path: Path) -> None:
+def test_all_workers_serve_the_current_archive(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     place = tmp_path / "app.zip"
     place.write_bytes(zipped(index__html=b"old", app__js=SCRIPT))

@@ -1,4 +1,4 @@
-"""Nodes as cron, supervisors, scripts and tired people start and treat them."""
+"""Nodes in unusual process environments, as cron, supervisors and scripts create them."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_a_daemon_needs_no_standard_files(node: NodeProcess, daemon: int) -> Non
     assert "node serves" in node.log_path.with_name("daemon.log").read_text()
 
 
-def test_no_connection_takes_the_place_of_a_closed_standard_file(node: NodeProcess) -> None:
+def test_no_connection_reuses_the_descriptor_of_a_closed_standard_file(node: NodeProcess) -> None:
     node.prefix += ["sh", "-c", f'exec "$@" {CLOSED}', "sh"]
     node.launch()
     eventually(node._accepts_a_session, STOP_S * 4, "a session")
@@ -77,7 +77,7 @@ def test_commands_need_no_standard_output(node: NodeProcess) -> None:
     assert (ended.returncode, ended.stderr) == (0, b"")
 
 
-def test_a_line_with_letters_that_its_encoding_lacks_is_not_lost(node: NodeProcess) -> None:
+def test_a_log_line_with_unencodable_characters_is_not_lost(node: NodeProcess) -> None:
     node.environment["PYTHONIOENCODING"] = "latin-1"
     node.settings["realms"][0]["name"] = "Ω"
     node.launch()
@@ -88,21 +88,21 @@ def test_a_line_with_letters_that_its_encoding_lacks_is_not_lost(node: NodeProce
 
 # What takes most of a start: with `twistd` behind the moment at which the pid file is there.
 @pytest.mark.parametrize(("module", "runner"), [("wampha.node.node", "twistd"), ("wampha.tap", "wampha")])
-def test_signals_while_a_node_starts_are_heeded_when_it_runs(node: NodeProcess, module: str, runner: str) -> None:
+def test_signals_during_startup_are_handled_once_the_node_runs(node: NodeProcess, module: str, runner: str) -> None:
     node.prefix += [sys.executable, "-c", SIGNALED_EARLY, module, runner]
     node.launch().wait_until_serving()
     for told in ("reloaded the configuration", "log level is now debug", r"status \{"):
         node.wait_for_log(told)
 
 
-def test_a_configuration_is_found_again_from_another_folder(node: NodeProcess) -> None:
+def test_the_configuration_is_found_after_a_change_of_directory(node: NodeProcess) -> None:
     node.prefix += ["sh", "-c", ELSEWHERE, "sh"]
     node.launch().wait_until_serving()
     os.kill(node.pid, signal.SIGHUP)
     node.wait_for_log("reloaded the configuration")
 
 
-def test_a_file_system_that_hangs_does_not_keep_a_node_from_ending(node: NodeProcess, tmp_path: Path) -> None:
+def test_a_hanging_file_system_does_not_block_shutdown(node: NodeProcess, tmp_path: Path) -> None:
     node.launch().wait_until_serving()
     file = tmp_path / "node.yaml"
     file.unlink()
@@ -113,14 +113,14 @@ def test_a_file_system_that_hangs_does_not_keep_a_node_from_ending(node: NodePro
         node.stop()
 
 
-def test_twistd_says_where_it_cannot_write(node: NodeProcess) -> None:
+def test_twistd_reports_a_path_that_it_cannot_write(node: NodeProcess) -> None:
     node.prefix += ["sh", "-c", 'exec "$1" -n --pidfile=none/node.pid wampha -c node.yaml', "sh"]
     assert node.launch().exit_status() == 1
     assert "none/node.pid; choose another path, as in: twistd --pidfile=FILE wampha" in node.log()
     assert "Traceback" not in node.log()
 
 
-def test_modules_of_the_current_folder_are_not_taken_for_python_s_own(node: NodeProcess, tmp_path: Path) -> None:
+def test_modules_in_the_current_directory_do_not_shadow_the_standard_library(node: NodeProcess, tmp_path: Path) -> None:
     for name in ("queue", "secrets", "types"):
         (tmp_path / f"{name}.py").write_text("raise RuntimeError('this belongs to somebody else')")
     (tmp_path / "backend.py").write_text("from autobahn.twisted.wamp import ApplicationSession as Backend")
@@ -131,14 +131,14 @@ def test_modules_of_the_current_folder_are_not_taken_for_python_s_own(node: Node
 
 
 @pytest.mark.parametrize("option", ["pidfile", "logfile"])
-def test_a_file_of_twistd_that_cannot_be_written_is_said_in_one_line(node: NodeProcess, option: str) -> None:
+def test_an_unwritable_twistd_file_is_reported_in_one_line(node: NodeProcess, option: str) -> None:
     node.prefix += ["sh", "-c", f'exec "$1" -n --pidfile= --{option}=/proc/node wampha -c node.yaml', "sh"]
     assert node.launch().exit_status() == 1
     (line,) = node.log().splitlines()
     assert line.startswith(f"wampha cannot start: --{option}: /proc/node cannot be written: No such file or directory;")
 
 
-def test_a_log_that_was_opened_by_a_shell_and_cut_short_has_no_gap(node: NodeProcess, tmp_path: Path) -> None:
+def test_a_truncated_log_from_shell_redirection_has_no_null_bytes(node: NodeProcess, tmp_path: Path) -> None:
     log = tmp_path / "shell.log"
     node.prefix += ["sh", "-c", f'exec "$@" > {log}', "sh"]
     node.launch()

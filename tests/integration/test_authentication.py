@@ -221,7 +221,7 @@ def prove(connection: Connection, method: str, authid: str, extra: Mapping[str, 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("proof", RIGHT, ids=names(RIGHT))
-def test_who_proves_it_is_let_in(guarded: NodeProcess, transport: str, proof: Proof) -> None:
+def test_valid_credentials_are_accepted(guarded: NodeProcess, transport: str, proof: Proof) -> None:
     method, authid, _, _ = proof
     with connect(guarded.port, transport, "msgpack") as connection:
         code, _, details = prove(connection, *proof)
@@ -231,7 +231,7 @@ def test_who_proves_it_is_let_in(guarded: NodeProcess, transport: str, proof: Pr
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("proof", WRONG, ids=names(WRONG))
-def test_who_does_not_is_told_the_same_whatever_was_wrong(guarded: NodeProcess, transport: str, proof: Proof) -> None:
+def test_all_wrong_credentials_get_the_same_error(guarded: NodeProcess, transport: str, proof: Proof) -> None:
     with connect(guarded.port, transport) as connection:
         code, details, reason = prove(connection, *proof)
         assert (code, reason) == (ABORT, "wamp.error.authentication_failed")
@@ -242,7 +242,7 @@ def test_who_does_not_is_told_the_same_whatever_was_wrong(guarded: NodeProcess, 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("proof", RIGHT[2:], ids=names(RIGHT[2:]))
-def test_a_proof_that_was_seen_is_worth_nothing(guarded: NodeProcess, transport: str, proof: Proof) -> None:
+def test_replayed_credentials_are_refused(guarded: NodeProcess, transport: str, proof: Proof) -> None:
     method, authid, extra, sign = proof
     with connect(guarded.port, transport) as connection:
         seen = sign(hello(connection, method, authid, extra)[2])
@@ -265,21 +265,23 @@ def tampered(extra: Mapping[str, Any]) -> dict[str, Any]:
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("proof", RIGHT[2:], ids=names(RIGHT[2:]))
-def test_the_right_proof_of_a_tampered_challenge_is_refused(guarded: NodeProcess, transport: str, proof: Proof) -> None:
+def test_a_valid_signature_of_a_tampered_challenge_is_refused(
+    guarded: NodeProcess, transport: str, proof: Proof
+) -> None:
     method, authid, extra, sign = proof
     with connect(guarded.port, transport) as connection:
         answer = prove(connection, method, authid, extra, lambda challenge: sign(tampered(challenge)))
         assert answer[::2] == [ABORT, "wamp.error.authentication_failed"]
 
 
-def test_who_names_no_method_is_refused_since_nobody_is_anonymous_here(guarded: NodeProcess) -> None:
+def test_a_client_without_a_method_is_refused_if_anonymous_is_off(guarded: NodeProcess) -> None:
     with connect(guarded.port) as connection:
         connection.send([HELLO, "realm1", {"roles": ROLES}])
         assert connection.receive()[::2] == [ABORT, "wamp.error.no_matching_auth_method"]
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_a_client_that_goes_before_it_answers_leaves_nothing(guarded: NodeProcess, transport: str) -> None:
+def test_a_client_that_disconnects_before_answering_leaves_no_state(guarded: NodeProcess, transport: str) -> None:
     for method, authid, extra, _ in RIGHT:
         with connect(guarded.port, transport) as connection:
             assert hello(connection, method, authid, extra)[0] == CHALLENGE
@@ -357,7 +359,7 @@ def ask(connection: Connection, authenticator: Session, proof: Proof, said: Any)
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("proof", ASKED, ids=names(ASKED))
-def test_by_an_authenticator_on_another_node_each_method_lets_in_who_is_right_and_nobody_else(
+def test_an_authenticator_on_another_node_admits_only_valid_clients_for_each_method(
     dynamic_cluster: Cluster, transport: str, proof: Proof
 ) -> None:
     method, authid, extra, sign = proof
@@ -382,7 +384,9 @@ def test_by_an_authenticator_on_another_node_each_method_lets_in_who_is_right_an
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_who_goes_while_an_authenticator_is_asked_leaves_nothing(dynamic_cluster: Cluster, transport: str) -> None:
+def test_a_client_that_disconnects_while_the_authenticator_runs_leaves_no_state(
+    dynamic_cluster: Cluster, transport: str
+) -> None:
     port = dynamic_cluster["a"].port
     with dynamic_cluster["b"].session() as authenticator:
         authenticator.register(AUTHENTICATE_URI, force_reregister=True)
@@ -401,7 +405,7 @@ def test_who_goes_while_an_authenticator_is_asked_leaves_nothing(dynamic_cluster
             assert ask(connection, authenticator, ASKED[0], SAID["ticket"])[0] == WELCOME
 
 
-def test_an_authenticator_that_is_slow_holds_up_nobody_else(dynamic_cluster: Cluster) -> None:
+def test_a_slow_authenticator_does_not_delay_other_clients(dynamic_cluster: Cluster) -> None:
     port = dynamic_cluster["a"].port
     with dynamic_cluster["b"].session() as authenticator, connect(port) as patient, connect(port) as quick:
         authenticator.register(AUTHENTICATE_URI, force_reregister=True)
@@ -423,7 +427,7 @@ def sent_away(connection: Connection, within_s: float) -> None:
         connection.receive(within_s)
 
 
-def test_who_needs_an_authenticator_that_never_answers_is_sent_away_and_what_it_says_later_means_nothing(
+def test_a_login_times_out_if_the_authenticator_is_silent_and_a_late_answer_is_ignored(
     dynamic_cluster: Cluster,
 ) -> None:
     port = dynamic_cluster["a"].port
@@ -442,7 +446,7 @@ def test_who_needs_an_authenticator_that_never_answers_is_sent_away_and_what_it_
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_who_logs_in_while_the_authenticator_restarts_is_let_in(dynamic_cluster: Cluster, transport: str) -> None:
+def test_a_login_during_an_authenticator_restart_succeeds(dynamic_cluster: Cluster, transport: str) -> None:
     port = dynamic_cluster["a"].port
     with connect(port, transport) as asked, connect(port, transport) as late:
         authenticator = dynamic_cluster["b"].session()
@@ -461,9 +465,7 @@ def test_who_logs_in_while_the_authenticator_restarts_is_let_in(dynamic_cluster:
             assert connection.receive()[0] == WELCOME
 
 
-def test_who_does_not_answer_the_challenge_is_sent_away_in_time_whatever_the_method(
-    guarded: NodeProcess, dynamic_cluster: Cluster
-) -> None:
+def test_an_unanswered_challenge_times_out_for_every_method(guarded: NodeProcess, dynamic_cluster: Cluster) -> None:
     """All at once: they wait together. Who has to hash a password for SCRAM has longer, as a unit test shows."""
     waiting: list[Connection] = []
     with dynamic_cluster["b"].session() as authenticator, contextlib.ExitStack() as stack:
@@ -508,7 +510,7 @@ def test_an_authenticator_on_any_node_decides(dynamic_cluster: Cluster, transpor
             assert connection.receive()[0] == WELCOME
 
 
-def test_when_the_authenticator_s_node_dies_the_client_waits_for_it_to_come_back(
+def test_a_login_waits_for_the_authenticator_after_its_node_dies(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster()
@@ -530,7 +532,7 @@ def test_when_the_authenticator_s_node_dies_the_client_waits_for_it_to_come_back
         assert connection.receive()[0] == WELCOME
 
 
-def test_brute_force_is_not_listened_to_and_others_are(fresh_node: Callable[..., NodeProcess]) -> None:
+def test_brute_force_is_throttled_and_other_clients_still_log_in(fresh_node: Callable[..., NodeProcess]) -> None:
     node = fresh_node(limits={"identity_failures_max": 10, "address_failures_max": 0})
     node.settings["listeners"][0]["auth"] = {**AUTH, "anonymous": {"role": "anonymous"}}
     node.launch().wait_until_serving()
@@ -593,7 +595,7 @@ def by_cookie(node: Door, cookie: str | None) -> list[Any]:
         return browser.receive()
 
 
-def test_a_browser_is_known_again_on_every_node_until_it_logs_out(dynamic_cluster: Cluster) -> None:
+def test_a_cookie_works_on_every_node_until_logout(dynamic_cluster: Cluster) -> None:
     a, b, c = (Door.of(node) for node in dynamic_cluster)
     with Browser(a.port) as browser, Browser(b.port) as stranger:
         assert stranger.cookie != browser.cookie

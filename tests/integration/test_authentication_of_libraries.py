@@ -1,7 +1,7 @@
-"""Each method of authentication with each client library that has it, and all that may come in between.
+"""Each authentication method with each client library that supports it, including the failure cases.
 
-One process for each library joins in all ways at once, over each of its transports, by principals of the configuration
-and by an authenticator on another node. What happens to a challenge on its way is done by somebody in between.
+One process per library tries all logins at once, over each of its transports. It uses both configured principals and an
+authenticator on another node. A proxy in between tampers with challenges.
 """
 
 from __future__ import annotations
@@ -349,7 +349,7 @@ def told(listeners: Listeners) -> dict[str, Told]:
 @pytest.mark.parametrize(
     ("library", "way"), [(library, way) for library in LIBRARIES for way in WAYS if cases_of(library, way)]
 )
-def test_each_library_is_told_what_the_router_says(told: dict[str, Told], library: str, way: str) -> None:
+def test_each_library_reports_the_login_result_from_the_router(told: dict[str, Told], library: str, way: str) -> None:
     let_in = [WAYS[way].authid or ANY, WAYS[way].method]
     expected = {name: said or let_in for name, said in cases_of(library, way).items()}
     assert {name: said for name, said in told[library].items() if name[0] == way} == expected
@@ -360,7 +360,7 @@ def is_at_rest(status: dict[str, Any]) -> bool:
     return not status["connections"] and all(counters[begun] == counters[ended] for begun, ended in ends.items())
 
 
-def test_nothing_is_left_of_all_that(told: dict[str, Told], listeners: Listeners) -> None:
+def test_the_logins_leave_no_state_behind(told: dict[str, Told], listeners: Listeners) -> None:
     for node in listeners.cluster:
         eventually(lambda node=node: is_at_rest(node.status()), START_S, "all has ended", node.log)
         with node.session() as session:

@@ -58,7 +58,7 @@ def decide(authorizer: Session, answer: Any) -> list[Any]:
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("home", ["a", "b"])
-def test_each_action_waits_for_the_decision_and_nothing_is_overtaken(
+def test_each_action_waits_for_the_decision_and_keeps_its_order(
     guarded_cluster: Cluster, transport: str, home: str
 ) -> None:
     topic = f"com.{transport}.{home}"
@@ -96,7 +96,7 @@ def joined(port: int, transport: str = "websocket") -> Connection:
     return client
 
 
-def test_a_slow_authorizer_on_another_node_holds_up_its_session_and_nobody_else(guarded_cluster: Cluster) -> None:
+def test_a_slow_authorizer_on_another_node_delays_only_the_affected_session(guarded_cluster: Cluster) -> None:
     port = guarded_cluster["a"].port
     with guarded_cluster["b"].session() as authorizer, joined(port) as slow, joined(port) as quick:
         authorizer.register(AUTHORIZE, force_reregister=True)
@@ -127,7 +127,7 @@ def test_a_message_waits_while_the_authorizer_restarts(guarded_cluster: Cluster)
             assert client.receive()[0] == SUBSCRIBED
 
 
-def test_a_mute_authorizer_means_no_and_holds_up_nobody_else(guarded_cluster: Cluster) -> None:
+def test_a_silent_authorizer_denies_access_and_delays_no_other_session(guarded_cluster: Cluster) -> None:
     with guarded_cluster["b"].session() as authorizer, connect(guarded_cluster["a"].port) as client:
         authorizer.register(AUTHORIZE, force_reregister=True)
         client.send([HELLO, "realm1", {"roles": ROLES, "authmethods": ["ticket"], "authid": "joe"}])
@@ -143,7 +143,7 @@ def test_a_mute_authorizer_means_no_and_holds_up_nobody_else(guarded_cluster: Cl
         assert client.receive()[4] == "wamp.error.authorization_failed"
 
 
-def test_when_the_authorizer_s_node_dies_nobody_can_say_and_sessions_elsewhere_go_on(guarded_cluster: Cluster) -> None:
+def test_requests_fail_when_the_authorizers_node_dies_and_sessions_elsewhere_continue(guarded_cluster: Cluster) -> None:
     """The last test of this cluster: node b is not started again."""
     with guarded_cluster["b"].session() as authorizer, joined(guarded_cluster["a"].port) as client:
         authorizer.register(AUTHORIZE, force_reregister=True)

@@ -1,4 +1,4 @@
-"""Bad input of clients: the one at fault gets the right answer, and nobody else notices."""
+"""A client that sends bad input gets the right error, and other clients are unaffected."""
 
 from __future__ import annotations
 
@@ -109,14 +109,14 @@ def test_malformed_message_aborts_the_session(offender: Session, message: list[A
     check_aborted(offender.connection)
 
 
-def test_answers_to_no_invocation_are_dropped(offender: Session) -> None:
+def test_answers_to_unknown_invocations_are_dropped(offender: Session) -> None:
     """They may be for the client's last session."""
     offender.connection.send([YIELD, 4711, {}])
     offender.connection.send([ERROR, 68, 4711, {}, "com.example.error"])
     offender.synchronize()
 
 
-def test_octets_that_no_serializer_reads_abort_the_session(offender: Session) -> None:
+def test_undecodable_bytes_abort_the_session(offender: Session) -> None:
     offender.connection.send_payload(b"[16, 1, {}" if offender.connection.serializer == "json" else b"\xc1\xff\xff")
     check_aborted(offender.connection)
 
@@ -182,7 +182,7 @@ def test_bad_uri_is_answered_by_error_and_nothing_else_happens(offender: Session
 
 
 @pytest.mark.parametrize("code", [PUBLISH, REGISTER])
-def test_names_of_wamp_itself_are_refused_to_clients(offender: Session, code: int) -> None:
+def test_clients_cannot_use_reserved_wamp_uris(offender: Session, code: int) -> None:
     with pytest.raises(AnsweredError) as refused:
         offender.ask(code, {"acknowledge": True} if code == PUBLISH else {}, "wamp.session.forged")
     assert refused.value.uri == "wamp.error.invalid_uri"
@@ -196,7 +196,7 @@ def test_names_of_wamp_itself_are_refused_to_clients(offender: Session, code: in
         (CALL, [{}, "test.nobody"], "wamp.error.no_such_procedure"),
     ],
 )
-def test_request_for_what_is_not_there_is_answered_by_error(
+def test_request_for_an_unknown_target_is_answered_by_error(
     offender: Session, code: int, rest: list[Any], uri: str
 ) -> None:
     with pytest.raises(AnsweredError) as refused:
@@ -228,7 +228,7 @@ def test_rawsocket_handshake_with_reserved_octets_is_refused_with_error_3(router
         assert client.at_end()
 
 
-def test_neither_websocket_nor_rawsocket_is_closed(router: Router) -> None:
+def test_an_unknown_protocol_is_disconnected(router: Router) -> None:
     with RawClient(router.port) as client:
         client.send(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03")  # a TLS hello at a plain port
         assert client.at_end()
@@ -248,7 +248,7 @@ def test_unknown_rawsocket_frame_kind_ends_the_connection(router: Router) -> Non
         assert client.at_end()
 
 
-def test_connections_that_are_reset_disturb_nobody(router: Router) -> None:
+def test_reset_connections_do_not_affect_other_clients(router: Router) -> None:
     for _ in range(20):
         session = router.session("rawsocket", "msgpack")
         session.subscribe(TOPIC + ".reset")

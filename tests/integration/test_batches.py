@@ -86,7 +86,7 @@ def test_a_batch_of_calls_is_answered(ports: tuple[int, int], serializer: str) -
         ("cbor.batched", b"\0\0\0"),
     ],
 )
-def test_a_malformed_batch_ends_the_session_and_disturbs_nobody(router: Router, serializer: str, body: bytes) -> None:
+def test_a_malformed_batch_ends_only_its_own_session(router: Router, serializer: str, body: bytes) -> None:
     topic = fresh()
     with sessions((router.port, serializer), (router.port, serializer)) as (wrong, other):
         subscription = other.subscribe(topic)

@@ -1,4 +1,4 @@
-"""A real browser is known again by its cookie, which no script can read and no page of another site can use."""
+"""A real browser logs in with its cookie. Scripts cannot read the cookie, and other sites cannot use it."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def join(page: Page, node: NodeProcess, *methods: str, reason: str = "wamp.close
     return said
 
 
-def test_a_browser_is_known_again_until_its_user_logs_out(tmp_path: Path, node: NodeProcess, pages: int) -> None:
+def test_a_cookie_logs_a_browser_in_until_logout(tmp_path: Path, node: NodeProcess, pages: int) -> None:
     if program() is None:
         if os.environ.get("CI"):
             pytest.fail(HOW)

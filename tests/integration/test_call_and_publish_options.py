@@ -1,8 +1,7 @@
 """Features of the advanced profile that need no state of the cluster, message by message, over real connections.
 
-Each test runs on one node and between two, in both directions, and mixes transports and serializers. What the router
-must do is worked out in `tests/unit/routing/test_call_options.py` and `test_publish_options.py`; here it is seen from
-outside.
+Each test runs on one node and between two, in both directions, and mixes transports and serializers. The detailed rules
+are tested in `tests/unit/routing/test_call_options.py` and `test_publish_options.py`.
 """
 
 from __future__ import annotations
@@ -141,7 +140,7 @@ def test_passthru_payloads_go_both_ways(pair: Callable[[int], Pair], kind: int) 
 
 
 @pytest.mark.parametrize("kind", range(3))
-def test_payloads_of_autobahn_s_older_form_go_both_ways(pair: Callable[[int], Pair], kind: int) -> None:
+def test_payloads_in_autobahns_legacy_format_go_both_ways(pair: Callable[[int], Pair], kind: int) -> None:
     caller, callee = pair(kind)
     uri = fresh()
     enc = {"enc_algo": "x_mine", "enc_serializer": "cbor", "enc_key": "k"}
@@ -234,7 +233,7 @@ def test_cancel(pair: Callable[[int], Pair], mode: str) -> None:
     assert silent(caller)
 
 
-def test_cancel_of_a_foreign_call_disturbs_nobody(pair: Callable[[int], Pair]) -> None:
+def test_cancelling_another_sessions_call_has_no_effect(pair: Callable[[int], Pair]) -> None:
     caller, callee = pair(0)
     procedure = fresh()
     callee.register(procedure)
@@ -270,7 +269,7 @@ def test_a_callee_is_interrupted_when_its_caller_is_gone(pair: Callable[[int], P
     assert silent(callee)
 
 
-def test_a_timeout_is_kept_while_the_node_of_the_callee_stands_still(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_a_timeout_fires_while_the_callees_node_is_paused(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster().start()
     callee_home = next(node for node in cluster if node is not cluster.leader())
     caller_home = next(node for node in cluster if node not in (callee_home,))
@@ -287,7 +286,7 @@ def test_a_timeout_is_kept_while_the_node_of_the_callee_stands_still(fresh_clust
 # ---- what the configuration discloses
 
 
-def test_a_role_may_disclose_and_trust(fresh_node: Callable[..., NodeProcess]) -> None:
+def test_a_role_can_disclose_identities_and_set_a_trust_level(fresh_node: Callable[..., NodeProcess]) -> None:
     allow = {"call": True, "register": True, "publish": True, "subscribe": True}
     permission = {"uri": "", "match": "prefix", "allow": allow, "trustlevel": 3}
     permission["disclose"] = {"caller": True, "publisher": True}
@@ -350,7 +349,7 @@ def test_options_of_the_wrong_type_abort_the_session(cluster: Cluster, message: 
         good.synchronize()
 
 
-def test_a_flood_of_progressive_results_cuts_the_caller_that_does_not_read_and_nobody_else(
+def test_a_flood_of_progressive_results_disconnects_only_the_slow_caller(
     fresh_node: Callable[..., NodeProcess],
 ) -> None:
     node = fresh_node(limits={"client_queue_bytes_max": 1 << 20, "message_bytes_max": 1 << 20})

@@ -1,4 +1,4 @@
-"""Proofs of cryptosign and wamp-scram that are bound to the TLS channel, of each version and over both transports."""
+"""TLS channel binding for cryptosign and wamp-scram, for each TLS version and both transports."""
 
 from __future__ import annotations
 
@@ -136,7 +136,7 @@ def test_tls_exporter_binds_to_a_channel_of_tls_1_3(node: NodeProcess, transport
         assert channel.prove(challenge, channel.exporter())[0] == WELCOME
 
 
-def test_a_proof_for_another_channel_and_one_for_none_are_refused(node: NodeProcess) -> None:
+def test_a_signature_for_another_channel_or_no_channel_is_refused(node: NodeProcess) -> None:
     """Between client and router sits somebody with a certificate that the client believes."""
     with Channel(node, "1.2", "rawsocket") as to_him, Channel(node, "1.2", "rawsocket") as to_router:
         assert to_him.unique() != to_router.unique()
@@ -154,7 +154,9 @@ def test_a_proof_for_another_channel_and_one_for_none_are_refused(node: NodeProc
         ("1.2", {"a": 1}, "use tls-unique or tls-exporter"),
     ],
 )
-def test_what_cannot_be_bound_is_refused_and_said(node: NodeProcess, version: str, binding: Any, sentence: str) -> None:
+def test_an_unsupported_binding_is_refused_with_a_reason(
+    node: NodeProcess, version: str, binding: Any, sentence: str
+) -> None:
     with Channel(node, version, "rawsocket") as channel:
         code, details, reason = channel.hello(binding)
         assert (code, reason) == (ABORT, "wamp.error.authentication_failed")
@@ -162,7 +164,9 @@ def test_what_cannot_be_bound_is_refused_and_said(node: NodeProcess, version: st
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_without_tls_or_behind_a_proxy_that_ends_it_there_is_no_binding(node: NodeProcess, transport: str) -> None:
+def test_binding_is_unavailable_without_tls_or_behind_a_tls_terminating_proxy(
+    node: NodeProcess, transport: str
+) -> None:
     endpoint = node.settings["listeners"][1]["endpoint"]
     port = int(endpoint.split(":")[1])
     connection = KINDS[transport](port, transport, "json")
@@ -207,7 +211,9 @@ def test_scram_is_bound_to_a_channel_of_each_version(
 
 
 @pytest.mark.parametrize(("version", "binding"), [("1.3", "tls-unique"), ("1.2", "tls-exporter")])
-def test_scram_is_not_bound_by_what_the_version_does_not_define(node: NodeProcess, version: str, binding: str) -> None:
+def test_scram_refuses_a_binding_that_the_tls_version_does_not_define(
+    node: NodeProcess, version: str, binding: str
+) -> None:
     with Channel(node, version, "rawsocket") as channel:
         code, details, _ = prove_by_scram(channel, binding, b"")
         assert code == ABORT

@@ -1,6 +1,6 @@
 """Real client libraries connect unchanged, to one node and to a cluster, over each transport and serializer they have.
 
-Each library's script holds the same conversation (see `clients/autobahn_python.py`); here stands what must be seen.
+Each library's script runs the same exchange (see `clients/autobahn_python.py`). This file holds the expected results.
 """
 
 from __future__ import annotations
@@ -220,7 +220,7 @@ def test_library_across_nodes(cluster: Cluster, client: tuple[str, ...], transpo
     assert seen == expected(client, serializer)
 
 
-def test_a_client_that_takes_no_frame_above_a_mebibyte_gets_a_longer_event(router: Router) -> None:
+def test_a_client_with_a_1_mib_frame_limit_receives_a_larger_event(router: Router) -> None:
     assert converse(("node", str(HERE / "js" / "long_event.js")), router.port) == {"length": 3_000_000}
 
 

@@ -1,7 +1,7 @@
-"""Unmodified client libraries come in again by themselves: after a restart of everything, and after a kill if they do.
+"""Unmodified client libraries reconnect by themselves after a full restart, and some also after a session kill.
 
-Everybody is back before the authenticator, for longer than a login may take: whoever was told that the proof is wrong,
-or anything else that a library takes as final, would stay away.
+The clients reconnect before the authenticator does, and it stays away longer than the login timeout. A client would
+give up if it got an error that its library treats as final, such as wrong credentials.
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ def programs() -> Iterator[Callable[[int], dict[str, Program]]]:
         program.end()
 
 
-def test_who_is_back_before_the_authenticator_is_let_in_without_anybody_s_help(
+def test_a_client_that_reconnects_before_the_authenticator_logs_in_automatically(
     fresh_node: Callable[..., NodeProcess], programs: Callable[[int], dict[str, Program]]
 ) -> None:
     node = fresh_node(limits={"hello_timeout_s": HELLO_S})

@@ -148,7 +148,7 @@ def test_lines_of_standard_input_are_published_one_by_one(wampha: Commands) -> N
     ]
 
 
-def test_retained_events_are_shown_to_who_asks(wampha: Commands) -> None:
+def test_retained_events_are_shown_on_request(wampha: Commands) -> None:
     assert wampha("pub", "--retain", "--acknowledge", "com.example.state", "on").code == 0
     (line,) = wampha("sub", "--retained", "--count", "1", "com.example.state").lines
     assert line["args"] == ["on"] and line["retained"] is True
@@ -179,7 +179,7 @@ def test_calls_are_answered_by_an_echo_and_by_commands(wampha: Commands, tmp_pat
     assert [each.end().code for each in (echo, adder, shell)] == [Exit.DONE] * 3
 
 
-def test_a_cancelled_call_kills_its_command_with_all_that_it_started(wampha: Commands, tmp_path: Path) -> None:
+def test_a_cancelled_call_kills_its_command_and_all_child_processes(wampha: Commands, tmp_path: Path) -> None:
     slow = wampha.start("register", "com.example.slow", "--exec", f"sleep 77 & echo $! > {tmp_path}/pid; wait")
     slow.wait_for("registered")
     done = wampha("call", "--timeout", "1", "com.example.slow")
@@ -193,7 +193,7 @@ def test_a_cancelled_call_kills_its_command_with_all_that_it_started(wampha: Com
     slow.end()
 
 
-def test_no_more_commands_run_at_once_than_is_said(wampha: Commands, tmp_path: Path) -> None:
+def test_concurrent_commands_stay_within_the_limit(wampha: Commands, tmp_path: Path) -> None:
     (tmp_path / "runs").mkdir()
     script = f"cd {tmp_path}/runs; mkdir $$; ls | wc -l; sleep 0.3; rmdir $$"
     busy = wampha.start("register", "com.example.busy", "--concurrency", "2", "--exec", script)
@@ -204,7 +204,7 @@ def test_no_more_commands_run_at_once_than_is_said(wampha: Commands, tmp_path: P
     busy.end()
 
 
-def test_results_on_the_way_are_printed_as_they_come(door: Door, wampha: Commands) -> None:
+def test_progressive_results_are_printed_as_they_arrive(door: Door, wampha: Commands) -> None:
     with door.session() as callee:
         callee.register("com.example.parts")
         call = wampha.start("call", "com.example.parts")
@@ -242,7 +242,7 @@ def test_each_method_lets_in_who_can_prove_it_and_nobody_else(door: Door, wampha
         assert "geheim" not in done.err
 
 
-def test_who_may_not_gets_4_and_who_names_no_realm_or_method(door: Door, wampha: Commands) -> None:
+def test_denied_access_and_a_missing_realm_or_method_exit_with_status_4(door: Door, wampha: Commands) -> None:
     guarded = f"ws://127.0.0.1:{door.guarded}/ws"
     narrow = {"WAMPHA_URL": guarded, "WAMPHA_AUTHID": "narrow", "WAMPHA_TICKET": "geheim"}
     started = [
@@ -284,7 +284,7 @@ def test_errors_have_their_exit_status_and_one_sentence(door: Door, wampha: Comm
         ("text/html", "its log may say why\n"),
     ],
 )
-def test_the_sentence_with_which_a_connection_is_refused_is_told(wampha: Commands, kind: str, told: str) -> None:
+def test_the_reason_for_a_refused_connection_is_printed(wampha: Commands, kind: str, told: str) -> None:
     body = "This node has no room\x1b[2J.\nMore."
     answer = f"HTTP/1.1 503 Service Unavailable\r\nContent-Type: {kind}\r\nContent-Length: {len(body)}\r\n\r\n{body}"
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -298,7 +298,7 @@ def test_the_sentence_with_which_a_connection_is_refused_is_told(wampha: Command
     assert done.code == Exit.UNREACHABLE and done.err.endswith(told), done.err
 
 
-def test_a_router_that_says_nothing_is_given_up_in_time(wampha: Commands) -> None:
+def test_a_silent_router_causes_a_timeout(wampha: Commands) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         port = silent.getsockname()[1]
         for scheme in ("ws", "rs"):
@@ -311,7 +311,7 @@ def test_the_next_url_is_tried_when_one_fails(door: Door, wampha: Commands) -> N
     assert wampha("pub", "a.b", "--url", f"ws://127.0.0.1:{nobody}/,{door.url}").code == 0
 
 
-def test_a_unix_socket_is_a_way_in(door: Door, wampha: Commands) -> None:
+def test_commands_connect_over_a_unix_socket(door: Door, wampha: Commands) -> None:
     for scheme in ("ws", "rs"):
         done = wampha("pub", "--acknowledge", "a.b", "--url", f"{scheme}://unix:{door.socket}")
         assert done.code == Exit.DONE and done.lines[0]["topic"] == "a.b", done.err
@@ -345,7 +345,7 @@ def test_server_cert_accepts_only_that_certificate(door: Door, wampha: Commands,
     assert done.code == code and ("verify failed" in done.err) == (code != Exit.DONE), done.err
 
 
-def test_subscribers_and_callees_come_back_when_their_node_does(
+def test_subscribers_and_callees_reconnect_after_their_node_restarts(
     fresh_node: Callable[..., NodeProcess], tmp_path: Path
 ) -> None:
     node = fresh_node()
@@ -389,7 +389,7 @@ def test_bench_measures(wampha: Commands, kind: str) -> None:
     assert done.err == ""  # the progress bar is for terminals
 
 
-def test_on_a_terminal_bench_shows_how_far_it_is(door: Door) -> None:
+def test_bench_shows_progress_on_a_terminal(door: Door) -> None:
     ours, theirs = pty.openpty()
     process = subprocess.Popen(
         [*WAMPHA, "bench", "pub", "--count", "200", "--url", f"{door.url},rs://127.0.0.1:{door.port}"],
@@ -407,7 +407,7 @@ def test_on_a_terminal_bench_shows_how_far_it_is(door: Door) -> None:
     os.close(ours)
 
 
-def test_nobody_reads_any_more_and_it_ends_without_a_word(door: Door) -> None:
+def test_a_closed_output_pipe_ends_the_command_silently(door: Door) -> None:
     reader, writer = os.pipe()
     process = subprocess.Popen(
         [*WAMPHA, "sub", "com.example.pipe", "--url", door.url],
@@ -426,7 +426,7 @@ def test_nobody_reads_any_more_and_it_ends_without_a_word(door: Door) -> None:
 
 
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="there is no disk that is always full")
-def test_a_full_disk_ends_it_with_a_sentence(door: Door) -> None:
+def test_a_full_disk_ends_the_command_with_a_message(door: Door) -> None:
     with open("/dev/full", "w") as full:
         process = subprocess.Popen(
             [*WAMPHA, "sub", "com.example.full", "--url", door.url],
@@ -443,7 +443,7 @@ def test_a_full_disk_ends_it_with_a_sentence(door: Door) -> None:
     assert said == b"wampha: cannot write to standard output: No space left on device\n"
 
 
-def test_on_a_terminal_events_are_shown_for_people(door: Door) -> None:
+def test_events_are_printed_as_readable_text_on_a_terminal(door: Door) -> None:
     ours, theirs = pty.openpty()
     process = subprocess.Popen(
         [*WAMPHA, "sub", "--count", "1", "com.example.tty", "--url", door.url],
@@ -474,7 +474,7 @@ def test_on_a_terminal_events_are_shown_for_people(door: Door) -> None:
 UNKNOWN: Final = f"{'r' * 64}.example"  # a name that is too long for name services: none is asked
 
 
-def test_a_router_is_reached_by_the_proxy_of_the_environment(door: Door, wampha: Commands) -> None:
+def test_commands_use_the_proxy_from_the_environment(door: Door, wampha: Commands) -> None:
     ports = {"ws": ("http_proxy", door.port), "wss": ("HTTPS_PROXY", door.encrypted), "rs": ("ALL_PROXY", door.port)}
     for scheme, (variable, port) in ports.items():
         place = "router.example.com:443"
@@ -487,9 +487,7 @@ def test_a_router_is_reached_by_the_proxy_of_the_environment(door: Door, wampha:
 
 
 @pytest.mark.parametrize("scheme", ["http", "socks5"])
-def test_a_router_to_which_the_proxy_does_not_connect_is_reached_directly(
-    door: Door, wampha: Commands, scheme: str
-) -> None:
+def test_commands_connect_directly_if_the_proxy_fails(door: Door, wampha: Commands, scheme: str) -> None:
     with company_proxy(door.port, b"HTTP/1.1 403 Forbidden\r\n\r\n") as proxy:
         near = f"ws://127.1:{door.port}/ws"  # as that of a host beside this one
         told = wampha("call", "--url", near, "wamp.session.count", ALL_PROXY=f"{scheme}://{proxy.address}")
@@ -509,7 +507,7 @@ def test_a_router_to_which_the_proxy_does_not_connect_is_reached_directly(
         ("", "did not respond with HTTP"),
     ],
 )
-def test_what_a_proxy_says_instead_is_told(door: Door, wampha: Commands, answer: str, words: str) -> None:
+def test_an_error_from_the_proxy_is_reported(door: Door, wampha: Commands, answer: str, words: str) -> None:
     said = f"HTTP/1.1 {answer}\r\n\r\n" if answer else "SSH-2.0-OpenSSH_9.2\r\n"
     with company_proxy(door.port, said.encode()) as proxy:
         told = wampha("call", "--url", f"ws://{UNKNOWN}/ws", "wamp.session.count", HTTP_PROXY=proxy.address)

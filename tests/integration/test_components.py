@@ -1,4 +1,4 @@
-"""Components of a real node: who they are, how they come in, what a reload changes, and that none outlives the node."""
+"""Components of a real node: identity, connection, reload and shutdown."""
 
 from __future__ import annotations
 
@@ -130,11 +130,11 @@ def components(node: NodeProcess) -> dict[str, Any]:
     return node.status()["components"]
 
 
-def test_a_class_has_the_role_and_what_its_section_gives_it(node: NodeProcess, session: Session) -> None:
+def test_a_class_gets_its_configured_role_and_settings(node: NodeProcess, session: Session) -> None:
     assert answer(session, "app.who") == ["backend", "backend", {"list": [1, None]}]
 
 
-def test_a_class_has_only_those_variables_of_the_node_that_it_inherits(node: NodeProcess, session: Session) -> None:
+def test_a_class_sees_only_the_inherited_environment_variables(node: NodeProcess, session: Session) -> None:
     variables = answer(session, "shielded.environment")
     assert (variables["A"], variables["TMPDIR"]) == ("b", node.environment["TMPDIR"])
     assert variables.keys().isdisjoint(("NODE_PATH", "PATH"))
@@ -149,7 +149,7 @@ def test_a_class_survives_an_event_that_it_fails_to_handle(node: NodeProcess, se
     assert components(node)["backend"] == before
 
 
-def test_any_library_comes_in_by_what_stands_in_the_environment(node: NodeProcess, session: Session) -> None:
+def test_any_library_can_connect_using_the_environment_variables(node: NodeProcess, session: Session) -> None:
     assert answer(session, "python.environment", "GREETING") == "a 'b'"
     assert answer(session, "python.environment", "WAMPHA_NODE") == "single"
     assert answer(session, "javascript.double", 21) == 42
@@ -167,13 +167,13 @@ def test_one_that_fails_is_told_with_its_reason_and_tried_again(node: NodeProces
     assert status["counters"]["component_ends"] >= 2
 
 
-def test_one_that_has_finished_stays_so_if_its_section_says_it(node: NodeProcess) -> None:
+def test_a_finished_component_is_not_restarted_if_so_configured(node: NodeProcess) -> None:
     with node.session(realm="meta") as session:
         eventually(lambda: finish(session), WITHIN_S, "it is there")
     eventually(lambda: components(node)["finishing"]["state"] == "finished", WITHIN_S, "it has finished", node.log)
 
 
-def test_a_reload_touches_only_what_has_changed(node: NodeProcess, session: Session) -> None:
+def test_a_reload_touches_only_changed_components(node: NodeProcess, session: Session) -> None:
     before = components(node)
     changed = node.settings["components"]
     changed[0]["extra"] = {"new": True}
@@ -190,7 +190,7 @@ def test_a_reload_touches_only_what_has_changed(node: NodeProcess, session: Sess
         assert after[same] == before[same]
 
 
-def test_none_outlives_a_node_that_is_killed(node: NodeProcess, session: Session) -> None:
+def test_no_component_outlives_a_killed_node(node: NodeProcess, session: Session) -> None:
     pids = [component["pid"] for component in components(node).values() if component["pid"]]
     folder = Path(answer(session, "python.environment", "WAMPHA_SOCKET")).parent
     assert len(pids) == 5

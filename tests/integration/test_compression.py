@@ -77,7 +77,7 @@ def check_echo(send: Callable[[str], None], receive: Callable[[], str | bytes]) 
         ),
     ],
 )
-def test_websockets_with_all_it_can_offer(node: NodeProcess, offer: dict[str, Any]) -> None:
+def test_websockets_library_with_every_compression_offer(node: NodeProcess, offer: dict[str, Any]) -> None:
     with connect(
         node.url, subprotocols=[JSON], compression=None, extensions=[ClientPerMessageDeflateFactory(**offer)]
     ) as connection:
@@ -105,7 +105,7 @@ def test_aiohttp(node: NodeProcess) -> None:
     assert asyncio.run(talk()) == 15
 
 
-def test_ws_and_autobahn_js_upon_it(node: NodeProcess) -> None:
+def test_ws_library_alone_and_with_autobahn_js(node: NodeProcess) -> None:
     command = ["node", str(SCRIPT), node.url, *map(str, SIZES)]
     environment = {**os.environ, "NODE_PATH": str(HERE / "js" / "node_modules")}
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, env=environment, check=False)
@@ -133,7 +133,7 @@ def test_chromium(node: NodeProcess, tmp_path: Path) -> None:
             assert seen["same"] == len(SIZES)
 
 
-def test_bombs_end_their_connections_and_nobody_else_notices(node: NodeProcess) -> None:
+def test_a_compression_bomb_closes_only_its_own_connection(node: NodeProcess) -> None:
     bomb = packed(b'["' + b" " * 64 * MIB, level=1)
     offer = "Sec-WebSocket-Extensions: permessage-deflate"
     with node.session() as bystander, ExitStack() as crowd:

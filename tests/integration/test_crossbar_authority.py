@@ -65,7 +65,7 @@ class Browser(WebSocketConnection):
         return self.receive()
 
 
-def test_the_user_of_a_web_session_is_let_in_and_authorized_by_all_that_is_known(asking: int) -> None:
+def test_a_web_session_user_is_authenticated_and_authorized_with_all_details(asking: int) -> None:
     with Browser(asking, "s1") as browser:
         code, _, details = browser.log_in()
         extra = {"language": "de", "browser": BROWSER}
@@ -77,7 +77,7 @@ def test_the_user_of_a_web_session_is_let_in_and_authorized_by_all_that_is_known
         assert browser.receive()[::4] == [ERROR, "wamp.error.not_authorized"]
 
 
-def test_the_authenticator_s_own_errors_are_told_and_its_crashes_are_not(asking: int) -> None:
+def test_authenticator_errors_reach_the_client_but_crashes_do_not(asking: int) -> None:
     with Browser(asking, "expired") as browser:
         assert browser.log_in() == [ABORT, {"message": "Please log in again."}, "com.example.expired"]
     with Browser(asking, "unknown") as browser:  # a KeyError

@@ -1,4 +1,4 @@
-"""Very many clients at once: who is there is served before them, and stays when descriptors run out."""
+"""Under a flood of connections, existing clients are served first and survive when descriptors run out."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def refused(client: socket.socket) -> bool:
         return False
 
 
-def test_who_is_there_is_answered_before_a_crowd_has_been_let_in(node: NodeProcess) -> None:
+def test_existing_clients_are_served_while_many_new_ones_connect(node: NodeProcess) -> None:
     with node.session() as there, ExitStack() as stack:
         for _ in range(3):  # opening handshake, HELLO and one more message: it is no newcomer any more
             there.call("wamp.session.count")

@@ -1,4 +1,4 @@
-"""What a node alone keeps in its `data_dir`: there after a stop, and after SIGKILL."""
+"""A standalone node keeps the state in `data_dir` across a stop and across SIGKILL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Three nodes with mutual TLS and no secret: they serve, refuse whoever is not one of them, and change certificates."""
+"""Three nodes with mutual TLS and no shared secret: they serve, refuse outsiders and replace certificates."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def links_of(node: NodeProcess) -> tuple[int, int]:
     return counters.get("link_connects", 0), counters.get("link_losses", 0)
 
 
-def test_nodes_serve_over_encrypted_links_alone(cluster: Cluster) -> None:
+def test_nodes_serve_using_only_encrypted_links(cluster: Cluster) -> None:
     assert all(links_of(node)[0] >= 4 for node in cluster)
 
 
@@ -222,7 +222,7 @@ def test_garbage_that_looks_like_tls_is_refused(stranger: Stranger, said: bytes)
 
 
 @pytest.mark.parametrize("said", [b"", b"\x16\x03\x01\x02\x00\x01"], ids=["nothing", "the beginning of a ClientHello"])
-def test_a_tls_handshake_that_is_not_completed_is_ended_in_time(stranger: Stranger, said: bytes) -> None:
+def test_an_incomplete_tls_handshake_times_out(stranger: Stranger, said: bytes) -> None:
     stranger.socket.sendall(said)
     stranger.socket.settimeout(Limits().link_handshake_timeout_s + 5)
     assert stranger.until_closed() == b""
@@ -257,7 +257,7 @@ def test_an_observer_that_must_not_join_is_refused_and_says_why(
         del cluster.nodes["d"]
 
 
-def test_a_node_that_is_shown_the_certificate_of_another_one_than_it_dialled_says_so(cluster: Cluster) -> None:
+def test_a_node_reports_a_certificate_that_does_not_match_the_dialled_peer(cluster: Cluster) -> None:
     observer = cluster.observer("d")
     section = observer.settings["cluster"]
     del section["secret"]
@@ -316,7 +316,7 @@ def reload(node: NodeProcess) -> None:
     eventually(lambda: node.log().count("reloaded their certificates") > said, 5, "the new files", node.log)
 
 
-def test_certificates_and_even_the_authority_change_by_sighup_and_no_link_is_lost(fresh: Callable[[], Cluster]) -> None:
+def test_sighup_replaces_certificates_and_ca_without_losing_a_link(fresh: Callable[[], Cluster]) -> None:
     cluster = fresh().start()
     folder = folder_of(cluster)
     before = {node.name: (certificate_at(cluster, node.name), links_of(node)) for node in cluster}

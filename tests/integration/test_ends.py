@@ -1,7 +1,7 @@
-"""What client libraries make of the ways in which a connection can end: the reasons for decision 34.
+"""Reactions of client libraries to each kind of disconnect, which are the reasons for decision 34.
 
-A toy router ends each client's first connection, and waits for another one. If a library behaves otherwise one day, the
-router need not spare it any longer.
+A toy router closes each client's first connection and waits for a second one. If a library changes its behaviour, the
+router may no longer need its workaround.
 """
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ def outcomes() -> dict[tuple[str, bool, str], bool]:
 
 
 @pytest.mark.parametrize(("name", "welcomed", "how", "back"), WAYS)
-def test_who_comes_back(
+def test_libraries_reconnect_as_expected_after_each_kind_of_disconnect(
     outcomes: dict[tuple[str, bool, str], bool], name: str, welcomed: bool, how: str, back: bool
 ) -> None:
     assert outcomes[name, welcomed, how] is back

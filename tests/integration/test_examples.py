@@ -117,7 +117,7 @@ def gone(pid: int) -> bool:
     return False
 
 
-def test_cluster_serves_on_three_ports_which_a_second_one_names_until_it_is_interrupted(
+def test_cluster_example_serves_on_three_ports_and_a_second_run_reports_them_in_use(
     module: Callable[..., tuple[subprocess.Popen[bytes], Path]],
 ) -> None:
     process, output = module("cluster")
@@ -155,7 +155,7 @@ def test_a_node_that_cannot_start_says_why_on_the_console(tmp_path: Path, monkey
         three.wait_until_serving()
 
 
-def test_a_port_that_accepts_is_not_yet_a_node_that_serves(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_open_port_does_not_mean_that_the_node_serves(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nodes, "START_S", 0.3)
     with ExitStack() as stack:
         for kind in (nodes.CLIENT_PORTS, nodes.MONITORING_PORTS):

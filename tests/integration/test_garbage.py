@@ -1,4 +1,4 @@
-"""What clients leave is freed at once, and not when the garbage collector next looks at everything that there is."""
+"""Reference counting frees a client's objects at once, without waiting for a full garbage collection."""
 
 from __future__ import annotations
 
@@ -219,15 +219,15 @@ WAYS: Final = [
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("live", WAYS, ids=lambda way: way.__name__)
-def test_a_session_leaves_nothing_to_the_collector(
-    collected: Collected, live: Callable[[Join], None], transport: str
-) -> None:
+def test_a_session_leaves_no_cyclic_garbage(collected: Collected, live: Callable[[Join], None], transport: str) -> None:
     collected.check(lambda: live(lambda **options: Session(collected.node.port, transport, **options)))
 
 
 @pytest.mark.parametrize("farewell", [Session.leave, Session.close])
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_nor_does_one_over_tls(collected: Collected, transport: str, farewell: Callable[[Session], object]) -> None:
+def test_a_tls_session_leaves_no_cyclic_garbage(
+    collected: Collected, transport: str, farewell: Callable[[Session], object]
+) -> None:
     def join() -> Session:
         plain = socket.create_connection(("127.0.0.1", collected.encrypted))
         return Session(0, transport, connected=collected.trust.wrap_socket(plain, server_hostname="localhost"))
@@ -236,7 +236,7 @@ def test_nor_does_one_over_tls(collected: Collected, transport: str, farewell: C
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_nor_does_a_connection_that_never_becomes_a_session(collected: Collected, transport: str) -> None:
+def test_a_connection_without_a_session_leaves_no_cyclic_garbage(collected: Collected, transport: str) -> None:
     def live() -> None:
         with RawClient(collected.node.port) as silent:
             assert silent.at_end()
@@ -246,7 +246,7 @@ def test_nor_does_a_connection_that_never_becomes_a_session(collected: Collected
     collected.check(live)
 
 
-def test_nor_does_a_login_that_asks_an_authenticator(collected: Collected) -> None:
+def test_a_login_with_an_authenticator_leaves_no_cyclic_garbage(collected: Collected) -> None:
     def live() -> None:
         details = {"authmethods": ["ticket"], "authid": "joe"}
         with connect(collected.asking) as connection:
@@ -261,7 +261,7 @@ def test_nor_does_a_login_that_asks_an_authenticator(collected: Collected) -> No
         collected.check(live, staying=1)
 
 
-def test_nor_does_an_http_request(collected: Collected) -> None:
+def test_an_http_request_leaves_no_cyclic_garbage(collected: Collected) -> None:
     def live() -> None:
         connection = http.client.HTTPConnection("127.0.0.1", collected.asking, timeout=WAIT_S)
         with contextlib.closing(connection):
@@ -272,7 +272,7 @@ def test_nor_does_an_http_request(collected: Collected) -> None:
 
 
 @pytest.mark.parametrize("farewell", ["close", "goodbye", "violation"])
-def test_nor_does_a_session_by_long_poll(collected: Collected, farewell: str) -> None:
+def test_a_long_poll_session_leaves_no_cyclic_garbage(collected: Collected, farewell: str) -> None:
     def live() -> None:
         client = LongPollClient(collected.asking).join()
         client.send(32, 1, {}, "garbage.longpoll")
@@ -288,7 +288,7 @@ def test_nor_does_a_session_by_long_poll(collected: Collected, farewell: str) ->
     collected.check(live)
 
 
-def test_nor_does_an_encrypted_link_that_ends(tmp_path: Path) -> None:
+def test_a_closed_encrypted_link_leaves_no_cyclic_garbage(tmp_path: Path) -> None:
     authority = Authority.new(30)
     write(tmp_path, CA, authority.key, authority.certificate)
     cluster = Cluster(tmp_path)

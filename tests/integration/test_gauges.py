@@ -1,4 +1,4 @@
-"""The gauges of real nodes rise and fall with the activity of clients and nodes."""
+"""Gauges of real nodes rise and fall with the activity of clients and nodes."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ def test_an_event_and_a_call_go_from_node_to_node(cluster: Cluster) -> None:
     ]
 
 
-def test_it_says_in_one_line_what_does_not_work(cluster: Cluster) -> None:
+def test_a_failure_is_reported_in_one_line(cluster: Cluster) -> None:
     first, second = (f"ws://127.0.0.1:{cluster[name].port}/ws" for name in "ab")
     for variables in ({"WAMPHA_REALM": "nowhere"}, {"WAMPHA_TEST_FIRST": "ws://127.0.0.1:1/ws"}):
         ran = run(**{"WAMPHA_TEST_FIRST": first, "WAMPHA_TEST_SECOND": second, **variables})

@@ -1,4 +1,4 @@
-"""Every example in the help of `wampha` does what the help says: it is run as it stands there, against a real node."""
+"""Run the examples in `wampha --help` unchanged against a real node."""
 
 from __future__ import annotations
 
@@ -153,12 +153,12 @@ def check(folder: Path, example: str, node: Guarded) -> None:
     assert "Traceback" not in said.read_text()
 
 
-def test_each_example_that_is_not_run_is_one() -> None:
+def test_each_skipped_example_exists_in_the_help() -> None:
     assert set(NOT_RUN) <= set(ALL)
     assert len(ALL) > 30
 
 
-def test_a_call_of_the_help_is_answered(guarded: Guarded, tmp_path: Path) -> None:
+def test_a_call_example_from_the_help_is_answered(guarded: Guarded, tmp_path: Path) -> None:
     (example,) = (line for line in ALL if line.startswith("wampha call --timeout 5 com.example.search"))
     with guarded.session() as callee:
         callee.register("com.example.search")

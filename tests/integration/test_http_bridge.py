@@ -27,7 +27,7 @@ def post(node: NodeProcess, path: str, **document: Any) -> tuple[int, dict[str, 
         connection.close()
 
 
-def test_each_node_takes_them_and_says_when_it_cannot(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_each_node_accepts_requests_or_reports_that_it_is_unavailable(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster()
     for node in cluster:
         node.settings["listeners"][0]["paths"] = PATHS

@@ -1,4 +1,4 @@
-"""Clients that have nothing to say, or no time to answer, keep their session: each library over each transport."""
+"""Idle and busy clients keep their sessions, for each library and transport."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 @pytest.mark.parametrize(("library", "transport"), CLIENTS)
-def test_an_idle_client_gets_events_and_calls_in_the_session_that_it_began_with(
+def test_an_idle_client_keeps_its_session_and_gets_events_and_calls(
     node: NodeProcess, library: str, transport: str
 ) -> None:
     with node.session() as caller:

@@ -1,7 +1,7 @@
-"""Retained events and history, message by message, over real connections, near, across nodes and after deaths.
+"""Retained events and history over real connections: on one node, across nodes and after node failures.
 
-What the router must do is worked out in `tests/unit/routing/test_retention.py` and `meta/test_history.py`; here it is
-seen from outside, with transports and serializers mixed.
+The tests mix transports and serializers. The detailed rules are tested in `tests/unit/routing/test_retention.py` and
+`meta/test_event_history.py`.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ def test_the_last_retained_event(pair: Callable[[int], Pair], kind: int) -> None
 
 
 @pytest.mark.parametrize("kind", range(3))
-def test_retained_events_of_a_pattern_and_of_lists(pair: Callable[[int], Pair], kind: int) -> None:
+def test_retained_events_work_with_patterns_and_receiver_lists(pair: Callable[[int], Pair], kind: int) -> None:
     publisher, subscriber = pair(kind)
     topic = fresh()
     publish(publisher, f"{topic}.one", [1], retain=True)
@@ -95,7 +95,7 @@ def test_retained_events_of_a_pattern_and_of_lists(pair: Callable[[int], Pair], 
     assert not subscriber.inbox
 
 
-def test_every_subscriber_sees_each_event_once_while_they_come_fast(cluster: Cluster) -> None:
+def test_every_subscriber_sees_each_event_once_under_fast_publishing(cluster: Cluster) -> None:
     topic = fresh()
     with ExitStack() as stack:
         publishers = [stack.enter_context(node.session(*kind)) for node, kind in zip(cluster, KINDS, strict=True)]
@@ -148,7 +148,7 @@ def test_history(pair: Callable[[int], Pair], kind: int) -> None:
     assert {event["publication"] for event in seen} <= set(ids[1:])
 
 
-def test_bad_questions_for_history(pair: Callable[[int], Pair]) -> None:
+def test_invalid_history_requests_are_refused(pair: Callable[[int], Pair]) -> None:
     publisher, asker = pair(0)
     subscription = asker.subscribe(fresh())
     for arguments, uri in (
@@ -168,7 +168,7 @@ def test_bad_questions_for_history(pair: Callable[[int], Pair]) -> None:
     assert refused.value.uri == "wamp.error.payload_size_exceeded"
 
 
-def test_what_is_kept_survives_its_node_and_reaches_late_joiners(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_stored_events_survive_their_node_and_reach_late_joiners(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster().start()
     topic = fresh("history")
     with cluster["a"].session() as publisher:
@@ -211,7 +211,7 @@ def answer_of(node: NodeProcess, topic: str) -> list[dict[str, Any]]:
         return [{key: value for key, value in event.items() if key != "subscription"} for event in events]
 
 
-def test_a_publication_goes_on_when_the_leader_dies(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_publishing_continues_when_the_leader_dies(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster().start()
     leader = cluster.leader()
     here, there = (node for node in cluster if node is not leader)

@@ -1,4 +1,4 @@
-"""Floods, bombs and crowds against one node: who causes them is bounded, and nobody else notices."""
+"""Floods and bombs against one node: limits stop the sender, and other clients are unaffected."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def test_who_sends_too_fast_is_read_more_slowly_and_loses_nothing(limited: NodeP
     assert limited.status()["counters"]["sessions_throttled"] >= 3
 
 
-def test_a_session_that_waits_for_its_turn_can_vanish(limited: NodeProcess) -> None:
+def test_a_throttled_session_is_removed_when_it_disconnects(limited: NodeProcess) -> None:
     with limited.session(realm=SLOW) as hurried:
         hurried.connection.send_many([PUBLISH, n, {}, "too.fast"] for n in range(1, 100))
     eventually(lambda: limited.status()["sessions"] == 1, 10.0, "only the bystander is left", limited.log)
@@ -136,7 +136,7 @@ def test_thousands_of_half_open_connections_do_not_slow_logins_down(limited: Nod
 # ---- floods
 
 
-def test_a_flood_of_subscriptions_ends_at_the_bounds_of_session_and_realm(limited: NodeProcess) -> None:
+def test_a_flood_of_subscriptions_stops_at_the_session_and_realm_limits(limited: NodeProcess) -> None:
     before = resident_bytes(limited)
     with ExitStack() as stack:
         flooders = [stack.enter_context(limited.session("rawsocket", "msgpack", SMALL)) for _ in range(4)]
@@ -253,9 +253,7 @@ def test_keys_with_equal_hashes_are_refused_before_they_take_time(limited: NodeP
         ("file://", b"403"),
     ],
 )
-def test_pages_of_other_hosts_are_refused_and_the_audit_log_says_so(
-    limited: NodeProcess, origin: str, status: bytes
-) -> None:
+def test_foreign_origins_are_refused_and_audited(limited: NodeProcess, origin: str, status: bytes) -> None:
     with WebSocketClient(limited.port) as client:
         request = client.request(headers=(f"Origin: {origin}",)).replace(b"Host: localhost", b"Host: 127.0.0.1")
         client.send(request)
@@ -265,9 +263,7 @@ def test_pages_of_other_hosts_are_refused_and_the_audit_log_says_so(
 
 
 @pytest.mark.parametrize("origin", ["http://localhost", "ws://localhost:8080/ws", "localhost:8080", "pc17"])
-def test_a_client_library_that_names_its_server_or_itself_as_origin_is_let_in(
-    limited: NodeProcess, origin: str
-) -> None:
+def test_a_library_that_sends_its_server_or_itself_as_origin_is_accepted(limited: NodeProcess, origin: str) -> None:
     with WebSocketClient(limited.port) as client:
         client.send(client.request(headers=(f"Origin: {origin}",)))
         assert b" 101 " in client.read_until(b"\r\n\r\n")

@@ -1,4 +1,4 @@
-"""A node that stands still: who feeds it waits, nobody else does, and nothing is lost unless it is announced (P5, P10).
+"""A paused node delays only the clients that send to it, and no loss goes unreported (P5, P10).
 
 Reliability matrix, rows 5, 8, 9 and 19.
 """
@@ -75,7 +75,7 @@ def resident_bytes(node: NodeProcess) -> int:
 
 
 @pytest.mark.parametrize("pause_s", [1.5, 3.5], ids=["the link stays", "the link is cut and resumes"])
-def test_who_feeds_a_node_that_stands_still_waits_and_all_events_arrive_in_order(
+def test_publishers_to_a_paused_node_wait_and_all_events_arrive_in_order(
     fresh_cluster: Callable[[], Cluster], pause_s: float
 ) -> None:
     here, there, other = started(fresh_cluster, link_queue_bytes_max=34 * MIB)
@@ -110,7 +110,7 @@ def test_who_feeds_a_node_that_stands_still_waits_and_all_events_arrive_in_order
 
 
 @pytest.mark.parametrize("kind", ["events", "calls"])
-def test_many_who_feed_large_messages_to_a_node_that_reads_slowly_lose_none_of_them(
+def test_many_publishers_of_large_messages_to_a_slow_node_lose_nothing(
     fresh_cluster: Callable[[], Cluster], kind: str
 ) -> None:
     here, there, other = started(fresh_cluster, client_queue_bytes_max=400 * MIB)
@@ -162,7 +162,7 @@ def taken(target: Session, kind: str) -> list[int]:
     return invocation[4][:2]  # type: ignore[no-any-return]
 
 
-def test_who_feeds_a_node_goes_on_when_it_is_declared_dead(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_a_publisher_continues_once_the_paused_node_is_declared_dead(fresh_cluster: Callable[[], Cluster]) -> None:
     here, there, _ = started(fresh_cluster, link_queue_bytes_max=34 * MIB)
     with here.session("rawsocket", "msgpack") as feeder, there.session("rawsocket", "msgpack") as subscriber:
         subscriber.subscribe("test.hot")
@@ -180,7 +180,7 @@ def test_who_feeds_a_node_goes_on_when_it_is_declared_dead(fresh_cluster: Callab
         assert subscriber.is_sent_away()
 
 
-def test_a_node_that_stands_still_while_it_is_dialled_keeps_nobody_from_serving_and_is_dialled_again(
+def test_a_node_paused_during_a_dial_blocks_no_other_node_and_is_dialled_again(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster().start()

@@ -127,7 +127,7 @@ def _is_ready(monitoring: int) -> bool:
         return False
 
 
-def test_by_plain_requests_and_to_clients_of_websocket(site: Site) -> None:
+def test_plain_http_requests_exchange_messages_with_websocket_clients(site: Site) -> None:
     client, other = LongPollClient(site.port).join(), site.session()
     client.send(32, 1, {}, "com.example.both")
     assert client.receive()[:2] == [33, 1]
@@ -142,7 +142,7 @@ def test_by_plain_requests_and_to_clients_of_websocket(site: Site) -> None:
     assert client.post("receive")[0] == 404
 
 
-def test_a_request_that_was_given_up_takes_no_message_along_and_one_who_vanishes_is_noticed(site: Site) -> None:
+def test_an_abandoned_request_loses_no_message_and_a_vanished_client_is_detected(site: Site) -> None:
     client, other = LongPollClient(site.port).join(), site.session()
     client.send(32, 1, {}, "com.example.cut")
     client.receive()
@@ -175,7 +175,7 @@ def test_a_request_that_was_given_up_takes_no_message_along_and_one_who_vanishes
     ],
     ids=["connections_max", "address_connections_max", "open files"],
 )
-def test_a_session_goes_on_while_its_node_takes_no_further_clients(
+def test_a_session_continues_while_its_node_refuses_new_clients(
     tmp_path: Path, limits: dict[str, int], prefix: list[str]
 ) -> None:
     (port,) = free_ports(1)
@@ -238,7 +238,7 @@ def test_autobahn_js_publishes_calls_and_logs_in(page: Page, site: Site) -> None
 
 
 @pytest.mark.parametrize(("path", "transport"), [("/ws", "websocket"), ("/lp/no/websocket", "longpoll")])
-def test_the_example_of_the_manual_takes_the_way_that_there_is(page: Page, path: str, transport: str) -> None:
+def test_the_documented_example_picks_the_available_transport(page: Page, path: str, transport: str) -> None:
     example = MANUAL.partition("## HTTP long-poll")[2].partition("```javascript\n")[2].partition("```")[0]
     assert "/ws`" in example
     example = example.replace("/ws`", f"{path}`")
@@ -246,7 +246,7 @@ def test_the_example_of_the_manual_takes_the_way_that_there_is(page: Page, path:
     assert page.value(f"(() => {{ {example} return {opened}; }})()") == transport
 
 
-def test_a_page_of_another_host_is_let_in_where_it_is_named(page: Page, site: Site) -> None:
+def test_a_page_from_an_allowed_origin_is_accepted(page: Page, site: Site) -> None:
     other = "other.localhost"  # browsers find it without a name service
     assert joined(page, site, WHO, "/public", other)[0].endswith(" anonymous")
     assert page.complaints == []
@@ -261,9 +261,7 @@ def _every_fifth_event() -> Callable[[bytes, bytes], bool]:
 @pytest.mark.parametrize(
     ("path", "host"), [("/lp", "127.0.0.1"), ("/public", "localhost")], ids=["cookie", "no cookie"]
 )
-def test_what_a_proxy_loses_the_browser_gets_by_the_request_that_it_repeats(
-    page: Page, site: Site, path: str, host: str
-) -> None:
+def test_a_repeated_request_recovers_messages_that_a_proxy_lost(page: Page, site: Site, path: str, host: str) -> None:
     with losing_proxy(site.port, _every_fifth_event()) as proxy:
         found = joined(page, site._replace(port=proxy.port), EVENTS, path, host)
         assert found == [list(range(50)), "closed", "wamp.close.normal"]

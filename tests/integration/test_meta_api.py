@@ -1,7 +1,7 @@
 """The meta API message by message, over real connections, on one node and between two, in both directions.
 
-What the router must do is worked out in `tests/unit/routing/meta`; here it is seen from outside. The tests share a
-cluster, so they look for what is theirs.
+The detailed rules are tested in `tests/unit/routing/meta`. These tests share a cluster, so each checks only its own
+sessions and URIs.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ def test_subscriptions_are_found_described_and_counted(pair: Callable[..., Pair]
 
 
 @pytest.mark.parametrize("kind", range(3))
-def test_the_life_of_a_registration_is_told(pair: Callable[..., Pair], kind: int) -> None:
+def test_a_registration_publishes_its_lifecycle_events(pair: Callable[..., Pair], kind: int) -> None:
     watcher, callee = pair(kind)
     for event in ("on_create", "on_register", "on_unregister", "on_delete"):
         watcher.subscribe(f"wamp.registration.{event}")
@@ -132,7 +132,7 @@ def test_callees_that_share_a_procedure(pair: Callable[..., Pair], kind: int) ->
 
 
 @pytest.mark.parametrize("kind", range(3))
-def test_the_life_of_a_subscription_is_told(pair: Callable[..., Pair], kind: int) -> None:
+def test_a_subscription_publishes_its_lifecycle_events(pair: Callable[..., Pair], kind: int) -> None:
     watcher, first = pair(kind)
     _, second = pair(kind + 1)
     for event in ("on_create", "on_subscribe", "on_unsubscribe", "on_delete"):
@@ -182,7 +182,7 @@ def test_subscription_revocation(pair: Callable[..., Pair], kind: int) -> None:
     assert not subscriber.inbox
 
 
-def test_who_did_not_announce_revocation_is_told_nothing(cluster: Cluster) -> None:
+def test_a_client_without_the_revocation_feature_is_not_notified(cluster: Cluster) -> None:
     roles = {role: {} for role in ("publisher", "subscriber", "caller", "callee")}
     with (
         cluster["a"].session(realm=META_REALM) as asker,
@@ -195,7 +195,7 @@ def test_who_did_not_announce_revocation_is_told_nothing(cluster: Cluster) -> No
         assert not other.inbox
 
 
-def test_who_may_call_everything_may_not_remove(pair: Callable[..., Pair]) -> None:
+def test_a_wildcard_call_permission_does_not_allow_removal(pair: Callable[..., Pair]) -> None:
     asker, subscriber = pair(0, "realm1")
     subscription = subscriber.subscribe(fresh())
     arguments = (subscription, subscriber.id)
@@ -203,7 +203,7 @@ def test_who_may_call_everything_may_not_remove(pair: Callable[..., Pair]) -> No
     assert asker.call("wamp.subscription.count_subscribers", [subscription]) == [[1]]
 
 
-def test_the_cluster_is_described_alike_everywhere(cluster: Cluster) -> None:
+def test_every_node_describes_the_cluster_the_same_way(cluster: Cluster) -> None:
     lists = []
     for node in cluster:
         with node.session() as session:
@@ -217,7 +217,7 @@ def test_the_cluster_is_described_alike_everywhere(cluster: Cluster) -> None:
     assert sum(entry["leads"] for entry in lists[0]) == 1
 
 
-def test_deaths_and_returns_of_nodes_are_told(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_node_failures_and_rejoins_publish_events(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster().start()
     *watchers, callee = (cluster[name].session(realm=META_REALM) for name in "abc")
     for watcher in watchers:

@@ -1,4 +1,4 @@
-"""A node that dies takes nothing from the others: their events go on, and the cluster soon takes new subscriptions."""
+"""When a node dies, events on the others continue, and the cluster soon accepts new subscriptions."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FOUNDED_S: Final = 20.0  # a majority that was restarted waits 5 s for the retur
 
 @pytest.mark.alone
 @pytest.mark.parametrize("leader", [True, False], ids=["leader", "follower"])
-def test_killed_node_costs_no_event_and_at_most_seconds_of_subscribing(
+def test_a_killed_node_loses_no_event_and_delays_subscribing_only_by_seconds(
     fresh_cluster: Callable[[], Cluster], leader: bool
 ) -> None:
     loss = lose_a_node(fresh_cluster().start(), leader=leader)
@@ -69,7 +69,7 @@ def restart(node: NodeProcess) -> None:
 
 
 @pytest.mark.alone
-def test_every_node_can_be_restarted_in_turn_and_then_the_leader_be_lost(
+def test_the_cluster_survives_a_rolling_restart_and_then_losing_the_leader(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster().start()
@@ -89,7 +89,7 @@ def test_every_node_can_be_restarted_in_turn_and_then_the_leader_be_lost(
         assert subscribe_and_check(second, first, killed) < SUBSCRIBED_AGAIN_S
 
 
-def test_restarted_node_with_a_run_directory_writes_down_whom_it_succeeds(
+def test_restarted_node_records_its_incarnations_in_the_run_directory(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
     cluster = fresh_cluster()
@@ -101,7 +101,7 @@ def test_restarted_node_with_a_run_directory_writes_down_whom_it_succeeds(
     assert len(lines) == len(set(lines)) == 2
 
 
-def test_two_of_three_restarted_at_once_are_a_cluster_again_with_the_third(
+def test_two_of_three_nodes_restarted_together_rejoin_the_third(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster().start()
@@ -119,7 +119,7 @@ def test_two_of_three_restarted_at_once_are_a_cluster_again_with_the_third(
         assert subscriber.next(EVENT)[4] == ["together again"]
 
 
-def test_node_that_is_stopped_sends_its_clients_away_and_the_others_go_on(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_a_stopped_node_drains_its_clients_and_the_others_continue(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster().start()
     with cluster["a"].session() as leaving, cluster["b"].session() as one, cluster["c"].session() as two:
         leaving.register("test.procedure")
@@ -133,7 +133,7 @@ def test_node_that_is_stopped_sends_its_clients_away_and_the_others_go_on(fresh_
         assert one.answer(request)[3:] == [["still here"]]
 
 
-def test_node_that_stood_still_comes_back_without_losing_its_sessions(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_a_paused_node_resumes_without_losing_its_sessions(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster().start()
     follower = next(node for node in cluster if node is not cluster.leader())
     other = next(node for node in cluster if node is not follower)

@@ -114,7 +114,7 @@ def varnish(nodes: Nodes, folder: Path, port: int) -> list[str]:
 
 
 @pytest.mark.parametrize(("make", "tls"), [(apache, True), (caddy, False), (stunnel, True), (varnish, False)])
-def test_through_the_page_s_example_each_client_has_its_own_address_and_a_dead_node_is_passed_over(
+def test_the_documented_example_keeps_client_addresses_and_skips_a_dead_node(
     nodes: Nodes, tmp_path: Path, make: Callable[[Nodes, Path, int], list[str]], tls: bool
 ) -> None:
     (port,) = free_ports(1)

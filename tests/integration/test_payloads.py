@@ -1,4 +1,4 @@
-"""Payloads between clients over real sockets: who sends something unusual keeps its session, and others can read it."""
+"""Unusual payloads over real sockets: the sender keeps its session, and other clients can read them."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.support.wampclient import (
 
 
 @pytest.mark.parametrize("serializer", SERIALIZERS)
-def test_keyword_arguments_alone_arrive_behind_an_empty_list(router: Router, serializer: str) -> None:
+def test_keyword_only_arguments_arrive_after_an_empty_list(router: Router, serializer: str) -> None:
     with router.session(serializer=serializer) as one, router.session() as other:
         one.register("test.payloads.procedure")
         other.subscribe("test.payloads.topic")
@@ -82,7 +82,7 @@ def test_a_payload_that_cannot_be_carried_costs_nobody_the_session(
 HALF: Final = "hi \ud83d"
 
 
-def test_everyday_python_reaches_clients_that_speak_json(router: Router) -> None:
+def test_common_python_values_reach_json_clients(router: Router) -> None:
     values = [{"1": "a", "null": "b"}, [7], None, "2026-12-20", {"[1,2]": {"3": 4}}]
     script = (sys.executable, str(HERE / "clients" / "autobahn_python_values.py"))
     assert converse(script, router.port, router.port) == {
@@ -95,7 +95,7 @@ def test_everyday_python_reaches_clients_that_speak_json(router: Router) -> None
 
 @pytest.mark.parametrize("serializer", SERIALIZERS)
 @pytest.mark.parametrize("library", ["autobahn", "wampy"])
-def test_half_an_emoji_is_only_text(router: Router, library: str, serializer: str) -> None:
+def test_a_lone_surrogate_is_treated_as_text(router: Router, library: str, serializer: str) -> None:
     text = HALF if serializer == "json" else "hi \ufffd"
     script = ("node", str(HERE / "js" / f"{library}_values.js"))
     assert converse(script, serializer, router.port, router.port) == {

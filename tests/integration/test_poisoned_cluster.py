@@ -1,6 +1,6 @@
-"""Nothing unpickles: three nodes work in processes where pickle, marshal and shelve are poison.
+"""Nodes never unpickle: a cluster works in processes where using pickle, marshal or shelve fails.
 
-And their port for other nodes takes garbage, pickles included, from strangers, while bystanders notice nothing.
+Garbage on the peer port, including pickles, does not affect clients.
 """
 
 from __future__ import annotations

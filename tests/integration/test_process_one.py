@@ -1,4 +1,4 @@
-"""A node that is process 1, as in a container, and told to end while it starts."""
+"""A node that runs as PID 1, as in a container, gets SIGTERM during startup."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def child_of(process: int) -> int | None:
     bool(why_impossible()) and "CI" not in os.environ, reason=f"a process 1 of one's own: {why_impossible()}"
 )
 @pytest.mark.parametrize("command", [["wampha", "run"], ["twistd", "-n", "--pidfile=", "wampha", "-c"]], ids=" ".join)
-def test_sigterm_ends_it_before_it_has_started(tmp_path: Path, command: list[str]) -> None:
+def test_sigterm_stops_the_node_during_startup(tmp_path: Path, command: list[str]) -> None:
     (port,) = free_ports(1)
     file = tmp_path / "config.yaml"
     file.write_text(yaml.safe_dump(client_settings(port)))

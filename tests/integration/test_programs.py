@@ -1,4 +1,4 @@
-"""WSGI applications and resources of a real node: processes of their own, whose faults stay theirs."""
+"""WSGI applications and resources run in separate processes, so their failures do not affect the node."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ def ask(node: NodeProcess, path: str, body: bytes | None = None) -> tuple[int, l
         connection.close()
 
 
-def test_an_application_sees_the_request_as_it_came(node: NodeProcess) -> None:
+def test_an_application_sees_the_original_request(node: NodeProcess) -> None:
     status, cookies, body = ask(node, "/x%20y/?q=1", b"z" * 200_000)
     assert (status, cookies) == (201, ["a=1", "b=2"])
     told = ["POST", "", "/x y/", "q=1", "127.0.0.1", "200000", "app.example", "http", 200_000, []]
@@ -124,7 +124,7 @@ def test_an_application_sees_the_request_as_it_came(node: NodeProcess) -> None:
     assert len(ask(node, "/long")[2] or b"") == 5_000_000
 
 
-def test_a_resource_is_made_as_in_crossbar(node: NodeProcess) -> None:
+def test_a_resource_is_constructed_as_in_crossbar(node: NodeProcess) -> None:
     status, _, body = ask(node, "/pages/a/b")
     assert (status, body) == (200, b"('Hi', [b'pages', b'a', b'b'], '127.0.0.1', 'you')")
 
@@ -154,7 +154,7 @@ def test_what_cannot_be_loaded_is_told_in_one_sentence(node: NodeProcess) -> Non
     assert programs["/pages"]["state"] == "running"
 
 
-def test_a_program_comes_back_though_somebody_has_removed_its_socket(node: NodeProcess) -> None:
+def test_a_program_restarts_even_if_its_socket_was_deleted(node: NodeProcess) -> None:
     eventually(lambda: ask(node, "/")[0] == 201, WITHIN_S, "what was killed is back", node.log)
     for folder in Path(node.environment["TMPDIR"]).glob("wampha-*"):
         shutil.rmtree(folder)

@@ -1,4 +1,4 @@
-"""nginx and HAProxy, configured as docs/guide/proxies.md shows, in front of three nodes: everybody is who he is.
+"""nginx and HAProxy, configured as in docs/guide/proxies.md, pass each client's address to three nodes.
 
 The page's other proxies are in `test_other_proxies.py`.
 
@@ -241,7 +241,7 @@ class Page(WebSocketConnection):
         self.head = head
 
 
-def test_behind_nginx_address_scheme_and_host_are_the_client_s_and_nothing_is_forged(place: Place) -> None:
+def test_behind_nginx_address_scheme_and_host_are_correct_and_cannot_be_forged(place: Place) -> None:
     with place.cluster["b"].session() as authenticator:
         authenticator.register(AUTHENTICATOR)
         seen = []
@@ -263,7 +263,7 @@ def test_behind_nginx_address_scheme_and_host_are_the_client_s_and_nothing_is_fo
                 assert any(f"{peer} websocket json" in node.log() for node in place.cluster)
 
 
-def test_behind_nginx_a_client_by_long_poll_is_one_though_its_requests_come_to_all_nodes(place: Place) -> None:
+def test_behind_nginx_a_long_poll_session_works_over_all_nodes(place: Place) -> None:
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
 
@@ -278,7 +278,7 @@ def test_behind_nginx_a_client_by_long_poll_is_one_though_its_requests_come_to_a
     assert client.post("close")[0] == 204
 
 
-def test_requests_that_come_by_one_connection_have_their_own_clients(place: Place) -> None:
+def test_requests_that_share_a_connection_keep_their_own_client_addresses(place: Place) -> None:
     body, headers = b'{"topic": "com.example.x"}', {"Content-Type": "application/json", "X-Forwarded-For": NEAR}
     for address, status in ((NEAR, 200), ("127.0.0.42", 403)) * 2:
         connection = HTTPConnection("127.0.0.1", place.haproxy_http, WAIT_S, source_address=(address, 0))
@@ -287,7 +287,7 @@ def test_requests_that_come_by_one_connection_have_their_own_clients(place: Plac
             assert connection.getresponse().status == status
 
 
-def test_who_is_no_trusted_proxy_cannot_speak_for_others_and_who_is_has_to(place: Place) -> None:
+def test_only_trusted_proxies_may_send_client_details_and_they_must(place: Place) -> None:
     header = b"PROXY TCP4 6.6.6.6 127.0.0.1 1 2\r\n"
     for address, sent in (("127.0.0.31", header), ("127.0.0.1", b"\x7f\xf1\0\0"), ("127.0.0.1", header[:20] + b"\r\n")):
         with line(place.told["a"], address) as stranger:
@@ -307,7 +307,7 @@ def test_who_is_no_trusted_proxy_cannot_speak_for_others_and_who_is_has_to(place
     )
 
 
-def test_a_hundred_devices_that_fail_keep_nobody_out(place: Place) -> None:
+def test_a_hundred_failing_devices_lock_out_no_other_client(place: Place) -> None:
     for device in range(1, 101):
         with connect(0, "rawsocket", connected=line(place.haproxy, f"127.0.1.{device}")) as connection:
             assert log_in(connection, f"device{device}", "old")[0] == ABORT  # heard: not sent away to try later

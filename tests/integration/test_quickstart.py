@@ -137,7 +137,7 @@ def test_the_clients_of_the_quickstart_fail_over(fresh_cluster, tmp_path: Path) 
         says(caller, f"total: {next_total}")
 
 
-def test_the_event_of_the_readme_crosses_nodes(cluster: Cluster, tmp_path: Path) -> None:
+def test_the_readme_example_sends_an_event_between_nodes(cluster: Cluster, tmp_path: Path) -> None:
     text = (ROOT / "README.md").read_text()
     lines = re.findall(r"^\$ \.venv/bin/wampha ((?:sub|pub) .*)$", text, flags=re.MULTILINE)
     there = {"8081": cluster["a"], "8083": cluster["c"]}
@@ -149,7 +149,7 @@ def test_the_event_of_the_readme_crosses_nodes(cluster: Cluster, tmp_path: Path)
         subscriber.wait_for("from another node")
 
 
-def test_the_clients_of_the_page_about_authentication_are_let_in_by_its_configuration(tmp_path: Path) -> None:
+def test_the_clients_in_the_authentication_guide_log_in_with_its_configuration(tmp_path: Path) -> None:
     page = "docs/guide/authentication.md"
     (port,) = free_ports(1)
     settings = yaml.safe_load(blocks(page, "yaml")[0].replace("tcp:8080", f"tcp:{port}:interface=127.0.0.1"))

@@ -1,8 +1,8 @@
-"""Nodes of the first release and of the code that is here are one cluster, through a rolling upgrade and back.
+"""Nodes of the first release and the current code form one cluster during a rolling upgrade and a rollback.
 
-All the while clients of Autobahn|Python work at every node and come to the next one when theirs is stopped. After each
-restart it is looked at what nodes owe one another. While both kinds are there, the library also holds its usual
-conversations, with a session at a node of each kind.
+Autobahn|Python clients keep working on every node, and fail over when theirs stops. After each restart, the test checks
+the guarantees between nodes. While both releases run, it also runs the usual library exchanges with one session on each
+release.
 """
 
 from __future__ import annotations
@@ -197,7 +197,7 @@ def converse_between(older: NodeProcess, newer: NodeProcess) -> None:
         check_library(AUTOBAHN_PYTHON, "clients/autobahn_python_kept.py", older.port, newer.port)
 
 
-def test_a_cluster_of_the_first_release_is_upgraded_and_taken_back(
+def test_a_cluster_of_the_first_release_is_upgraded_and_rolled_back(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
     cluster, code = fresh_cluster(), unpacked(FIRST, tmp_path / "first")

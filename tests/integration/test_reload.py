@@ -1,6 +1,6 @@
-"""SIGHUP on three real nodes under traffic: what changes, who is told, and that nobody else notices.
+"""SIGHUP on three real nodes under traffic applies the changes and disturbs only the affected clients.
 
-The tests share a cluster and run in their order: each begins with the configuration that the one before has left.
+The tests share a cluster and run in order. Each starts with the configuration that the previous one left.
 """
 
 from __future__ import annotations
@@ -189,7 +189,7 @@ def change(settings: dict[str, Any]) -> None:
     settings["limits"] = {"meta_list_max": 7, "message_bytes_max": 1_000_000}
 
 
-def test_realms_roles_principals_and_limits_change_under_traffic_and_nobody_else_notices(nodes: Nodes) -> None:
+def test_realms_roles_principals_and_limits_reload_without_disturbing_traffic(nodes: Nodes) -> None:
     cluster = nodes.cluster
     with ExitStack() as stack:
         guests = {name: stack.enter_context(nodes.guest(name)) for name in "abc"}
@@ -236,9 +236,7 @@ def test_realms_roles_principals_and_limits_change_under_traffic_and_nobody_else
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_who_is_no_principal_any_more_is_sent_away_by_every_node_and_does_not_come_back(
-    nodes: Nodes, transport: str
-) -> None:
+def test_a_removed_principal_is_disconnected_on_every_node_and_cannot_rejoin(nodes: Nodes, transport: str) -> None:
     """Whether the ticket is another one or the principal has gone; by its session, its token or its cookie."""
     cluster, ticket = nodes.cluster, "second" if transport == TRANSPORTS[0] else "third"
     with ExitStack() as stack:
@@ -291,7 +289,7 @@ def by_cookie(port: int, cookie: str | None, methods: list[str]) -> str:
         return method
 
 
-def test_what_is_hardly_meant_is_told_at_the_start_and_again(nodes: Nodes) -> None:
+def test_configuration_warnings_are_logged_at_startup_and_reload(nodes: Nodes) -> None:
     node = nodes.cluster["c"]
     said = re.compile(r'#warn\] .*c\.yaml:\d+:\d+: realms\[0\]\.roles\[2\]: warning: role "idle" grants nothing')
     found = len(said.findall(node.log()))
@@ -300,7 +298,7 @@ def test_what_is_hardly_meant_is_told_at_the_start_and_again(nodes: Nodes) -> No
     assert len(said.findall(node.log())) == found + 1
 
 
-def test_a_template_makes_realms_that_are_the_same_on_all_nodes_and_closes_them(nodes: Nodes) -> None:
+def test_a_template_creates_and_closes_the_same_realms_on_all_nodes(nodes: Nodes) -> None:
     cluster = nodes.cluster
     with pytest.raises(ConnectionEndedError, match="no_such_realm"):
         cluster["a"].session(realm="tenants.x")
@@ -323,7 +321,7 @@ def test_a_template_makes_realms_that_are_the_same_on_all_nodes_and_closes_them(
         assert one.next(GOODBYE)[2] == two.next(GOODBYE)[2] == "wamp.close.close_realm"
 
 
-def test_the_order_of_roles_does_not_matter_and_one_that_is_gone_takes_its_sessions_along(nodes: Nodes) -> None:
+def test_role_order_does_not_matter_and_removing_a_role_ends_its_sessions(nodes: Nodes) -> None:
     with nodes.guest("a") as guest, nodes.cluster["a"].session() as other:
         nodes.edit(lambda settings: settings["realms"][0]["roles"].reverse())
         guest.synchronize()
@@ -350,7 +348,7 @@ def test_the_order_of_roles_does_not_matter_and_one_that_is_gone_takes_its_sessi
         ("realms: [{name: realm1}]\nlistners: []\n", 'a.yaml:2:1: listners: unknown key. Did you mean "listeners"?'),
     ],
 )
-def test_a_file_that_cannot_be_used_changes_nothing(nodes: Nodes, text: str, said: str) -> None:
+def test_an_invalid_file_changes_nothing(nodes: Nodes, text: str, said: str) -> None:
     node = nodes.cluster["a"]
     node.expect_log("reload failed, keeping the old configuration")
     node.expect_log(r"#error\] .*a.yaml:\d+:\d+: ")
@@ -364,7 +362,7 @@ def test_a_file_that_cannot_be_used_changes_nothing(nodes: Nodes, text: str, sai
     nodes.write("a", json.dumps(node.settings, indent=1))
 
 
-def test_a_node_that_runs_another_configuration_is_visible_to_all_until_they_agree(nodes: Nodes) -> None:
+def test_all_nodes_report_a_differing_configuration_until_they_agree(nodes: Nodes) -> None:
     cluster = nodes.cluster
 
     def differing(name: str) -> dict[str, list[str]]:
@@ -390,7 +388,7 @@ def test_a_node_that_runs_another_configuration_is_visible_to_all_until_they_agr
     assert settings["listeners"][1]["auth"]["ticket"]["principals"]["eva"]["ticket"] == "other"
 
 
-def test_a_voter_that_came_back_at_another_address_is_found_and_nothing_is_lost(nodes: Nodes) -> None:
+def test_a_voter_restarted_at_a_new_address_is_found_and_nothing_is_lost(nodes: Nodes) -> None:
     """Its machine was replaced. The others have to dial it, since its name is the smallest."""
     cluster = nodes.cluster
     with cluster["b"].session() as publisher:

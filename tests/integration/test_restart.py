@@ -1,4 +1,4 @@
-"""A node that comes back: what it lets clients do reaches everybody."""
+"""A restarted node accepts clients only once their messages can reach all other nodes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.support.wampclient import EVENT
 
 
 @pytest.mark.alone  # a node stands still for nearly as long as it may
-def test_a_node_lets_clients_in_when_it_can_reach_every_member(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_a_node_accepts_clients_once_it_reaches_every_member(fresh_cluster: Callable[[], Cluster]) -> None:
     # P2: an acknowledged subscriber, here of a node that stands still for a moment, misses nothing from the first
     # client of a node that has just been restarted.
     cluster = fresh_cluster()
@@ -34,7 +34,7 @@ def test_a_node_lets_clients_in_when_it_can_reach_every_member(fresh_cluster: Ca
 
 
 @pytest.mark.parametrize("more", [{}, {"data_dir": "data"}], ids=["forgets", "remembers"])
-def test_a_node_alone_gives_no_id_a_second_time(fresh_node: Callable[..., NodeProcess], more: dict[str, str]) -> None:
+def test_a_standalone_node_never_reuses_an_id(fresh_node: Callable[..., NodeProcess], more: dict[str, str]) -> None:
     # Autobahn's session objects outlive connections, as those that ApplicationRunner gets instead of a class. They end
     # over the id of a registration that they have already, and give events to the handlers of the id's former topic.
     node = fresh_node(node={"name": "node", **more})

@@ -110,7 +110,7 @@ def test_resumed_on_one_node_over_another_transport(router: Router, way: tuple[s
         session.leave()
 
 
-def test_calls_and_registrations_go_on_on_one_node(router: Router) -> None:
+def test_calls_and_registrations_continue_on_one_node(router: Router) -> None:
     procedure = fresh("procedure")
     with joined(router.port) as callee, joined(router.port) as caller:
         callee.register(procedure)
@@ -217,7 +217,7 @@ def test_resumed_across_nodes_under_load_with_nothing_lost_twice_or_out_of_order
     session.leave()
 
 
-def test_registrations_go_along_across_nodes_and_calls_never_meet_two_owners(cluster: Cluster) -> None:
+def test_registrations_migrate_across_nodes_and_never_have_two_owners(cluster: Cluster) -> None:
     procedure = fresh("procedure")
     callee = joined(cluster["a"].port)
     registration = callee.register(procedure)
@@ -250,7 +250,7 @@ def test_tokens_are_refused_across_nodes_when_wrong_used_or_late(cluster: Cluste
         refused(cluster["c"].port, session.id, again.welcome["resume_token"])
 
 
-def test_a_node_that_stops_costs_a_session_nothing(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_a_session_loses_nothing_when_its_node_stops(fresh_cluster: Callable[[], Cluster]) -> None:
     """Rolling restart: the client reads to the end of its connection, and goes on at another node."""
     cluster = fresh_cluster().start()
     topic, procedure = fresh("topic"), fresh("procedure")
@@ -276,7 +276,7 @@ def test_a_node_that_stops_costs_a_session_nothing(fresh_cluster: Callable[[], C
     session.leave()
 
 
-def test_when_the_home_node_died_the_session_goes_on_and_is_told_what_is_lost(
+def test_a_session_resumes_after_its_node_died_and_learns_what_was_lost(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster().start()
@@ -307,7 +307,7 @@ def test_when_the_home_node_died_the_session_goes_on_and_is_told_what_is_lost(
     again.leave()
 
 
-def test_a_move_is_told_to_nobody_and_the_session_can_be_killed_while_it_waits(cluster: Cluster) -> None:
+def test_migration_publishes_no_meta_event_and_a_detached_session_can_be_killed(cluster: Cluster) -> None:
     topic = fresh("topic")
     meta = ("session.on_leave", "session.on_join", "subscription.on_subscribe", "subscription.on_unsubscribe")
     with plain(cluster["c"].port) as witness, joined(cluster["a"].port) as session:
@@ -443,7 +443,7 @@ def test_malformed_fields_are_a_violation(router: Router, details: dict[str, Any
         Session(router.port, "websocket", "json", RESUMABLE_REALM, details=details)
 
 
-def test_a_procedure_is_free_when_its_callee_does_not_come_back(router: Router) -> None:
+def test_a_procedure_is_released_if_its_callee_does_not_resume(router: Router) -> None:
     procedure = fresh("procedure")
     with joined(router.port) as callee, plain(router.port) as other:
         callee.register(procedure)
@@ -463,13 +463,13 @@ def registered(session: Session, procedure: str) -> bool:
     return True
 
 
-def test_goodbye_ends_a_session_for_good(router: Router) -> None:
+def test_goodbye_ends_a_session_permanently(router: Router) -> None:
     with joined(router.port) as session:
         session.leave()
         refused(router.port, session.id, session.welcome["resume_token"])
 
 
-def test_a_node_with_sessions_that_wait_stops_in_time_and_says_nothing_of_tokens(
+def test_a_node_with_detached_sessions_stops_in_time_and_logs_no_tokens(
     fresh_node: Callable[..., NodeProcess],
 ) -> None:
     node = fresh_node(log={"level": "debug", "format": "text"})

@@ -1,4 +1,4 @@
-"""A rolling restart under load costs no acknowledged operation, and each session one interruption, by its own node."""
+"""A rolling restart under load loses no acknowledged operation. Only a session's own node interrupts it, once."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_nodes_of_two_versions_serve_together_while_they_are_upgraded_in_turn(
     assert agents(cluster) == {f"wampha-{__version__}"}
 
 
-def test_a_node_that_speaks_no_version_of_the_others_stays_outside_and_all_say_why(
+def test_a_node_without_a_common_version_cannot_join_and_all_nodes_log_why(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
     cluster = fresh_cluster().start()

@@ -1,4 +1,4 @@
-"""The five scenarios, in the short form that shows that each of them works, and what happens to them."""
+"""Short runs of the five benchmark scenarios, including interrupts and crashes."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_every_scenario_works(tmp_path: Path) -> None:
         assert PLOTTER.exists(), "CI must draw the plots: make .venv-scenarios/.ready"
 
 
-def test_ctrl_c_ends_all_and_keeps_what_was_measured(tmp_path: Path) -> None:
+def test_ctrl_c_stops_everything_and_keeps_the_results(tmp_path: Path) -> None:
     with subprocess.Popen([*COMMAND, tmp_path, "container_size"], cwd=ROOT, stderr=subprocess.PIPE, text=True) as run:
         assert run.stderr
         first = next(line for line in run.stderr if "packages, unpacked" in line)
@@ -54,7 +54,7 @@ def test_ctrl_c_ends_all_and_keeps_what_was_measured(tmp_path: Path) -> None:
     assert not (tmp_path / "results").exists()
 
 
-def test_a_router_that_dies_in_the_middle_gives_no_figure(tmp_path: Path) -> None:
+def test_a_router_crash_during_a_run_gives_no_result(tmp_path: Path) -> None:
     setup = Setup(SHORT, 1, tmp_path, Wampha(Path(sys.executable)), [])
     with setup.started(setup.wampha.launch(setup.folder("wampha"))) as node:
         assert setup.program.exists()  # or it would be built meanwhile
@@ -67,7 +67,7 @@ def test_a_router_that_dies_in_the_middle_gives_no_figure(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("broker", REFERENCES, ids=lambda broker: str(broker.name))
-def test_the_load_source_speaks_to_other_brokers(tmp_path: Path, broker: Router) -> None:
+def test_the_load_generator_works_with_other_brokers(tmp_path: Path, broker: Router) -> None:
     if program(broker.name) is None:
         pytest.skip(f"{broker.name} is missing; on Debian: make scenario-tools")
     setup = Setup(SHORT, 1, tmp_path, Wampha(Path(sys.executable)), [])

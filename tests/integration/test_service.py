@@ -1,4 +1,4 @@
-"""A node as a service of systemd: what a manager is told by a real process."""
+"""The notifications that a real node sends to systemd."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def watched(tmp_path: Path) -> Iterator[tuple[NodeProcess, Manager]]:
 
 
 @pytest.mark.alone
-def test_a_service_manager_is_told_of_each_turn_of_a_node_s_life(watched: tuple[NodeProcess, Manager]) -> None:
+def test_the_service_manager_is_notified_of_each_state_change(watched: tuple[NodeProcess, Manager]) -> None:
     node, manager = watched
     assert "READY=1" in manager.next("READY")
     node.session().leave()  # at once: ready means that clients are served
@@ -69,7 +69,7 @@ def test_a_service_manager_is_told_of_each_turn_of_a_node_s_life(watched: tuple[
     node.wait_for_end()
 
 
-def test_a_node_that_stands_still_feeds_no_watchdog(watched: tuple[NodeProcess, Manager]) -> None:
+def test_a_blocked_node_does_not_feed_the_watchdog(watched: tuple[NodeProcess, Manager]) -> None:
     node, manager = watched
     manager.next("READY")
     node.pause()

@@ -1,7 +1,7 @@
 """Session meta API and testaments message by message, over real connections, on one node and between two.
 
-What the router must do is worked out in `tests/unit/routing/meta`; here it is seen from outside. The tests share a
-cluster, so they look for what is theirs.
+The detailed rules are tested in `tests/unit/routing/meta`. These tests share a cluster, so each checks only its own
+sessions and URIs.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def silence(watcher: Session, session: Session) -> None:
     assert not [each for each in watcher.inbox if session.id in each[4] or session.id == each[4][0]]
 
 
-def test_what_clients_were_told_is_known_at_once_on_every_node(cluster: Cluster) -> None:
+def test_acknowledged_changes_are_visible_at_once_on_every_node(cluster: Cluster) -> None:
     with ExitStack() as stack:
         askers = [stack.enter_context(node.session(realm=META_REALM)) for node in cluster]
         for number in range(12):
@@ -106,7 +106,7 @@ def test_sessions_are_found_described_and_counted(trio: Callable[..., Trio], kin
 
 
 @pytest.mark.parametrize("kind", range(3))
-def test_joining_and_leaving_are_told_once(trio: Callable[..., Trio], cluster: Cluster, kind: int) -> None:
+def test_join_and_leave_events_are_published_once(trio: Callable[..., Trio], cluster: Cluster, kind: int) -> None:
     watcher, neighbour, _ = trio(kind)
     for each in (watcher, neighbour):
         each.subscribe("wamp.session.on_join")
@@ -125,7 +125,7 @@ def test_joining_and_leaving_are_told_once(trio: Callable[..., Trio], cluster: C
 
 
 @pytest.mark.parametrize("kind", range(3))
-def test_a_killed_session_gets_goodbye_and_answers_nobody(trio: Callable[..., Trio], kind: int) -> None:
+def test_a_killed_session_gets_goodbye_and_answers_no_calls(trio: Callable[..., Trio], kind: int) -> None:
     asker, subject, other = trio(kind)
     known(asker, subject)
     procedure = fresh()
@@ -159,7 +159,7 @@ def test_sessions_are_killed_by_authid_and_a_reason_must_be_a_uri(trio: Callable
     other.synchronize()
 
 
-def test_a_killed_client_that_does_not_go_is_cut(trio: Callable[..., Trio]) -> None:
+def test_a_killed_client_that_stays_connected_is_disconnected(trio: Callable[..., Trio]) -> None:
     asker, subject, _ = trio(1)  # over WebSocket, whose close it never answers
     assert subject.connection.transport == "websocket"
     known(asker, subject)
@@ -173,7 +173,7 @@ def test_a_killed_client_that_does_not_go_is_cut(trio: Callable[..., Trio]) -> N
         pass
 
 
-def test_who_may_call_everything_may_not_kill(trio: Callable[..., Trio]) -> None:
+def test_a_wildcard_call_permission_does_not_allow_kill(trio: Callable[..., Trio]) -> None:
     asker, subject, _ = trio(0, "realm1")
     known(asker, subject)
     for procedure, *args in (("kill", subject.id), ("kill_all",), ("modify_details", subject.id, {"x": 1})):
@@ -194,7 +194,7 @@ def test_details_are_modified(trio: Callable[..., Trio], kind: int) -> None:
 
 
 @pytest.mark.parametrize("kind", range(3))
-def test_testaments_come_by_scope_before_on_leave(trio: Callable[..., Trio], kind: int) -> None:
+def test_testaments_are_published_by_scope_before_on_leave(trio: Callable[..., Trio], kind: int) -> None:
     watcher, subject, neighbour = trio(kind)
     topic = fresh()
     for each in (watcher, neighbour):
@@ -214,7 +214,7 @@ def test_testaments_come_by_scope_before_on_leave(trio: Callable[..., Trio], kin
         silence(each, subject)
 
 
-def test_flushed_testaments_are_not_published_and_bounds_are_kept(trio: Callable[..., Trio]) -> None:
+def test_flushed_testaments_are_not_published_and_limits_apply(trio: Callable[..., Trio]) -> None:
     watcher, subject, _ = trio(0)
     topic = fresh()
     watcher.subscribe(topic)

@@ -36,7 +36,7 @@ def test_hello_is_answered_by_welcome_with_the_roles_of_a_router(
         assert session.welcome["authrole"] == "anonymous"
 
 
-def test_only_what_is_there_is_announced(router: Router) -> None:
+def test_only_implemented_features_are_announced(router: Router) -> None:
     with router.session() as session:
         roles = session.welcome["roles"]
     announced = {role: {name for name, on in roles[role].get("features", {}).items() if on} for role in roles}
@@ -63,7 +63,7 @@ def test_goodbye_is_answered_and_hello_may_follow(router: Router, transport: str
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_who_has_said_goodbye_and_does_not_close_is_closed_before_long(router: Router, transport: str) -> None:
+def test_a_client_that_stays_connected_after_goodbye_is_disconnected(router: Router, transport: str) -> None:
     with router.session(transport) as session:
         session.connection.send([GOODBYE, {}, "wamp.close.close_realm"])
         session.next(GOODBYE)

@@ -1,6 +1,6 @@
 """Procedures with several callees, message by message, over real connections on one node and on three.
 
-What the router must do is worked out in `tests/unit/routing/test_shared.py`; here it is seen from outside.
+The detailed rules are tested in `tests/unit/routing/test_shared.py`.
 """
 
 from __future__ import annotations
@@ -130,7 +130,7 @@ def test_conflicting_and_unknown_policies(make: Make) -> None:
 @pytest.mark.parametrize(
     "options", [{"invoke": 1}, {"concurrency": "2"}, {"concurrency": -1}, {"force_reregister": 1}, {"_repeatable": "y"}]
 )
-def test_options_of_the_wrong_type_end_the_session_and_disturb_nobody(make: Make, options: dict[str, Any]) -> None:
+def test_options_of_the_wrong_type_end_only_that_session(make: Make, options: dict[str, Any]) -> None:
     procedure = fresh()
     caller, wrong, right = make(2)
     right.register(procedure, invoke="first")
@@ -220,7 +220,7 @@ def test_rerouting(make: Make) -> None:
 
 
 @pytest.mark.parametrize("repeatable", [True, False])
-def test_a_callee_that_is_lost(make: Make, repeatable: bool) -> None:
+def test_calls_to_a_lost_callee(make: Make, repeatable: bool) -> None:
     procedure = fresh()
     caller, first, second = make(2)
     for callee in (first, second):
@@ -236,7 +236,7 @@ def test_a_callee_that_is_lost(make: Make, repeatable: bool) -> None:
 
 
 @pytest.mark.parametrize("repeatable", [True, False])
-def test_a_node_that_is_killed_with_a_callee_on_it(fresh_cluster: Callable[[], Cluster], repeatable: bool) -> None:
+def test_calls_to_a_callee_on_a_killed_node(fresh_cluster: Callable[[], Cluster], repeatable: bool) -> None:
     cluster = fresh_cluster().start()
     with cluster["a"].session() as first, cluster["b"].session() as caller, cluster["c"].session() as second:
         for callee in (first, second):

@@ -1,4 +1,4 @@
-"""Clients that do not read, or have vanished without a word: memory is bounded, and nothing of them stays."""
+"""Slow and vanished clients use limited memory and leave no state behind."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_what_clients_do_not_read_stays_within_the_bound_of_all(policy: str) -> 
         assert "clients_cut_crowded" not in growth.counters
 
 
-def test_a_thousand_slow_subscribers_of_a_hot_topic_stay_within_the_bound_of_all() -> None:
+def test_a_thousand_slow_subscribers_of_a_busy_topic_stay_within_the_total_limit() -> None:
     with a_node("drop_oldest", clients_queue_bytes_max=96 * MIB) as node:
         base = node.status()["resident_bytes"]
         clients = [deaf(node, HOT) for _ in range(1000)]
@@ -49,7 +49,7 @@ def test_a_thousand_slow_subscribers_of_a_hot_topic_stay_within_the_bound_of_all
     assert "clients_cut_silent" not in status["counters"]
 
 
-def test_subscribers_hear_of_a_slow_session() -> None:
+def test_subscribers_are_notified_of_a_slow_session() -> None:
     with (
         a_node("drop_newest", message_bytes_max=65536, client_queue_bytes_max=65536) as node,
         node.session() as listener,
@@ -137,7 +137,7 @@ def test_a_client_that_vanishes_with_a_full_buffer_is_cut(impatient: NodeProcess
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_a_slow_client_that_goes_on_reading_is_not_cut_as_silent(transport: str) -> None:
+def test_a_slow_client_that_keeps_reading_is_not_treated_as_unresponsive(transport: str) -> None:
     limits = {"ping_interval_s": 1.0, "ping_timeout_s": 2.0, "busy_timeout_s": 0.0}
     with a_node("drop_oldest", **limits) as node, node.session(transport) as slow, node.session() as publisher:
         slow.subscribe(HOT)

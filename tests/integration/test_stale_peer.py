@@ -1,4 +1,4 @@
-"""A process that does not know that its incarnation is dead, on the port for other nodes (issue 3, bad input)."""
+"""A process that does not know its incarnation is dead connects to the peer port."""
 
 from __future__ import annotations
 

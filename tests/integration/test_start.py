@@ -1,4 +1,4 @@
-"""How a node starts, and what it says when it cannot: to whoever is at fault, and to nobody else's harm."""
+"""Node startup, and its error messages when it cannot start or join."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def test_websocket_is_served_at_the_root_path_too(fresh_node: Callable[..., Node
             assert status in client.shake_hands(path).split(b"\r\n")[0], path
 
 
-def test_a_node_tells_its_status_when_asked(fresh_node: Callable[..., NodeProcess]) -> None:
+def test_a_node_logs_its_status_on_request(fresh_node: Callable[..., NodeProcess]) -> None:
     node = fresh_node()
     node.launch().wait_until_serving()
     with node.session() as session:
@@ -118,9 +118,7 @@ def test_port_in_use_is_said_in_one_line(fresh_node: Callable[..., NodeProcess])
     node.expect_log(r"wampha cannot start")
 
 
-def test_run_directory_that_cannot_be_used_is_said_in_one_line(
-    fresh_cluster: Callable[[], Cluster], tmp_path: Path
-) -> None:
+def test_unusable_run_directory_is_reported_in_one_line(fresh_cluster: Callable[[], Cluster], tmp_path: Path) -> None:
     node = fresh_cluster()["a"]
     node.settings["node"]["run_dir"] = str(tmp_path / "not" / "there")
     node.launch()
@@ -245,7 +243,7 @@ def check_undisturbed(cluster: Cluster, one: str, other: str) -> None:
         assert subscriber.next(EVENT)[4] == ["as ever"]
 
 
-def test_stranger_who_talks_nonsense_to_the_peer_port_disturbs_nobody(cluster: Cluster) -> None:
+def test_garbage_on_the_peer_port_does_not_affect_the_cluster(cluster: Cluster) -> None:
     for nonsense in (b"", b"GET / HTTP/1.1\r\n\r\n", b"\xff" * 64, b"\0\0\0\x05hello"):
         with socket.create_connection(("127.0.0.1", cluster.peer_ports["a"]), timeout=10) as stranger:
             stranger.sendall(nonsense)

@@ -1,4 +1,4 @@
-"""`wampha status`, `drain`, `reload` and `log-level` on a real cluster, and on what is left of it."""
+"""`wampha status`, `drain`, `reload` and `log-level` on a real cluster, before and after node failures."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def url_of(cluster: Cluster, name: str) -> str:
     return f"http://127.0.0.1:{endpoint.split(':')[1]}"
 
 
-def test_any_node_shows_the_cluster_and_what_became_of_it(watched: Cluster, wampha: Commands, tmp_path: Path) -> None:
+def test_any_node_shows_the_cluster_and_its_failures(watched: Cluster, wampha: Commands, tmp_path: Path) -> None:
     urls = {name: url_of(watched, name) for name in "abc"}
     with watched["b"].session() as session:
         session.subscribe("com.example.topic")
@@ -103,7 +103,7 @@ def test_any_node_shows_the_cluster_and_what_became_of_it(watched: Cluster, wamp
     assert [size for index, size in enumerate(sizes) if size != sizes[index - 1]] == [3, 2, 0]
 
 
-def test_on_a_terminal_each_look_takes_the_place_of_the_one_before(
+def test_on_a_terminal_each_refresh_replaces_the_previous_one(
     fresh_node: Callable[..., NodeProcess], tmp_path: Path
 ) -> None:
     (port,) = free_ports(1)

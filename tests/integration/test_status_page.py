@@ -1,4 +1,4 @@
-"""The dashboard in a real browser: with traffic, with failures, on a phone, in dark mode, and with hostile names."""
+"""The status page in a real browser: with traffic, during failures, on a phone, in dark mode and with hostile names."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def cards(page: Page) -> list[str]:
     return names
 
 
-def test_it_shows_the_cluster_and_what_clients_do(watched: Watched, page: Page) -> None:
+def test_the_page_shows_the_cluster_and_client_activity(watched: Watched, page: Page) -> None:
     with Traffic(watched):
         page.show(url(watched))
         page.wait_for(READY)
@@ -203,7 +203,7 @@ def test_the_lists_are_shown_only_with_show_clients(watched: Watched, page: Page
     assert page.value("document.querySelector('#lists').hidden")
 
 
-def test_its_plots_begin_before_it_was_opened(watched: Watched, page: Page) -> None:
+def test_plots_include_data_from_before_the_page_was_opened(watched: Watched, page: Page) -> None:
     began_ms = watched.get("a", "/status").json["at_ms"] // 10_000 * 10_000 - 500_000
     figures = [[began_ms + 10_000 * step, 7, 0, step * 1.0, [step * 50, 0, 0]] for step in range(45)]
     every = {"a": figures, "b": figures[5:]}

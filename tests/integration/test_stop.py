@@ -1,4 +1,4 @@
-"""SIGTERM: clients are sent away one after the other, the cluster hears of it, and nothing can hold the node up."""
+"""On SIGTERM a node drains its clients gradually, notifies the cluster and always stops in time."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_an_idle_node_and_one_with_a_few_clients_stop_at_once(fresh_node: Callab
         assert stopped_after(node) < SOON_S
 
 
-def test_a_node_that_a_shell_runs_in_the_background_ignores_sigint_and_nothing_else(
+def test_a_background_node_ignores_only_sigint(
     fresh_node: Callable[..., NodeProcess],
 ) -> None:
     node = fresh_node()
@@ -83,7 +83,7 @@ def test_a_node_that_a_shell_runs_in_the_background_ignores_sigint_and_nothing_e
     assert stopped_after(node) < SOON_S
 
 
-def test_clients_are_spread_and_served_until_their_turn_and_nobody_new_is_let_in(
+def test_a_drain_disconnects_clients_gradually_and_refuses_new_ones(
     fresh_node: Callable[..., NodeProcess],
 ) -> None:
     node = fresh_node()
@@ -123,7 +123,7 @@ def test_a_second_signal_disturbs_nothing(fresh_node: Callable[..., NodeProcess]
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_signals_before_the_reactor_runs_stop_it_in_good_order(
+def test_signals_before_the_reactor_runs_cause_a_clean_stop(
     fresh_node: Callable[..., NodeProcess], number: int
 ) -> None:
     node = fresh_node()
@@ -133,7 +133,7 @@ def test_signals_before_the_reactor_runs_stop_it_in_good_order(
     assert "node has stopped" in node.log()
 
 
-def test_a_client_that_never_reads_does_not_hold_it_up(fresh_node: Callable[..., NodeProcess]) -> None:
+def test_a_client_that_never_reads_does_not_delay_the_stop(fresh_node: Callable[..., NodeProcess]) -> None:
     node = draining(fresh_node(), spread_s=0.0, answer_s=0.0, deadline_s=6.0)
     node.launch().wait_until_serving()
     with node.session() as deaf, node.session() as publisher:
@@ -146,7 +146,7 @@ def test_a_client_that_never_reads_does_not_hold_it_up(fresh_node: Callable[...,
         assert stopped_after(node) < 6.0 + SLACK_S
 
 
-def test_what_waits_for_a_slow_client_reaches_it_before_the_close(fresh_node: Callable[..., NodeProcess]) -> None:
+def test_queued_data_reaches_a_slow_client_before_the_close(fresh_node: Callable[..., NodeProcess]) -> None:
     node = fresh_node()
     node.launch().wait_until_serving()
     with node.session() as slow, node.session() as publisher:
@@ -178,7 +178,7 @@ def test_without_a_quorum_it_stops_within_its_deadline(fresh_cluster: Callable[[
                 cluster[other].resume()
 
 
-def test_a_procedure_is_free_elsewhere_as_soon_as_its_callee_is_sent_away(
+def test_a_procedure_is_released_as_soon_as_its_callee_is_drained(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster().start()

@@ -1,4 +1,4 @@
-"""What clients of a node see that has lost the others: kept, refused, sent away, and let in again."""
+"""Clients of a node that has lost its quorum: they are kept, refused, disconnected and later accepted again."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def at_end(client: socket.socket, within_s: float = REFUSED_S) -> bool:
         return True
 
 
-def test_a_suspended_node_keeps_its_sessions_and_sends_newcomers_elsewhere_before_long(
+def test_a_suspended_node_keeps_its_sessions_and_soon_rejects_new_clients(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster().start()
@@ -93,7 +93,7 @@ def test_a_suspended_node_keeps_its_sessions_and_sends_newcomers_elsewhere_befor
     assert node.status()["ready"]
 
 
-def test_who_logs_in_while_the_leader_stands_still_is_let_in(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_a_login_succeeds_while_the_leader_is_paused(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster().start()
     leader = next(node for node in cluster if node.status()["leading"])
     with ExitStack() as stack:
@@ -109,7 +109,7 @@ def test_who_logs_in_while_the_leader_stands_still_is_let_in(fresh_cluster: Call
     assert f"{leader.name} is suspended" in leader.log(), "the pause was too short to show anything"
 
 
-def test_a_fenced_node_sends_its_clients_away_and_does_not_listen_until_it_serves_again(
+def test_a_fenced_node_disconnects_its_clients_and_stops_listening_until_it_serves(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster().start()

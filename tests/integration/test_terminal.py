@@ -1,4 +1,4 @@
-"""What becomes of a node in the foreground when its terminal is closed."""
+"""The behaviour of a foreground node when its terminal closes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.nodes import NodeProcess, eventually
 WINDOW: Final = "import pty, sys; pty.spawn(sys.argv[1:])"  # what a terminal's window is to the programs in it
 
 
-def test_a_node_ends_with_its_terminal_unless_it_shall_not(fresh_node: Callable[..., NodeProcess]) -> None:
+def test_a_node_stops_with_its_terminal_unless_started_with_nohup(fresh_node: Callable[..., NodeProcess]) -> None:
     nodes = {}
     for name, before in (("plain", []), ("kept", ["nohup"])):
         node = nodes[name] = fresh_node(name)

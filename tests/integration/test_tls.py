@@ -1,4 +1,4 @@
-"""TLS for clients: what is offered and what refused, client certificates, and new certificates while sessions go on."""
+"""TLS for clients: versions and ciphers, client certificates, and certificate renewal without dropping sessions."""
 
 from __future__ import annotations
 
@@ -211,7 +211,7 @@ def test_all_that_is_offered_has_forward_secrecy_and_authenticated_encryption(
     assert ask(dial, compressing).suite in offered, "and it does not compress, which `ask` sees to"
 
 
-def test_only_tls_1_3_is_offered_if_that_is_wanted(node: Callable[..., NodeProcess]) -> None:
+def test_only_tls_1_3_is_offered_if_configured(node: Callable[..., NodeProcess]) -> None:
     port = node(minimum_version="1.3").port
 
     def dial() -> socket.socket:
@@ -222,7 +222,7 @@ def test_only_tls_1_3_is_offered_if_that_is_wanted(node: Callable[..., NodeProce
     assert suites_of(dial, TLS13)
 
 
-def test_an_older_version_than_wanted_is_refused_with_a_line(node: Callable[..., NodeProcess], folder: Path) -> None:
+def test_a_version_below_the_minimum_is_refused_and_logged(node: Callable[..., NodeProcess], folder: Path) -> None:
     running = node(minimum_version="1.3")
     old = context(folder)
     old.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -239,7 +239,9 @@ def test_a_client_without_a_good_certificate_is_refused_where_one_is_required(
     refused(node(client_ca="ca.pem"), context(folder, client), why)
 
 
-def test_a_client_that_does_not_believe_the_server_is_noticed(node: Callable[..., NodeProcess], folder: Path) -> None:
+def test_a_client_that_does_not_trust_the_server_refuses_to_connect(
+    node: Callable[..., NodeProcess], folder: Path
+) -> None:
     how = ssl.create_default_context(cafile=str(folder / "other-ca.pem"))
     refused(node(), how, "unknown ca")
 
@@ -249,14 +251,16 @@ def test_a_client_that_does_not_believe_the_server_is_noticed(node: Callable[...
     [("server", "elsewhere.example.org", "bad certificate"), ("late", "late", "certificate expired")],
     ids=["wrong name", "expired"],
 )
-def test_a_client_that_is_shown_the_wrong_certificate_is_noticed(
+def test_a_client_refuses_a_wrong_server_certificate(
     node: Callable[..., NodeProcess], folder: Path, shown: str, name: str, why: str
 ) -> None:
     refused(node(certificate=f"{shown}.pem", key=f"{shown}.key"), context(folder), why, name)
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_a_client_is_known_by_its_certificate(node: Callable[..., NodeProcess], folder: Path, transport: str) -> None:
+def test_a_client_is_identified_by_its_certificate(
+    node: Callable[..., NodeProcess], folder: Path, transport: str
+) -> None:
     joe = {"certificate-sha256": fingerprint(folder / "joe.pem"), "role": "anonymous"}
     auth = {"tls": {"principals": {"joe@example.org": joe}}}
     running = node(auth, client_ca="ca.pem", client_certificate="optional")
@@ -268,7 +272,7 @@ def test_a_client_is_known_by_its_certificate(node: Callable[..., NodeProcess], 
             assert client.join(authmethods=["tls"])[::2] == [ABORT, "wamp.error.authentication_failed"]
 
 
-def test_a_client_by_long_poll_is_known_by_its_certificate(node: Callable[..., NodeProcess], folder: Path) -> None:
+def test_a_long_poll_client_is_identified_by_its_certificate(node: Callable[..., NodeProcess], folder: Path) -> None:
     joe = {"certificate-sha256": fingerprint(folder / "joe.pem"), "role": "anonymous"}
     running = node({"tls": {"principals": {"joe": joe}}}, client_ca="ca.pem", client_certificate="optional")
 
@@ -283,7 +287,7 @@ def test_a_client_by_long_poll_is_known_by_its_certificate(node: Callable[..., N
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_an_authenticator_is_shown_certificates_and_who_says_nothing_and_decides(
+def test_an_authenticator_decides_on_certificate_and_anonymous_logins(
     node: Callable[..., NodeProcess], folder: Path, transport: str
 ) -> None:
     asked = {"type": "dynamic", "authenticator": "com.example.authenticate"}
@@ -318,7 +322,7 @@ def test_an_authenticator_is_shown_certificates_and_who_says_nothing_and_decides
                 assert (code, last) == outcome
 
 
-def test_an_endpoint_with_tls_offers_no_old_version_and_forward_secrecy_alone(tmp_path: Path, folder: Path) -> None:
+def test_a_tls_endpoint_offers_only_current_versions_with_forward_secrecy(tmp_path: Path, folder: Path) -> None:
     (port,) = free_ports(1)
     files = f"privateKey={folder / 'server.key'}:certKey={folder / 'server.pem'}"
     settings = {

@@ -1,4 +1,4 @@
-"""The systemd unit that is delivered: judged by systemd's tools, and run by systemd with its restrictions."""
+"""Check the shipped systemd unit with systemd's tools, and run a node under its restrictions."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def settings() -> list[tuple[str, str]]:
     return [(key, value) for key, value in pairs]
 
 
-def test_the_unit_asks_for_what_the_node_tells_and_starts_what_is_installed() -> None:
+def test_the_unit_has_the_settings_and_command_that_the_node_needs() -> None:
     unit: dict[str, Any] = dict(settings())
     assert (unit["Type"], unit["NotifyAccess"], unit["ExecReload"]) == ("notify", "main", "kill -HUP $MAINPID")
     assert unit["ExecStart"] == "/opt/wampha/bin/wampha run -c /etc/wampha/config.yaml"

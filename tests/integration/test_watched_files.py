@@ -1,4 +1,4 @@
-"""A node that looks whether its files have changed, as in a pod, where nobody can send it a signal."""
+"""A node polls its files for changes, as it must in a pod, where it gets no signal."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def with_realms(settings: dict[str, Any], *names: str | dict[str, str]) -> str:
     return json.dumps({**settings, "realms": [first, *others, *({**first, "name": name} for name in names)]})
 
 
-def test_what_changes_in_the_file_is_taken_over_without_a_signal(node: tuple[NodeProcess, Volume]) -> None:
+def test_a_changed_file_is_reloaded_without_a_signal(node: tuple[NodeProcess, Volume]) -> None:
     there, volume = node
     there.launch().wait_until_serving()
     with there.session() as stays:
@@ -64,7 +64,7 @@ def test_what_changes_in_the_file_is_taken_over_without_a_signal(node: tuple[Nod
         stays.subscribe("test.topic")
 
 
-def test_a_file_that_cannot_be_used_is_told_once_and_what_it_names_may_come_later(
+def test_an_invalid_file_is_reported_once_and_missing_files_may_appear_later(
     node: tuple[NodeProcess, Volume],
 ) -> None:
     there, volume = node

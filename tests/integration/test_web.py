@@ -1,4 +1,4 @@
-"""Pages and WebSocket on one port of a real node: connections that are kept, TLS, a server behind it, a browser."""
+"""Web pages and WebSocket on one port of a real node: keep-alive, TLS, reverse proxy and a browser."""
 
 from __future__ import annotations
 
@@ -147,7 +147,7 @@ def ask(connection: http.client.HTTPConnection, path: str, method: str = "GET", 
     return answer.status, answer.read()
 
 
-def test_pages_parts_and_a_websocket_by_one_connection(connect: Connect) -> None:
+def test_pages_ranges_and_a_websocket_share_one_connection(connect: Connect) -> None:
     connection = connect()
     assert ask(connection, "/")[1].decode() == PAGE
     first = connection.sock
@@ -174,7 +174,7 @@ def join(client: socket.socket, path: str) -> None:
         assert answer in client.recv(10_000)
 
 
-def test_a_websocket_passes_through_to_the_server_behind(connect: Connect, node: NodeProcess) -> None:
+def test_a_websocket_is_proxied_to_the_backend(connect: Connect, node: NodeProcess) -> None:
     connection = connect()
     assert ask(connection, "/far/")[1].decode() == PAGE
     join(connection.sock, "/far/ws")
@@ -187,7 +187,7 @@ def test_a_websocket_passes_through_to_the_server_behind(connect: Connect, node:
     connection.close()
 
 
-def test_requests_and_answers_pass_through_as_they_come(connect: Connect) -> None:
+def test_requests_and_responses_are_streamed_through(connect: Connect) -> None:
     connection = connect()
     assert ask(connection, "/api/big") == (200, BIG)
     told = json.loads(ask(connection, "/api/a%2Fb/?q=%20", **{"X-Forwarded-For": "203.0.113.9", "X-Own": "1"})[1])
@@ -226,7 +226,7 @@ def test_no_request_is_lost_with_a_connection_that_the_server_closes(connect: Co
     connection.close()
 
 
-def test_a_page_of_a_browser_joins_by_the_port_that_it_came_from(tmp_path: Path, node: NodeProcess) -> None:
+def test_a_browser_page_joins_on_the_port_that_served_it(tmp_path: Path, node: NodeProcess) -> None:
     if program() is None:
         if os.environ.get("CI"):
             pytest.fail(HOW)
@@ -237,7 +237,7 @@ def test_a_page_of_a_browser_joins_by_the_port_that_it_came_from(tmp_path: Path,
         assert page.complaints == []
 
 
-def test_a_path_has_other_terms_after_a_reload_and_the_node_stops_in_order(node: NodeProcess) -> None:
+def test_a_reload_changes_the_settings_of_a_path_and_the_node_stops_cleanly(node: NodeProcess) -> None:
     def status() -> bytes:
         with socket.create_connection(("127.0.0.1", node.port), 10) as client:
             client.sendall(websocket_request("wamp.2.json", "/closed", "Origin: https://app.example.org"))

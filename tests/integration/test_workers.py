@@ -1,4 +1,4 @@
-"""A node of several processes: one to its clients and its operator, and each of them can die."""
+"""A node with several workers acts as one node and survives the death of any worker."""
 
 from __future__ import annotations
 
@@ -128,7 +128,7 @@ def given(node: NodeProcess, topic: str) -> set[int]:
         return {clients[0].register(topic), *(client.subscribe(topic) for client in clients)}
 
 
-def test_workers_give_the_same_ids_and_none_after_a_restart_that_clients_know(node: NodeProcess) -> None:
+def test_workers_agree_on_ids_and_reuse_none_after_a_restart(node: NodeProcess) -> None:
     # What knows them is told in test_restart.py.
     node.expect_log(r"worker \d was ended by SIGKILL")
     begun = given(node, TOPIC)
@@ -178,7 +178,7 @@ def is_ready(node: NodeProcess) -> bool:
         return False
 
 
-def test_what_is_in_the_way_of_all_workers_ends_the_node_with_a_sentence(tmp_path: Path) -> None:
+def test_an_error_in_all_workers_stops_the_node_with_a_message(tmp_path: Path) -> None:
     port, taken = free_ports(2)
     settings = {**client_settings(port), "node": {"name": "a", "workers": 2}}
     with socket.create_server(("127.0.0.1", taken)):

@@ -1,4 +1,4 @@
-"""What clients and operators cannot tell from a node that is one process, whichever worker answers them."""
+"""Clients and operators get the same answers from any worker, as from a single process."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         yield process
 
 
-def test_a_name_that_nobody_has_is_always_shown_the_same_salt(node: NodeProcess) -> None:
+def test_an_unknown_name_always_gets_the_same_salt(node: NodeProcess) -> None:
     salts = set()
     for _ in range(TRIES):
         with connect(node.port, "websocket") as stranger:
@@ -57,7 +57,7 @@ def test_the_page_of_a_listener_has_the_name_of_the_node(node: NodeProcess) -> N
             assert b"<title>a - wampha</title>" in answer.read()
 
 
-def test_clients_are_told_of_one_node_that_is_alone(node: NodeProcess) -> None:
+def test_clients_see_one_standalone_node(node: NodeProcess) -> None:
     with ExitStack() as stack:
         sessions = [stack.enter_context(node.session()) for _ in range(TRIES)]
         for session in sessions:
@@ -66,7 +66,7 @@ def test_clients_are_told_of_one_node_that_is_alone(node: NodeProcess) -> None:
             assert "leader" not in status["a"]
 
 
-def test_what_is_hardly_meant_is_told_once_at_the_start_and_at_each_reload(node: NodeProcess) -> None:
+def test_configuration_warnings_are_logged_once_per_start_and_reload(node: NodeProcess) -> None:
     assert node.log().count(HARDLY_MEANT) == 1
     before = node.log().count("reloaded the configuration")
     os.kill(node.pid, signal.SIGHUP)
@@ -74,7 +74,7 @@ def test_what_is_hardly_meant_is_told_once_at_the_start_and_at_each_reload(node:
     assert node.log().count(HARDLY_MEANT) == 2
 
 
-def test_what_has_to_wait_for_the_next_start_is_told_once(node: NodeProcess) -> None:
+def test_changes_that_need_a_restart_are_logged_once(node: NodeProcess) -> None:
     (first, *_) = node.settings["listeners"]
     more = {**first, "endpoint": f"tcp:{free_ports(1)[0]}:interface=127.0.0.1"}
     file = node.log_path.with_suffix(".yaml")
@@ -88,7 +88,7 @@ def test_what_has_to_wait_for_the_next_start_is_told_once(node: NodeProcess) -> 
     assert len(told) == 1 and told[0].endswith(f": listeners[{more['endpoint']}] (added)"), told
 
 
-def test_why_a_configuration_is_refused_is_told_once(node: NodeProcess) -> None:
+def test_the_reason_for_a_refused_configuration_is_logged_once(node: NodeProcess) -> None:
     node.expect_log("reload failed, keeping the old configuration; problems: 1|log.level: ")
     file = node.log_path.with_suffix(".yaml")
     as_it_was = file.read_text()
@@ -105,7 +105,7 @@ def test_no_worker_listens_before_it_serves(node: NodeProcess) -> None:
     assert node.log().count(f"the port for clients is starting on {node.port}\n") == 2
 
 
-def test_a_worker_that_is_started_again_logs_what_the_others_do(node: NodeProcess) -> None:
+def test_a_restarted_worker_keeps_the_current_log_level(node: NodeProcess) -> None:
     node.expect_log("worker 2 was ended by SIGKILL")
 
     def toggle(shown: str) -> None:

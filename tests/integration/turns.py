@@ -1,9 +1,9 @@
-"""How long the longest turn of a node's reactor is when very much happens at once.
+"""Measure the longest event-loop iteration of a node under bursts of work.
 
     python -m tests.integration.turns --sessions 15000
 
-prints one line for each case, each with a fresh node, or two: the longest turn, how many lasted more than 100 ms, and
-what the case took. What the system allows (`ulimit -n`) bounds the sessions.
+Each case uses one or two fresh nodes and prints one line: the longest iteration, the number above 100 ms, and the total
+time. `ulimit -n` limits the number of sessions.
 """
 
 from __future__ import annotations

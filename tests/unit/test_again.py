@@ -1,4 +1,4 @@
-"""`tests.again`: a test that failed by accident passes, one that fails by itself does not, and neither is hidden."""
+"""`tests.again` passes a flaky test, fails a test that also fails alone, and reports both."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def both(folder: Path) -> subprocess.CompletedProcess[str]:
     return run(folder, "tests.again", "notes", "0", str(first.returncode))
 
 
-def test_what_fails_by_itself_too_is_a_failure(tmp_path: Path) -> None:
+def test_a_test_that_also_fails_alone_is_a_failure(tmp_path: Path) -> None:
     (tmp_path / "test_busy.py").write_text(ONCE)
     done = both(tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -51,19 +51,19 @@ def test_what_fails_by_itself_too_is_a_failure(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["import nothing_of_this_name", "def test_x(: pass"])
-def test_what_cannot_be_collected_is_a_failure(tmp_path: Path, text: str) -> None:
+def test_a_collection_error_is_a_failure(tmp_path: Path, text: str) -> None:
     (tmp_path / "test_x.py").write_text(text)
     assert both(tmp_path).returncode == 1
 
 
-def test_many_failures_are_no_accident(tmp_path: Path) -> None:
+def test_many_failures_are_not_retried(tmp_path: Path) -> None:
     for name in "abcdefg":
         (tmp_path / f"test_{name}.py").write_text(BROKEN.format(name=name, holds=False))
     done = both(tmp_path)
     assert (done.returncode, done.stdout) == (1, "")
 
 
-def test_nothing_runs_again_where_all_have_passed(tmp_path: Path) -> None:
+def test_nothing_is_retried_if_all_tests_passed(tmp_path: Path) -> None:
     (tmp_path / "test_a.py").write_text(BROKEN.format(name="a", holds=True))
     done = both(tmp_path)
     assert (done.returncode, done.stdout) == (0, "")

@@ -1,4 +1,4 @@
-"""docs/development/architecture.md tells of the modules that there are."""
+"""docs/development/architecture.md matches the existing modules."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ NAMED: Final = frozenset(re.findall(r"`([\w/]+\.py)", PAGE))
 MODULES: Final = sorted(path.relative_to(ROOT / "wampha") for path in (ROOT / "wampha").rglob("*.py"))
 
 
-def test_every_module_that_it_names_is_there() -> None:
+def test_every_named_module_exists() -> None:
     there = {str(module) for module in MODULES} | {module.name for module in MODULES}
     assert [name for name in sorted(NAMED) if name not in there and not (ROOT / name).exists()] == []
 
 
-def test_the_table_of_layers_is_in_the_order_in_which_they_may_import() -> None:
+def test_the_table_of_layers_is_in_import_order() -> None:
     table = PAGE.partition("## The packages")[2].partition("\n## ")[0]
     packages = re.findall(r"^\| `(\w+)/`", table, re.M)
     assert packages == sorted(packages, key=ORDER.__getitem__)

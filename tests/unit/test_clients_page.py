@@ -1,4 +1,4 @@
-"""Check that `docs/development/client-tests.md` is current and complete."""
+"""`docs/guide/clients.md` shows all recorded results."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.clients.page import PAGE, page
 from tests.clients.results import Results
 
 
-def test_the_page_is_what_the_results_say() -> None:
+def test_the_page_matches_the_results() -> None:
     assert PAGE.read_text() == page(Results()), "run: make clients"
 
 

@@ -1,4 +1,4 @@
-"""The pages that are written from the code are as the code is now."""
+"""The generated pages are up to date."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ def test_the_tables_of_metrics_are_current() -> None:
     assert metrics.PAGE.read_text() == metrics.page(), "run: make reference"
 
 
-def test_the_measured_figures_are_those_that_were_recorded() -> None:
+def test_the_measured_figures_match_the_recorded_ones() -> None:
     assert evaluation.PAGE.read_text() == evaluation.current(), "run: make reliability"
 
 
-def test_what_the_chart_has_from_elsewhere_is_current() -> None:
+def test_the_generated_chart_files_are_current() -> None:
     """The schema of its values is made from that of the configuration."""
     assert (generate.CHART / "values.schema.json").read_text() == generate.schema_text(), "run: make chart"
     assert (generate.CHART / "README.md").read_text() == generate.readme_text(), "run: make chart"

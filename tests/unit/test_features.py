@@ -1,4 +1,4 @@
-"""What WELCOME announces is in the table of features, with tests that exist."""
+"""Every feature that WELCOME announces is in the feature table, with tests that exist."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def names_in(file: str) -> frozenset[str]:
 
 
 @pytest.mark.parametrize("role", ["broker", "dealer"])
-def test_what_is_announced_has_a_row_and_nothing_else_is_announced(role: str) -> None:
+def test_announced_features_match_the_table(role: str) -> None:
     welcome = Node().join().opening[0]
     assert isinstance(welcome, Welcome)
     announced = {name for name, on in welcome.details["roles"][role]["features"].items() if on}
@@ -42,7 +42,7 @@ def test_every_test_of_a_feature_exists() -> None:
                 assert name in names_in(file), test
 
 
-def test_every_way_to_connect_has_tests_that_exist_or_a_sentence() -> None:
+def test_every_transport_and_library_has_tests_or_a_remark() -> None:
     for way in (*TRANSPORTS, *CLIENTS):
         assert way.pattern or way.remark != "-"
         for test in way.tests:

@@ -1,4 +1,4 @@
-"""Who may import whom (docs/development/architecture.md). Files are parsed and not imported: a layer may be missing."""
+"""Import rules between layers (docs/development/architecture.md). Files are parsed, not imported."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def test_every_module_belongs_to_a_layer() -> None:
     assert {layer_of(file) for file in FILES} - {"__init__"} <= set(ORDER)
 
 
-def test_the_core_imports_no_reactor_no_clock_no_chance_and_no_socket() -> None:
+def test_the_core_imports_no_reactor_clock_randomness_or_socket() -> None:
     assert [str(found) for found in all_imports() if layer_of(found.file) in PURE and impurity(found)] == []
 
 
@@ -212,7 +212,7 @@ def test_an_import_from_above_or_beside_is_fine(layer: str, statement: str) -> N
     assert not any(misplaced(found) for found in imports_in(PACKAGE / layer, statement))
 
 
-def test_a_circle_is_noticed_of_type_annotations_too() -> None:
+def test_an_import_cycle_is_noticed_even_through_type_annotations() -> None:
     statement = "if TYPE_CHECKING:\n    from wampha.routing.router import Router"
     back = imports_in(PACKAGE / "routing/sessions/session.py", statement)
     assert {"wampha.routing.router", "wampha.routing.sessions.session"} <= set(circle([*all_imports(), *back]))

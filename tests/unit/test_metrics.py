@@ -1,4 +1,4 @@
-"""Distributions count by range, and are fed where things happen."""
+"""Distributions count values in buckets, and the router records the right values."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from wampha.ledger.apply_lag import ApplyLag
 from wampha.metrics import MEASURES, Counters, Distribution, IntegerDistribution
 
 
-def test_a_value_belongs_to_the_first_range_that_ends_at_or_above_it() -> None:
+def test_a_value_falls_in_the_first_bucket_with_a_limit_at_or_above_it() -> None:
     distribution = Distribution((1, 2, 5))
     for value in (0, 1, 1.5, 5, 6, 1000):
         distribution.add(value)
@@ -17,14 +17,14 @@ def test_a_value_belongs_to_the_first_range_that_ends_at_or_above_it() -> None:
     assert distribution.sum == 1013.5
 
 
-def test_values_of_which_only_the_sum_is_known_count_as_equal_ones() -> None:
+def test_a_batch_counts_as_equal_values_of_its_mean() -> None:
     distribution = Distribution((1, 2, 5))
     distribution.add_batch(6, 4)
     distribution.add_batch(6, 1)
     assert distribution.reading() == ([0, 4, 0, 1], 12)
 
 
-def test_small_numbers_and_large_ones_are_one_distribution() -> None:
+def test_small_and_large_numbers_share_one_distribution() -> None:
     sizes = IntegerDistribution((1, 20, 50, 100))
     for value in (0, 1, 1, 19, 31):
         sizes.small[value] += 1
@@ -34,7 +34,7 @@ def test_small_numbers_and_large_ones_are_one_distribution() -> None:
 
 
 @pytest.mark.parametrize("name", MEASURES)
-def test_bounds_rise(name: str) -> None:
+def test_bucket_limits_increase(name: str) -> None:
     bounds = MEASURES[name].bounds
     assert list(bounds) == sorted(set(bounds))
 
@@ -54,7 +54,7 @@ def test_the_fan_out_of_a_publication_is_counted_once() -> None:
     assert total == 3
 
 
-def test_how_long_an_entry_takes_to_be_everywhere_is_measured_one_at_a_time() -> None:
+def test_apply_lag_is_measured_for_one_entry_at_a_time() -> None:
     clock = FakeClock()
     counters = Counters(clock)
     spread, measured = ApplyLag(counters), counters.distributions["raft_applied_everywhere_seconds"]

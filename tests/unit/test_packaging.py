@@ -1,4 +1,4 @@
-"""The project's own files: what is pinned, and that it is pinned by hash."""
+"""Dependencies are pinned, with hashes, and the project files agree about them."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_every_locked_package_has_hashes(name: str) -> None:
     assert [entry.splitlines()[0] for entry in entries if "--hash=sha256:" not in entry] == []
 
 
-def test_what_is_locked_is_all_that_pip_installs() -> None:
+def test_pip_installs_only_locked_packages() -> None:
     """Left to look for dependencies, pip may try a release younger than the locked one, and refuses it for its hash."""
     commands = [
         command
@@ -59,7 +59,7 @@ def test_what_is_locked_is_all_that_pip_installs() -> None:
     assert [command for command in commands if "--no-deps" not in command] == []
 
 
-def test_what_is_locked_needs_nothing_else() -> None:
+def test_the_lock_contains_all_dependencies() -> None:
     subprocess.run([sys.executable, "-m", "pip", "check"], check=True)
 
 
@@ -69,19 +69,19 @@ def test_a_lock_names_no_index(name: str) -> None:
     assert [line for line in lines if "://" in line or line.startswith("-")] == []
 
 
-def test_the_locks_agree_about_what_runs() -> None:
+def test_both_locks_agree_on_runtime_versions() -> None:
     runtime, development = map(locked, LOCKS)
     assert runtime == {package: version for package, version in development.items() if package in runtime}
 
 
-def test_what_setup_cfg_requires_is_locked() -> None:
+def test_all_requirements_of_setup_cfg_are_locked() -> None:
     requirements, lock = required("options", "install_requires"), locked("requirements.lock")
     assert len(requirements) == 17
     assert {name for name, versions in requirements.items() if lock[name] not in SpecifierSet(versions)} == set()
     assert {name for name, versions in requirements.items() if "==" in versions} == {"autobahn", "twisted", "pysyncobj"}
 
 
-def test_pip_takes_no_version_that_may_have_broken_its_promises() -> None:
+def test_requirements_exclude_the_next_breaking_version() -> None:
     """`pip install wampha` knows no lock file, and takes the newest that setup.cfg allows."""
     bounded = {
         name for name, versions in required("options", "install_requires").items() if re.search("==|<", versions)
@@ -92,7 +92,7 @@ def test_pip_takes_no_version_that_may_have_broken_its_promises() -> None:
 
 
 @pytest.mark.slow
-def test_what_the_router_imports_is_named_in_setup_cfg() -> None:
+def test_setup_cfg_lists_every_package_that_the_router_imports() -> None:
     """What only comes along with another package may stay away with its next version."""
     names = {name for path in (ROOT / "wampha").rglob("*.py") for name in imported(path)}
     owners = importlib.metadata.packages_distributions()
@@ -105,7 +105,7 @@ def test_the_tools_are_locked() -> None:
     assert required("options.extras_require", "dev").keys() <= locked("requirements-dev.lock").keys()
 
 
-def test_what_is_locked_can_be_installed_with_the_python_of_debian_12() -> None:
+def test_locked_packages_support_the_python_of_debian_12() -> None:
     """pip-compile chooses for the Python that runs it, which may be a later one."""
     installed = {dist.metadata["Name"].lower().replace("_", "-"): dist for dist in importlib.metadata.distributions()}
     known = [installed[name] for name in locked("requirements-dev.lock") if name in installed]

@@ -1,4 +1,4 @@
-"""The ports of tests: no two processes of tests are given the same, and nobody one that is in use."""
+"""Test processes never get the same port, or a port that is in use."""
 
 from __future__ import annotations
 

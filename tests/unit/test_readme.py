@@ -1,4 +1,4 @@
-"""What the README and the quickstart show is true: configurations load, programs are programs, links lead somewhere."""
+"""The README and the guide are correct: configurations load, programs parse and links resolve."""
 
 from __future__ import annotations
 
@@ -52,14 +52,12 @@ def blocks(language: str, *texts: str) -> list[str]:
 
 
 @pytest.mark.parametrize("text", [*blocks("yaml", README, QUICKSTART), blocks("yaml", AUTHENTICATION)[0]])
-def test_a_configuration_that_is_shown_loads(tmp_path: Path, text: str) -> None:
+def test_a_documented_configuration_loads(tmp_path: Path, text: str) -> None:
     (tmp_path / "config.yaml").write_text(text)
     assert load(tmp_path / "config.yaml", SECRETS).realms[0].name == "realm1"
 
 
-def test_the_encryption_that_is_shown_fits_the_files_that_are_made(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_documented_tls_settings_match_the_generated_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     whole, encrypted = (yaml.safe_load(blocks("yaml", page)[0]) for page in (AUTHENTICATION, TLS))
     for arguments in dict.fromkeys(re.findall(r"^\$ wampha certs (.*)$", TLS, flags=re.MULTILINE)):
@@ -69,7 +67,9 @@ def test_the_encryption_that_is_shown_fits_the_files_that_are_made(
     command_at(("check",)).main(["-c", "config.yaml"], standalone_mode=False)
 
 
-def test_the_mistake_of_the_quickstart_is_reported_as_it_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_example_error_in_the_quickstart_is_reported_as_shown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     Path("config.yaml").write_text(blocks("yaml", QUICKSTART)[0].replace("- endpoint: tcp:8080", "- endpont: tcp:8080"))
     with pytest.raises(ConfigError) as raised:
@@ -79,19 +79,19 @@ def test_the_mistake_of_the_quickstart_is_reported_as_it_says(tmp_path: Path, mo
 
 
 @pytest.mark.parametrize("text", blocks("python", README, QUICKSTART, AUTHENTICATION))
-def test_a_program_that_is_shown_is_python(text: str) -> None:
+def test_a_documented_program_is_valid_python(text: str) -> None:
     ast.parse(text)
 
 
 @pytest.mark.parametrize("document", DOCUMENTS)
-def test_links_inside_the_project_lead_somewhere(document: str) -> None:
+def test_links_inside_the_project_resolve(document: str) -> None:
     path = ROOT / document
     links = re.findall(r"\]\(([^):#]+)\)", path.read_text())
     assert [link for link in links if not (path.parent / link).exists()] == []
 
 
 @pytest.mark.parametrize(("document", "line"), LINES)
-def test_a_command_that_is_shown_is_one(document: str, line: str) -> None:
+def test_a_documented_command_is_valid(document: str, line: str) -> None:
     words = shlex.split(line.removesuffix("&"), comments=True)
     for path, *arguments in _parts(words):
         program = path.rpartition("/bin/")[2]
@@ -114,7 +114,7 @@ def _parts(words: list[str]) -> Iterator[list[str]]:
 
 
 @pytest.mark.parametrize("text", blocks("yaml", *((ROOT / document).read_text() for document in DOCUMENTS)))
-def test_no_key_that_is_shown_is_unknown(tmp_path: Path, text: str) -> None:
+def test_every_documented_key_exists(tmp_path: Path, text: str) -> None:
     shown = yaml.safe_load(text)
     if isinstance(shown, dict) and set(shown) <= set(Settings.model_fields):
         base = yaml.safe_load((ROOT / "config" / "single.yaml").read_text())

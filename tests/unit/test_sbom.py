@@ -1,4 +1,4 @@
-"""The bill of materials of a release: it lists what is locked, and nothing else."""
+"""The bill of materials lists exactly the locked packages."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_each_hash_of_the_lock_is_in_it() -> None:
     assert all(content in text for content in hashes)
 
 
-def test_it_says_who_needs_whom() -> None:
+def test_the_document_lists_dependencies() -> None:
     made = document(LOCKS[0])
     needs = {each["ref"]: each["dependsOn"] for each in made["dependencies"]}
     own = needs[f"pkg:pypi/wampha@{__version__}"]
@@ -79,14 +79,14 @@ def pretending(folder: Path, status: int, says: str) -> Path:
         (2, "", UNKNOWN),
     ],
 )
-def test_what_the_vulnerability_service_says_is_told_apart_from_its_silence(
+def test_a_finding_is_distinguished_from_an_unreachable_service(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], status: int, says: str, result: int
 ) -> None:
     assert audit(pretending(tmp_path, status, says), LOCKS[0]) == result
     assert ("NOT CHECKED" in capsys.readouterr().err) is (result == UNKNOWN)
 
 
-def test_without_the_program_nothing_is_claimed(tmp_path: Path) -> None:
+def test_a_missing_pip_audit_counts_as_not_checked(tmp_path: Path) -> None:
     assert audit(tmp_path / "nowhere", LOCKS[0]) == UNKNOWN
 
 

@@ -1,4 +1,4 @@
-"""The stages of a node: which event leads where."""
+"""The stages of a node, and the events that change them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes of two releases understand each other: what they say has not changed, or its number has grown (decision 30)."""
+"""Nodes of two releases stay compatible: a wire format is unchanged, or its version has grown (decision 30)."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from tests.unit.wire import FILE, breaks, numbers, read, shapes, written
 FIELDS = {"frame": ["tag 1", "name: str", "count: int"]}
 
 
-def test_what_nodes_tell_one_another_is_what_the_file_says() -> None:
+def test_wire_formats_match_the_file() -> None:
     hint = "it has changed: read decision 30 in docs/development/decisions.md, then python -m tests.unit.wire --rewrite"
     changes = list(unified_diff(FILE.read_text().splitlines(), written(shapes()).splitlines(), lineterm=""))
     assert not changes, "\n".join([hint, *changes])
 
 
-def test_what_is_written_is_read() -> None:
+def test_the_file_format_round_trips() -> None:
     assert read(written(shapes())) == (numbers(), shapes())
 
 
@@ -34,7 +34,7 @@ CHANGES: dict[str, Callable[[list[str]], object]] = {
 
 @pytest.mark.parametrize("group", ["links", "state"])
 @pytest.mark.parametrize("change", CHANGES)
-def test_what_an_older_node_would_not_understand_is_noticed(change: str, group: str) -> None:
+def test_a_change_that_breaks_older_nodes_is_noticed(change: str, group: str) -> None:
     fields = list(FIELDS["frame"])
     CHANGES[change](fields)
     assert breaks(group, FIELDS, {"frame": fields} if fields else {}) == ["frame"]
@@ -45,13 +45,13 @@ def test_a_new_structure_is_noticed() -> None:
 
 
 @pytest.mark.parametrize("first", ["question 'How'", "no tag"])
-def test_a_new_question_and_what_answers_consist_of_disturb_no_older_node(first: str) -> None:
+def test_a_new_request_type_is_compatible_with_older_nodes(first: str) -> None:
     new = {**FIELDS, "answer": [first, "name: str"]}
     assert breaks("links", FIELDS, new) == []
     assert breaks("state", FIELDS, new) == ["answer"]
 
 
-def test_a_question_that_is_gone_is_noticed() -> None:
+def test_a_removed_request_type_is_noticed() -> None:
     assert breaks("links", {"how": ["question 'How'"]}, {}) == ["how"]
 
 
@@ -63,17 +63,17 @@ WITH_PART = {
 
 
 @pytest.mark.parametrize("group", ["links", "state"])
-def test_names_of_structures_and_fields_do_not_travel(group: str) -> None:
+def test_renaming_structures_and_fields_is_compatible(group: str) -> None:
     assert breaks(group, WITH_PART, {**RENAMED, "routing.new.Part": ["no tag", "length: int"]}) == []
 
 
 @pytest.mark.parametrize("group", ["links", "state"])
-def test_a_change_behind_another_name_is_noticed(group: str) -> None:
+def test_a_change_in_a_renamed_structure_is_noticed(group: str) -> None:
     broken = breaks(group, WITH_PART, {**RENAMED, "routing.new.Part": ["no tag", "length: str"]})
     assert "cluster.frame" in broken
 
 
-def test_only_on_links_may_what_can_be_left_out_be_appended() -> None:
+def test_optional_fields_may_be_appended_only_on_links() -> None:
     appended = {"frame": [*FIELDS["frame"], "new: int, optional"]}
     assert breaks("links", FIELDS, appended) == []
     assert breaks("state", FIELDS, appended) == ["frame"]

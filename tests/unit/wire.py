@@ -1,9 +1,9 @@
-"""What nodes tell one another and keep, as text: every structure that crosses a link, the log or a snapshot.
+"""Describe, as text, every structure in links, the log and snapshots.
 
     python -m tests.unit.wire --rewrite
 
-writes `wire.txt` anew, and refuses to where an older node would not understand the new shape and no number has grown.
-`test_wire.py` holds the file equal to the code.
+This rewrites `wire.txt`. It refuses if a change would break an older node and no version number has grown.
+`test_wire.py` checks that the file matches the code.
 """
 
 from __future__ import annotations

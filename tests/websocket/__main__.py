@@ -1,7 +1,7 @@
-"""Hold wampha's WebSocket, compression included, to the public test cases: `python -m tests.websocket 12 13`.
+"""Run the public WebSocket test cases, including compression: `python -m tests.websocket 12 13`.
 
-It prints for each group how many cases are passed, and why others are not; the exit status is 1 if one is not that
-should be. Needs the package with the cases: `make .venv-websocket/.ready`.
+It prints the number of passed cases per group, and the reason for each failure. An unexpected failure gives exit status
+1. Install the cases first: `make .venv-websocket/.ready`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Plays the public test cases against a server, and lets them judge it."""
+"""Run the public test cases against a server, and collect their verdicts."""
 
 from __future__ import annotations
 

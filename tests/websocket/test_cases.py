@@ -17,7 +17,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.slow
-def test_cases_are_passed_but_for_those_that_are_not_meant_to_be() -> None:
+def test_all_cases_pass_except_the_intended_failures() -> None:
     if not FOLDER.exists():
         assert not os.environ.get("CI"), "CI must play the cases: make .venv-websocket/.ready"
         pytest.skip("the cases are missing: make .venv-websocket/.ready")
@@ -31,7 +31,7 @@ def test_cases_are_passed_but_for_those_that_are_not_meant_to_be() -> None:
     assert passed["UTF-8"] == passed["UTF-8, compression agreed"] == 141
 
 
-def test_a_case_that_is_not_passed_is_told_and_one_that_is_by_now() -> None:
+def test_unexpected_failures_and_unexpected_passes_are_reported() -> None:
     good, wrong_code = Verdict("OK", "OK", "fine"), Verdict("OK", "WRONG CODE", "1002 was due")
     late = next(iter(INTENDED))
     assert surprises({"1.1.1": good, late: Verdict("NON-STRICT", "OK", "late")}) == []

@@ -1,4 +1,4 @@
-"""Joins a realm by proofs, all at once, and prints what the library tells of each: a line of JSON.
+"""Log in with each set of credentials at once, and print the library's result for each as a line of JSON.
 
     python authentication.py LIBRARY < CASES
 

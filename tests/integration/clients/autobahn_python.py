@@ -1,9 +1,9 @@
-"""One conversation of two Autobahn|Python sessions; prints what they saw as JSON.
+"""Run a basic exchange between two Autobahn|Python sessions, and print what they saw as JSON.
 
     python autobahn_python.py TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 
-The first session subscribes and registers, the second publishes and calls. The scripts for the other client
-libraries (`tests/integration/js`) hold the same conversation and print the same keys.
+The first session subscribes and registers, the second publishes and calls. The scripts for the other client libraries
+(`tests/integration/js`) run the same exchange and print the same keys.
 """
 
 from __future__ import annotations

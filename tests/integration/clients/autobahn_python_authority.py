@@ -1,4 +1,4 @@
-"""An authenticator and an authorizer as people write them for Crossbar.io; prints a line when each is registered.
+"""An authenticator and an authorizer in Crossbar.io's style. Prints a line when each is registered.
 
 python autobahn_python_authority.py PORT
 """

@@ -1,4 +1,4 @@
-"""What two Autobahn|Python sessions see of retained events and history; prints it as JSON.
+"""Use retained events and history from two Autobahn|Python sessions, and print the results as JSON.
 
     python autobahn_python_kept.py TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 

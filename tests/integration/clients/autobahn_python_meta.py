@@ -1,4 +1,4 @@
-"""What two Autobahn|Python sessions see of the meta API; prints it as JSON.
+"""Use the meta API from two Autobahn|Python sessions, and print the results as JSON.
 
     python autobahn_python_meta.py TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 

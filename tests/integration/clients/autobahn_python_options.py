@@ -1,4 +1,4 @@
-"""What two Autobahn|Python sessions see of options of PUBLISH and CALL; prints it as JSON.
+"""Use PUBLISH and CALL options from two Autobahn|Python sessions, and print the results as JSON.
 
     python autobahn_python_options.py TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 

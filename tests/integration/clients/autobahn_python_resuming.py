@@ -2,9 +2,9 @@
 
     python autobahn_python_resuming.py TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND [PORT-AFTERWARDS]
 
-Autobahn carries the fields of HELLO and WELCOME and does no more about them. What a program must add is in `Resuming`:
-ask for it, keep the token, and use the same session object over the next connection, so that its subscriptions,
-registrations, open calls and request ids go on.
+Autobahn only passes the HELLO and WELCOME fields through. `Resuming` adds the rest: it requests resumption, keeps the
+token and reuses the session object on the next connection. Subscriptions, registrations, pending calls and request ids
+then continue.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Autobahn|Python's Components at the nodes of a cluster, each at the next one when its session ends.
+"""Autobahn|Python Components that fail over to the next node when their session ends.
 
     python autobahn_python_roaming.py CLIENTS PORT...
 
-Each subscribes to a topic that all share, offers a procedure that the next one calls, publishes numbers, and asks the
-router about itself; every second one proves who it is. `ready` is printed when all have a session; they work until
-standard input ends. Then follows what each session saw, a JSON object a line (`Life` in `rolling_restart.py`).
+Each client subscribes to a shared topic, registers a procedure that the next client calls, publishes numbers and
+queries the router about itself. Every second client authenticates. The script prints `ready` when all have a session,
+and runs until standard input ends. It then prints one JSON object per session (see `rolling_restart.py`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What two Autobahn|Python sessions see of the session meta API and of testaments; prints it as JSON.
+"""Use the session meta API and testaments from two Autobahn|Python sessions, and print the results as JSON.
 
     python autobahn_python_sessions.py TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 

@@ -1,4 +1,4 @@
-"""What four Autobahn|Python sessions see of a procedure that several of them offer; prints it as JSON.
+"""Use a shared procedure from four Autobahn|Python sessions, and print the results as JSON.
 
     python autobahn_python_shared.py TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 

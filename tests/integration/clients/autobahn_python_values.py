@@ -1,4 +1,4 @@
-"""Everyday Python in calls and events, from a session with Autobahn's defaults to one that speaks JSON.
+"""Send common Python values in calls and events, from a session with Autobahn's defaults to a JSON session.
 
 python autobahn_python_values.py PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 """

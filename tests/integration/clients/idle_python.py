@@ -1,10 +1,10 @@
-"""A client that only waits for what comes, written with one of the Python libraries.
+"""An idle client that waits for events and calls, using one of the Python libraries.
 
     python idle_python.py LIBRARY TRANSPORT PORT
 
-It subscribes to `test.idle.news`, offers `test.idle.LIBRARY.TRANSPORT.heard`, which tells the events that came and how
-often the client has joined, and `...busy`, which stops the whole program for so many seconds. It runs until it is
-killed.
+The client subscribes to `test.idle.news` and registers two procedures. `test.idle.LIBRARY.TRANSPORT.heard` returns the
+received events and the number of joins. `...busy` blocks the whole program for the given seconds. The client runs until
+it is killed.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Logs in by a ticket and stays, as programs do that use Autobahn|Python's Component; tells what it lives to see.
+"""A long-running Autobahn|Python Component that logs in with a ticket and prints what happens to it.
 
     python staying.py PORT TRANSPORT
 
-Each session is a line of JSON, `["joined", its id]`, and so is its end, `["left", the reason]`. The library decides
-alone whether, and when, it connects again.
+It prints `["joined", SESSION_ID]` and `["left", REASON]` as lines of JSON. The library alone decides whether and when
+to reconnect.
 """
 
 from __future__ import annotations

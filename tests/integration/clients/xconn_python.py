@@ -1,8 +1,8 @@
-"""One conversation of two sessions of xconn; prints what they saw as JSON.
+"""Run a basic exchange between two xconn sessions, and print what they saw as JSON.
 
     python xconn_python.py TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 
-The same conversation as `autobahn_python.py` holds, with the same keys.
+It runs the same exchange as `autobahn_python.py` and prints the same keys.
 """
 
 from __future__ import annotations

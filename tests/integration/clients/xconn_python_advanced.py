@@ -1,8 +1,8 @@
-"""What sessions of xconn see of kept events, shared procedures, other sessions and testaments; prints it as JSON.
+"""Use stored events, shared procedures, the session API and testaments from xconn, and print the results as JSON.
 
     python xconn_python_advanced.py TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 
-In one what `autobahn_python_kept.py`, `_shared.py` and `_sessions.py` see, less what this library does not tell.
+It combines `autobahn_python_kept.py`, `_shared.py` and `_sessions.py`, except for results that xconn does not expose.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What two sessions of xconn see of options of PUBLISH and CALL; prints it as JSON.
+"""Use PUBLISH and CALL options from two xconn sessions, and print the results as JSON.
 
     python xconn_python_options.py TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 

@@ -140,7 +140,7 @@ def test_two_nodes_find_each_other_and_exchange_messages_in_order(started):
     assert two.data() == one.data() == messages
 
 
-def test_three_nodes_are_all_connected_to_all(started):
+def test_three_nodes_form_a_full_mesh(started):
     peers = [started(name) for name in ("n1", "n2", "n3")]
     eventually(lambda: all(peer.reaches(*(other for other in peers if other is not peer)) for peer in peers))
     assert [peer.counters["link_connects"] for peer in peers] == [4, 4, 4]
@@ -165,7 +165,7 @@ def test_payloads_of_16_mib_arrive_whole(started):
     assert two.data() == big
 
 
-def test_a_wrong_secret_connects_nobody_and_both_sides_count_it(started):
+def test_a_wrong_secret_is_refused_and_counted_on_both_sides(started):
     one, two = started("n1"), started("n2", secret=b"another")
     eventually(lambda: one.counters["links_refused"] and two.counters["links_refused"])
     assert one.told == two.told == []
@@ -219,7 +219,7 @@ def test_a_restarted_node_is_found_again_at_its_address(started):
 
 
 @pytest.mark.parametrize("started", ["tls"], indirect=True)
-def test_a_node_at_a_new_address_is_dialled_there_though_its_name_leads_to_the_old_one(started):
+def test_a_node_is_dialled_at_its_new_address_despite_stale_dns(started):
     """As where a name service remembers addresses: `n1` has moved, and it is for the others to dial it."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
@@ -235,7 +235,7 @@ def test_a_node_at_a_new_address_is_dialled_there_though_its_name_leads_to_the_o
     eventually(lambda: again.reaches(two, three))
 
 
-def test_a_peer_that_stops_reading_is_cut_and_costs_a_bounded_queue(started):
+def test_a_peer_that_stops_reading_is_disconnected_and_its_queue_is_limited(started):
     one, two = started("n1", limits=Limits(link_queue_bytes_max=8 * MIB)), started("n2")
     eventually(lambda: one.reaches(two) and two.reaches(one))
     data = in_reactor(lambda: two.links._current["n1", Channel.DATA])
@@ -273,7 +273,7 @@ def test_a_frozen_peer_is_noticed_within_three_seconds(started):
     in_reactor(two.links._tick)
 
 
-def test_a_reset_in_the_middle_of_a_flood_costs_nothing(started):
+def test_a_reset_during_a_flood_loses_no_message(started):
     one, two = started("n1"), started("n2")
     eventually(lambda: one.reaches(two) and two.reaches(one))
     sent = 0
@@ -294,7 +294,7 @@ def test_a_reset_in_the_middle_of_a_flood_costs_nothing(started):
         assert peer.counters["link_resumes"] >= 3
 
 
-def test_a_link_that_cannot_come_back_in_time_is_a_gap_at_both_ends(started):
+def test_a_link_that_reconnects_too_late_reports_a_gap_at_both_ends(started):
     one, two = started("n1"), started("n2")
     eventually(lambda: one.reaches(two) and two.reaches(one))
     _, _, port = started.voters["n1"].rpartition(":")
@@ -313,7 +313,7 @@ def test_a_link_that_cannot_come_back_in_time_is_a_gap_at_both_ends(started):
     assert not {("down", "n2"), ("hung up", "n2")}.intersection(told[:2] for told in one.told)
 
 
-def test_garbage_and_half_handshakes_on_the_peer_port_end_with_the_close(started):
+def test_garbage_and_partial_handshakes_on_the_peer_port_are_disconnected(started):
     one = started("n1", limits=Limits(link_handshake_timeout_s=1.0))
     host, _, port = started.voters["n1"].rpartition(":")
     for said in (b"GET / HTTP/1.1\r\n\r\n", b"\x80\0\0\0", b"\0\0\0\x40half", b""):
@@ -327,7 +327,7 @@ def test_garbage_and_half_handshakes_on_the_peer_port_end_with_the_close(started
     eventually(lambda: one.counters["links_refused"] == 4 and not one.links._connections.all)
 
 
-def test_an_address_in_use_is_a_start_error_with_a_sentence(started):
+def test_an_address_in_use_gives_a_clear_start_error(started):
     started("n1")
     _, _, port = started.voters["n1"].rpartition(":")
     with pytest.raises(StartError, match=r"cluster.listen: .*cannot listen on"):
@@ -336,7 +336,7 @@ def test_an_address_in_use_is_a_start_error_with_a_sentence(started):
         started("n3", listen="no such endpoint")
 
 
-def test_stop_leaves_no_connection_and_no_timer_of_links(started):
+def test_stop_leaves_no_link_connection_or_timer(started):
     one, two = started("n1"), started("n2")
     eventually(lambda: one.reaches(two))
     in_reactor(one.links.stop)

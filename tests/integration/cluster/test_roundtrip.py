@@ -1,4 +1,4 @@
-"""The system tells the round trip of real connections, and of nothing else."""
+"""The kernel reports a round-trip time only for real connections."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from wampha.cluster.connections import RoundTrips, round_trip_s
 pytestmark = pytest.mark.integration
 
 
-def test_a_connection_has_a_round_trip_and_what_is_none_has_not() -> None:
+def test_only_a_real_connection_has_a_round_trip_time() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as one:
         other, _ = server.accept()
         with other:
@@ -30,7 +30,7 @@ def test_a_connection_has_a_round_trip_and_what_is_none_has_not() -> None:
     assert round_trip_s(object()) is None
 
 
-def test_each_look_counts() -> None:
+def test_each_sample_is_counted() -> None:
     trips = RoundTrips()
     trips.update(0.04, 0.0003)
     trips.update(0.0015, 0.0002)

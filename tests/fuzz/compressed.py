@@ -64,7 +64,7 @@ def _meet(*pieces: bytes) -> list[bytes] | int:
         transport.protocol.dataReceived(piece)
     _BENCH.turn()  # after many answers the next one waits for it
     answer = transport.taken()
-    transport.protocol.gone()
+    transport.protocol.on_closed()
     if not answer:
         return _ROUTER.conversations[0].received
     assert answer[0] == 0x80 | CLOSE and len(answer) == 2 + answer[1], "another answer than a close"

@@ -48,7 +48,7 @@ _OF_EACH: Final = (
     "outbox",
     "phase",
     "flowing",
-    "spoke",
+    "tick_group",
     "_client_handler",
     "_serializer",
 )
@@ -178,7 +178,7 @@ class Lane:
         closed = protocol.phase.value > OPEN.value
         assert closed == bool(expected.code), "it should be open, or closed"
         if closed or known is None or expected.separator != SEPARATOR:
-            protocol.gone()  # Autobahn's part of `connectionLost` would cost as much as an input
+            protocol.on_closed()  # Autobahn's part of `connectionLost` would cost as much as an input
         else:
             known.heard = []
             self._open = line, known

@@ -71,7 +71,7 @@ def _answer(pieces: Iterator[bytes]) -> bytes:
     if len(BENCH.clock.calls) > 1:
         BENCH.clock.advance(0)
     answer, phase = line.taken(), protocol.phase
-    protocol.gone()
+    protocol.on_closed()
     if phase is OPENING:
         assert not answer, "an answer to half a request"
     else:

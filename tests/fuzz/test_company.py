@@ -40,7 +40,7 @@ def test_bystanders_that_nobody_disturbs_talk_on(standing: Company) -> None:
 
 def test_a_bystander_that_is_cut_off_is_noticed() -> None:
     company = Company()
-    company.ana.transport.protocol.cut()
+    company.ana.transport.protocol.abort()
     with pytest.raises(AssertionError, match="cut off"):
         company.check()
 

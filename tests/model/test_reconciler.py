@@ -58,7 +58,7 @@ class World:
         self.ledger.events = self
         self.applied = self.rows.applied
         self.installed = self.rows.installed
-        self.safe_moved = self.rows.notify_confirmed
+        self.on_safe_advanced = self.rows.notify_confirmed
         self.ledger.hold = True
         self.ledger.claim_at_once = False
         self.wanted: dict[RowKey, Want] = dict.fromkeys(KEYS, NOTHING)

@@ -219,7 +219,7 @@ class Host:
         self.installs += 1
         self.rows.installed()
 
-    def safe_moved(self) -> None:
+    def on_safe_advanced(self) -> None:
         self.world.invariants.check_claim(self)
         self.rows.notify_confirmed()
 

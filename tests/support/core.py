@@ -214,7 +214,7 @@ class FakeLedger:
     def claim(self, index: int | None = None) -> None:
         """Set `safe` and notify the router."""
         self._safe = self.applied if index is None else index
-        self.events.safe_moved()
+        self.events.on_safe_advanced()
 
     def serve(self, serving: bool) -> None:
         self.is_serving = serving
@@ -531,7 +531,7 @@ class Node:
                 *realms,
             ],
             workers=AtOnce(),
-            chance=RandomSource(random.Random(name).randbytes, lambda: "2026-01-01T00:00:00.000+00:00"),
+            random_source=RandomSource(random.Random(name).randbytes, lambda: "2026-01-01T00:00:00.000+00:00"),
             listener_auths=self.listener_auths,
             agent="wampha-test",
         )

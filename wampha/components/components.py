@@ -154,7 +154,7 @@ class Component(ChildOwner):
                 "{component} cannot run here while this node does not serve; another node may run it",
                 component=self.settings.name,
             )
-        if self._wants_name and self._child.quick_exits >= TRIES and not self._singletons.alone:
+        if self._wants_name and self._child.quick_exits >= TRIES and not self._singletons.is_only_node:
             self._log.warn(
                 "{component} keeps exiting on this node; another node may run it", component=self.settings.name
             )
@@ -241,8 +241,6 @@ class Component(ChildOwner):
 
 @attrs.define(eq=False, repr=False, kw_only=True, slots=False)
 class Components:
-    """All components of a node, and the resources that they share."""
-
     node: str
     _listeners: PrivateListeners
     singletons: Singletons
@@ -310,5 +308,4 @@ class Components:
         self.children.keep_spare(RUN_CLASS if on_standby and not self._stopped else ())
 
     def status(self) -> dict[str, Any]:
-        """Return the status of each component, by name."""
         return {name: component.status() for name, component in self._components.items()}

@@ -37,8 +37,6 @@ SPARE_S: Final = 5.0  # before starting a spare process, since the one just used
 
 
 class State(Enum):
-    """A child's state, as shown in the node's status."""
-
     STOPPED = "stopped"  # not meant to run
     RUNNING = "running"
     PAUSED = "paused"  # exited; waiting for its restart

@@ -65,7 +65,7 @@ class ListenerPort(Protocol):
 
     def stop(self) -> defer.Deferred[Any]: ...
 
-    def cut(self) -> None: ...
+    def abort(self) -> None: ...
 
 
 class PrivateListeners(Protocol):
@@ -111,7 +111,7 @@ class ComponentSocket:
     def close(self) -> None:
         """Stop listening, and abort the socket's connections."""
         self._port.stop()
-        self._port.cut()
+        self._port.abort()
 
 
 def private_directory(parent: str | None = None) -> str:

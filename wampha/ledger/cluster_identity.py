@@ -47,7 +47,7 @@ class IdentityEvents(Protocol):
     def fenced(self, reason: str) -> None:
         """Handle the end of this node's incarnation. `ClusterIdentity.owner` is already the new incarnation."""
 
-    def safe_moved(self) -> None:
+    def on_safe_advanced(self) -> None:
         """Handle a rise of `safe`, the log index that all nodes with a lease have applied."""
 
 

@@ -118,7 +118,7 @@ class Peers:
             identity.on_other_cluster(reply)
             return
         if member.raise_safe(reply.claim):
-            self._events.safe_moved()
+            self._events.on_safe_advanced()
         if identity.leaving:
             return
         identity.restore_vote(name, reply, member)
@@ -130,7 +130,7 @@ class Peers:
     def _on_claim(self, name: str, claim: Claim) -> None:
         member = self._identity.member
         if member and claim.cluster == member.cluster and name in self._voters and member.raise_safe(claim.index):
-            self._events.safe_moved()
+            self._events.on_safe_advanced()
 
     def _on_state(self, name: str, state: State) -> None:
         bootstrap = self._identity.bootstrap

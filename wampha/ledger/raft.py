@@ -422,7 +422,7 @@ class RaftLedger:
     def _supervise(self, member: RaftMember) -> None:
         if member.supervise(self.owner):
             self._peers.send_claim(member)
-            self.safe_moved()
+            self.on_safe_advanced()
 
     def _advance_leadership_transfer(self, book: LeaseBook | None) -> None:
         for done in self._leadership_transfers.advance(book, self._clock.now()):
@@ -445,9 +445,9 @@ class RaftLedger:
         if self._suspension.timed_out(awake_s, lambda: not (self.serving() or self._cluster_identity.leaving)):
             self._cluster_identity.fence("this node had no contact with the cluster for too long")
 
-    def safe_moved(self) -> None:
+    def on_safe_advanced(self) -> None:
         self._settled = False
-        self._guarded(self._events.safe_moved)
+        self._guarded(self._events.on_safe_advanced)
 
     def _guarded(self, call: Callable[..., Any], *args: Any) -> None:
         """Call a function, and log and count any exception so that the ledger keeps running."""

@@ -123,8 +123,8 @@ class LedgerEventDispatcher(LedgerEvents):
             incarnations = [owner for owner in tables.up if owner.name == name]
             self._links.set_address(name, tables.nodes[incarnations[-1]].address if incarnations else None)
 
-    def safe_moved(self) -> None:
-        self._parts.router.safe_moved()
+    def on_safe_advanced(self) -> None:
+        self._parts.router.on_safe_advanced()
 
     def serving_changed(self, serving: bool) -> None:
         self._parts.router.serving_changed(serving)

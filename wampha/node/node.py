@@ -311,7 +311,7 @@ class Node:
             realms=realms,
             templates=templates,
             workers=self._threads,
-            chance=RandomSource(self._rng.randbytes, _utc),
+            random_source=RandomSource(self._rng.randbytes, _utc),
             listener_auths=self._access_points.listener_auths,
             agent=AGENT,
         )

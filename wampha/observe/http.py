@@ -145,7 +145,7 @@ class _Channel(HttpChannel):
     factory: Any
     requestFactory = _Request  # noqa: N815 - Twisted's name
     timeOut: Any = IDLE_S  # noqa: N815 - Twisted's name
-    timeoutConnection = HttpChannel.cut  # noqa: N815 - Twisted's version logs each timeout
+    timeoutConnection = HttpChannel.abort  # noqa: N815 - Twisted's version logs each timeout
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
         self.factory.add(self)
@@ -184,10 +184,10 @@ class Server(ServerFactory[Any]):
             self.counters.add("monitoring_connections_displaced")
             oldest = next(iter(self.channels))
             del self.channels[oldest]  # it closes later, and more connections may arrive first
-            oldest.cut()
+            oldest.abort()
         self.channels[channel] = None
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """Abort all connections."""
         for channel in tuple(self.channels):
-            channel.cut()
+            channel.abort()

@@ -204,7 +204,7 @@ class LedgerEvents(Protocol):
     def installed(self) -> None:
         """Compare all local state with the tables, after a snapshot replaced them (rules 32, 33)."""
 
-    def safe_moved(self) -> None:
+    def on_safe_advanced(self) -> None:
         """Send the acknowledgements that became due because `safe` advanced (rule 22)."""
 
     def serving_changed(self, serving: bool) -> None:

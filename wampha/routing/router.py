@@ -44,7 +44,7 @@ class Router:
         realms: Iterable[RealmRules],
         templates: Iterable[RealmTemplate] = (),
         workers: Workers,
-        chance: RandomSource,
+        random_source: RandomSource,
         listener_auths: Sequence[ListenerAuth],
         agent: str,
     ) -> None:
@@ -76,7 +76,7 @@ class Router:
             cluster_queries=self.cluster_queries,
             internal_sessions=self._internal_sessions,
             workers=workers,
-            chance=chance,
+            random_source=random_source,
             listener_auths=listener_auths,
             agent=agent,
         )
@@ -232,7 +232,7 @@ class Router:
         self._meta.installed()
         self._read_index.applied()
 
-    def safe_moved(self) -> None:
+    def on_safe_advanced(self) -> None:
         """Send the acknowledgements that became due because all possible lease holders applied more (rule 22)."""
         self._rows.notify_confirmed()
         self._session_updates.notify_safe()

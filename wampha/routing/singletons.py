@@ -90,7 +90,7 @@ class Singletons:
         return self._ledger.serving()
 
     @property
-    def alone(self) -> bool:
+    def is_only_node(self) -> bool:
         """True if no other node is up."""
         return len(self._ledger.tables.up) <= 1
 

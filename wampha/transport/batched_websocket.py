@@ -51,10 +51,10 @@ class BatchedWebSocketConnection(WebSocketConnection):
     def _split(self, body: bytes) -> Iterator[bytes]:
         return self._batching.split(body)
 
-    def gone(self, reason: Failure | None = None) -> None:
+    def on_closed(self, reason: Failure | None = None) -> None:
         """Free the rest of the batch."""
         self._rest = None
-        super().gone(reason)
+        super().on_closed(reason)
 
     def _route_messages(self, messages: Iterator[bytes]) -> None:
         """Route messages until this iteration's limit is reached or input is paused. Keep the others in `_rest`."""

@@ -231,9 +231,9 @@ class CompressedWebSocketConnection(WebSocketConnection):
                 self._limits.held_bytes -= self._held_bytes
                 self._held_bytes = 0
 
-    def gone(self, reason: Failure | None = None) -> None:
+    def on_closed(self, reason: Failure | None = None) -> None:
         """Free the memory of a message that waits."""
-        super().gone(reason)
+        super().on_closed(reason)
         self._release()
 
 

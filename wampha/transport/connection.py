@@ -59,7 +59,7 @@ class ClientConnection:
     service: Service
     ending = LOST  # the end reason for the session when the connection closes
     refusal: str | None = None  # the message for rejecting the handshake, if a connection limit is exceeded
-    spoke = 0
+    tick_group = 0
     phase = Phase.OPENING
     _age = 0  # ticks since the last sign of life (OPEN), or since the phase began
     _silence: Silence | None = None  # the latest silence longer than `ping_interval_s`
@@ -171,7 +171,7 @@ class ClientConnection:
     def failed(self) -> None:
         """Log the current exception and drop the connection, since the next message's start is no longer known."""
         self._log.failure("internal error while handling input from {client}", client=self.describe())
-        self.cut("internal error while handling its input")
+        self.abort("internal error while handling its input")
 
     def _hold(self, data: bytes) -> None:
         self._held += (data,)
@@ -343,10 +343,10 @@ class ClientConnection:
         if self.phase is Phase.OPEN:
             if self._age >= deadlines.ping:
                 self._check_liveness(deadlines)
-        elif self.phase is Phase.OPENING and self._age > deadlines.opening and deadlines.may_cut():
-            self._cut_for("opening_timeouts", None)
+        elif self.phase is Phase.OPENING and self._age > deadlines.opening and deadlines.may_abort():
+            self._abort_for("opening_timeouts", None)
         elif self.phase is Phase.CLOSING and self._age == deadlines.closing + 1:
-            self._cut_for("close_timeouts", None)
+            self._abort_for("close_timeouts", None)
 
     def _check_liveness(self, deadlines: Deadlines) -> None:
         """Check a client that was silent for `ping_interval_s`: ping it, and disconnect it if it stays unresponsive."""
@@ -363,8 +363,8 @@ class ClientConnection:
             return
         if self.outbox.made_progress():  # it reads slowly; our ping may be queued behind megabytes
             self._age = deadlines.ping
-        elif deadlines.may_cut():
-            self._cut_for("clients_cut_silent", reason, reachable=False)
+        elif deadlines.may_abort():
+            self._abort_for("clients_cut_silent", reason, reachable=False)
         else:
             self._age -= 1  # try again on the next tick
 
@@ -390,10 +390,10 @@ class ClientConnection:
         """Disconnect the client if it did not respond, and call the probe's callbacks."""
         deadlines = self.service.deadlines
         if self.phase is Phase.OPEN and not responds:
-            if not deadlines.may_cut():
+            if not deadlines.may_abort():
                 self.service.reactor.callLater(deadlines.step_s, self.on_probe_result, False)
                 return
-            self._cut_for("clients_cut_silent", NO_TCP_RESPONSE, reachable=False)
+            self._abort_for("clients_cut_silent", NO_TCP_RESPONSE, reachable=False)
         callbacks, self._probe_callbacks = self._probe_callbacks or [], None
         if self.phase is Phase.OPEN:
             enable_keepalive(self.transport, interval_s=deadlines.ping_interval_s, timeout_s=deadlines.ping_timeout_s)
@@ -402,10 +402,10 @@ class ClientConnection:
         for callback in callbacks:
             callback(self.phase is Phase.OPEN)
 
-    def _cut_for(self, counter: str, reason: str | None, *, reachable: bool = True) -> None:
+    def _abort_for(self, counter: str, reason: str | None, *, reachable: bool = True) -> None:
         self.service.counters.add(counter)
         if reachable or self.outbox.slow:
-            self.cut(reason)
+            self.abort(reason)
             return
         # Close without a reset, so that TCP retransmits. If the network returns, even a passive client notices.
         self.ending = Ending(EndReason.CUT, message=reason)
@@ -442,7 +442,7 @@ class ClientConnection:
             self.service.lease_gate.forget(self)
             self.service.reactor.callLater(0, self.resume)
 
-    def cut(self, why: str | None = None) -> None:
+    def abort(self, why: str | None = None) -> None:
         """Drop the connection at once and discard queued data. `why` is the reason for the log."""
         if why is not None:
             self.ending = Ending(EndReason.CUT, message=why)
@@ -459,7 +459,7 @@ class ClientConnection:
             except Exception:
                 self._log.failure("internal error while ending the session of {client}", client=self.describe())
 
-    def gone(self, reason: Failure | None = None) -> None:
+    def on_closed(self, reason: Failure | None = None) -> None:
         """Release all resources and end the session. Call this once, when the transport has closed."""
         if reason is not None and self.ending is LOST:
             self.ending = Ending(EndReason.LOST, message=reason.getErrorMessage())
@@ -471,11 +471,11 @@ class ClientConnection:
         service.lease_gate.forget(self)
         service.backpressure.leave(self)
         service.deadlines.discard(self)
-        self.outbox.gone()
+        self.outbox.on_closed()
         service.write_batcher.begin()
         self.ended()
         service.write_batcher.flush()
-        service.gone(self)
+        service.on_closed(self)
         self.outbox = cast(ClientOutbox, NO_OUTBOX)
 
     @property

@@ -160,7 +160,7 @@ class ProtocolDetector(OpeningConnection):
         if isinstance(reason.value, SSL.Error):
             self._service.failed_handshakes.add(address_of(self.transport), reason.value)
         self._service.deadlines.discard(self)
-        self._service.gone(cast(Ended, self))
+        self._service.on_closed(cast(Ended, self))
 
     def tick(self, frozen: bool) -> None:
         """Close the connection if its first byte is overdue. Time does not count while the node is not reading."""
@@ -169,7 +169,7 @@ class ProtocolDetector(OpeningConnection):
         self._age += 1
         if self._age > self._service.deadlines.opening and not has_unread_data(self.transport):
             self._service.counters.add("opening_timeouts")
-            self.cut()
+            self.abort()
 
 
 class _Refused(Protocol):
@@ -254,7 +254,7 @@ class Listener:
         self._services: Final = (service, *(web.services if web else ()))
         self._connection_limit: Final = connection_limit
         for each in self._services:
-            each.gone = self._on_closed
+            each.on_closed = self._on_closed
             descriptors.share(each.deadlines)
         websocket = WebSocketFactory(service, serializers) if WEBSOCKET in protocols and web is None else None
         self._factory: Final = _UniversalFactory(
@@ -331,14 +331,14 @@ class Listener:
             connection = cast(Any, opening.popleft())
             if connection.opening:
                 self._service.counters.add("connections_refused_suspended")
-                connection.cut()
+                connection.abort()
         if opening:
             self._service.reactor.callLater(0, self._refuse_some, opening)
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """Drop all connections at once."""
         for connection in self._connections():
-            cast(Any, connection).cut()
+            cast(Any, connection).abort()
 
     def drain(self) -> defer.Deferred[None]:
         """Close all connections after their queued data, within `goodbye_timeout_s`. Then fire the Deferred."""

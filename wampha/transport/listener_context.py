@@ -68,14 +68,14 @@ class OpeningConnection(TwistedProtocol):
     """The base of protocols that hold a connection only until they know which protocol should get it."""
 
     refusal: str | None = None
-    spoke = 0
+    tick_group = 0
     opening = True
     _age = 0
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         cast(Any, self.transport).abortConnection()
 
-    finish = cut
+    finish = abort
 
 
 class Router(Protocol):
@@ -119,7 +119,7 @@ class Service:
         self.failed_handshakes = FailedHandshakes(counters=self.counters, clock=self.clock)
         self.unexpected_proxies = LogRateLimit(self.clock)
         self.unexpected_tls = LogRateLimit(self.clock)
-        self.gone: Callable[[Ended], None] = lambda _: None  # called for each connection that closes
+        self.on_closed: Callable[[Ended], None] = lambda _: None  # called for each connection that closes
 
     @property
     def exposes_requests(self) -> bool:

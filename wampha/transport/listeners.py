@@ -104,10 +104,10 @@ class Listeners:
         """Close all connections after their queued data, within `goodbye_timeout_s`. Then fire the Deferred."""
         return defer.DeferredList([port.drain() for port in self._listeners])
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """Drop all connections at once."""
         for port in self._listeners:
-            port.cut()
+            port.abort()
 
     # ---- opening
 

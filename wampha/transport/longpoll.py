@@ -297,7 +297,7 @@ class LongPollConnection(ClientConnection):
     def open(self, service: Service) -> None:
         """Connect the client to the router. Call this when its opening request is accepted."""
         self.begin(service, 0)
-        self.transport.lost, self.transport.on_resume = self.gone, self._schedule_input
+        self.transport.lost, self.transport.on_resume = self.on_closed, self._schedule_input
         serializer: Serializer = self._subprotocol.serializer
         if not serializer.BINARY:
             self._order = SendOrder(service.reactor, self)
@@ -331,7 +331,7 @@ class LongPollConnection(ClientConnection):
 
         self._waiting_bytes += size
         if self._waiting_bytes > _WAITING_BYTES_MAX:
-            self.cut(f"{self._waiting_bytes} bytes of its input are waiting to be handled")
+            self.abort(f"{self._waiting_bytes} bytes of its input are waiting to be handled")
         return count_off
 
     def handle_request(self, request: _Request) -> None:
@@ -390,7 +390,7 @@ class LongPollConnection(ClientConnection):
             self._age = 0
         self.transport.fetch(fetch)
         if self.transport.repeated > _REPEATED_MAX and self.phase is not Phase.GONE:
-            self.cut(f"it requested the same messages {self.transport.repeated} times")
+            self.abort(f"it requested the same messages {self.transport.repeated} times")
 
     def forget(self, fetch: Fetch) -> None:
         """Forget a request whose connection closed."""
@@ -399,7 +399,7 @@ class LongPollConnection(ClientConnection):
     def unreached(self) -> None:
         """Disconnect the client, because a response with messages was lost without its knowledge."""
         if self.phase is not Phase.GONE:
-            self.cut("a response with messages did not reach it")
+            self.abort("a response with messages did not reach it")
 
     def leave(self) -> None:
         """Close at the client's request, and discard its queued messages."""
@@ -445,8 +445,8 @@ class LongPollConnection(ClientConnection):
         else:
             self._age += 1
             deadlines = self.service.deadlines
-            if self._age * deadlines.tick_s > self._session_timeout_s and deadlines.may_cut():
-                self._cut_for("clients_cut_silent", f"it has not polled for {self._session_timeout_s:g} s")
+            if self._age * deadlines.tick_s > self._session_timeout_s and deadlines.may_abort():
+                self._abort_for("clients_cut_silent", f"it has not polled for {self._session_timeout_s:g} s")
 
     def probe(self, callback: Callable[[bool], None]) -> None:
         """Report the client as alive while its connection is open: long-poll cannot probe it."""
@@ -454,9 +454,9 @@ class LongPollConnection(ClientConnection):
             self.ended()
         callback(self.phase is Phase.OPEN)
 
-    def gone(self, reason: Failure | None = None) -> None:
+    def on_closed(self, reason: Failure | None = None) -> None:
         """Answer all pending `send` requests with an error, and call `left`."""
-        super().gone(reason)
+        super().on_closed(reason)
         if self._order is not None:
             self._order.stop()
             self._order = None

@@ -58,7 +58,7 @@ class OutboxConnection(Protocol):
 
     def recall_written(self, unwanted: Unwanted) -> int: ...
 
-    def cut(self, why: str | None = None) -> None: ...
+    def abort(self, why: str | None = None) -> None: ...
 
     def on_drained(self) -> None: ...
 
@@ -105,7 +105,7 @@ class ClientOutbox:
             self._connection.unsendable(message, problem)
         except Exception:  # the router relies on `send` never raising
             _log.failure("internal error while encoding a message for {client}", client=self.describe())
-            self._connection.cut()
+            self._connection.abort()
         else:
             self.write(frame)
 
@@ -248,7 +248,7 @@ class ClientOutbox:
         if publish is not None:
             self._slow.later(partial(publish, ON_SLOW, {"waiting": waiting, "limit": limit}))
         self.drop()
-        self._slow.later(partial(self._connection.cut, f"it does not read, and {waiting} bytes are queued for it"))
+        self._slow.later(partial(self._connection.abort, f"it does not read, and {waiting} bytes are queued for it"))
 
     def report_dropped(self, count: int) -> None:
         publish = self._connection.slow_announcer()
@@ -268,7 +268,7 @@ class ClientOutbox:
     def failed(self) -> None:
         """Log the current exception and drop the connection, since it is unknown what the client has received."""
         _log.failure("internal error while writing to {client}", client=self.describe())
-        self._connection.cut()
+        self._connection.abort()
 
     def close(self) -> None:
         """End our side of the stream after the queued data. The peer's close or the closing timeout follows."""
@@ -298,7 +298,7 @@ class ClientOutbox:
         self._end_backlog()
         self.queue.clear()
 
-    def gone(self) -> None:
+    def on_closed(self) -> None:
         """Release the queue and the transport. Call this when the connection has closed."""
         self.drop()
         if over_tls(self._transport):  # the TLS layer keeps its producer after closing

@@ -125,7 +125,7 @@ class _HeaderReader(OpeningConnection):
         """Count the connection as the proxy's."""
         self.refusal = self._connection_limit.enter(cast(Any, self.transport).getPeer(), proxy=True)
         if self.refusal == "":
-            self.cut()
+            self.abort()
         else:
             self._service.deadlines.add(self)
 
@@ -138,7 +138,7 @@ class _HeaderReader(OpeningConnection):
         except ForwardingError as problem:
             self._done = True
             self._proxies.refused(self.transport, problem)
-            self.cut()
+            self.abort()
             return
         if header is not None:
             self._hand_over(*header)
@@ -161,7 +161,7 @@ class _HeaderReader(OpeningConnection):
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
         self._service.deadlines.discard(self)
-        self._service.gone(cast(Ended, self))
+        self._service.on_closed(cast(Ended, self))
 
     def tick(self, frozen: bool) -> None:
         """Close the connection if the header is overdue. Time does not count while the node is not reading."""
@@ -172,7 +172,7 @@ class _HeaderReader(OpeningConnection):
             self._done = True
             self._service.counters.add("opening_timeouts")
             self._proxies.refused(self.transport, ForwardingError("no complete PROXY header within opening_timeout_s"))
-            self.cut()
+            self.abort()
 
 
 class Admission(typing.Protocol):

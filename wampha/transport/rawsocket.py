@@ -58,7 +58,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
         self.begin(self.factory.service, self.factory.age)
 
     def connectionLost(self, reason: Any = None) -> None:  # noqa: N802 - Twisted's name
-        self.gone(reason)
+        self.on_closed(reason)
 
     # ---- input
 
@@ -178,7 +178,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
 
     def _reset_if_acknowledged(self) -> None:
         if self.phase is CLOSING and self.outbox.all_acknowledged:
-            self.cut()
+            self.abort()
 
 
 class RawSocketFactory(WampRawSocketServerFactory):

@@ -16,7 +16,7 @@ from wampha.transport.backpressure import Reactor
 
 _REPORT_S: Final = 1.0  # minimum interval between two meta events about one client's dropped events
 _LOG_TICKS: Final = 10  # minimum interval between two log lines, in units of `_REPORT_S`
-_CUTS_MAX: Final = 100  # disconnects per event-loop iteration, to keep iterations short
+_ABORTS_MAX: Final = 100  # disconnects per event-loop iteration, to keep iterations short
 _SHOWN: Final = 5  # number of largest backlogs in the status
 _REPORTS_MAX: Final = 10  # reports of dropped events per event-loop iteration: about 0.1 ms
 
@@ -55,7 +55,7 @@ class SlowClients:
         self._clients: Final[dict[SlowClient, None]] = {}
         self._lossy: list[Backlog] = []  # backlogs that dropped events since the last report
         self._timer: Any = None
-        self._cuts: Final[deque[Callable[[], None]]] = deque()
+        self._aborts: Final[deque[Callable[[], None]]] = deque()
         self._quiet_ticks = 0  # ticks until the next log line is allowed
         self._unlogged = 0  # events reported as dropped since the last log line
 
@@ -85,11 +85,11 @@ class SlowClients:
         self._lossy.append(backlog)
         self._start()
 
-    def later(self, cut: Callable[[], None]) -> None:
-        """Queue `cut` for a later event-loop iteration, which runs at most _CUTS_MAX such calls."""
-        if not self._cuts:
-            self._reactor.callLater(0, self._run_cuts)
-        self._cuts.append(cut)
+    def later(self, abort: Callable[[], None]) -> None:
+        """Queue `abort` for a later event-loop iteration, which runs at most _ABORTS_MAX such calls."""
+        if not self._aborts:
+            self._reactor.callLater(0, self._run_aborts)
+        self._aborts.append(abort)
 
     # ---- the node's limit
 
@@ -116,11 +116,11 @@ class SlowClients:
             )
         self._start()
 
-    def _run_cuts(self) -> None:
-        for _ in range(min(_CUTS_MAX, len(self._cuts))):
-            self._cuts.popleft()()
-        if self._cuts:
-            self._reactor.callLater(0, self._run_cuts)
+    def _run_aborts(self) -> None:
+        for _ in range(min(_ABORTS_MAX, len(self._aborts))):
+            self._aborts.popleft()()
+        if self._aborts:
+            self._reactor.callLater(0, self._run_aborts)
 
     # ---- reports: once a second, while there are dropped events or the log is rate-limited
 

@@ -9,16 +9,16 @@ from typing import Any, Final, Protocol
 from wampha.limits import Limits
 from wampha.transport.backpressure import LeaseGate, Reactor
 
-_SPOKES: Final = 10  # connections are ticked in this many groups, so that no iteration pings them all
-_CUTS_MAX: Final = 200  # disconnects per group; further overdue connections wait for their next tick
+_GROUPS: Final = 10  # connections are ticked in this many groups, so that no iteration pings them all
+_ABORTS_MAX: Final = 200  # disconnects per group; further overdue connections wait for their next tick
 _TICKS: Final = 5  # ticks within the shortest timeout
 _CHECKS: Final = 4  # checks of a connection's TCP status within `ping_timeout_s`
 
 
 class Watched(Protocol):
-    """A connection that receives ticks. `Deadlines` stores its group number in `spoke`."""
+    """A connection that receives ticks. `Deadlines` stores its group number in `tick_group`."""
 
-    spoke: int
+    tick_group: int
 
     def tick(self, frozen: bool) -> None:
         """Count one tick. `frozen` is True while the node reads from no client, so silence proves nothing."""
@@ -35,11 +35,11 @@ class Deadlines:
         self.adapt(limits)
         self._reactor: Final = reactor
         self._lease_gate: Final = lease_gate
-        self._spokes: Final[list[dict[Watched, None]]] = [{} for _ in range(_SPOKES)]
+        self._groups: Final[list[dict[Watched, None]]] = [{} for _ in range(_GROUPS)]
         self._at = 0
         self._last_added = 0
         self._timer: Any = None
-        self._cuts_left = _CUTS_MAX
+        self._aborts_left = _ABORTS_MAX
 
     def adapt(self, limits: Limits) -> None:
         """Convert the timeouts in `limits` to ticks, and use them from now on.
@@ -50,7 +50,7 @@ class Deadlines:
             limits.opening_timeout_s, limits.ping_interval_s, limits.ping_timeout_s, limits.goodbye_timeout_s
         )
         self.tick_s = min(self.tick_s, shortest / _TICKS)
-        self.step_s = self.tick_s / _SPOKES  # interval between two groups
+        self.step_s = self.tick_s / _GROUPS  # interval between two groups
         self.opening = self._ticks(limits.opening_timeout_s)
         self.ping = self._ticks(limits.ping_interval_s)
         self.ping_interval_s = limits.ping_interval_s
@@ -60,29 +60,29 @@ class Deadlines:
         self.busy = self.timeout + self._ticks(limits.busy_timeout_s)
         self.closing = self._ticks(limits.goodbye_timeout_s)
 
-    def may_cut(self) -> bool:
+    def may_abort(self) -> bool:
         """Count a disconnect. Return False if the current group has used up its limit."""
-        self._cuts_left -= 1
-        return self._cuts_left >= 0
+        self._aborts_left -= 1
+        return self._aborts_left >= 0
 
     def _ticks(self, seconds: float) -> int:
         return math.ceil(seconds / self.tick_s)
 
     def add(self, connection: Watched) -> None:
-        self._last_added = connection.spoke = (self._last_added + 1) % _SPOKES
-        self._spokes[connection.spoke][connection] = None
+        self._last_added = connection.tick_group = (self._last_added + 1) % _GROUPS
+        self._groups[connection.tick_group][connection] = None
         if self._timer is None:
             self._timer = self._reactor.callLater(self.step_s, self._step)
 
     def discard(self, connection: Watched) -> None:
         """Stop ticking a connection. An unknown connection is ignored."""
-        self._spokes[connection.spoke].pop(connection, None)
+        self._groups[connection.tick_group].pop(connection, None)
 
     def __len__(self) -> int:
-        return sum(map(len, self._spokes))
+        return sum(map(len, self._groups))
 
     def __iter__(self) -> Iterator[Watched]:
-        return iter([connection for spoke in self._spokes for connection in spoke])
+        return iter([connection for group in self._groups for connection in group])
 
     def _step(self) -> None:
         if not len(self):
@@ -91,7 +91,7 @@ class Deadlines:
         self._timer = self._reactor.callLater(self.step_s, self._step)
         self._lease_gate.poll()
         frozen = not self._lease_gate.open()
-        self._cuts_left = _CUTS_MAX
-        self._at = (self._at + 1) % _SPOKES
-        for connection in list(self._spokes[self._at]):
+        self._aborts_left = _ABORTS_MAX
+        self._at = (self._at + 1) % _GROUPS
+        for connection in list(self._groups[self._at]):
             connection.tick(frozen)

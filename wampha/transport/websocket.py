@@ -100,7 +100,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
 
     def connectionLost(self, reason: Any = None) -> None:  # noqa: N802 - Twisted's name
         self.state = self.STATE_CLOSED
-        self.gone(reason)
+        self.on_closed(reason)
 
     # ---- opening handshake
 
@@ -428,7 +428,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
     def _closeConnection(self, abort: bool = False) -> None:  # noqa: N802 - Autobahn's name
         """Close the stream for Autobahn. Never reset it after a complete closing handshake."""
         if abort and not self.wasClean:
-            self.cut()
+            self.abort()
         else:
             self.closing()
             self.outbox.close()

@@ -35,7 +35,7 @@ class Channel(HttpChannel):
     timeOut = None  # noqa: N815 - Twisted's name; `tick` keeps all deadlines
     refusal: str | None = None  # the 503 message, if the connection exceeds a connection limit
     opening = False
-    spoke = 0
+    tick_group = 0
     request_line: Sequence[bytes] = ()  # method, target and version of the current request
     requests_answered = 0
     was_reset = False  # True if the connection was lost without a clean close
@@ -66,7 +66,7 @@ class Channel(HttpChannel):
         self._service.deadlines.discard(self)
         self.was_reset = isinstance(reason.value, ConnectionLost) and not isinstance(reason.value, ConnectionAborted)
         super().connectionLost(reason)
-        self._service.gone(self)
+        self._service.on_closed(self)
         self._notify_drained()
 
     def finish(self) -> None:
@@ -192,4 +192,4 @@ class Channel(HttpChannel):
             if self._stage is not Stage.IDLE:
                 self._service.counters.add("web_requests_timed_out")
             self._since = math.inf  # abort only once
-            self.cut()
+            self.abort()

@@ -311,12 +311,12 @@ class _ReceiveRequest:
         if channel.was_reset and channel.requests_answered > 1:
             self._session.unreached()
             return
-        heard = tcp_status(channel.transport)
-        if heard is None or not heard.awaited:
+        status = tcp_status(channel.transport)
+        if status is None or not status.awaited:
             return  # acknowledged, or the system cannot tell
-        checks_left = _CHECKS if heard.segments != segments else checks_left - 1
+        checks_left = _CHECKS if status.segments != segments else checks_left - 1
         if checks_left:
-            self._reactor.callLater(_CHECK_S, self._check_delivery, channel, line, heard.segments, checks_left)
+            self._reactor.callLater(_CHECK_S, self._check_delivery, channel, line, status.segments, checks_left)
         else:
             self._session.unreached()
 

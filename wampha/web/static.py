@@ -108,7 +108,7 @@ class FileSender:
         self.stopProducing()
         self._request.unregisterProducer()
         if self._remaining:  # the file shrank or failed, so the response is shorter than its Content-Length
-            self._request.channel.cut()
+            self._request.channel.abort()
         else:
             self._request.finish()
 

@@ -63,7 +63,7 @@ class _ClientEnd(_End):
 
     refusal: str | None = None
     opening = False
-    spoke = 0
+    tick_group = 0
 
     def __init__(self, proxy: Proxy) -> None:
         self._proxy: Final = proxy
@@ -79,7 +79,7 @@ class _ClientEnd(_End):
         self._service.deadlines.discard(self)
         super().connectionLost(reason)
         self._proxy.release()
-        self._service.gone(self)
+        self._service.on_closed(self)
 
     def tick(self, frozen: bool) -> None:
         """Do nothing: the client and the backend manage their own timeouts."""
@@ -89,7 +89,7 @@ class _ClientEnd(_End):
         self.transport.unregisterProducer()
         self.transport.loseConnection()
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         self.transport.abortConnection()
 
 

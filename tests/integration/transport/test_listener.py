@@ -455,7 +455,7 @@ def test_who_has_only_begun_to_connect_is_sent_away_and_open_connections_stay(se
         web.send_json(1)
         raw.send_json(2)
         assert (web.read_json(), raw.read_json()) == ([1], [2])
-        in_reactor(server.listener.cut)
+        in_reactor(server.listener.abort)
         assert web.at_end() and raw.at_end()
     assert server.counters["connections_refused_suspended"] == 2
 

@@ -39,7 +39,7 @@ class Port:
         self.open = False
         return defer.succeed(None)
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         assert not self.open, "a client could reconnect"
 
 
@@ -47,7 +47,7 @@ class Names:
     """A fake `Singletons`. The test decides which node holds a name."""
 
     serving = True
-    alone = False
+    is_only_node = False
 
     def __init__(self) -> None:
         self.wanted: dict[str, tuple[Callable[[], None], Callable[[], None]]] = {}

@@ -28,7 +28,7 @@ class Events:
     def installed(self) -> None:
         self.reported.append("installed")
 
-    def safe_moved(self) -> None:
+    def on_safe_advanced(self) -> None:
         self.reported.append("safe")
 
     def serving_changed(self, serving: bool) -> None:

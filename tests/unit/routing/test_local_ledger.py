@@ -46,7 +46,7 @@ class Alone:
             ),
             realms=[RealmRules("realm1", {"user": Permissions([ALL])})],
             workers=AtOnce(),
-            chance=RandomSource(random.Random(1).randbytes, lambda: ""),
+            random_source=RandomSource(random.Random(1).randbytes, lambda: ""),
             listener_auths=(),
             agent="wampha-test",
         )

@@ -63,7 +63,7 @@ class Events:
     def __init__(self, rows: Rows) -> None:
         self.applied = rows.applied
         self.installed = rows.installed
-        self.safe_moved = rows.notify_confirmed
+        self.on_safe_advanced = rows.notify_confirmed
 
 
 @pytest.fixture

@@ -58,7 +58,7 @@ def longpoll(**given: Any) -> Website:
     path = {key: given.pop(key) for key in ("request_timeout_s", "session_timeout_s", "origins") if key in given}
     bench = Bench(**given)
     website = Website({"path": "/lp", "type": "longpoll", **path}, bench=bench)
-    website.services["/lp"].gone = lambda ended: bench.connection_limit.leave(
+    website.services["/lp"].on_closed = lambda ended: bench.connection_limit.leave(
         ended.transport.getPeer(), refused=ended.refusal is not None
     )  # as a listener does
     return website

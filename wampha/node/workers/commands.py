@@ -24,8 +24,6 @@ class ReloadWorker(Question, frozen=True, tag="ReloadWorker"):
 
 
 class LogLevelOfWorker(Question, frozen=True, tag="LogLevelOfWorker"):
-    """A request to set the log level."""
-
     level: str
 
 

@@ -29,7 +29,6 @@ class WorkerEndpoints(TcpEndpoints):
         self._standalone: Final = standalone
 
     def client(self, address: str) -> Any:
-        """Return the endpoint that connects to `host:port`."""
         path = self._sockets.get(address)
         if path is None:
             return super().client(address)

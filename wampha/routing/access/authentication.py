@@ -37,13 +37,13 @@ class Authentication:
         ports: Ports,
         *,
         workers: Workers,
-        chance: RandomSource,
+        random_source: RandomSource,
         internal_sessions: InternalSessions,
         cookies: KnownCookies,
         realms: Realms,
     ) -> None:
         self.workers: Final = workers
-        self._rng: Final = chance
+        self._rng: Final = random_source
         self.questions: Final = AuthCalls(ports, internal_sessions)
         self._cookies: Final = cookies
         self._outbox: Final = ports.outbox

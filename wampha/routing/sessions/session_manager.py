@@ -85,7 +85,7 @@ class SessionManager:
         cluster_queries: ClusterQueries,
         internal_sessions: InternalSessions,
         workers: Workers,
-        chance: RandomSource,
+        random_source: RandomSource,
         listener_auths: Sequence[ListenerAuth],
         agent: str,
     ) -> None:
@@ -111,7 +111,7 @@ class SessionManager:
         self.authentication: Final = Authentication(
             ports,
             workers=workers,
-            chance=chance,
+            random_source=random_source,
             internal_sessions=internal_sessions,
             cookies=self._cookies,
             realms=realms,

@@ -32,8 +32,6 @@ _MAIN: Final = str(Path(__file__).with_name("main.py"))
 
 
 class Programs:
-    """The programs of all paths of one node."""
-
     def __init__(self, reactor: Any, counters: Counters, run_dir: str | None = None) -> None:
         """`run_dir` is the preferred parent of the private directory that holds the sockets."""
         self.reactor: Final = reactor
@@ -58,7 +56,6 @@ class Programs:
         return self._children.stop().addCallback(self._remove_directory)
 
     def status(self) -> dict[str, Any]:
-        """Return the status of each program, by path."""
         return {program.child.name: program.status() for program in self._programs}
 
     def make_child(self, program: Program, settings: Any) -> ChildProcess:

@@ -127,8 +127,8 @@ def keeps_empty_realms(patch: Patch) -> None:
 
 
 def keeps_its_first_fingerprint(patch: Patch) -> None:
-    original = ConfigurationCheck.hold
-    patch.setattr(ConfigurationCheck, "hold", lambda self, *new: None if self._own else original(self, *new))
+    original = ConfigurationCheck.set_fingerprint
+    patch.setattr(ConfigurationCheck, "set_fingerprint", lambda self, *new: None if self._own else original(self, *new))
 
 
 def drops_clients_without_a_word(patch: Patch) -> None:

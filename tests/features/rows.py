@@ -115,7 +115,11 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "payload_passthru_mode",
         "dealer",
         (
-            *_of(CALLS, "passthru_attributes_go_both_ways_as_they_are", "passthru_to_a_callee_without_it_is_refused"),
+            *_of(
+                CALLS,
+                "passthru_attributes_travel_both_ways_unchanged",
+                "passthru_to_a_callee_without_the_feature_is_refused",
+            ),
             *_of(WIRE, "passthru_payloads_go_both_ways"),
         ),
         ENDS,
@@ -135,7 +139,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "dealer",
         (
             *_of(WIRE, "payloads_in_autobahns_legacy_format_go_both_ways"),
-            *_of(CALLS, "a_binary_payload_is_the_only_argument_for_whom_it_is_new"),
+            *_of(CALLS, "a_binary_payload_becomes_one_argument_for_a_client_without_the_feature"),
         ),
         ENDS,
         remark="the same for calls",
@@ -145,7 +149,9 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "dealer",
         (
             *_of(
-                CALLS, "results_on_the_way_come_in_order_and_before_the_last", "an_error_may_follow_results_on_the_way"
+                CALLS,
+                "progressive_results_arrive_in_order_before_the_final_one",
+                "an_error_may_follow_progressive_results",
             ),
             *_of(CALLS, "a_callee_without_the_feature_or_canceling_is_not_asked_for_progress"),
             *_of(WIRE, "progressive_results"),
@@ -167,13 +173,13 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "call_timeout",
         "dealer",
         (
-            *_of(CALLS, "a_call_ends_when_its_milliseconds_are_over"),
-            *_of(CALLS, "each_progressive_result_gives_the_call_its_whole_time_again"),
+            *_of(CALLS, "a_call_times_out_after_its_milliseconds"),
+            *_of(CALLS, "each_progressive_result_restarts_the_timeout"),
             *_of(WIRE, "a_timeout_is_counted_in_milliseconds_and_interrupts_the_callee"),
             *_of(LIBRARIES, "options_on_one_node", "options_across_nodes"),
         ),
         (
-            *_of(CALLS, "the_caller_s_home_keeps_the_time_though_the_callee_s_node_hangs"),
+            *_of(CALLS, "a_call_times_out_although_the_node_of_its_callee_hangs"),
             *_of(WIRE, "a_timeout_fires_while_the_callees_node_is_paused"),
         ),
         remark="see [the unit of timeouts](#where-the-specification-leaves-a-choice)",
@@ -182,20 +188,20 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "call_canceling",
         "dealer",
         (
-            *_of(CALLS, "cancel_ends_the_call_at_once_and_what_the_callee_says_is_dropped"),
-            *_of(CALLS, "kill_leaves_the_answer_to_the_callee", "a_callee_that_did_not_announce_it_gets_no_interrupt"),
+            *_of(CALLS, "cancel_ends_the_call_at_once_and_drops_later_answers"),
+            *_of(CALLS, "kill_leaves_the_answer_to_the_callee", "a_callee_without_call_canceling_gets_no_interrupt"),
             *_of(WIRE, "cancel"),
             *_of(LIBRARIES, "options_on_one_node", "options_across_nodes"),
         ),
-        _of(CALLS, "the_callee_learns_that_the_caller_s_node_is_lost"),
+        _of(CALLS, "the_callee_is_interrupted_when_the_calling_node_is_lost"),
         remark="autobahn-js forgets a canceled call, so the router sends it no ERROR",
     ),
     Feature(
         "caller_identification",
         "dealer",
         (
-            *_of(CALLS, "a_caller_is_known_if_it_asks_for_it", "a_callee_may_ask_to_know_every_caller"),
-            *_of(CALLS, "a_permission_may_disclose_every_caller_and_say_how_far_it_is_trusted"),
+            *_of(CALLS, "a_caller_can_disclose_itself", "a_callee_can_request_the_identity_of_every_caller"),
+            *_of(CALLS, "a_permission_can_disclose_callers_and_set_their_trust_level"),
             *_of(WIRE, "caller_identification"),
         ),
         ENDS,
@@ -204,7 +210,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
     Feature(
         "call_trustlevels",
         "dealer",
-        _of(CALLS, "a_permission_may_disclose_every_caller_and_say_how_far_it_is_trusted"),
+        _of(CALLS, "a_permission_can_disclose_callers_and_set_their_trust_level"),
         ENDS,
         remark="if a permission sets `trustlevel`",
     ),
@@ -212,8 +218,8 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "pattern_based_registration",
         "dealer",
         (
-            *_of(CALLS, "a_call_goes_to_the_most_specific_registration_and_is_told_its_procedure"),
-            *_of(CALLS, "a_pattern_gives_way_while_something_more_specific_is_registered"),
+            *_of(CALLS, "a_call_goes_to_the_most_specific_registration_with_its_procedure_name"),
+            *_of(CALLS, "a_more_specific_registration_takes_precedence_while_it_exists"),
             *_of(WIRE, "pattern_based_registration"),
         ),
         _of(CLUSTER, "the_procedures_of_a_dead_node_are_free_again"),
@@ -310,14 +316,12 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "shared_registration",
         "dealer",
         (
-            *_of(SHARED, "first_and_last_are_exact_and_the_next_stands_by"),
-            *_of(
-                SHARED, "round_robin_goes_through_all_in_the_order_of_the_log", "random_calls_everybody_about_as_often"
-            ),
+            *_of(SHARED, "first_and_last_pick_one_callee_and_fail_over_to_the_next"),
+            *_of(SHARED, "round_robin_cycles_in_log_order", "random_calls_all_callees_about_equally_often"),
             *_of(SHARED, "conflicting_policies_are_refused_and_change_nothing"),
-            *_of(SHARED, "a_callee_has_no_more_calls_at_once_than_it_wants"),
-            *_of(SHARED, "calls_wait_in_order_for_a_place_and_no_more_than_may"),
-            *_of(SHARED, "force_takes_the_procedure_and_who_had_it_is_told"),
+            *_of(SHARED, "a_callee_gets_no_more_calls_than_its_concurrency"),
+            *_of(SHARED, "calls_queue_in_order_for_a_slot_up_to_the_limit"),
+            *_of(SHARED, "force_takes_the_procedure_and_notifies_the_previous_callee"),
             *_of(SHARING, "first_and_last", "calls_are_shared", "conflicting_and_unknown_policies", "concurrency"),
             *_of(SHARING, "calls_wait_for_a_callee"),
             *_of(LIBRARIES, "shared_procedures_on_one_node", "shared_procedures_across_nodes"),
@@ -329,12 +333,12 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "call_reroute",
         "dealer",
         (
-            *_of(SHARED, "who_is_unavailable_is_passed_over_by_the_rules_of_the_policy"),
-            *_of(SHARED, "random_gives_it_to_each_of_the_others_before_it_gives_up"),
-            *_of(SHARED, "a_single_callee_that_is_unavailable_leaves_nobody"),
+            *_of(SHARED, "an_unavailable_callee_is_skipped_according_to_the_policy"),
+            *_of(SHARED, "random_tries_every_other_callee_before_it_gives_up"),
+            *_of(SHARED, "a_call_fails_if_its_only_callee_is_unavailable"),
             *_of(SHARING, "rerouting", "calls_to_a_lost_callee"),
         ),
-        _of(SHARED, "a_call_to_a_node_that_is_lost_is_repeated_only_if_it_may_be"),
+        _of(SHARED, "a_call_to_a_lost_node_is_repeated_only_if_repeatable"),
         remark="see [retries](shared.md#retries-on-another-callee)",
     ),
     Feature(
@@ -385,12 +389,12 @@ FEATURES: Final[tuple[Feature, ...]] = (
         "registration_revocation",
         "dealer",
         (
-            *_of(SHARED, "force_takes_the_procedure_and_who_had_it_is_told"),
+            *_of(SHARED, "force_takes_the_procedure_and_notifies_the_previous_callee"),
             *_of(SHARING, "force_reregister"),
             *_of(REGISTRATIONS, "a_removed_callee_is_notified_if_it_supports_revocation"),
             *_of(META, "registration_revocation"),
         ),
-        _of(SHARED, "who_was_put_out_while_its_node_slept_does_not_come_back_by_a_snapshot"),
+        _of(SHARED, "a_snapshot_does_not_restore_a_callee_revoked_while_its_node_was_paused"),
         remark="through `force_reregister` and `wamp.registration.remove_callee`",
     ),
     Feature(

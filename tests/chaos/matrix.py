@@ -88,14 +88,12 @@ ROWS: Final = (
     Row(
         15,
         "file descriptors exhausted",
-        (
-            "tests/integration/test_crowds.py::test_a_crowd_that_takes_every_descriptor_disturbs_neither_sessions_nor_links",
-        ),
+        ("tests/integration/test_crowds.py::test_running_out_of_descriptors_disturbs_neither_sessions_nor_links",),
     ),
     Row(
         16,
         "subscribers that do not read",
-        ("tests/integration/test_slow_clients.py::test_what_clients_do_not_read_stays_within_the_bound_of_all",),
+        ("tests/integration/test_slow_clients.py::test_unread_data_stays_within_the_total_limit",),
     ),
     Row(
         17,
@@ -109,8 +107,8 @@ ROWS: Final = (
         18,
         "half-open client",
         (
-            f"{_FAULTS}::test_clients_vanish_without_a_word",
-            "tests/integration/test_slow_clients.py::test_a_client_that_vanishes_is_cut_and_nothing_of_it_stays",
+            f"{_FAULTS}::test_clients_vanish_without_closing",
+            "tests/integration/test_slow_clients.py::test_a_vanished_client_is_disconnected_and_leaves_no_state",
         ),
     ),
     Row(

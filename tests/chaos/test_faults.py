@@ -103,7 +103,7 @@ def test_wall_clocks_are_stepped() -> None:
     check(clocks.run(1, after_s=0.3))
 
 
-def test_clients_vanish_without_a_word() -> None:
+def test_clients_vanish_without_closing() -> None:
     check([rude.run_silent(rude.SHORT_PINGS, 8.0)])
 
 

@@ -1,4 +1,4 @@
-"""A compressed message of a client: what zlib makes of it at once, or a close with the right code, however it comes."""
+"""Fuzz compressed messages. However one is split, the result must match zlib's, or be a close with the right code."""
 
 from __future__ import annotations
 

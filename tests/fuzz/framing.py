@@ -1,7 +1,7 @@
-"""The framing alone: production connections, and behind them a core that only remembers.
+"""Fuzz only the framing: production connections in front of a core that just records.
 
-What a connection makes of an input, in whatever pieces it comes, must be what `readers.py` makes of it at once. The
-first octets of an input say how it is cut. A connection that stands between two messages meets the next input too.
+However an input is split, a connection must parse it as `readers.py` parses the whole input. The first bytes of an
+input say how to split it. If a connection stays open at a message boundary, the next input reuses it.
 """
 
 from __future__ import annotations

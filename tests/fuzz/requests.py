@@ -1,6 +1,6 @@
-"""Opening handshakes of WebSocket: the answer is the same however the request is cut, and is what an answer has to be.
+"""Fuzz WebSocket opening handshakes. The response must be valid and the same however the request is split.
 
-An input changes the lines of a request that would be accepted, or is one itself.
+An input either modifies the lines of a valid request or is a whole request itself.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the fuzzer's strangers meet notices harm, and what they say means something to it."""
+"""The fuzzer's bystanders detect harm, and its inputs are meaningful to the node."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def standing() -> Company:
     return company
 
 
-def test_bystanders_that_nobody_disturbs_talk_on(standing: Company) -> None:
+def test_undisturbed_bystanders_keep_working(standing: Company) -> None:
     stranger = standing.stranger("json", websocket=False)
     SITUATIONS["busy"](standing, stranger)
     standing.rest()
@@ -38,14 +38,14 @@ def test_bystanders_that_nobody_disturbs_talk_on(standing: Company) -> None:
     standing.nothing_is_left()
 
 
-def test_a_bystander_that_is_cut_off_is_noticed() -> None:
+def test_a_disconnected_bystander_is_noticed() -> None:
     company = Company()
     company.ana.transport.protocol.abort()
     with pytest.raises(AssertionError, match="cut off"):
         company.check()
 
 
-def test_a_bystander_that_is_told_what_it_did_not_ask_for_is_noticed() -> None:
+def test_an_unexpected_message_to_a_bystander_is_noticed() -> None:
     company = Company()
     session = company.ben.transport.protocol._client_handler.session
     session.client.send(company.node.join(role="own").opening[0])
@@ -54,7 +54,7 @@ def test_a_bystander_that_is_told_what_it_did_not_ask_for_is_noticed() -> None:
         company.check()
 
 
-def test_a_session_that_stays_behind_is_noticed() -> None:
+def test_a_leaked_session_is_noticed() -> None:
     company = Company()
     stranger = company.stranger("cbor", websocket=True)
     stranger.say([1, "realm1", {"roles": ALL_ROLES}])
@@ -72,14 +72,14 @@ def test_tables_that_grow_are_noticed(standing: Company) -> None:
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_what_stands_for_an_id_is_replaced_by_it_in_each_format(family: Family) -> None:
+def test_id_placeholders_are_replaced_in_each_format(family: Family) -> None:
     written = ENCODE[family]([34, ID_FIRST, ID_FIRST + 1, {"a": [ID_FIRST + 2, 1]}, 1])
     ids = {"request": 7, "session": 2**53, "subscription": 300}
     assert READ[family](with_ids(family, written, ids.__getitem__)) == [34, 7, 2**53, {"a": [300, 1]}, 1]
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_most_messages_of_the_grammar_are_messages_and_each_type_is_among_them(family: Family) -> None:
+def test_most_generated_messages_are_valid_and_cover_every_type(family: Family) -> None:
     wire, chance = Wire(), Random("grammar")
     read = []
     for made in (message(chance) for _ in range(400)):
@@ -92,7 +92,7 @@ def test_most_messages_of_the_grammar_are_messages_and_each_type_is_among_them(f
     assert 200 < len(read) < 400
 
 
-def test_mutations_by_the_grammar_are_the_same_each_time_and_meet_every_situation() -> None:
+def test_grammar_mutations_are_deterministic_and_cover_every_situation() -> None:
     target = TARGETS["json-session"]
     few = list(islice(mutations(target.seeds(), "seed", target.steering()), 300))
     assert few == list(islice(mutations(target.seeds(), "seed", target.steering()), 300))

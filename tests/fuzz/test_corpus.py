@@ -31,7 +31,7 @@ def watch() -> Iterator[Watch]:
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_what_is_kept_and_what_is_nearly_that_does_no_harm(name: str, watch: Watch) -> None:
+def test_the_corpus_and_its_mutations_do_no_harm(name: str, watch: Watch) -> None:
     target = TARGETS[name]
     seeds, found = target.seeds(), kept(name)
     assert found, "there is a corpus"

@@ -550,7 +550,7 @@ REFUSED: Final[list[tuple[dict[str, Any], str]]] = [
 
 
 @pytest.mark.parametrize(("values", "words"), REFUSED, ids=[str(values)[:70] for values, _ in REFUSED])
-def test_a_value_that_cannot_be_meant_is_refused(values: dict[str, Any], words: str) -> None:
+def test_an_invalid_value_is_refused(values: dict[str, Any], words: str) -> None:
     with pytest.raises(Refused, match=re.escape(words)):
         render(values)
 

@@ -131,9 +131,7 @@ MISSING: Final[list[tuple[dict[str, Any], str, str]]] = [
 
 
 @pytest.mark.parametrize(("values", "where", "name"), MISSING, ids=[where for _, where, _ in MISSING])
-def test_a_secret_that_is_missing_is_said_before_pods_wait_for_it(
-    values: dict[str, Any], where: str, name: str
-) -> None:
+def test_a_missing_secret_fails_the_installation(values: dict[str, Any], where: str, name: str) -> None:
     with pytest.raises(Refused, match=f"{where} names the secret .{name}.*kubectl create secret"):
         upgrade(values, [])
     later = {**values, "secrets": {**values.get("secrets", {}), "mustExist": False}}

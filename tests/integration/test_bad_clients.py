@@ -155,7 +155,7 @@ def test_message_of_17_mib_closes_the_websocket_with_1009(router: Router) -> Non
             check_closed(offender.connection, 1009)
 
 
-def test_announced_17_mib_are_refused_before_they_are_sent(router: Router) -> None:
+def test_a_header_that_announces_17_mib_is_refused_before_the_payload(router: Router) -> None:
     with router.session("websocket", "json") as offender:
         offender.connection.send_bytes(b"\x81\xff" + (17 * MIB).to_bytes(8, "big") + b"\0\0\0\0[16")
         check_closed(offender.connection, 1009)
@@ -274,7 +274,7 @@ def impatient(fresh_node: Callable[..., NodeProcess]) -> NodeProcess:
     return node
 
 
-def test_silent_and_slow_clients_are_cut_and_told_why(impatient: NodeProcess) -> None:
+def test_unresponsive_and_slow_clients_are_disconnected_with_a_reason(impatient: NodeProcess) -> None:
     with impatient.session() as other:
         check_silence_ends(impatient)
         for transport in TRANSPORTS:

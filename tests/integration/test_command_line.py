@@ -228,7 +228,7 @@ PROOFS: Final = {
 }
 
 
-def test_each_method_lets_in_who_can_prove_it_and_nobody_else(door: Door, wampha: Commands) -> None:
+def test_each_method_accepts_only_valid_credentials(door: Door, wampha: Commands) -> None:
     url = ("--url", f"rs://127.0.0.1:{door.guarded}")
     right = {method: wampha.start("call", "wamp.session.count", *url, *proof) for method, proof in PROOFS.items()}
     for method, command in right.items():
@@ -259,7 +259,7 @@ def test_denied_access_and_a_missing_realm_or_method_exit_with_status_4(door: Do
         assert done.err.startswith("wampha: ") and done.err.count("\n") == 1
 
 
-def test_errors_have_their_exit_status_and_one_sentence(door: Door, wampha: Commands) -> None:
+def test_errors_have_their_exit_status_and_a_one_line_message(door: Door, wampha: Commands) -> None:
     (nobody,) = free_ports(1)
     started = [
         (wampha.start("call", "no.such.procedure"), Exit.FAILED, "no_such_procedure"),
@@ -317,7 +317,7 @@ def test_commands_connect_over_a_unix_socket(door: Door, wampha: Commands) -> No
         assert done.code == Exit.DONE and done.lines[0]["topic"] == "a.b", done.err
 
 
-def test_tls_is_believed_if_its_authority_is_and_only_then(door: Door, wampha: Commands) -> None:
+def test_tls_is_accepted_only_with_a_trusted_ca(door: Door, wampha: Commands) -> None:
     place = f"127.0.0.1:{door.encrypted}"
     wss, rss = f"wss://localhost:{door.encrypted}/ws", f"rss://{place}"
     joe = ["--cert", str(door.folder / "joe.pem"), "--cert-key", str(door.folder / "joe.key"), "--authmethod", "tls"]

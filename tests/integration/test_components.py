@@ -158,7 +158,7 @@ def test_any_library_can_connect_using_the_environment_variables(node: NodeProce
     assert components(node)["javascript"]["node"] == "single"
 
 
-def test_one_that_fails_is_told_with_its_reason_and_tried_again(node: NodeProcess) -> None:
+def test_a_failed_component_is_reported_and_restarted(node: NodeProcess) -> None:
     line = node.wait_for_log(r"failing ended with status 1 after .* s and restarts in 1 s", WITHIN_S)
     assert "RuntimeError: there is no database" in line
     assert line.endswith("check components[failing]")

@@ -47,7 +47,7 @@ def test_existing_clients_are_served_while_many_new_ones_connect(node: NodeProce
         assert sessions < CROWD / 2
 
 
-def test_a_crowd_that_takes_every_descriptor_disturbs_neither_sessions_nor_links(
+def test_running_out_of_descriptors_disturbs_neither_sessions_nor_links(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster()

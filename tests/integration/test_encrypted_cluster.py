@@ -162,7 +162,7 @@ def test_a_peer_without_a_good_certificate_is_refused(
     stranger.is_refused(why)
 
 
-def test_a_version_before_1_3_is_refused(cluster: Cluster, stranger: Stranger) -> None:
+def test_a_tls_version_before_1_3_is_refused(cluster: Cluster, stranger: Stranger) -> None:
     old = shows(cluster, "d")
     old.maximum_version = ssl.TLSVersion.TLSv1_2
     with pytest.raises((ssl.SSLError, ConnectionResetError)):
@@ -180,7 +180,7 @@ def test_nothing_but_tls_1_3_is_offered(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("channel", Channel)
-def test_a_node_with_the_certificate_of_another_one_is_refused_and_told_so(
+def test_a_node_with_another_nodes_certificate_is_refused_with_a_reason(
     cluster: Cluster, stranger: Stranger, channel: Channel
 ) -> None:
     stranger.encrypt(shows(cluster, "b"))
@@ -205,7 +205,7 @@ def hello(name: str, channel: Channel) -> bytes:
 
 
 @pytest.mark.parametrize("said", [b"GET / HTTP/1.1\r\n\r\n", hello("d", Channel.DATA)], ids=["http", "plain hello"])
-def test_who_does_not_speak_tls_is_told_so_in_plain(stranger: Stranger, said: bytes) -> None:
+def test_a_peer_without_tls_gets_a_plain_text_error(stranger: Stranger, said: bytes) -> None:
     stranger.socket.sendall(said)
     assert Refusal.ENCRYPTION.value.encode() in stranger.until_closed()
     stranger.is_refused(Refusal.ENCRYPTION.value)
@@ -361,7 +361,7 @@ def test_a_client_certificate_does_not_join_where_one_ca_signs_clients_and_nodes
     check_undisturbed(cluster)
 
 
-def test_files_that_cannot_be_used_change_nothing(fresh: Callable[[], Cluster]) -> None:
+def test_invalid_certificate_files_change_nothing(fresh: Callable[[], Cluster]) -> None:
     cluster = fresh().start()
     folder, node = folder_of(cluster), cluster["a"]
     before = certificate_at(cluster, "a")

@@ -139,7 +139,7 @@ def test_calls_are_answered_by_the_server(session: Session) -> None:
     assert ask(session, method="GET", url="moved")["content"].startswith("GET /here")
 
 
-def test_what_no_server_answers_is_an_error_with_its_reason(session: Session) -> None:
+def test_an_unanswered_request_gives_an_error_with_a_reason(session: Session) -> None:
     for request, reason in (
         ({"url": "http://127.0.0.2/"}, "must be on the same server"),
         ({"url": "//127.0.0.2/"}, "must be on the same server"),

@@ -73,7 +73,7 @@ def resident_bytes(node: NodeProcess) -> int:
 # ---- how fast a session may send
 
 
-def test_who_sends_too_fast_is_read_more_slowly_and_loses_nothing(limited: NodeProcess, bystander: Session) -> None:
+def test_a_fast_sender_is_throttled_and_loses_nothing(limited: NodeProcess, bystander: Session) -> None:
     kinds = [("websocket", "json"), ("rawsocket", "msgpack"), ("websocket", "cbor.batched")]
     count = 150
     with ExitStack() as stack:

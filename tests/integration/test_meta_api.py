@@ -240,7 +240,7 @@ def test_node_failures_and_rejoins_publish_events(fresh_cluster: Callable[[], Cl
         watcher.close()
 
 
-def test_an_answer_says_which_node_stands_still(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_a_partial_answer_names_the_paused_node(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster().start()
     here, there = cluster["a"].session(realm=META_REALM), cluster["b"].session(realm=META_REALM)
     subscription = here.subscribe("t")

@@ -137,7 +137,7 @@ def scrape_when_healthy(watched: Watched) -> dict[str, str] | None:
     return scraped if calm else None
 
 
-def test_calls_are_timed_at_the_caller_s_home(watched: Watched) -> None:
+def test_calls_are_timed_on_the_callers_node(watched: Watched) -> None:
     before = value(watched.metrics("a"), "wampha_call_duration_seconds_count")
     with watched.cluster["a"].session() as caller:
         caller.call("wampha.cluster.nodes")

@@ -58,9 +58,7 @@ def with_arguments(connection: Connection, head: list[Any], arguments: bytes) ->
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("serializer", SERIALIZERS)
-def test_a_payload_that_cannot_be_carried_costs_nobody_the_session(
-    router: Router, transport: str, serializer: str
-) -> None:
+def test_an_unserializable_payload_ends_no_session(router: Router, transport: str, serializer: str) -> None:
     opening, closing = DEEP[serializer]
     deep = opening * 100_000 + (b"0" if serializer == "json" else b"\0") + closing * 100_000
     with router.session(transport, serializer) as one, router.session() as other:

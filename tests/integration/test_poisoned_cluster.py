@@ -157,7 +157,7 @@ def garbage(mark: Path) -> dict[str, list[bytes]]:
     }
 
 
-def test_the_port_for_other_nodes_takes_garbage_and_bystanders_notice_nothing(cluster: Cluster, tmp_path: Path) -> None:
+def test_garbage_on_the_peer_port_does_not_affect_clients(cluster: Cluster, tmp_path: Path) -> None:
     mark = tmp_path / "executed"
     nodes = [node.name for node in cluster]
     links = {node.name: links_of(node) for node in cluster}

@@ -135,7 +135,7 @@ def test_a_resource_may_speak_websocket(node: NodeProcess) -> None:
         assert connection.recv(WITHIN_S) == "127.0.0.1hello"
 
 
-def test_the_death_of_an_application_disturbs_only_its_path_and_it_comes_back(node: NodeProcess) -> None:
+def test_a_crashed_application_affects_only_its_path_and_restarts(node: NodeProcess) -> None:
     with node.session() as session:
         assert ask(node, "/die")[0] == 502
         assert ask(node, "/pages")[0] == 200
@@ -144,7 +144,7 @@ def test_the_death_of_an_application_disturbs_only_its_path_and_it_comes_back(no
         session.call("wamp.session.count")
 
 
-def test_what_cannot_be_loaded_is_told_in_one_sentence(node: NodeProcess) -> None:
+def test_a_load_failure_is_reported_in_one_line(node: NodeProcess) -> None:
     for says in ("/broken: 'broken.Hello' is not a class: it is 5", "/missing: cannot find module 'nowhere' in '"):
         eventually(lambda says=says: says in node.log(), WITHIN_S, says, node.log)
     assert "Traceback" not in node.log()

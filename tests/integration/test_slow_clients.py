@@ -22,7 +22,7 @@ SLACK_BYTES: Final = 24 * MIB  # what the allocator does not give back, and the 
 
 
 @pytest.mark.parametrize("policy", POLICIES)
-def test_what_clients_do_not_read_stays_within_the_bound_of_all(policy: str) -> None:
+def test_unread_data_stays_within_the_total_limit(policy: str) -> None:
     with a_node(policy, clients_queue_bytes_max=48 * MIB) as node:
         growth = crowd_out(node, slow=SLOW, rounds=ROUNDS)
     assert growth.most <= 48 * MIB + SLACK_BYTES
@@ -93,7 +93,7 @@ def has_gone(node: NodeProcess, sessions: int) -> None:
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_a_client_that_vanishes_is_cut_and_nothing_of_it_stays(impatient: NodeProcess, transport: str) -> None:
+def test_a_vanished_client_is_disconnected_and_leaves_no_state(impatient: NodeProcess, transport: str) -> None:
     vanished = impatient.session(transport)
     vanished.subscribe("test.subscribed")
     vanished.register("test.registered")
@@ -112,7 +112,7 @@ def test_a_client_that_vanishes_is_cut_and_nothing_of_it_stays(impatient: NodePr
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_a_client_that_vanishes_with_a_full_buffer_is_cut(impatient: NodeProcess, transport: str) -> None:
+def test_a_vanished_client_with_a_full_buffer_is_disconnected(impatient: NodeProcess, transport: str) -> None:
     vanished = impatient.session(transport)
     vanished.subscribe(HOT)
     held = vanish(vanished)

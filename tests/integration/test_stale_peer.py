@@ -50,7 +50,7 @@ def incarnation_of(name: str, asked: NodeProcess) -> int | None:
     return next((int(each[1], 16) for each in found if each), None)
 
 
-def test_a_dead_incarnation_is_refused_with_a_sentence_and_the_rest_goes_on(
+def test_a_dead_incarnation_is_refused_with_a_reason_and_the_cluster_continues(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster().start()

@@ -97,7 +97,7 @@ def test_a_node_logs_its_status_on_request(fresh_node: Callable[..., NodeProcess
     assert status["counters"]["sessions_opened"] == 2
 
 
-def test_wrong_configuration_ends_with_all_problems_at_once(fresh_node: Callable[..., NodeProcess]) -> None:
+def test_an_invalid_configuration_reports_all_problems_and_exits(fresh_node: Callable[..., NodeProcess]) -> None:
     node = fresh_node(listenrs=[], limits={"uri_bytes_max": "long"})
     node.launch()
     assert node.exit_status() == 1
@@ -106,7 +106,7 @@ def test_wrong_configuration_ends_with_all_problems_at_once(fresh_node: Callable
     assert not error_lines(node.log())
 
 
-def test_port_in_use_is_said_in_one_line(fresh_node: Callable[..., NodeProcess]) -> None:
+def test_port_in_use_is_reported_in_one_line(fresh_node: Callable[..., NodeProcess]) -> None:
     node = fresh_node()
     with somebody_on(node.port):
         node.launch()
@@ -128,7 +128,7 @@ def test_unusable_run_directory_is_reported_in_one_line(fresh_cluster: Callable[
     node.expect_log(r"wampha cannot start")
 
 
-def test_peer_port_in_use_is_said_in_one_line(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_peer_port_in_use_is_reported_in_one_line(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster()
     node = cluster["a"]
     with somebody_on(cluster.peer_ports["a"]):
@@ -171,7 +171,7 @@ def test_file_grants_only_what_it_states(fresh_node: Callable[..., NodeProcess])
 # ---- peers
 
 
-def test_cluster_forms_when_the_unreachable_peers_come(fresh_cluster: Callable[[], Cluster]) -> None:
+def test_cluster_forms_when_unreachable_peers_start(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster()
     lonely = cluster["c"].launch()
     lonely.wait_for_log(r"peer a at .* cannot be reached")
@@ -199,7 +199,7 @@ def test_observer_serves_clients_like_any_other_node(fresh_cluster: Callable[[],
     ],
     ids=["secret", "cluster", "voters"],
 )
-def test_stranger_is_refused_and_disturbs_nobody(
+def test_a_foreign_node_is_refused_without_affecting_the_cluster(
     fresh_cluster: Callable[[], Cluster], difference: dict[str, Any], word: str
 ) -> None:
     cluster = fresh_cluster().start()
@@ -213,7 +213,7 @@ def test_stranger_is_refused_and_disturbs_nobody(
     assert not serves(stranger.port)
 
 
-def test_a_voter_that_is_restarted_with_another_list_of_voters_is_refused_and_the_others_say_what_differs(
+def test_a_voter_with_a_different_voter_list_is_refused_and_the_others_log_the_difference(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster().start()

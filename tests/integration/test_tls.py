@@ -366,7 +366,7 @@ def test_new_certificates_are_shown_after_sighup_and_no_session_is_dropped(
         assert before.connection.receive()[0] == 33
 
 
-def test_files_that_do_not_fit_leave_the_old_ones_in_place(
+def test_mismatched_files_leave_the_old_certificate_in_place(
     node: Callable[..., NodeProcess], folder: Path, tmp_path: Path
 ) -> None:
     running = node()

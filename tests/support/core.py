@@ -304,7 +304,7 @@ class RecorderClient:
         return self.brought
 
     def probe(self, callback: Callable[[bool], None]) -> None:
-        """Its system answers at once, unless a test keeps `callback` for later."""
+        """Report at once that the TCP peer is alive, unless a test keeps `callback` for later."""
         if self.examined is None:
             callback(True)
         else:
@@ -448,11 +448,11 @@ class Peer:
         self.receive(autobahn.Goodbye())
 
     def second_hello(self) -> None:
-        """A violation, which ends the session by ABORT."""
+        """Send a second HELLO, a violation that aborts the session."""
         self.receive(hello())
 
     def call_on(self, request: int, procedure: str, payload: Payload = NOTHING, **options: Any) -> None:
-        """The next part of a progressive call."""
+        """Send the next part of a progressive call."""
         self.receive(Call(request, options or NO_OPTIONS, procedure, payload))
 
     def cancel(self, request: int, **options: Any) -> None:
@@ -560,7 +560,7 @@ class Cluster:
     """Nodes that share a log, and a network that keeps order per pair and delivers when the test says so."""
 
     def __init__(self, *names: str, **options: Any) -> None:
-        """`options` are those of each `Node`; `resumption` holds for `realm1` only."""
+        """`options` go to each `Node`. `resumption` applies only to `realm1`."""
         self.log = Log()
         self.log.append(Lead(1, names[0]))
         self.held: set[str] = set()
@@ -656,7 +656,7 @@ class Cluster:
             self.carry(other, name)
 
     def settle(self) -> None:
-        """Commit and carry until nothing moves."""
+        """Commit proposals and deliver messages until none are left."""
         for node in self.nodes.values():
             node.ledger.apply()
         moving = True
@@ -673,7 +673,7 @@ class Cluster:
 def hello(
     realm: str | None = "realm1", features: Mapping[str, Iterable[str]] = MappingProxyType({}), **details: Any
 ) -> autobahn.Hello:
-    """HELLO of a client that has every role, with the features it announces by role."""
+    """Return the HELLO of a client with all roles and the given features per role."""
     roles = {name: role() for name, role in DEFAULT_CLIENT_ROLES.items()}
     for role, names in features.items():
         for name in names:

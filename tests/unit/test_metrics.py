@@ -73,7 +73,7 @@ def test_apply_lag_is_measured_for_one_entry_at_a_time() -> None:
     assert sum(measured.counts) == 2
 
 
-def test_a_call_lasts_from_the_turn_in_which_it_came_to_the_one_in_which_it_ends() -> None:
+def test_a_call_is_timed_from_its_first_to_its_last_event_loop_iteration() -> None:
     node = Node()
     durations = node.counters.distributions["call_duration_seconds"]
     callee, caller = node.join(), node.join()

@@ -1,4 +1,4 @@
-"""A listener on real sockets: both transports on one port, what is refused, who is cut, and how all of it ends."""
+"""A listener on real sockets: both transports on one port, refusals, disconnects and shutdown."""
 
 from __future__ import annotations
 
@@ -173,7 +173,7 @@ def test_both_transports_on_one_port(serve: Serve) -> None:
         }
 
 
-def test_octet_by_octet(serve: Serve) -> None:
+def test_input_may_arrive_byte_by_byte(serve: Serve) -> None:
     server = serve()
     with WebSocketClient(server.port) as web, RawSocketClient(server.port) as raw:
         web.dribble(web.request() + ws_frame(b'["web"]'))
@@ -184,7 +184,7 @@ def test_octet_by_octet(serve: Serve) -> None:
         assert raw.read_json() == ["raw"]
 
 
-def test_a_proxy_at_a_unix_socket_tells_who_its_clients_are(serve: Serve, tmp_path: Path) -> None:
+def test_a_proxy_on_a_unix_socket_reports_its_client_addresses(serve: Serve, tmp_path: Path) -> None:
     path = tmp_path / "wamp.sock"
     server = serve(f"unix:{path}", proxies={"addresses": ("unix",), "header": "proxy-protocol"})
     with socket.socket(socket.AF_UNIX) as proxy:
@@ -275,7 +275,7 @@ def test_a_large_message_comes_back_whole(serve: Serve) -> None:
 
 
 @pytest.mark.parametrize("first", [b"\x16\x03\x01", b"\x10\x10", b"\x00", b" GET"])
-def test_what_is_neither_transport_is_closed_at_once(serve: Serve, first: bytes) -> None:
+def test_an_unknown_protocol_is_disconnected_at_once(serve: Serve, first: bytes) -> None:
     server = serve()
     with RawClient(server.port) as client:
         client.send(first)
@@ -283,7 +283,7 @@ def test_what_is_neither_transport_is_closed_at_once(serve: Serve, first: bytes)
     assert server.counters["undecided_refused"] == 1
 
 
-def test_who_speaks_tls_where_there_is_none_is_told_so_by_both_ends(serve: Serve) -> None:
+def test_tls_on_a_plain_port_is_reported_at_both_ends(serve: Serve) -> None:
     """`wss://` in the place of `ws://`: a connection that is reset says nothing to anybody."""
     server = serve()
     lines: list[str] = []
@@ -323,7 +323,7 @@ def test_a_transport_that_is_not_enabled_is_refused(
     assert [fields["cause"].partition(":")[0] for kind, fields in server.audit if kind == "handshake_refused"] == told
 
 
-def test_a_browser_gets_a_short_text_and_is_sent_nowhere(serve: Serve) -> None:
+def test_a_browser_gets_a_short_text_and_no_redirect(serve: Serve) -> None:
     server = serve()
     with RawClient(server.port) as client:
         client.dribble(b"GET /?redirect=http%3A%2F%2Fevil.example HTTP/1.1\r\nHost: here\r\n\r\n", 7)
@@ -334,7 +334,7 @@ def test_a_browser_gets_a_short_text_and_is_sent_nowhere(serve: Serve) -> None:
         assert client.at_end()
 
 
-def test_a_connection_that_says_nothing_ends(serve: Serve) -> None:
+def test_a_silent_connection_times_out(serve: Serve) -> None:
     server = serve(opening_timeout_s=0.2)
     with RawClient(server.port) as silent, RawClient(server.port) as half, RawClient(server.port) as other:
         half.send(b"GET /ws HTT")
@@ -344,7 +344,7 @@ def test_a_connection_that_says_nothing_ends(serve: Serve) -> None:
 
 
 @pytest.mark.filterwarnings("ignore:Passing pyOpenSSL")  # Twisted does
-def test_a_tls_handshake_that_is_begun_and_never_completed_ends(serve: Serve, tmp_path: Path) -> None:
+def test_an_incomplete_tls_handshake_times_out(serve: Serve, tmp_path: Path) -> None:
     pem = tmp_path / "server.pem"
     pem.write_bytes(self_signed())
     server = serve(f"ssl:0:interface=127.0.0.1:privateKey={pem}:certKey={pem}", opening_timeout_s=0.2)
@@ -358,7 +358,7 @@ def test_a_tls_handshake_that_is_begun_and_never_completed_ends(serve: Serve, tm
     assert server.counters["opening_timeouts"] == 1
 
 
-def test_new_connections_wait_for_a_node_that_does_not_serve_unless_it_turns_them_away(serve: Serve) -> None:
+def test_new_connections_wait_until_the_node_serves_or_rejects_them(serve: Serve) -> None:
     server = serve()
     with RawSocketClient(server.port) as before:
         before.shake_hands()
@@ -377,7 +377,7 @@ def test_new_connections_wait_for_a_node_that_does_not_serve_unless_it_turns_the
     assert server.counters["connections_refused_suspended"] == 1
 
 
-def test_who_finds_no_room_is_refused_at_once_and_let_in_when_there_is_some(serve: Serve) -> None:
+def test_a_client_over_the_limit_is_refused_at_once_and_accepted_later(serve: Serve) -> None:
     server = serve(descriptors=60, descriptors_reserved=58)  # but half are for clients in any case
     clients = [RawClient(server.port) for _ in range(30)]
     wait_for(lambda: in_reactor(lambda: len(server.listener._service.deadlines)) == 30)
@@ -395,7 +395,7 @@ def test_who_finds_no_room_is_refused_at_once_and_let_in_when_there_is_some(serv
 
 
 @pytest.mark.filterwarnings("ignore:Passing pyOpenSSL")  # Twisted does
-def test_who_is_refused_at_once_over_tls_leaves_no_error_behind(serve: Serve, tmp_path: Path) -> None:
+def test_refusing_a_tls_client_at_once_logs_no_error(serve: Serve, tmp_path: Path) -> None:
     pem = tmp_path / "server.pem"
     pem.write_bytes(self_signed())
     server = serve(f"ssl:0:interface=127.0.0.1:privateKey={pem}:certKey={pem}")
@@ -406,7 +406,7 @@ def test_who_is_refused_at_once_over_tls_leaves_no_error_behind(serve: Serve, tm
     wait_for(lambda: server.counters["connections_refused_suspended"] == 1)
 
 
-def test_who_is_one_too_many_is_told_so_in_the_words_of_its_transport(serve: Serve) -> None:
+def test_a_client_over_the_limit_gets_an_error_in_its_own_protocol(serve: Serve) -> None:
     server = serve(connections_max=3, address_connections_max=2)
     first, second = RawSocketClient(server.port), RawClient(server.port)
     first.shake_hands()
@@ -427,7 +427,7 @@ def test_who_is_one_too_many_is_told_so_in_the_words_of_its_transport(serve: Ser
     wait_for(lambda: in_reactor(lambda: len(server.listener._connection_limit)) == 0)
 
 
-def test_a_refused_client_that_says_nothing_is_cut_in_time(serve: Serve) -> None:
+def test_a_silent_refused_client_is_disconnected_in_time(serve: Serve) -> None:
     server = serve(connections_max=1, opening_timeout_s=0.3)
     with RawSocketClient(server.port) as first:
         first.shake_hands()
@@ -438,7 +438,7 @@ def test_a_refused_client_that_says_nothing_is_cut_in_time(serve: Serve) -> None
         assert first.read_json() == [1]
 
 
-def test_who_has_only_begun_to_connect_is_sent_away_and_open_connections_stay(serve: Serve) -> None:
+def test_unfinished_handshakes_are_refused_and_open_connections_stay(serve: Serve) -> None:
     server = serve()
     with (
         WebSocketClient(server.port) as web,
@@ -460,15 +460,13 @@ def test_who_has_only_begun_to_connect_is_sent_away_and_open_connections_stay(se
     assert server.counters["connections_refused_suspended"] == 2
 
 
-def test_a_port_in_use_is_a_start_error_with_a_sentence(serve: Serve) -> None:
+def test_a_port_in_use_gives_a_clear_start_error(serve: Serve) -> None:
     server = serve()
     with pytest.raises(StartError, match=rf"cannot listen on `tcp:{server.port}:interface=127.0.0.1`.*in use"):
         serve(f"tcp:{server.port}:interface=127.0.0.1")
 
 
-def test_a_unix_socket_in_a_folder_that_is_not_there_is_a_start_error_with_a_sentence(
-    serve: Serve, tmp_path: Path
-) -> None:
+def test_a_unix_socket_in_a_missing_directory_gives_a_clear_start_error(serve: Serve, tmp_path: Path) -> None:
     with pytest.raises(
         StartError, match=r"cannot listen on `unix:.*`: No such file or directory; create its directory"
     ):
@@ -476,7 +474,7 @@ def test_a_unix_socket_in_a_folder_that_is_not_there_is_a_start_error_with_a_sen
 
 
 @pytest.mark.parametrize("endpoint", ["nonsense", "tcp:many", "teleport:80"])
-def test_an_endpoint_that_cannot_be_understood_is_a_start_error(serve: Serve, endpoint: str) -> None:
+def test_an_invalid_endpoint_is_a_start_error(serve: Serve, endpoint: str) -> None:
     with pytest.raises(StartError, match=f"`{endpoint}` is not valid"):
         serve(endpoint)
 
@@ -499,7 +497,7 @@ def test_a_message_of_17_mib_is_refused_by_its_header_and_the_node_goes_on(serve
     assert server.counters["messages_too_large"] == 1
 
 
-def test_a_rawsocket_message_above_the_bound_ends_in_abort_and_the_end(serve: Serve) -> None:
+def test_an_oversized_rawsocket_message_causes_abort_and_close(serve: Serve) -> None:
     server = serve(message_bytes_max=MIB)
     with RawSocketClient(server.port) as raw:
         assert raw.shake_hands() == b"\x7f\xb1\x00\x00"
@@ -511,7 +509,7 @@ def test_a_rawsocket_message_above_the_bound_ends_in_abort_and_the_end(serve: Se
 
 
 @pytest.mark.parametrize("make", [WebSocketClient, RawSocketClient])
-def test_a_client_that_never_reads_is_cut_and_the_others_get_everything(serve: Serve, make: Any) -> None:
+def test_a_client_that_never_reads_is_disconnected_and_the_others_get_everything(serve: Serve, make: Any) -> None:
     server = serve(client_queue_bytes_max=MIB)
     data = b'"' + b"x" * 65_000 + b'"'
     with make(server.port) as slow, RawSocketClient(server.port) as quick:
@@ -542,7 +540,7 @@ def test_a_client_that_reads_late_gets_everything_in_order(serve: Serve) -> None
     assert server.counters["clients_cut_slow"] == 0
 
 
-def test_a_flood_of_pings_without_reading_is_cut(serve: Serve) -> None:
+def test_a_client_that_floods_pings_without_reading_is_disconnected(serve: Serve) -> None:
     server = serve(client_queue_bytes_max=64 * 1024)
     with RawSocketClient(server.port) as client:
         client.shake_hands()
@@ -555,7 +553,7 @@ def test_a_flood_of_pings_without_reading_is_cut(serve: Serve) -> None:
 # ---- pings
 
 
-def test_silent_clients_are_pinged_and_cut_and_answering_ones_stay(serve: Serve) -> None:
+def test_idle_clients_are_pinged_and_only_unresponsive_ones_are_disconnected(serve: Serve) -> None:
     server = serve(ping_interval_s=0.2, ping_timeout_s=0.4, busy_timeout_s=0.0)
     with (
         WebSocketClient(server.port) as web,
@@ -592,7 +590,7 @@ def test_abort_arrives_although_the_router_leaves_input_unread(serve: Serve, mak
         assert (message[0], message[2]) == (3, "wamp.error.protocol_violation")
 
 
-def test_finish_ends_a_websocket_with_1000_and_a_client_that_does_not_answer_in_time(serve: Serve) -> None:
+def test_finish_closes_a_websocket_with_1000_and_drops_a_client_that_does_not_answer(serve: Serve) -> None:
     server = serve(goodbye_timeout_s=0.3)
     with WebSocketClient(server.port) as polite, WebSocketClient(server.port) as deaf:
         polite.shake_hands()

@@ -57,14 +57,10 @@ class AuthorizationFailed(NotAuthorized):
 
 
 class NoSuchSubscription(WampError):
-    """The subscription does not exist, or belongs to another session."""
-
     uri = "wamp.error.no_such_subscription"
 
 
 class NoSuchRegistration(WampError):
-    """The registration does not exist, or belongs to another session."""
-
     uri = "wamp.error.no_such_registration"
 
 

@@ -287,7 +287,6 @@ class Counters:
         return self.values[name] + self._derived(name)
 
     def snapshot(self) -> dict[str, int]:
-        """Return a copy of all counters by name."""
         return {**self.values, **{name: self[name] for name in (*SUMS, *COUNTS)}}
 
     def _derived(self, name: str) -> int:

@@ -84,8 +84,6 @@ class PrincipalLookup(NamedTuple, Generic[P]):
 
 
 class PrincipalSource(Protocol[P]):
-    """A source of principals: the configuration or an authenticator."""
-
     @property
     def provider(self) -> str:
         """The value of WELCOME.Details.authprovider for these principals."""

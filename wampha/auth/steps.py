@@ -110,8 +110,6 @@ class RandomSource(msgspec.Struct, frozen=True):
 
 
 class SendChallenge(msgspec.Struct, frozen=True):
-    """Send CHALLENGE and wait for AUTHENTICATE."""
-
     method: str
     extra: Mapping[str, Any]
 

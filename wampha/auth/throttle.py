@@ -57,7 +57,6 @@ class Throttle:
         return max(0, math.ceil((1 - self.left(key, now, known=known)) * self._refill_s))
 
     def left(self, key: Hashable, now: float, *, known: bool = False) -> float:
-        """Return the number of tokens in the bucket."""
         if not self._burst:
             return math.inf
         return self._burst * (1 + known) - max(0.0, self._full_at.get(key, now) - now) / self._refill_s

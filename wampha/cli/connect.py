@@ -58,7 +58,6 @@ class _ReportsClose:
         return _explain(failure, unclean)
 
     def _rejection_reason(self) -> str:
-        """Return the server's reason for rejecting the WebSocket upgrade."""
         return _NO_REASON
 
 

@@ -17,8 +17,6 @@ _NAMESPACE: Final = Path("/proc/self/ns/pid")
 
 
 class RunningNode(NamedTuple):
-    """The process that runs a node directory."""
-
     pid: int
     same_namespace: bool  # if False, it runs in another container, and `pid` is not valid in this one
 
@@ -84,7 +82,6 @@ def _namespace() -> str:
 
 
 def running_node(directory: Path) -> RunningNode | None:
-    """Return the process that runs this node directory, or None."""
     try:
         with (directory / _NAME).open() as handle:
             try:

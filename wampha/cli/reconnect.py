@@ -6,6 +6,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+import attrs
 from twisted.internet import task
 
 from wampha.cli.connect import connect
@@ -34,20 +35,17 @@ class Backoff:
         self._next_s = FIRST_DELAY_S
 
 
+@attrs.define(eq=False, repr=False)
 class ReconnectingSession:
     """Keeps a session open, and calls `set_up` on each new session to subscribe or register."""
 
-    def __init__(
-        self, reactor: Any, target: Target, set_up: Callable[[Session], Awaitable[None]], *, reconnect: bool = True
-    ) -> None:
-        """`set_up` may raise SessionLost or CommandFailed."""
-        self._reactor: Final = reactor
-        self._target = target
-        self._set_up: Final = set_up
-        self._reconnect: Final = reconnect
-        self._backoff: Final = Backoff()
-        self._session: Session | None = None
-        self._ending = False
+    _reactor: Any
+    _target: Target
+    _set_up: Callable[[Session], Awaitable[None]]  # may raise SessionLost or CommandFailed
+    _reconnect: bool = attrs.field(default=True, kw_only=True)
+    _backoff: Backoff = attrs.field(init=False, factory=Backoff)
+    _session: Session | None = attrs.field(init=False, default=None)
+    _ending: bool = attrs.field(init=False, default=False)
 
     async def run(self) -> None:
         """Stay connected until `end` is called or this task is cancelled. Raises CommandFailed if it gives up."""

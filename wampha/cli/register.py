@@ -179,7 +179,6 @@ class _Callee:
         self._queue: Final[deque[tuple[Session, Any]]] = deque()  # queued invocations, oldest first
 
     async def set_up(self, session: Session, options: dict[str, Any]) -> None:
-        """Register the procedure on a new session."""
         session.on_invocation = lambda invocation: self._invoked(session, invocation)
         session.on_interrupt = lambda interrupt: self._interrupted(session, interrupt)
         try:

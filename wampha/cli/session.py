@@ -51,7 +51,6 @@ class ErrorReply(Exception):
         self.uri: Final = uri
 
     def as_failure(self) -> CommandFailed:
-        """Convert this error to CommandFailed with the matching exit status."""
         if self.uri in _PERMISSION_ERRORS:
             return CommandFailed(Exit.REFUSED, str(self))
         return CommandFailed(Exit.TIMEOUT if self.uri in _TIMEOUT_ERRORS else Exit.FAILED, str(self))

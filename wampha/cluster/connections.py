@@ -189,7 +189,6 @@ class _Acceptor(Factory):
         self._connections: Final = connections
 
     def logPrefix(self) -> str:  # noqa: N802 - Twisted's name
-        """Return the prefix for Twisted's log lines about the listening port."""
         return "the port for other nodes is"
 
     def buildProtocol(self, addr: IAddress | None) -> Link | None:  # noqa: N802 - Twisted's name

@@ -128,6 +128,7 @@ class Connector(Protocol):
         """Make one attempt to connect to the peer `name` at `address`."""
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class Contacts:
     """Tracks the addresses of peers, and runs a dialer for each peer and channel that this node must dial.
 
@@ -140,33 +141,25 @@ class Contacts:
     peer must not be able to request that proof.
     """
 
-    def __init__(
-        self,
-        *,
-        membership: Membership,
-        voters: Mapping[str, str],
-        clock: Clock,
-        rng: random.Random,
-        connections: Connector,
-        refusals: RefusalLog,
-        request_dials: bool = False,
-    ) -> None:
-        """`voters` maps names to `host:port`. `request_dials` enables dial requests, which need TLS."""
-        self._membership: Final = membership
-        self._request_dials: Final = request_dials
-        self._clock: Final = clock
-        self._rng: Final = rng
-        self._connections: Final = connections
-        self._refusals: Final = refusals
-        self._active = False
-        self._addresses: Final = dict(voters)  # peer -> host:port
-        self._dialers: Final[dict[tuple[str, Channel], Dialer]] = {}
-        # peer -> source host of its dial request, until a connection to it fails or closes
-        self._requested_from: Final[dict[str, str]] = {}
-        self._awaited: dict[str, int] = {}  # peer that must dial this node -> ticks without a link
+    _membership: Membership
+    _voters: Mapping[str, str]  # name -> host:port
+    _clock: Clock
+    _rng: random.Random
+    _connections: Connector
+    _refusals: RefusalLog
+    _request_dials: bool = False  # enables dial requests, which need TLS
+    _active: bool = attrs.field(init=False, default=False)
+    _addresses: dict[str, str] = attrs.field(init=False)  # peer -> host:port
+    _dialers: dict[tuple[str, Channel], Dialer] = attrs.field(init=False, factory=dict)
+    # peer -> source host of its dial request, until a connection to it fails or closes
+    _requested_from: dict[str, str] = attrs.field(init=False, factory=dict)
+    # peer that must dial this node -> ticks without a link
+    _awaited: dict[str, int] = attrs.field(init=False, factory=dict)
+
+    def __attrs_post_init__(self) -> None:
+        self._addresses = dict(self._voters)
 
     def start(self) -> None:
-        """Start dialling the voters that this node is responsible for dialling."""
         self._active = True
         for voter in sorted(self._membership.voters):
             self.keep_connected(voter)

@@ -149,7 +149,6 @@ def configuration_terms(voters: Sequence[str], election_timeout_s: float) -> str
 
 
 def refusal(reason: Refusal) -> bytes:
-    """Encode the frame that explains to the peer why it is refused."""
     return framed(_encode(Refused(reason.value)))
 
 

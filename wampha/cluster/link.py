@@ -200,7 +200,6 @@ class Link(Protocol):
             self.transport.write(hello)
 
     def refuse_plaintext(self) -> bytes:
-        """Refuse a peer that does not use TLS, and return the unencrypted reply for it."""
         self._events.on_refused(self, HandshakeRefused(Refusal.ENCRYPTION))
         self._mark_closed()
         return refusal(Refusal.ENCRYPTION)

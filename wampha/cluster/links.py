@@ -393,7 +393,6 @@ class Links:
         self._streams.update_behind()
 
     def schedule_flush(self) -> None:
-        """Make sure that `flush` runs by the end of this event-loop iteration."""
         if not self._flush_due and not self._flush_follows():
             self._flush_due = True
             self._clock.call_later(0, self._scheduled_flush)

@@ -205,7 +205,6 @@ class Streams:
         return settled
 
     def flush(self) -> None:
-        """Encode the queued messages and write them to their links."""
         if self._unflushed:
             streams = tuple(self._unflushed)
             self._unflushed.clear()

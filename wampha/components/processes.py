@@ -215,7 +215,6 @@ class ChildProcess:
             self._timer = self._clock.call_later(within_s, self._kill)
 
     def signal(self, number: int) -> None:
-        """Send a signal to the child's process group, if the child is running."""
         if self._run is not None:
             self._run.signal(number)
 

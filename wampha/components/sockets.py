@@ -95,7 +95,6 @@ class ComponentSockets:
         return ComponentSocket(str(path), port)
 
     def remove(self) -> None:
-        """Delete the directory with all its sockets."""
         if self._directory is not None:
             shutil.rmtree(self._directory, ignore_errors=True)
             self._directory = None

@@ -318,7 +318,6 @@ def _secret_files(document: Document) -> Iterator[Problem]:
 
 
 def world_readable_warning(name: str) -> str:
-    """Return the warning for a world-readable file that holds a secret."""
     return f"all users on this machine can read {name}; to prevent that, run: chmod o= {name}"
 
 

@@ -92,7 +92,6 @@ class Document:
             raise ConfigError(self._lines(self.problems), self.files)
 
     def warning_lines(self) -> tuple[str, ...]:
-        """Return all warnings as formatted lines, in file order."""
         return tuple(self._lines({place: f"warning: {message}" for place, message in self.warnings.items()}))
 
     def line(self, path: PathInFile) -> int:

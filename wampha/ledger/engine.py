@@ -124,7 +124,6 @@ class Engine:
 
     @property
     def installed(self) -> int:
-        """The number of snapshots that this node has installed."""
         return self._snapshots.installed
 
     @property

@@ -52,7 +52,6 @@ class MembershipProposals:
             self._propose_leave(owner)
 
     def stop(self) -> None:
-        """Cancel the timeout of a running `leave`."""
         if self._leave_timer:
             self._leave_timer.cancel()
 

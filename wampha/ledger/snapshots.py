@@ -154,8 +154,6 @@ class SnapshotSender:
 
 
 class SnapshotReceiver:
-    """Collects the pieces of one snapshot from one leader."""
-
     def __init__(self, leader: str, piece: Piece, sink: Sink) -> None:
         self._from: Final = (leader, piece.term, piece.snapshot)
         self.sink: Final = sink

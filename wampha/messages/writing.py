@@ -16,8 +16,6 @@ from wampha.messages.values import CBOR, JSON, MSGPACK, text_from_binary
 
 
 class _Layout(NamedTuple):
-    """The header layout of one message type."""
-
     header: Callable[[Any], tuple[Any, ...]]  # returns the header's elements; `attrgetter` is twice as slow
     details_at: int = 0  # the position of the details or options; 0 if there are none
     with_payload: bool = False

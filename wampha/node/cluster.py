@@ -234,7 +234,6 @@ class ClusterLayer:
         return self.links.flush
 
     def linked(self) -> bool:
-        """Return True if this node has a link to every other member."""
         members = {owner.name for owner in self.ledger.tables.up} - {self._name}
         return self.links is None or members.issubset(self.links.connected())
 

@@ -51,7 +51,6 @@ class ReloadResult:
 
     @property
     def done(self) -> bool:
-        """Return True if the file was accepted."""
         return not self.problems
 
     @property

@@ -143,5 +143,4 @@ class Notifier:
 
 
 def service_manager() -> ServiceManager | None:
-    """Return the service manager that started this process, or None."""
     return ServiceManager.of(os.environ, os.getpid())

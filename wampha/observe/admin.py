@@ -49,8 +49,6 @@ class NodeControl(Protocol):
 
 
 class Admin:
-    """A node's admin socket."""
-
     _log = Logger(namespace="wampha.admin")
 
     def __init__(

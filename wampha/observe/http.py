@@ -188,6 +188,5 @@ class Server(ServerFactory[Any]):
         self.channels[channel] = None
 
     def abort(self) -> None:
-        """Abort all connections."""
         for channel in tuple(self.channels):
             channel.abort()

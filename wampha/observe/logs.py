@@ -43,8 +43,6 @@ _KINDS_MAX: Final = 200  # kinds of lines tracked at once
 
 @attrs.define(eq=False, repr=False)
 class _Period:
-    """The current rate-limit period for one kind of line."""
-
     began: float
     lines: int = 0
     last: LogEvent = attrs.field(factory=dict)  # the last suppressed event

@@ -62,8 +62,6 @@ _Labelled = Iterable[tuple[tuple[str, ...], float]]
 
 
 class Reading(NamedTuple):
-    """The values for one scrape."""
-
     status: Mapping[str, Any]  # `Node.status`
     counters: Counters
     reactor_lag: Distribution

@@ -18,8 +18,6 @@ _Row = TypeVar("_Row")
 
 
 class ListQuery(NamedTuple):
-    """The parameters of a list request."""
-
     search: str  # casefolded; empty matches everything
     realm: str | None  # None matches all realms
     sort: str

@@ -52,8 +52,6 @@ class Who(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ListedSubscribers(msgspec.Struct, frozen=True, array_like=True):
-    """The subscribers of one subscription on one node."""
-
     count: int
     first: list[Who]
 

@@ -121,7 +121,6 @@ class Realms:
         return self._open(template.named(name)) if template is not None and self._exists_in_cluster(name) else None
 
     def dynamic(self) -> int:
-        """Return the number of dynamic realms in the cluster."""
         return len(self._recount())
 
     def _open(self, rules: RealmRules) -> Realm:

@@ -86,8 +86,6 @@ class _Routes:
 
 
 class _Registrations:
-    """Reads registration rows and builds the commands that change them."""
-
     @staticmethod
     def have(tables: Tables, owner: Owner, key: RowKey) -> TableRow | None:
         registration = tables.registration(key.realm, key.match, key.uri)

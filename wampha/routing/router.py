@@ -206,7 +206,6 @@ class Router:
     # ---- the ledger
 
     def applied(self, changes: Sequence[Any]) -> None:
-        """Pass the changes of an applied log batch to all parts of the router."""
         if not _SESSION_ENDING_CHANGES.isdisjoint(map(type, changes)):  # a fast check, since a batch can be very large
             for change in changes:
                 if type(change) is NodeGone:
@@ -233,7 +232,6 @@ class Router:
         self._read_index.applied()
 
     def on_safe_advanced(self) -> None:
-        """Send the acknowledgements that became due because all possible lease holders applied more (rule 22)."""
         self._rows.notify_confirmed()
         self._session_updates.notify_safe()
         self._event_store_writer.notify_confirmed()
@@ -251,7 +249,6 @@ class Router:
             self._questions.retry(serving=True)
 
     def fenced(self, reason: str) -> None:
-        """End all sessions and drop their state, since this incarnation is dead (rule 4)."""
         self._rows.reset()
         self.singletons.reset()
         self._session_registry.reset()

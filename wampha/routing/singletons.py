@@ -91,7 +91,6 @@ class Singletons:
 
     @property
     def is_only_node(self) -> bool:
-        """True if no other node is up."""
         return len(self._ledger.tables.up) <= 1
 
     def home(self, name: str) -> str | None:

@@ -79,7 +79,6 @@ class Archive:
         self.histories: Final[dict[tuple[str, str], History]] = {}  # by (match, topic) of the configured pattern
 
     def has_events(self) -> bool:
-        """Return True if the realm has any retained event or history event."""
         return bool(self.retained) or any(history.events for history in self.histories.values())
 
     def retain(self, stored: StoredEvent, topics_max: int, bytes_max: int) -> bool:
@@ -160,7 +159,6 @@ class EventTable:
         self.handled: Final[dict[Owner, Handled]] = {}
 
     def of(self, realm: str) -> Archive | None:
-        """Return the realm's archive, or None if the realm never had one."""
         return self.archives.get(realm)
 
     def realms(self) -> Iterator[str]:

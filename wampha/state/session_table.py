@@ -84,8 +84,6 @@ class Testaments(msgspec.Struct, frozen=True):
 
 
 class Load(msgspec.Struct, frozen=True, gc=False):
-    """The number and total size of a set of testaments."""
-
     count: int = 0
     bytes: int = 0  # approximate
 
@@ -108,8 +106,6 @@ _NO_LOAD: Final = Load()
 
 
 class SessionTable:
-    """The sessions of the whole cluster."""
-
     __slots__ = ("_killed", "_loads", "_owned", "_realms", "_reported", "_rows", "_testaments", "locks")
 
     def __init__(self) -> None:

@@ -82,7 +82,6 @@ class Encoder:
         return self._owners(route) if former is None else former
 
     def piece(self) -> bytes | None:
-        """Encode and return the next piece, or return None after the last one."""
         piece = next(self._pieces, None)
         if piece is None:
             self.stop()

@@ -167,8 +167,6 @@ class TestamentsPiece(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class TestamentSection(Section):
-    """The testaments of all sessions, one per row."""
-
     piece = TestamentsPiece
     rows_max = 16  # each can be as large as `testament_bytes_max`
 

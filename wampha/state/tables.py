@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, TypeVar
 
+import attrs
 import msgspec
 
 from wampha.names.patterns import PatternIndex
@@ -69,41 +70,22 @@ class Registration(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return None
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class Tables:
-    """The complete replicated state."""
-
-    __slots__ = (
-        "_places",
-        "cookies",
-        "dead",
-        "kept",
-        "leader",
-        "newest",
-        "nodes",
-        "number",
-        "previous_leader",
-        "registrations",
-        "routes",
-        "session_table",
-        "term",
-        "up",
-    )
-
-    def __init__(self) -> None:
-        self.term = 0
-        self.leader = ""
-        self.previous_leader = ""
-        self.newest = 1  # the newest command version applied; a node must be able to read it to join
-        self.up: dict[Owner, int] = {}  # live incarnation -> the log index of its `Up`
-        self.nodes: dict[Owner, NodeRow] = {}  # the same keys as `up`
-        self.number: dict[Owner, int] = {}  # live incarnation -> number of its last applied command (rule 30)
-        self.dead: dict[int, None] = {}  # the last DEAD_MAX dead incarnations, oldest first
-        self.session_table = SessionTable()
-        self.routes: dict[str, PatternIndex[Route]] = {}  # by realm; a realm without routes has no entry
-        self.registrations: dict[str, PatternIndex[Registration]] = {}  # by realm; an empty realm has no entry
-        self.kept = EventTable()
-        self.cookies = Cookies()
-        self._places: dict[int, tuple[str, str, str]] = {}  # id of a route or registration -> (realm, match, URI)
+    term: int = 0
+    leader: str = ""
+    previous_leader: str = ""
+    newest: int = 1  # the newest command version applied; a node must be able to read it to join
+    up: dict[Owner, int] = attrs.Factory(dict)  # live incarnation -> the log index of its `Up`
+    nodes: dict[Owner, NodeRow] = attrs.Factory(dict)  # the same keys as `up`
+    number: dict[Owner, int] = attrs.Factory(dict)  # live incarnation -> number of its last applied command (rule 30)
+    dead: dict[int, None] = attrs.Factory(dict)  # the last DEAD_MAX dead incarnations, oldest first
+    session_table: SessionTable = attrs.Factory(SessionTable)
+    routes: dict[str, PatternIndex[Route]] = attrs.Factory(dict)  # by realm; a realm without routes has no entry
+    registrations: dict[str, PatternIndex[Registration]] = attrs.Factory(dict)  # by realm; an empty realm has no entry
+    kept: EventTable = attrs.Factory(EventTable)
+    cookies: Cookies = attrs.Factory(Cookies)
+    _places: dict[int, tuple[str, str, str]] = attrs.Factory(dict)  # route or registration id -> (realm, match, URI)
 
     def readable(self) -> int:
         """Return the newest command version that all live nodes can read. Newer commands are refused."""

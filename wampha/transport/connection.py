@@ -489,14 +489,12 @@ class ClientConnection:
         return client_certificate(self.transport) if client is None or client.encrypted is None else None
 
     def channel_data(self, binding: str) -> bytes:
-        """Return the TLS channel binding data of the given type. Raises SessionRefused."""
         return channel_data(self.transport, binding)
 
     def subprotocol(self) -> str:
         return f"wamp.2.{self._serializer.SERIALIZER_ID}" if self._serializer else ""
 
     def connection_details(self) -> Mapping[str, Any]:
-        """Return the transport details for authenticators and authorizers."""
         if self._details is None:
             assert self._serializer is not None, "the opening handshake must be complete"
             self._details = connection_details(
@@ -515,7 +513,6 @@ class ClientConnection:
         return None if self._cookie is None else self._cookie.value
 
     def cookie(self) -> BrowserCookie | None:
-        """Return the browser's cookie if the listener allows logins by cookie."""
         cookies = self.service.cookies
         return self._cookie if cookies is not None and cookies.allows_login else None
 

@@ -207,7 +207,6 @@ class _UniversalFactory(Factory):
         return ProtocolDetector(self._service, self._connection_limit, self, full)
 
     def rejects(self) -> bool:
-        """Return True, and count it, if a new connection must be closed at once."""
         return self._is_suspended() or not (self._descriptors.has_room_for_sessions or self._descriptors.has_place())
 
     def _is_suspended(self) -> bool:
@@ -222,7 +221,6 @@ class _UniversalFactory(Factory):
 
 
 def with_backlog(endpoint_string: str) -> str:
-    """Add a large listen backlog to an endpoint string that does not set one."""
     kind, *arguments = re.split(r"(?<!\\):", endpoint_string)
     named = [argument for argument in arguments if "=" in argument]
     positional = len(arguments) - len(named)
@@ -336,7 +334,6 @@ class Listener:
             self._service.reactor.callLater(0, self._refuse_some, opening)
 
     def abort(self) -> None:
-        """Drop all connections at once."""
         for connection in self._connections():
             cast(Any, connection).abort()
 

@@ -58,7 +58,6 @@ class Listeners:
 
     @property
     def open_to_clients(self) -> bool:
-        """Return True if every port is bound."""
         return self._state is State.OPEN
 
     def bind_now(self, *, keep: bool) -> None:
@@ -105,7 +104,6 @@ class Listeners:
         return defer.DeferredList([port.drain() for port in self._listeners])
 
     def abort(self) -> None:
-        """Drop all connections at once."""
         for port in self._listeners:
             port.abort()
 

@@ -393,7 +393,6 @@ class LongPollConnection(ClientConnection):
             self.abort(f"it requested the same messages {self.transport.repeated} times")
 
     def forget(self, fetch: Fetch) -> None:
-        """Forget a request whose connection closed."""
         self.transport.forget(fetch)
 
     def unreached(self) -> None:
@@ -424,7 +423,6 @@ class LongPollConnection(ClientConnection):
         return frame[_PREFIX : _PREFIX + bytes_max]
 
     def recall_written(self, unwanted: Unwanted) -> int:
-        """Remove unwanted messages from the mailbox. Return their number."""
         removed: int = self.transport.recall(unwanted)
         return removed
 
@@ -482,7 +480,6 @@ class LongPollConnection(ClientConnection):
 
 
 def separator_of(subprotocol: Subprotocol) -> bytes | None:
-    """Return the `separator` argument of `Mailbox` for a subprotocol."""
     if subprotocol.batching is None:
         return None
     return b"" if subprotocol.serializer.BINARY else SEPARATOR

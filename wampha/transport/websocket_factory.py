@@ -38,5 +38,4 @@ class WebSocketFactory(WampWebSocketServerFactory):
             self.protocol = service.compression.connection
 
     def has(self, path: str) -> bool:
-        """Return True if this factory serves WAMP at `path`."""
         return self._anywhere or (path.rstrip("/") or "/") in PATHS

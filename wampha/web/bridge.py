@@ -67,7 +67,6 @@ class Bridge(JsonPost):
 
     @property
     def timeout_s(self) -> float:
-        """The time that a request waits for the router's reply."""
         raise NotImplementedError
 
     def send_reply(self, request: Any, reply: Reply) -> None:

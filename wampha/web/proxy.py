@@ -83,7 +83,6 @@ class ReverseProxy(Resource):
         self.context.descriptors.give_back()
 
     def agent_for(self, pool: Any) -> Any:
-        """Return an agent that connects to the backend through this pool."""
         return Agent(self.context.reactor, connectTimeout=_CONNECT_S, pool=pool)
 
     def forward(self, request: Any, body: Any) -> Any:

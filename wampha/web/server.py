@@ -108,7 +108,6 @@ class WebServer(server.Site):
         self.protocol: Any = partial(Channel, self, service)
 
     def choose(self, data: bytes) -> Any:
-        """Return the protocol factory for a connection that starts with `data`."""
         head = _HEAD.match(data)
         if head is not None and data.endswith(_HEAD_END) and _UPGRADE.search(data):
             try:
@@ -130,7 +129,6 @@ class WebServer(server.Site):
         return getChildForRequest(route.resource, request)
 
     def log(self, request: Any) -> None:
-        """Log a finished request if the listener has `access_log` enabled."""
         if self._logs_requests:
             access_log.log_request(request, self.service.reactor.seconds())
 

@@ -85,7 +85,6 @@ class _ClientEnd(_End):
         """Do nothing: the client and the backend manage their own timeouts."""
 
     def finish(self) -> None:
-        """Close the connection after sending the buffered data."""
         self.transport.unregisterProducer()
         self.transport.loseConnection()
 

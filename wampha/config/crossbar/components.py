@@ -49,7 +49,6 @@ class Components:
     _names: Names
 
     def of_worker(self, worker: Part) -> Iterator[dict[str, Any]]:
-        """Yield the converted components of a router, container or guest worker."""
         for result, part in self._of_worker(worker):
             # Run one instance per cluster: they were written for a single router, and their registrations would
             # conflict.

@@ -99,8 +99,6 @@ class AnonymousAccess(NamedTuple):
 
 
 class Transports:
-    """The converter for the transports of all routers."""
-
     def __init__(self, known: Known, relocation: Relocation) -> None:
         self.anonymous_access: Final[dict[str, dict[str | None, AnonymousAccess]]] = {}
         self._known: Final = known

@@ -76,7 +76,6 @@ class Part:
         return value
 
     def strings(self, key: str) -> list[str]:
-        """Take a list and return the strings in it."""
         return [each for each in self.take(key, (list, tuple), ()) if isinstance(each, str)]
 
     def secret(self, key: str) -> Any:
@@ -105,7 +104,6 @@ class Part:
                 self.notes.skip(path, f"has the wrong type: {type(data).__name__}", missing=True)
 
     def named_parts(self, key: str) -> Iterator[tuple[str, Part]]:
-        """Take a mapping and yield (name, section) for each entry."""
         outer = self.part(key)
         for name in outer or ():
             assert outer is not None

@@ -53,7 +53,6 @@ class WorkerCounts:
         self._fence: Final = threading.Lock()
 
     def publish(self, key: bytes, count: int) -> None:
-        """Set this worker's count for `key`."""
         row, mark = self._locate(key)
         start = self._own + row
         marks = [entry >> _COUNT_BITS for entry in self._entries[start : start + _ROW_ENTRIES_MAX]]
@@ -63,7 +62,6 @@ class WorkerCounts:
                 self._entries[start + marks.index(wanted)] = mark << _COUNT_BITS | count if count else 0
 
     def elsewhere(self, key: bytes) -> int:
-        """Return the sum of the other workers' counts for `key`."""
         row, mark = self._locate(key)
         return sum(
             entry & _COUNT_MASK

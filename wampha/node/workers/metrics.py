@@ -33,8 +33,6 @@ class MetricsRequest(Question, frozen=True, tag="FiguresOf"):
 
 
 class WorkerMetrics(msgspec.Struct, frozen=True, array_like=True):
-    """The metrics of a single worker."""
-
     status: dict[str, Any]
     sessions: list[tuple[str, str, str, int]]
     totals: dict[str, float]  # cumulative values

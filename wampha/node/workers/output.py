@@ -70,7 +70,6 @@ class WorkerOutput:
             self._unfinished[descriptor] = rest
 
     def end(self) -> None:
-        """Write incomplete lines after the process has exited."""
         for line in self._unfinished.values():
             self._write(line)
         self._unfinished.clear()

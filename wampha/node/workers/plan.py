@@ -54,7 +54,6 @@ class Worker:
 
     @property
     def serves(self) -> bool:
-        """Return True if this worker accepts clients, and False if it only votes."""
         return self.number <= self.count
 
     @property

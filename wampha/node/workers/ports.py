@@ -50,8 +50,6 @@ def share(reactor: Any, endpoints: Iterable[str], paths: Mapping[str, int]) -> N
 
 
 class _PathPort(unix.Port):
-    """A Unix port whose socket other processes share."""
-
     _shouldShutdown = False  # noqa: N815 - Twisted's name
 
     def connectionLost(self, reason: Any) -> None:  # noqa: N802 - Twisted's name

@@ -227,7 +227,6 @@ class WorkersService(Service):
         return all(process.reports.ready for process in self._processes if process.worker.serves)
 
     def condition(self) -> str:
-        """Return a short status line for the service manager."""
         serving = [process for process in self._processes if process.worker.serves]
         others = [process for process in serving if not process.reports.ready]
         if (together := merge_conditions([process.reports.condition for process in serving])) is not None:

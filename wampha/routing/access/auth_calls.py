@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
 
+import attrs
 import msgspec
 
 from wampha.auth.steps import CallProcedure, ProcedureResult
@@ -61,25 +62,20 @@ _Procedure = tuple[str, str]  # realm, URI
 _OnResult = Callable[[ProcedureResult], None]
 
 
+@attrs.define(eq=False, repr=False)
 class AuthCall:
     """A call of an authenticator or authorizer. `on_result` runs once, unless the call is withdrawn first."""
 
-    __slots__ = ("_on_result", "ask", "error", "is_login", "losses", "may_wait", "open", "queues", "seen", "timer")
-
-    def __init__(
-        self, ask: CallProcedure, on_result: _OnResult, *, is_login: bool = False, may_wait: bool = True
-    ) -> None:
-        """A login withdraws its call when it times out. With `may_wait`, the call is queued if no callee takes it."""
-        self.ask: Final = ask
-        self.is_login: Final = is_login
-        self.may_wait = may_wait
-        self.open = True
-        self.error = ""  # the URI of the error that last queued the call
-        self.losses = 0  # callees that were lost during this call
-        self.seen = 0  # the log index of the newest callee at the last attempt
-        self.timer: StallTolerantTimer | None = None  # starts when the call is first queued
-        self.queues: Sequence[dict[AuthCall, None]] = ()  # the queues that the call is in
-        self._on_result = on_result
+    ask: CallProcedure
+    _on_result: _OnResult
+    is_login: bool = attrs.field(default=False, kw_only=True)  # a login withdraws its call when it times out
+    may_wait: bool = attrs.field(default=True, kw_only=True)  # queue the call if no callee takes it
+    open: bool = attrs.field(init=False, default=True)
+    error: str = attrs.field(init=False, default="")  # the URI of the error that last queued the call
+    losses: int = attrs.field(init=False, default=0)  # callees that were lost during this call
+    seen: int = attrs.field(init=False, default=0)  # the log index of the newest callee at the last attempt
+    timer: StallTolerantTimer | None = attrs.field(init=False, default=None)  # starts when the call is first queued
+    queues: Sequence[dict[AuthCall, None]] = attrs.field(init=False, default=())  # the queues that the call is in
 
     @property
     def cause(self) -> str:

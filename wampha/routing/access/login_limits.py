@@ -47,8 +47,6 @@ class Attempt:
 
 
 class LoginLimits:
-    """The failure counts and login attempts of one process."""
-
     def __init__(self, ports: Ports) -> None:
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters

@@ -208,7 +208,6 @@ def _prefix_of(permission: Permission) -> str:
 
 
 def _literal(wildcard: str) -> str:
-    """Return the part of a wildcard pattern before its first wildcard."""
     components = wildcard.split(".")
     if "" not in components:
         return wildcard

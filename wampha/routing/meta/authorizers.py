@@ -23,8 +23,6 @@ class Forget(Question, frozen=True, tag="Forget"):
 
 
 class AuthorizerApi:
-    """Clears cached authorizer decisions on all nodes."""
-
     def __init__(
         self, *, realms: Mapping[str, Realm], cluster_queries: ClusterQueries, policy_reload: PolicyReload
     ) -> None:

@@ -33,8 +33,6 @@ CLEAR: Final = "wampha.retained.clear"
 
 
 class RetainedApi:
-    """Lists and clears the retained events of a realm."""
-
     def __init__(self, ports: Ports, *, realm: Realm) -> None:
         self._realm: Final = realm
         self._ledger: Final = ports.ledger

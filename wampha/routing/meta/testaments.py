@@ -30,8 +30,6 @@ from wampha.state.session_updates import DESTROYED, SCOPES, Bequeath, Flush, Tes
 
 
 class TestamentApi:
-    """Stores and publishes testaments for all realms."""
-
     def __init__(self, ports: Ports, *, realms: Mapping[str, Realm], session_updates: SessionUpdates) -> None:
         self._realms: Final = realms
         self._session_updates: Final = session_updates

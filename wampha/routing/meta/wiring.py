@@ -93,7 +93,6 @@ class MetaApis:
         }
 
     def offer(self, realm: Realm) -> None:
-        """Register the meta procedures in a new realm."""
         self._cluster.offer(realm.procedures)
         history = HistoryApi(self._ports, realm=realm)
         realm.procedures.add(GET_EVENTS, history.get_events)

@@ -31,8 +31,6 @@ class Publication(msgspec.Struct):
 
 
 class PublisherQueue:
-    """The queued publications of one session."""
-
     __slots__ = ("_bytes", "_full", "_queue")
 
     def __init__(self) -> None:

@@ -272,7 +272,6 @@ class SessionOutbox:
 
     @property
     def held(self) -> int:
-        """The number of queued messages."""
         return len(self._waiting_messages)
 
     @property

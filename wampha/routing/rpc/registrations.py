@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 
+import attrs
+
 from wampha.errors import (
     InvalidArgument,
     NoSuchRegistration,
@@ -37,40 +39,27 @@ from wampha.state.tables import Registration
 _WITHDRAWN_MAX: Final = 500  # registrations of a closed session that are removed per event-loop iteration
 
 
+@attrs.define(eq=False, repr=False, weakref_slot=False)
 class Offer:
     """A session's registration of a procedure, pending or active."""
 
-    __slots__ = (
-        "_offers",
-        "discloses",
-        "examined",
-        "id",
-        "key",
-        "never_reroutes",
-        "pending_request",
-        "plain",
-        "row",
-        "session",
-        "slots",
-        "terms",
-    )
+    _offers: Offers
+    key: RowKey
+    session: Session
+    terms: RegistrationTerms
+    discloses: bool = attrs.field(kw_only=True)  # its INVOCATIONs identify the caller
+    plain: bool = attrs.field(init=False)  # INVOCATIONs need no extra details
+    never_reroutes: bool = attrs.field(init=False)  # its calls are never rerouted, except from the queue for a slot
+    slots: ConcurrencySlots | None = attrs.field(init=False, default=None)  # None without a concurrency limit
+    row: Registration | None = attrs.field(init=False, default=None)  # the latest table row that contained this offer
+    id: int = attrs.field(init=False, default=0)  # the registration id; 0 until REGISTERED was queued
+    pending_request: PendingRequest | None = attrs.field(init=False, default=None)
+    examined: bool = attrs.field(init=False, default=False)  # True once the conflicting callees were probed
 
-    def __init__(
-        self, offers: Offers, key: RowKey, session: Session, terms: RegistrationTerms, *, discloses: bool
-    ) -> None:
-        self._offers: Final = offers
-        self.key: Final = key
-        self.session: Final = session
-        self.terms: Final = terms
-        self.discloses: Final = discloses  # its INVOCATIONs identify the caller
-        self.plain: Final = not discloses and key.match == EXACT  # INVOCATIONs need no extra details
-        # A call to this callee is never rerouted, except from the queue for a concurrency slot.
-        self.never_reroutes: Final = not (terms.repeatable or session.features.callee_reroutes or session.resumable)
-        self.slots: ConcurrencySlots | None = None  # None without a concurrency limit
-        self.row: Registration | None = None  # the latest table row that contained this offer
-        self.id = 0  # the registration id; 0 until REGISTERED was queued
-        self.pending_request: PendingRequest | None = None
-        self.examined = False  # True once the conflicting callees were probed
+    def __attrs_post_init__(self) -> None:
+        session = self.session
+        self.plain = not self.discloses and self.key.match == EXACT
+        self.never_reroutes = not (self.terms.repeatable or session.features.callee_reroutes or session.resumable)
 
     def is_pending(self) -> bool:
         return self.id == 0

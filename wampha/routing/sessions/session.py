@@ -338,7 +338,6 @@ class ConcurrencySlots:
         self._freed()
 
     def hand_out(self) -> None:
-        """Give all free slots to queued calls."""
         self._freed()
 
     def close(self) -> None:

@@ -40,7 +40,7 @@ def test_undisturbed_bystanders_keep_working(standing: Company) -> None:
 
 def test_a_disconnected_bystander_is_noticed() -> None:
     company = Company()
-    company.ana.transport.protocol.abort()
+    company.ana.transport.protocol.force_close()
     with pytest.raises(AssertionError, match="cut off"):
         company.check()
 

@@ -65,7 +65,7 @@ class ListenerPort(Protocol):
 
     def stop(self) -> defer.Deferred[Any]: ...
 
-    def abort(self) -> None: ...
+    def force_close(self) -> None: ...
 
 
 class PrivateListeners(Protocol):
@@ -110,7 +110,7 @@ class ComponentSocket:
     def close(self) -> None:
         """Stop listening, and abort the socket's connections."""
         self._port.stop()
-        self._port.abort()
+        self._port.force_close()
 
 
 def private_directory(parent: str | None = None) -> str:

@@ -77,7 +77,7 @@ class Shutdown:
             self._warn("{name} stops before other nodes confirmed its last messages, which may be lost")
         if not (yield self._wait_until(close_end, _as_deferred(self._ledger.leave), drained)):
             self._warn("{name} timed out leaving the cluster or closing a client connection, and stops anyway")
-        self._listeners.abort()
+        self._listeners.force_close()
         self._ledger.stop()
         yield self._wait_until(end, self._links.stop() if self._links else defer.succeed(None))
         self._log.info("{name} has stopped", name=self._name)

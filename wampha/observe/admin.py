@@ -136,7 +136,7 @@ class Admin:
         self._stopped = True
         if self._check_timer is not None and self._check_timer.active():
             self._check_timer.cancel()
-        self._server.abort()
+        self._server.force_close()
         port, self._port = self._port, None
         return stop_listening(port) if port else defer.succeed(None)
 

@@ -145,7 +145,7 @@ class _Channel(HttpChannel):
     factory: Any
     requestFactory = _Request  # noqa: N815 - Twisted's name
     timeOut: Any = IDLE_S  # noqa: N815 - Twisted's name
-    timeoutConnection = HttpChannel.abort  # noqa: N815 - Twisted's version logs each timeout
+    timeoutConnection = HttpChannel.force_close  # noqa: N815 - Twisted's version logs each timeout
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
         self.factory.add(self)
@@ -184,9 +184,9 @@ class Server(ServerFactory[Any]):
             self.counters.add("monitoring_connections_displaced")
             oldest = next(iter(self.channels))
             del self.channels[oldest]  # it closes later, and more connections may arrive first
-            oldest.abort()
+            oldest.force_close()
         self.channels[channel] = None
 
-    def abort(self) -> None:
+    def force_close(self) -> None:
         for channel in tuple(self.channels):
-            channel.abort()
+            channel.force_close()

@@ -246,7 +246,7 @@ class Monitor:
         self._history.stop()
         if self._server is None:
             return defer.succeed(None)
-        self._server.abort()
+        self._server.force_close()
         port, self._port = self._port, None
         return stop_listening(port) if port else defer.succeed(None)
 

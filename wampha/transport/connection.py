@@ -171,7 +171,7 @@ class ClientConnection:
     def failed(self) -> None:
         """Log the current exception and drop the connection, since the next message's start is no longer known."""
         self._log.failure("internal error while handling input from {client}", client=self.describe())
-        self.abort("internal error while handling its input")
+        self.force_close("internal error while handling its input")
 
     def _hold(self, data: bytes) -> None:
         self._held += (data,)
@@ -344,9 +344,9 @@ class ClientConnection:
             if self._age >= deadlines.ping:
                 self._check_liveness(deadlines)
         elif self.phase is Phase.OPENING and self._age > deadlines.opening and deadlines.may_abort():
-            self._abort_for("opening_timeouts", None)
+            self._force_close_for("opening_timeouts", None)
         elif self.phase is Phase.CLOSING and self._age == deadlines.closing + 1:
-            self._abort_for("close_timeouts", None)
+            self._force_close_for("close_timeouts", None)
 
     def _check_liveness(self, deadlines: Deadlines) -> None:
         """Check a client that was silent for `ping_interval_s`: ping it, and disconnect it if it stays unresponsive."""
@@ -364,7 +364,7 @@ class ClientConnection:
         if self.outbox.made_progress():  # it reads slowly; our ping may be queued behind megabytes
             self._age = deadlines.ping
         elif deadlines.may_abort():
-            self._abort_for("clients_cut_silent", reason, reachable=False)
+            self._force_close_for("clients_cut_silent", reason, reachable=False)
         else:
             self._age -= 1  # try again on the next tick
 
@@ -393,7 +393,7 @@ class ClientConnection:
             if not deadlines.may_abort():
                 self.service.reactor.callLater(deadlines.step_s, self.on_probe_result, False)
                 return
-            self._abort_for("clients_cut_silent", NO_TCP_RESPONSE, reachable=False)
+            self._force_close_for("clients_cut_silent", NO_TCP_RESPONSE, reachable=False)
         callbacks, self._probe_callbacks = self._probe_callbacks or [], None
         if self.phase is Phase.OPEN:
             enable_keepalive(self.transport, interval_s=deadlines.ping_interval_s, timeout_s=deadlines.ping_timeout_s)
@@ -402,10 +402,10 @@ class ClientConnection:
         for callback in callbacks:
             callback(self.phase is Phase.OPEN)
 
-    def _abort_for(self, counter: str, reason: str | None, *, reachable: bool = True) -> None:
+    def _force_close_for(self, counter: str, reason: str | None, *, reachable: bool = True) -> None:
         self.service.counters.add(counter)
         if reachable or self.outbox.slow:
-            self.abort(reason)
+            self.force_close(reason)
             return
         # Close without a reset, so that TCP retransmits. If the network returns, even a passive client notices.
         self.ending = Ending(EndReason.CUT, message=reason)
@@ -442,7 +442,7 @@ class ClientConnection:
             self.service.lease_gate.forget(self)
             self.service.reactor.callLater(0, self.resume)
 
-    def abort(self, why: str | None = None) -> None:
+    def force_close(self, why: str | None = None) -> None:
         """Drop the connection at once and discard queued data. `why` is the reason for the log."""
         if why is not None:
             self.ending = Ending(EndReason.CUT, message=why)

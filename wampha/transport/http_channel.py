@@ -36,7 +36,7 @@ class HttpChannel(http.HTTPChannel):
         """Drop all further input, and close the connection after the current response."""
         self._ignores_input, self.persistent = True, False
 
-    def abort(self) -> None:
+    def force_close(self) -> None:
         self.transport.abortConnection()
 
     def lineReceived(self, line: bytes) -> None:  # noqa: N802 - Twisted's name

@@ -169,7 +169,7 @@ class ProtocolDetector(OpeningConnection):
         self._age += 1
         if self._age > self._service.deadlines.opening and not has_unread_data(self.transport):
             self._service.counters.add("opening_timeouts")
-            self.abort()
+            self.force_close()
 
 
 class _Refused(Protocol):
@@ -329,13 +329,13 @@ class Listener:
             connection = cast(Any, opening.popleft())
             if connection.opening:
                 self._service.counters.add("connections_refused_suspended")
-                connection.abort()
+                connection.force_close()
         if opening:
             self._service.reactor.callLater(0, self._refuse_some, opening)
 
-    def abort(self) -> None:
+    def force_close(self) -> None:
         for connection in self._connections():
-            cast(Any, connection).abort()
+            cast(Any, connection).force_close()
 
     def drain(self) -> defer.Deferred[None]:
         """Close all connections after their queued data, within `goodbye_timeout_s`. Then fire the Deferred."""

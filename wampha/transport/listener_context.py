@@ -72,10 +72,10 @@ class OpeningConnection(TwistedProtocol):
     opening = True
     _age = 0
 
-    def abort(self) -> None:
+    def force_close(self) -> None:
         cast(Any, self.transport).abortConnection()
 
-    finish = abort
+    finish = force_close
 
 
 class Router(Protocol):

@@ -103,9 +103,9 @@ class Listeners:
         """Close all connections after their queued data, within `goodbye_timeout_s`. Then fire the Deferred."""
         return defer.DeferredList([port.drain() for port in self._listeners])
 
-    def abort(self) -> None:
+    def force_close(self) -> None:
         for port in self._listeners:
-            port.abort()
+            port.force_close()
 
     # ---- opening
 

@@ -58,7 +58,7 @@ class OutboxConnection(Protocol):
 
     def recall_written(self, unwanted: Unwanted) -> int: ...
 
-    def abort(self, why: str | None = None) -> None: ...
+    def force_close(self, why: str | None = None) -> None: ...
 
     def on_drained(self) -> None: ...
 
@@ -105,7 +105,7 @@ class ClientOutbox:
             self._connection.unsendable(message, problem)
         except Exception:  # the router relies on `send` never raising
             _log.failure("internal error while encoding a message for {client}", client=self.describe())
-            self._connection.abort()
+            self._connection.force_close()
         else:
             self.write(frame)
 
@@ -248,7 +248,9 @@ class ClientOutbox:
         if publish is not None:
             self._slow.later(partial(publish, ON_SLOW, {"waiting": waiting, "limit": limit}))
         self.drop()
-        self._slow.later(partial(self._connection.abort, f"it does not read, and {waiting} bytes are queued for it"))
+        self._slow.later(
+            partial(self._connection.force_close, f"it does not read, and {waiting} bytes are queued for it")
+        )
 
     def report_dropped(self, count: int) -> None:
         publish = self._connection.slow_announcer()
@@ -268,7 +270,7 @@ class ClientOutbox:
     def failed(self) -> None:
         """Log the current exception and drop the connection, since it is unknown what the client has received."""
         _log.failure("internal error while writing to {client}", client=self.describe())
-        self._connection.abort()
+        self._connection.force_close()
 
     def close(self) -> None:
         """End our side of the stream after the queued data. The peer's close or the closing timeout follows."""

@@ -125,7 +125,7 @@ class _HeaderReader(OpeningConnection):
         """Count the connection as the proxy's."""
         self.refusal = self._connection_limit.enter(cast(Any, self.transport).getPeer(), proxy=True)
         if self.refusal == "":
-            self.abort()
+            self.force_close()
         else:
             self._service.deadlines.add(self)
 
@@ -138,7 +138,7 @@ class _HeaderReader(OpeningConnection):
         except ForwardingError as problem:
             self._done = True
             self._proxies.refused(self.transport, problem)
-            self.abort()
+            self.force_close()
             return
         if header is not None:
             self._hand_over(*header)
@@ -172,7 +172,7 @@ class _HeaderReader(OpeningConnection):
             self._done = True
             self._service.counters.add("opening_timeouts")
             self._proxies.refused(self.transport, ForwardingError("no complete PROXY header within opening_timeout_s"))
-            self.abort()
+            self.force_close()
 
 
 class Admission(typing.Protocol):

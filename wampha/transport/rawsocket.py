@@ -178,7 +178,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
 
     def _reset_if_acknowledged(self) -> None:
         if self.phase is CLOSING and self.outbox.all_acknowledged:
-            self.abort()
+            self.force_close()
 
 
 class RawSocketFactory(WampRawSocketServerFactory):

@@ -428,7 +428,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
     def _closeConnection(self, abort: bool = False) -> None:  # noqa: N802 - Autobahn's name
         """Close the stream for Autobahn. Never reset it after a complete closing handshake."""
         if abort and not self.wasClean:
-            self.abort()
+            self.force_close()
         else:
             self.closing()
             self.outbox.close()

@@ -192,4 +192,4 @@ class Channel(HttpChannel):
             if self._stage is not Stage.IDLE:
                 self._service.counters.add("web_requests_timed_out")
             self._since = math.inf  # abort only once
-            self.abort()
+            self.force_close()

@@ -226,7 +226,7 @@ class ProxiedRequest(Protocol):
         if reason.check(ResponseDone, PotentialDataLoss):
             self._request.finish()
         else:  # the status is already sent, so only an abort can signal the error
-            self._request.channel.abort()
+            self._request.channel.force_close()
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
         self._paused = True
@@ -263,7 +263,7 @@ class ProxiedRequest(Protocol):
             self._end()
             self._proxy.context.counters.add("web_requests_timed_out")
             self.transport.stopProducing()
-            self._request.channel.abort()
+            self._request.channel.force_close()
 
 
 def connection_pool(reactor: Any, persistent: bool) -> Any:

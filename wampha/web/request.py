@@ -130,7 +130,7 @@ class Request(BaseRequest, server.Request):
             if streams and not self._streaming:
                 self.refuse(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, self._too_long)
             else:
-                self.channel.abort()
+                self.channel.force_close()
         elif streams:
             self.content.write(data)
         elif self._buffered is not None and self._body_bytes <= self._bytes_max and not self.refused:

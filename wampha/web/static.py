@@ -108,7 +108,7 @@ class FileSender:
         self.stopProducing()
         self._request.unregisterProducer()
         if self._remaining:  # the file shrank or failed, so the response is shorter than its Content-Length
-            self._request.channel.abort()
+            self._request.channel.force_close()
         else:
             self._request.finish()
 

@@ -88,7 +88,7 @@ class _ClientEnd(_End):
         self.transport.unregisterProducer()
         self.transport.loseConnection()
 
-    def abort(self) -> None:
+    def force_close(self) -> None:
         self.transport.abortConnection()
 
 

@@ -455,7 +455,7 @@ def test_unfinished_handshakes_are_refused_and_open_connections_stay(serve: Serv
         web.send_json(1)
         raw.send_json(2)
         assert (web.read_json(), raw.read_json()) == ([1], [2])
-        in_reactor(server.listener.abort)
+        in_reactor(server.listener.force_close)
         assert web.at_end() and raw.at_end()
     assert server.counters["connections_refused_suspended"] == 2
 

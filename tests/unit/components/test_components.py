@@ -39,7 +39,7 @@ class Port:
         self.open = False
         return defer.succeed(None)
 
-    def abort(self) -> None:
+    def force_close(self) -> None:
         assert not self.open, "a client could reconnect"
 
 

@@ -92,7 +92,7 @@ class Listeners(Part):
     def drain(self) -> defer.Deferred[Any]:
         return self.world.wait_for("drain")
 
-    def abort(self) -> None:
+    def force_close(self) -> None:
         self.world.calls.append("cut")
 
 

@@ -37,7 +37,7 @@ class FakePort:
         self.did.append("drained")
         return defer.succeed(None)
 
-    def abort(self) -> None:
+    def force_close(self) -> None:
         self.did.append("cut")
 
 
@@ -165,5 +165,5 @@ def test_bind_now_keeps_the_ports_only_if_asked_to(bench: Bench) -> None:
 def test_operations_on_connections_reach_every_port(bench: Bench) -> None:
     bench.listeners.refuse_opening()
     bench.listeners.drain()
-    bench.listeners.abort()
+    bench.listeners.force_close()
     assert [port.did for port in bench.two] == [["refused newcomers", "drained", "cut"]] * 2

@@ -34,8 +34,6 @@ from tests.integration.test_authentication import (
     RIGHT,
     WELCOME,
     Browser,
-    Door,
-    by_cookie,
     hello,
     prove,
     tampered,
@@ -181,9 +179,11 @@ class Authenticator:
 
     def _serve(self) -> None:
         while (message := self._session.connection.receive(LIMIT_S))[0] != GOODBYE:
-            if message[0] == INTERRUPT or self._is_silent:
-                continue  # for who did not want to wait
+            if message[0] == INTERRUPT:
+                continue  # the client stopped waiting
             _, request, _, _, (_, authid, details) = message
+            if self._is_silent and details.get("ticket") != TICKETS["eva"]:
+                continue  # it answers only the login that creates the cookie
             if said := self._said(authid, details):
                 self._session.connection.send([YIELD, request, {}, [said]])
             else:
@@ -264,7 +264,8 @@ class Cases:
     def __init__(self, listeners: Listeners, meddler: Meddler) -> None:
         self._listeners: Final = listeners
         self._meddler: Final = meddler
-        self._cookies = {kind: self._cookie(kind) for kind in KINDS}
+        # Each node has another authenticator, and a cookie is valid only with the one that approved it.
+        self._cookies = {each: self._cookie(*each) for each in itertools.product(KINDS, ("right", "undecided"))}
 
     def of(self, library: str) -> list[dict[str, Any]]:
         """Those first that take longest: a node has to lose its patience."""
@@ -288,7 +289,8 @@ class Cases:
             case["certificate"] = str(self._listeners.folder / ("eva" if what == "wrong" else "joe"))
             case["authority"] = str(self._listeners.folder / "ca.pem")
         if name == "cookie":
-            case["cookie"] = "cbtid=abcdefghijklmnopqrstuvwx" if what == "wrong" else self._cookies[kind]
+            cookie = self._cookies.get((kind, what), self._cookies[kind, "right"])
+            case["cookie"] = "cbtid=abcdefghijklmnopqrstuvwx" if what == "wrong" else cookie
         return case
 
     def _port(self, name: str, kind: str, what: str) -> int:
@@ -307,12 +309,17 @@ class Cases:
             seen = hello(connection, way.method, way.authid, HELLO_EXTRA.get(way.method, {}))
         return {CHALLENGE: lambda _: seen}
 
-    def _cookie(self, kind: str) -> str:
-        with Browser(self._listeners.port(kind)) as browser:
+    def _cookie(self, kind: str, what: str) -> str:
+        """Log in, and return the cookie as soon as the node knows it."""
+        port = self._listeners.port(kind, what=what)
+        with Browser(port) as browser:
             assert prove(browser, *RIGHT[1])[0] == WELCOME
-        for what in ("right", "undecided"):
-            door = Door(self._listeners.port("static", what=what), str)
-            eventually(lambda door=door: by_cookie(door, browser.cookie)[2] != NOT_KNOWN, START_S, "the cookie")
+
+        def is_known() -> bool:
+            with Browser(port, browser.cookie) as again:
+                return again.cookie == browser.cookie  # the node replaces an unknown cookie
+
+        eventually(is_known, START_S, "the cookie")
         return browser.cookie
 
 

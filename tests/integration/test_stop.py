@@ -208,10 +208,10 @@ def test_p6_calls_to_and_from_a_node_that_stops_end_once(fresh_cluster: Callable
         outward = inside.start(CALL, {}, "test.outside")
         inward = [outside.start(CALL, {}, "test.inside", [number]) for number in range(2)]
         outside.next(INVOCATION)
-        answered = inside.next(INVOCATION)
+        answered, _unanswered = inside.next(INVOCATION), inside.next(INVOCATION)
         terminate(leaving)
         time.sleep(0.2)
-        inside.connection.send([YIELD, answered[1], {}, ["answered"]])  # the other one never is
+        inside.connection.send([YIELD, answered[1], {}, ["answered"]])
         with pytest.raises(AnsweredError) as ended:
             inside.answer(outward)
         assert ended.value.uri == "wamp.error.canceled"

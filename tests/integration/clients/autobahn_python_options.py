@@ -77,7 +77,7 @@ async def calls(reactor: Any, first: Any, second: Any, prefix: str) -> dict[str,
     again = await second.call(f"{prefix}.count", 0)
     return {
         "progress": [*progress, end],
-        "timeout": late.error if "within 1 s:" in late.args[0] else late.args,
+        "timeout": late.error if "within 1 s." in late.args[0] else late.args,
         "canceled": ended,
         "after": again,
     }

@@ -1,5 +1,5 @@
-# `make` tells what there is. Everything runs in .venv: what the router needs (requirements.lock), and for all but
-# `make run` and `make cluster` the tools of those who work on it (requirements-dev.lock).
+# `make` lists the targets. Everything runs in .venv. `make run` and `make cluster` install only the router
+# (requirements.lock). The other targets also install the development tools (requirements-dev.lock).
 PYTHON ?= python3
 BIN := .venv/bin
 ROUTER := .venv/.router
@@ -10,42 +10,41 @@ QUIETLY := --quiet --disable-pip-version-check
 COMPILE := $(BIN)/pip-compile --quiet --strip-extras --allow-unsafe --generate-hashes \
 	--no-emit-index-url --no-emit-trusted-host --no-emit-find-links
 
-# Every node and client that the tests start would compile all it imports.
+# Without cached bytecode, each process that a test starts would compile all its imports.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help run cluster router test quick lint docs reference format bench features soak chaos reliability wheel lock chart venv clean chaos-tools
 
-help: ## tell what there is
+help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' Makefile | while IFS='|' read -r name what; do \
 		printf 'make %-14s %s\n' "$$name" "$$what"; done
 
-run: $(ROUTER) ## three nodes and a live demo: clients on different nodes, one node is killed; Ctrl-C ends it
+run: $(ROUTER) ## run a failover demo: three nodes, four clients, and one node is killed; Ctrl-C stops it
 	@$(BIN)/python -m examples.demo
 
-cluster: $(ROUTER) ## three nodes for your own clients on 127.0.0.1:8081, 8082, 8083; Ctrl-C ends them
+cluster: $(ROUTER) ## start three nodes for your clients on 127.0.0.1:8081, 8082 and 8083; Ctrl-C stops them
 	@$(BIN)/python -m examples.cluster
 
-# Tests that start no processes use what the others leave of the cores, and are shown when all have ended. The others wait
-# more than they work, so more of them run at a time. Those with pytest's mark `alone` run one after the other, and first:
-# then there are the most tests without processes to fill the other core.
+# PURE tests start no processes. They run with low priority, and their output comes last. The other tests mostly wait, so
+# six run in parallel. Tests marked `alone` run first and in sequence, while the PURE tests use the other core.
 PURE := tests/unit tests/model tests/scripts tests/conformance tests/simulation tests/fuzz tests/chaos/test_report.py \
 	$(addprefix tests/helm/test_,chart.py load.py toy.py upgrades.py)
 OTHERS := $(addprefix --ignore=,$(PURE))
 
-# Which of the others have failed: these run again, by themselves. If many have, then what all share is broken, and the rest
-# would only wait for it in vain: the run ends.
+# Failed tests from OTHERS are recorded here and run again alone. After 40 failures the run stops: shared code is probably
+# broken, and each further test would wait for a timeout.
 FAILED := .pytest_cache/others
 RUN_OTHERS := $(BIN)/python -m pytest -o cache_dir=$(FAILED) --maxfail 40
 
-test: ## lint, types and all tests
+test: ## run lint, type checks and all tests
 	@$(MAKE) --no-print-directory --jobs 4 pure others
 
-# `pure` needs no tools, and so begins while they are being installed, which mostly waits.
+# `pure` needs no system tools, so it starts while they are being installed.
 .PHONY: pure others
 pure: lint docs
-	@told=$$(nice $(BIN)/python -m pytest --numprocesses 2 --dist worksteal --hypothesis-seed 0 $(PURE) 2>&1); status=$$?; \
-		printf '\n%s\n' "$$told"; exit $$status
+	@output=$$(nice $(BIN)/python -m pytest --numprocesses 2 --dist worksteal --hypothesis-seed 0 $(PURE) 2>&1); status=$$?; \
+		printf '\n%s\n' "$$output"; exit $$status
 
 others: lint docs js tools
 	@rm -rf $(FAILED)
@@ -54,40 +53,40 @@ others: lint docs js tools
 		-m "not alone and not benchmark" $(OTHERS); \
 	$(BIN)/python -m tests.again $(FAILED) $$alone $$?
 
-quick: lint ## what one runs before each commit: lint, types, the quick tests and one real cluster (two minutes)
+quick: lint ## run lint, type checks, the quick tests and one real cluster before a commit (two minutes)
 	$(BIN)/python -m pytest --quiet --numprocesses 2 --dist worksteal -m "not slow" \
 		"tests/integration/test_client_libraries.py::test_library_across_nodes[autobahn-python-websocket-json]" \
 		tests/unit tests/simulation/test_nodes.py
 
-lint: $(READY) ## style and types
+lint: $(READY) ## check style and types
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 
-reference: $(READY) chart ## write the pages and tables of the handbook that follow from the code
+reference: $(READY) chart ## generate the reference pages and schemas from the code
 	@$(BIN)/python -m docs.reference
 	@$(BIN)/python -m docs.commands
 	@$(BIN)/python -m docs.metrics
 	@$(BIN)/python -m docs.features
 	@$(BIN)/wampha schema > schema.new && mv schema.new wampha/config/schema.json
 
-docs: $(READY) ## build the handbook, docs/_build/html/docs/index.html
+docs: $(READY) ## build the manual, docs/_build/html/docs/index.html
 	$(BIN)/sphinx-build --quiet --fail-on-warning --keep-going -c docs . docs/_build/html
 
-chart: $(READY) ## write what the chart has from elsewhere: values.schema.json, the table of values, the dashboard
+chart: $(READY) ## generate the chart's values.schema.json, table of values and dashboard
 	@$(BIN)/python -m helm.generate
 
-format: $(READY) ## lay the code out anew
+format: $(READY) ## format the code
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-bench: $(READY) ## measure against Crossbar in the same run (see bench/README.md)
+bench: $(READY) ## compare speed with Crossbar.io in one run (see bench/README.md)
 	$(BIN)/python -m bench
 
 .PHONY: test-bench scenarios scenario-tools
 test-bench: $(READY) .venv-scenarios/.ready chaos-tools ## run the short form of all five scenarios to check that they work (as root)
 	$(BIN)/python -m pytest -m benchmark tests/integration/test_scenarios.py
 
-scenarios: $(READY) .venv-scenarios/.ready scenario-tools ## judge wampha and others by five scenarios and write docs/development/evaluation.md (an hour; make scenarios ONLY=ram)
+scenarios: $(READY) .venv-scenarios/.ready scenario-tools ## compare routers in five scenarios and write docs/development/evaluation.md (an hour; make scenarios ONLY=ram)
 	$(BIN)/python -m bench.scenarios $(ONLY)
 
 features: $(READY) js ## run the tests of every feature and write tests/features/RESULTS.md
@@ -98,10 +97,10 @@ clients: $(READY) js browser chaos-tools ## test client libraries against faults
 	$(BIN)/python -m tests.clients --record
 
 SEEDS ?= 100
-soak: $(READY) ## simulate SEEDS more seeds of each configuration (make soak SEEDS=200); goes on where soak.log ends
+soak: $(READY) ## simulate SEEDS more seeds of each configuration, continuing soak.log (make soak SEEDS=200)
 	$(BIN)/python -m tests.simulation.soak --seeds $(SEEDS)
 
-chaos: $(READY) chaos-tools ## break real nodes at full length (two hours, as root) and record the figures
+chaos: $(READY) chaos-tools ## run the full fault tests on real nodes and record the figures (two hours, as root)
 	@failed=; for command in $(CHAOS); do echo "== $$command"; \
 		$(BIN)/python -m tests.chaos.$$command --record || failed="$$failed $$command"; done; \
 	$(MAKE) --no-print-directory reliability; [ -z "$$failed" ] || { echo "promises were broken in:$$failed" >&2; exit 1; }
@@ -117,30 +116,30 @@ websocket: $(READY) .venv-websocket/.ready ## run the public test cases for WebS
 .PHONY: fuzz sbom release-check
 FUZZ ?= json
 RUNS ?= 1000000
-fuzz: .venv-fuzz/.ready ## look for inputs that do harm, guided by coverage (make fuzz FUZZ=cbor RUNS=10000000)
+fuzz: .venv-fuzz/.ready ## run the coverage-guided fuzzer (make fuzz FUZZ=cbor RUNS=10000000)
 	.venv-fuzz/bin/python -m tests.fuzz --runs $(RUNS) $(FUZZ)
 
 sbom: $(READY) ## write the bill of materials, dist/*.cdx.json
 	$(BIN)/python -m release --sbom-only
 
-release-check: $(READY) .venv-release/.ready ## the same, and ask the vulnerability service about all that is locked
+release-check: $(READY) .venv-release/.ready ## write the bill of materials and check all locked packages for known vulnerabilities
 	$(BIN)/python -m release --pip-audit .venv-release/bin/pip-audit
 
 wheel: $(ROUTER) ## build dist/*.whl
 	@$(BIN)/pip wheel $(QUIETLY) --no-deps --no-index --no-build-isolation --wheel-dir dist .
 	@ls dist/wampha-*.whl
 
-lock: $(READY) ## bring both lock files to the newest allowed versions
+lock: $(READY) ## update the lock files to the newest allowed versions
 	CUSTOM_COMPILE_COMMAND="make lock" $(COMPILE) --upgrade --output-file requirements.lock setup.cfg
 	CUSTOM_COMPILE_COMMAND="make lock" $(COMPILE) --upgrade --extra dev --constraint requirements.lock \
 		--output-file requirements-dev.lock setup.cfg
 	for tool in fuzz release scenarios websocket; do CUSTOM_COMPILE_COMMAND="make lock" $(COMPILE) --upgrade \
 		--constraint requirements-dev.lock --output-file requirements-$$tool.lock requirements-$$tool.in || exit 1; done
 
-router: $(ROUTER) ## only build .venv with what the router needs
+router: $(ROUTER) ## install only the router into .venv
 	@echo "twistd and wampha are in .venv/bin; to use them by name: . .venv/bin/activate"
 
-venv: $(READY) ## the same, with the tools of those who work on it
+venv: $(READY) ## install the router and the development tools into .venv
 
 clean: ## remove everything that was built
 	rm -rf .venv .venv-fuzz .venv-release .venv-websocket .fuzz build dist docs/_build *.egg-info .mypy_cache .pytest_cache \
@@ -148,14 +147,14 @@ clean: ## remove everything that was built
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 	rm -f twisted/plugins/dropin.cache
 
-# Twisted finds a plugin by a path entry, and setuptools' ordinary editable install makes none: only the compat mode does.
-# It needs no network, since setuptools is there, as the lock has it.
+# Twisted finds plugins through a path entry, which only setuptools' compat mode creates for an editable install.
+# This step needs no network, because the locked setuptools is already installed.
 $(ROUTER): requirements.lock requirements-dev.lock setup.cfg pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
-		{ echo "wampha needs Python 3.11 or newer; say which with: make PYTHON=python3.12" >&2; exit 1; }
+		{ echo "wampha needs Python 3.11 or newer; choose one with: make PYTHON=python3.12" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || \
 		{ echo "this Python cannot make virtual environments; on Debian: apt-get install python3-venv" >&2; exit 1; }
-	@echo "wampha: getting what the router needs into .venv (once, about a minute)"
+	@echo "wampha: installing the router into .venv (once, about a minute)"
 	@$(PYTHON) -m venv --clear .venv
 	@sed -n '/^setuptools==/,/# via/p; /^wheel==/,/# via/p' requirements-dev.lock > .venv/builders.lock
 	@$(BIN)/pip install $(QUIETLY) --require-hashes --no-deps -r .venv/builders.lock
@@ -164,20 +163,20 @@ $(ROUTER): requirements.lock requirements-dev.lock setup.cfg pyproject.toml
 		--config-settings editable_mode=compat --editable .
 	@touch $@
 
-# Little of these packages is ever imported. To compile them all would take longer than the rest of the installation.
+# Tests import few modules of these packages. Compiling all of them would take longer than the rest of the installation.
 $(READY): $(ROUTER)
-	@echo "wampha: getting the tools for tests and docs into .venv (once, some minutes)"
+	@echo "wampha: installing the development tools into .venv (once, a few minutes)"
 	@$(BIN)/pip install $(QUIETLY) --no-compile --require-hashes --no-deps -r requirements-dev.lock
 	@touch $@
 
-# Tools that few need, each in an environment of its own. The fuzzer runs the tests' code, and so needs what that needs.
+# Rarely used tools have separate environments. The fuzzer runs test code, so it also needs the development packages.
 .venv-fuzz/.ready: requirements-dev.lock
 .venv-fuzz/.ready .venv-release/.ready .venv-scenarios/.ready: .venv-%/.ready: requirements-%.lock
 	$(PYTHON) -m venv --clear .venv-$*
 	.venv-$*/bin/pip install $(QUIETLY) --no-compile --require-hashes --no-deps $(addprefix -r ,$^)
 	touch $@
 
-# Only read, not run: it is written for Python 2.
+# The tests only read this package's cases. It is written for Python 2.
 .venv-websocket/.ready: requirements-websocket.lock | $(READY)
 	@rm -rf .venv-websocket
 	@$(BIN)/pip install $(QUIETLY) --require-hashes --no-deps --no-build-isolation --no-compile --target .venv-websocket -r $<
@@ -187,10 +186,10 @@ $(READY): $(ROUTER)
 tools: $(READY) .venv-websocket/.ready debian-tools
 	@$(MAKE) --no-print-directory promtool
 
-debian-tools: # one after the other: apt-get lets nobody in beside it
+debian-tools: # in sequence, because apt-get holds a lock
 	@for each in chaos-tools container-tools browser systemd; do $(MAKE) --no-print-directory $$each || exit 1; done
 
-# Brokers that the scenarios compare with. Without them the page says so.
+# Install the brokers that the scenarios compare with. The results page notes a missing one.
 scenario-tools: chaos-tools
 	@if command -v /usr/sbin/nats-server >/dev/null && command -v /usr/sbin/mosquitto >/dev/null; then exit 0; fi; \
 	if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
@@ -199,7 +198,7 @@ scenario-tools: chaos-tools
 		echo "the scenarios have no brokers to compare with; on Debian: apt-get install nats-server mosquitto"; \
 	fi
 
-# What the chaos tests break networks and clocks with. Without it, or without root, they are skipped (in CI: they fail).
+# Install the tools that break networks and clocks. Without them or without root, chaos tests are skipped (CI fails).
 chaos-tools:
 	@for tool in ip nft faketime; do command -v $$tool >/dev/null || missing=yes; done; \
 	if [ -z "$$missing" ]; then exit 0; fi; \
@@ -209,8 +208,8 @@ chaos-tools:
 		echo "chaos tests will be skipped: they need root, and on Debian: apt-get install iproute2 nftables faketime"; \
 	fi
 
-# What the tests of the image and the chart run containers with, and make an image from, and the proxies of others. Without
-# it, or without root, they are skipped (in CI: they fail).
+# Install the tools that build and run containers, and third-party proxies. Without them or without root, their tests are
+# skipped (CI fails).
 CONTAINER_TOOLS := podman runc conmon netavark aardvark-dns iptables nftables iproute2 mmdebstrap haproxy nginx \
 	apache2-bin caddy stunnel4 varnish
 .PHONY: container-tools
@@ -225,8 +224,8 @@ container-tools:
 		echo "tests of containers will be skipped: they need root, and on Debian: apt-get install $(CONTAINER_TOOLS)"; \
 	fi
 
-# Prometheus watches nodes in the tests, and its own tool tells whether alerts are well-formed. Only these two files of its
-# packages are taken: the rest is a service. Without them those tests are skipped (in CI: they fail).
+# Tests scrape nodes with Prometheus and check alert rules with promtool. Extract only these two programs, because the
+# package would start a service. Without them, those tests are skipped (CI fails).
 .PHONY: promtool
 promtool: $(BIN)/prometheus
 
@@ -237,10 +236,10 @@ $(BIN)/prometheus: | $(READY)
 	&& for package in *.deb; do dpkg-deb --fsys-tarfile $$package | tar -x --wildcards './usr/bin/*'; done \
 	&& mv usr/bin/promtool usr/bin/prometheus $(CURDIR)/$(BIN)/; \
 	then touch $(CURDIR)/$@; \
-	else echo "tests of alerts will be skipped: they need what is in Debian's package prometheus"; fi; \
+	else echo "tests of alerts will be skipped: they need Debian's package prometheus"; fi; \
 	rm -rf $$folder
 
-# What judges the systemd unit. Without it that test is skipped (in CI: it fails).
+# Install systemd-analyze, which checks the unit file. Without it, that test is skipped (CI fails).
 .PHONY: systemd
 systemd:
 	@if command -v systemd-analyze >/dev/null; then exit 0; fi; \
@@ -250,7 +249,7 @@ systemd:
 		echo "the test of the systemd unit will be skipped; on Debian, as root: apt-get install systemd"; \
 	fi
 
-# What the dashboard is tested in. Without it those tests are skipped (in CI: they fail).
+# Install a browser for the dashboard tests. Without it, they are skipped (CI fails).
 .PHONY: browser screenshot
 browser:
 	@if command -v chromium-headless-shell >/dev/null || command -v chromium >/dev/null; then exit 0; fi; \
@@ -260,7 +259,7 @@ browser:
 		echo "tests of the dashboard will be skipped; on Debian, as root: apt-get install chromium-headless-shell"; \
 	fi
 
-screenshot: $(READY) browser ## take the picture of the dashboard that the handbook shows
+screenshot: $(READY) browser ## take the screenshot of the dashboard for the manual
 	$(BIN)/python -m docs.screenshot
 
 # The JavaScript clients of the integration tests.

@@ -67,7 +67,7 @@ class AccessPoint:
         self._key: Final = key
 
     def prepare(self, access: AccessSettings, limits: Limits) -> Callable[[], None]:
-        """Prepare new settings, and return a function that applies them. `limits` are the node's limits."""
+        """Prepare new settings, and return a function that applies them. `access` may override the node's `limits`."""
         # Keep unchanged authentication as it is, so that its sessions need no recheck.
         other = listener_auth(access.auth, self._key) if access.auth != self.auth else None
 
@@ -88,7 +88,7 @@ class AccessPoints:
     _log = Logger(namespace="wampha.node")
 
     def __init__(self, key: bytes) -> None:
-        """`key` is the decoy key; never copy it, because `DecoyKey` changes it in place."""
+        """`key` derives the fake challenges for unknown authids. Never copy it: `DecoyKey` changes it in place."""
         self._key: Final = key
         self.listener_auths: Final[list[ListenerAuth]] = []  # in the order of the listeners
         # One item per listener in each of these:
@@ -98,7 +98,7 @@ class AccessPoints:
         self.proxies: Final[list[TrustedProxies | None]] = []
 
     def add(self, listener: ListenerSettings, limits: Limits) -> Mapping[str | None, AccessPoint]:
-        """Add a listener, and return its access points by path (None for the listener). `limits` are the node's."""
+        """Add a listener. Return its access points by HTTP path, and its own under None. `limits` are node-wide."""
         points = {path: AccessPoint(access, limits, self._key) for path, access in access_settings(listener).items()}
         self._points.append(points)
         self.listener_auths.extend(point.listener_auth for point in points.values())
@@ -115,7 +115,7 @@ class AccessPoints:
         return min((each.expires for each in self._certificates if each), default=None)
 
     def digests(self) -> dict[str, bytes]:
-        """Return a digest of each certificate or key file, by the path of the setting that names it."""
+        """Return a hash of each certificate or key file by setting path, so that a reload can detect renewals."""
         return {
             f"listeners[{endpoint}].tls.{key}": digest
             for endpoint, certificates in zip(self._endpoints, self._certificates, strict=True)

@@ -37,7 +37,7 @@ class NodeCertificates:
         return {"listeners": self._access_points.expires(), "links": links}
 
     def digests(self) -> dict[str, bytes]:
-        """Return a digest of each certificate or key file, by the path of the setting that names it."""
+        """Return a hash of each certificate or key file by setting path, so that a reload can detect renewals."""
         links = self._encryption.digests if self._encryption else {}
         return {**{f"cluster.tls.{key}": digest for key, digest in links.items()}, **self._access_points.digests()}
 

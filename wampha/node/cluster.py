@@ -1,4 +1,4 @@
-"""Create a node's ledger and links, and dispatch their events to the other parts of the node."""
+"""Create a node's ledger (replicated log and lease) and links, and pass their events to the rest of the node."""
 
 from __future__ import annotations
 
@@ -59,11 +59,11 @@ class LedgerListener(Protocol):
         """Handle the gain or loss of this node's lease."""
 
     def fenced(self, reason: str) -> None:
-        """Handle the end of this incarnation."""
+        """Handle the fencing of this node, which ends its incarnation."""
 
 
 class NodeParts(Protocol):
-    """The receivers of events. They are created after the ledger and the links, but before those start."""
+    """The receivers of ledger and link events. They are created after ledger and links, but before those start."""
 
     @property
     def ledger(self) -> NodeLedger: ...
@@ -117,7 +117,7 @@ class LedgerEventDispatcher(LedgerEvents):
         return [owner for owner in self._parts.ledger.tables.up if owner.name != self._name]
 
     def _update_address(self, name: str) -> None:
-        """Give the links the address of a node's newest incarnation, or None if the node is not a member."""
+        """Give the links the address of node `name`'s newest incarnation, or None if that node is not a member."""
         tables = self._parts.ledger.tables
         if self._links and name != self._name:
             incarnations = [owner for owner in tables.up if owner.name == name]
@@ -182,7 +182,7 @@ class LinkMessageDispatcher(LinkOwner):
         self._parts.delivery.flush()
 
     def on_gap(self, gap: Gap) -> None:
-        """Announce lost frames. The sender, which knows first, does so cluster-wide; the receiver only locally."""
+        """Publish `wampha.link.on_gap`. The sending node knows first and does so cluster-wide, the receiver locally."""
         self._parts.router.announce(
             "wampha.link.on_gap",
             [node_of(gap.source), node_of(gap.target)],
@@ -227,7 +227,7 @@ class ClusterLayer:
 
     @property
     def flush(self) -> Callable[[], None]:
-        """Return the function to call after each chunk of input. It flushes the links, or else the local ledger."""
+        """Return the function that flushes the links (standalone: the ledger). Call it after each chunk of input."""
         if isinstance(self.ledger, LocalLedger):
             return self.ledger.flush
         assert self.links is not None, "a cluster member has links"
@@ -293,7 +293,7 @@ class ClusterLayer:
         )
 
     def _make_machine(self, cluster: int | None) -> Machine:
-        """Create a member's state machine. Fresh ids start from the cluster's random id, which all members know."""
+        """Create the state machine. With `fresh_ids`, its WAMP ids start at an offset from the random `cluster` id."""
         machine = self._machine(self._counters)
         if self._fresh_ids and cluster is not None:
             machine.set_id_offset(_ID_OFFSET_MIN + cluster % _ID_OFFSETS)
@@ -301,6 +301,6 @@ class ClusterLayer:
 
 
 def _shared_times(cluster: ClusterSettings) -> dict[str, float]:
-    """Return the timing values that all nodes of a cluster must share (protocol section 2)."""
+    """Return the timeouts and intervals that must be equal on all nodes of a cluster (protocol section 2)."""
     timing = dataclasses.asdict(Timing.of(cluster.election_timeout_s))
     return {name: value for name, value in timing.items() if isinstance(value, float)}

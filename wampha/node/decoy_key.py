@@ -1,4 +1,4 @@
-"""The key behind the decoys for unknown names (`auth/decoys.py`).
+"""The key from which a node derives decoys: fake login challenges for unknown authids (`auth/decoys.py`).
 
 It must be secret, the same on all nodes, and outlive restarts and changes of principals. The first source that exists
 is used:
@@ -38,12 +38,12 @@ Exchange = Callable[[bytes, AdoptableKey], DecoyExchange]
 
 
 class DecoyKey:
-    """A node's decoy key, with its file and its exchange with other nodes."""
+    """The key for fake login challenges. The node keeps it in a file and agrees on it with the other nodes."""
 
     _log = Logger(namespace="wampha.node")
 
     def __init__(self, initial: bytes, clock: Clock) -> None:
-        """`initial` is 32 random bytes."""
+        """`initial` (32 random bytes) is the key until `load` finds another. A new key file also stores it."""
         self.value: Final = bytearray(initial)  # changes in place, so that all listeners follow
         self._clock: Final = clock
         self._loaded = False
@@ -51,7 +51,7 @@ class DecoyKey:
         self._exchange: DecoyExchange | None = None
 
     def load(self, settings: Settings, exchange: Exchange) -> None:
-        """Load the key, once, as soon as the settings have a method whose decoys differ from name to name."""
+        """Load the key once, as soon as `settings` have a login method whose fake challenges depend on the key."""
         auths = [access.auth for listener in settings.listeners for access in access_settings(listener).values()]
         if self._loaded or not any(map(_needs_key, auths)):
             return
@@ -88,7 +88,7 @@ class DecoyKey:
 
 
 def _needs_key(auth: Auth) -> bool:
-    """Return False if all unknown names get the same kind of challenge, whatever the key is."""
+    """Return True if the key affects how a login with an unknown authid is answered."""
     tickets = auth.ticket.principals.values() if auth.ticket else ()
     users = auth.wampcra.users.values() if auth.wampcra else ()
     return (
@@ -106,18 +106,18 @@ def _secrets(auth: Auth) -> list[str]:
 
 
 def _stretched(name: str, secret: bytes) -> bytes:
-    """Derive a key at a cost of 32 MiB and about 0.1 s."""
+    """Derive a key from `secret` with scrypt, salted with the cluster's `name`. This takes 32 MiB and about 0.1 s."""
     return Scrypt(f"wampha decoys {name}".encode(), _KEY_BYTES, n=2**15, r=8, p=1).derive(secret)
 
 
 def _directory(settings: Settings) -> Path:
-    """Return the node's data directory, systemd's state directory, or the user's."""
+    """Return the key file's directory: `node.data_dir`, else systemd's state directory, else the user's."""
     own = settings.node.data_dir or os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
     return Path(own) if own else Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "wampha")
 
 
 def _read_or_create(path: Path, dated: bytes) -> bytes:
-    """Return the content of the file. Of several processes that create it at once, the first one wins."""
+    """Return the key file's content. If it is missing, write `dated` (time and key) first; the first writer wins."""
     if not path.exists():
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with contextlib.suppress(FileExistsError):

@@ -1,4 +1,4 @@
-"""Track a node's stage, and open or close it to clients when it gains or loses its lease."""
+"""Track a node's stage, and admit or refuse clients as the node gains or loses its lease."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ NEW_CLIENTS_WAIT_S: Final = 1.5
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class Lifecycle(LedgerListener):
-    """A node's stage, and its effect on the listeners and components."""
+    """Tracks a node's stage (joining, serving, suspended, draining, leaving), and controls listeners and components."""
 
     _log = Logger(namespace="wampha.node")
 
@@ -54,7 +54,7 @@ class Lifecycle(LedgerListener):
 
     @property
     def ready(self) -> bool:
-        """Return True if clients should be sent to this node, and a rolling restart may stop the next node."""
+        """Return True if the node admits clients and is not waiting to regain its vote, so another node may restart."""
         return self.stage is Stage.SERVING and self._listeners.open_to_clients and not self._ledger.recovering
 
     def condition(self) -> str:
@@ -64,7 +64,7 @@ class Lifecycle(LedgerListener):
         return f"{self.stage.value} {self._router.sessions()} session(s)"
 
     def start(self) -> None:
-        """Start the timer that periodically logs why this node does not serve, while that is so."""
+        """Start the timer that periodically logs the reason whenever this node does not serve."""
         self._warning_timer = self._clock.call_later(WARNING_INTERVAL_S, self._warn_if_waiting)
 
     def on_stop_requested(self) -> None:
@@ -100,7 +100,7 @@ class Lifecycle(LedgerListener):
     # ---- events from the ledger
 
     def serving_changed(self, serving: bool) -> None:
-        """Admit clients if the node now serves. Otherwise hold their messages (rule 2), and soon refuse new clients."""
+        """Admit clients if the node now serves. Else pause their input (protocol rule 2), and soon refuse new ones."""
         self._move(Event.LEASED if serving else Event.LAPSED)
         if self.stage is not Stage.LEAVING:
             self._log.info("{name} {verb}", name=self._name, verb="serves" if serving else "is suspended")
@@ -123,7 +123,7 @@ class Lifecycle(LedgerListener):
             self._refusal_timer.cancel()
 
     def fenced(self, reason: str) -> None:
-        """Close the listeners and stop the `run: each` components until this node serves again (rule 4)."""
+        """Close the listeners and stop the `run: each` components until this node serves again (protocol rule 4)."""
         self._cancel_refusal()
         self._move(Event.FENCED)
         self._recent_events.add("fenced", reason=reason)

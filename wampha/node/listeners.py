@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 @attrs.define(eq=False, repr=False, kw_only=True, slots=False)
 class ClientListeners:
-    """A node's listeners, and the limits, thread pools and programs that they share. Can raise CertificateError."""
+    """A node's listeners, with their shared limits, thread pools and web programs. Can raise CertificateError."""
 
     _log = Logger(namespace="wampha.node")
 
@@ -123,7 +123,7 @@ class ClientListeners:
         return self._cluster.linked()
 
     def status(self) -> dict[str, Any]:
-        """Return the status of connections, connection limits, slow clients and the paths' programs."""
+        """Return the status of connections, connection limits, slow clients and web programs, such as WSGI apps."""
         return {
             "connections": self._descriptors.connections,
             "descriptors_max": self._descriptors.descriptors,
@@ -147,7 +147,7 @@ class ClientListeners:
     def _services(
         self, listener: ListenerSettings, points: Mapping[str | None, AccessPoint], proxies: TrustedProxies | None
     ) -> dict[str | None, Service]:
-        """Create the `Service` that each access point's connections share."""
+        """Create a `Service` (shared authentication and limits) for the listener, under None, and each WAMP path."""
         services: dict[str | None, Service] = {}
         for path, point in points.items():
             service = self._service(
@@ -220,7 +220,7 @@ class ClientListeners:
         return self._threads[-1]
 
     def start_programs(self) -> None:
-        """Start the child processes behind HTTP paths, once the reactor runs."""
+        """Start the child processes that serve HTTP paths, such as WSGI apps. Call this once the reactor runs."""
         if self._programs is not None:
             self._reactor.callWhenRunning(self._programs.start)
 

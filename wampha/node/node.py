@@ -233,7 +233,7 @@ class Node:
         self._decoy_key.load(self._compared(self.settings), exchange)  # a worker's own settings have another secret
 
     def _publish_fingerprints(self, settings: Settings, fingerprints: tuple[Mapping[str, str], ...]) -> None:
-        """Publish the fingerprints of `settings` for comparison with other nodes, unless a reload replaced them."""
+        """Share digests of `settings` with other nodes to detect differences, unless a newer reload has applied."""
         if settings is self.settings:
             self.router.configuration_check.set_fingerprint(*fingerprints)
 

@@ -16,7 +16,7 @@ _CHART_NAMES: Final = ("*.{0}-peers", "*.{0}-peers.{1}", "{0}-peers.{1}", "{0}-m
 
 
 def page_hosts(settings: Settings) -> tuple[str, ...]:
-    """Return patterns of the public host names that the monitoring port accepts."""
+    """Return patterns of the public host names that the monitoring port accepts in the Host header."""
     monitoring, cluster = settings.monitoring, settings.cluster
     if monitoring is None:
         return ()

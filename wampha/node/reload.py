@@ -114,7 +114,7 @@ class Reloader:
             self._notify(waiters, self._reject([_BUSY], own=True))
 
     def _prepare(self) -> _Prepared | ConfigError:
-        """Read the file and prepare all parts. Runs in another thread, since it is slow with thousands of users."""
+        """Read the file and prepare each change without applying it. Runs in a thread: thousands of users are slow."""
         assert self._file is not None, "`_start` checked this"
         try:
             loaded, before = self._file.read(), self._node.settings
@@ -144,7 +144,7 @@ class Reloader:
             waiter.callback(result)
 
     def _reject(self, problems: Sequence[str], *, own: bool = False) -> ReloadResult:
-        """Log a failed reload. With `own`, log the details in any worker, since the cause is in this process."""
+        """Log a failed reload. Only the first worker lists `problems`, unless they are this process's `own`."""
         if self._reports or own:
             self._counters.add("config_reload_failures")
             self._audit.record("configuration_refused", {"problems": len(problems)})
@@ -228,6 +228,6 @@ def prepare_voters(links: Links, settings: Settings) -> Callable[[], None]:
 
 
 def prepare_realms(router: Router, settings: Settings, node: Settings) -> Callable[[], None]:
-    """Prepare the realms' rules. In a worker, `node` holds the settings of the whole node."""
+    """Return a function that applies the realms and roles in `settings`. In a worker, `node` is the node's settings."""
     rules, templates = rules_of(settings, node.components)
     return lambda: router.reconfigure(rules, templates)

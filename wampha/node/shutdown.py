@@ -2,13 +2,13 @@
 
     1. report "not ready", close the ports            at once
     2. transfer leadership and drain the sessions     until DRAIN_END_S before the deadline
-    3. wait until peers confirm all sent messages     until a third of the time between the limits of 2 and 4
+    3. wait until peers confirm all sent messages     until a third of the way from step 2's limit to step 4's
     4. commit `leave` and close client connections    until LINKS_S before the deadline
     5. close the links                                until the deadline
 
 Step 3 precedes step 4 because peers accept no messages from a node that has left. From step 4 on, the node serves
-nothing (rule 5). Each step ends when it is done or its time is up, even with no quorum, or with clients or peers that
-hang.
+nothing (protocol rule 5). Each step ends when it is done or its time is up, even with no quorum, or with clients or
+peers that hang.
 """
 
 from __future__ import annotations

@@ -17,12 +17,12 @@ _CONTROL_SIGNALS: Final = frozenset((signal.SIGHUP, signal.SIGUSR1, signal.SIGUS
 
 
 def block_control_signals(*, hangup: bool) -> None:
-    """Block the control signals, which would kill a process that has no handlers yet. Block SIGHUP only if `hangup`."""
+    """Block SIGUSR1, SIGUSR2 and, with `hangup`, SIGHUP. They would kill a process that has no handlers yet."""
     signal.pthread_sigmask(signal.SIG_BLOCK, _CONTROL_SIGNALS if hangup else _CONTROL_SIGNALS - {signal.SIGHUP})
 
 
 def unblock_control_signals() -> None:
-    """Unblock the control signals. Call this after installing their handlers."""
+    """Unblock SIGHUP, SIGUSR1 and SIGUSR2. Call this after installing their handlers."""
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _CONTROL_SIGNALS)
 
 
@@ -54,7 +54,7 @@ def stop(reactor: Any) -> None:
 
 
 def ignore_stop_signals(reactor: Any) -> None:
-    """Ignore SIGINT and SIGTERM. The parent kills this process when it is no longer needed."""
+    """Ignore SIGINT and SIGTERM, for a worker that only votes. Its parent kills it after the other workers."""
     reactor.sigInt = reactor.sigTerm = lambda *_: None
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)

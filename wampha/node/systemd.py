@@ -41,7 +41,7 @@ class ServiceManager:
 
     @classmethod
     def of(cls, environment: MutableMapping[str, str], pid: int) -> ServiceManager | None:
-        """Return the manager that `environment` names, or None. Remove its variables to hide them from children."""
+        """Return the manager at NOTIFY_SOCKET, or None. Remove systemd's variables, so children don't see them."""
         address = environment.pop("NOTIFY_SOCKET", "")
         watchdog_us, watched = environment.pop("WATCHDOG_USEC", ""), environment.pop("WATCHDOG_PID", str(pid))
         if not address.startswith(("/", "@")):
@@ -84,7 +84,7 @@ class Notifier:
         clock: Clock,
         variables: Mapping[str, Callable[[], str]] = MappingProxyType({}),
     ) -> None:
-        """`variables` holds extra variables by name. Each is polled, and sent whenever its value changes."""
+        """`variables` maps extra sd_notify variables to functions that return their values. Changed values are sent."""
         self._manager: Final = manager
         self._clock: Final = clock
         self._service: Final = service
@@ -97,7 +97,7 @@ class Notifier:
         self._timer: Cancellable | None = None
 
     def start(self) -> None:
-        """Send the watchdog ping and any changes, now and then periodically."""
+        """Start sending watchdog pings and changes of the node's state: once now, then periodically."""
         lines = {}
         if self._manager.watchdog_s is not None:
             lines["WATCHDOG"] = "1"

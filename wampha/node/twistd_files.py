@@ -26,7 +26,7 @@ def check_files(twistd: Mapping[str, Any]) -> None:
 
 
 def process_files(twistd: Mapping[str, Any]) -> list[str]:
-    """Return the paths of the node's logs and pid file, including redirected output and those of a worker's parent."""
+    """Return the log and pid files that no web path may serve, including redirected output and a parent's files."""
     names = [twistd.get("logfile") or _LOG, twistd.get("pidfile")]
     # `twistd` opens its log before it enters --rundir, and writes its pid file afterwards.
     starts = (".", twistd.get("rundir") or ".")
@@ -41,7 +41,7 @@ def pass_to_workers(files: list[str]) -> None:
 
 
 def _check(option: str, path: str, content: bytes) -> None:
-    """Append `content` to the file, or raise StartError. Delete the file afterwards if it did not exist before."""
+    """Test that `path` is writable by appending `content`, or raise StartError. Delete the file if this created it."""
     is_new = not os.path.lexists(path)
     try:
         # Open for reading too: a write-only open of a named pipe would block until it has a reader.

@@ -79,7 +79,7 @@ class WorkerCommands:
 
 
 def reload_if_missed(read: Fingerprints, *, ledger: Ledger, reload: Callable[[], object], clock: Clock) -> None:
-    """Once this worker has joined, reload if the files no longer match the fingerprints in `read`.
+    """Once this worker has joined, reload if the configuration files have changed since their state in `read`.
 
     A reload that was requested before the worker joined did not reach it.
     """

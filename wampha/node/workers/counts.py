@@ -25,7 +25,7 @@ _COUNT_MASK: Final = 2**_COUNT_BITS - 1
 
 
 def create_tables(workers: int) -> int:
-    """Return the descriptor of empty tables for this many workers."""
+    """Create shared memory with one empty table of counts per worker, and return its file descriptor."""
     if hasattr(os, "memfd_create"):
         descriptor = os.memfd_create("wampha-counts")
     else:  # Python was built against an old C library
@@ -42,10 +42,10 @@ def clear_table(descriptor: int, worker: int) -> None:
 
 
 class WorkerCounts:
-    """A worker's view of the tables; implements `throttle.SharedCounts`."""
+    """A worker's access to the counts of all workers in shared memory; implements `throttle.SharedCounts`."""
 
     def __init__(self, descriptor: int, worker: int, secret: str) -> None:
-        """`secret` is the same for all workers. It keeps clients from choosing keys that fill a row."""
+        """`secret` salts the hash of keys, so that clients cannot choose colliding ones. All workers use the same."""
         self._entries: Final = memoryview(mmap.mmap(descriptor, 0)).cast("Q")
         self._own: Final = (worker - 1) * _TABLE_ENTRIES
         self._others: Final = [start for start in range(0, len(self._entries), _TABLE_ENTRIES) if start != self._own]
@@ -71,6 +71,6 @@ class WorkerCounts:
         )
 
     def _locate(self, key: bytes) -> tuple[int, int]:
-        """Return the index of the key's row, and its fingerprint, which is never 0."""
+        """Hash `key`. Return the offset of its bucket in a table, and the non-zero fingerprint that identifies it."""
         digest = int.from_bytes(hashlib.blake2b(self._secret + key, digest_size=8).digest())
         return digest % _ROWS * _ROW_ENTRIES_MAX, digest >> _COUNT_BITS or 1

@@ -29,7 +29,7 @@ _DIVIDED: Final = ("clients_queue_bytes_max", "detached_sessions_max", "detached
 
 
 def divided(settings: Settings, workers: int) -> Settings:
-    """Return the settings with the divisible limits reduced to one worker's share."""
+    """Return the settings with the limits on memory and on outgoing requests divided among `workers`."""
     limits = settings.limits
     part = {name: _share(getattr(limits, name), workers) for name in _DIVIDED}
     part["clients_queue_bytes_max"] = max(part["clients_queue_bytes_max"], limits.client_queue_bytes_max)
@@ -66,19 +66,19 @@ def _share(whole: int, workers: int) -> int:
 
 
 class FailedLogins(Question, frozen=True, tag="FailedLogins"):
-    """A request to count failed logins from another worker. The answer is only a confirmation."""
+    """A report of the sending worker's failed logins, which the receiver counts too. The answer only confirms it."""
 
     who: list[tuple[bytes | None, str]]  # identity, address
 
 
 class SuccessfulLogins(Question, frozen=True, tag="ProvedAt"):
-    """A request to record successful logins from another worker. The answer is ignored."""
+    """A report of the sending worker's successful logins, which the receiver records too. The answer is ignored."""
 
     who: list[tuple[bytes | None, str]]  # identity, address
 
 
 class CommonLimits:
-    """Connects one worker's limits to those of the others."""
+    """Makes the connection and login limits of this worker count together with those of the other workers."""
 
     def __init__(
         self,

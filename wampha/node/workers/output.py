@@ -31,7 +31,7 @@ class SharedLogs(Logs):
         return super().observer(out)
 
     def worker_format(self, configured: str) -> str:
-        """Resolve the format `auto` for the workers, so that their lines match the parent's."""
+        """Return the log format for the workers. `auto` becomes text if the parent logs to a terminal, else JSON."""
         if configured != AUTO:
             return configured
         return TEXT if self.out is not None and getattr(self.out, "isatty", bool)() else JSON
@@ -45,7 +45,7 @@ class SharedLogs(Logs):
                 self._reported_losses = self.lost
 
     def report_losses_in(self, directory: str) -> None:
-        """Create the file from which workers read the number of lost lines (`Worker.log_lines_lost`)."""
+        """Create the file from which workers read how many log lines the parent has failed to write."""
         self._loss_file = Path(directory, LOST)
         with contextlib.suppress(OSError):
             self._loss_file.touch()
@@ -60,7 +60,7 @@ class WorkerOutput:
         self.last: Final[deque[str]] = deque(maxlen=LAST_LINES)
 
     def add(self, descriptor: int, data: bytes, pause: Callable[[float], None]) -> None:
-        """Write the complete lines. Never call `pause`, which would block the worker."""
+        """Log the complete lines of a worker's output. Never call `pause` to stop reading: the worker would block."""
         whole, end, rest = (self._unfinished.pop(descriptor, b"") + data).rpartition(b"\n")
         if len(rest) > LINE_BYTES_MAX:
             whole, end, rest = whole + end + rest, b"\n", b""

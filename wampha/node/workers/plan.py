@@ -44,7 +44,7 @@ class Worker:
 
     @classmethod
     def of(cls, environment: MutableMapping[str, str]) -> Worker | None:
-        """Return this process's description, or None. Remove the variable, so that components don't inherit it."""
+        """Return the `Worker` encoded in `environment`, or None. Remove its variable to hide it from components."""
         encoded = environment.pop(VARIABLE, None)
         return None if encoded is None else cls(**json.loads(encoded))
 
@@ -95,7 +95,7 @@ def settings_of(worker: Worker, node: Settings) -> Settings:
 
 
 def _private_listener(worker: Worker, index: int, listener: ListenerSettings) -> ListenerSettings:
-    """Move a vote-only worker's listener to a private socket. Keep its authentication, which the nodes compare."""
+    """Move a vote-only worker's listener to a private socket. Keep `auth`, so its configuration matches the others'."""
     endpoint = f"unix:{escaped(worker.socket(worker.number))}-{index}:mode=600:lockfile=0"
     paths = tuple(path for path in listener.paths if isinstance(path, WebSocketPath | LongPollPath))
     return listener.model_copy(update={"endpoint": endpoint, "paths": paths, "trusted_proxies": None})
@@ -117,7 +117,7 @@ def _in_cluster(worker: Worker, node: Settings, cluster: ClusterSettings) -> Clu
 
 
 def _offset(node: Settings, number: int) -> int:
-    """Return the distance from the node's cluster port to a worker's, skipping ports that the node itself uses."""
+    """Return worker `number`'s cluster port minus the node's, skipping the listeners' and monitoring ports."""
     endpoints = [listener.endpoint for listener in node.listeners]
     if node.monitoring is not None:
         endpoints.append(node.monitoring.endpoint)

@@ -71,11 +71,11 @@ class WorkerProcess:
         return loaded._replace(settings=own, warnings=loaded.warnings if self.is_first else (), remarks=())
 
     def as_node(self, own: Settings) -> Settings:
-        """Return the whole node's settings, for comparison with other nodes."""
+        """Return the whole node's settings, to compare with other nodes. Return `own` if none have been loaded yet."""
         return self._node or own
 
     def file(self, file: ConfigFile) -> ConfigFile:
-        """Return a view of `file` that yields this worker's settings."""
+        """Wrap the configuration `file`, so that each read returns this worker's settings instead of the node's."""
         return file.transformed(self.settings)
 
     def share_ports(self, reactor: Any, settings: Settings) -> None:
@@ -127,7 +127,7 @@ class WorkerProcess:
             monitor.start_history()
 
     def notify_variables(self, logs: Logs) -> Mapping[str, Callable[[], str]]:
-        """Return the extra notification variables for the parent; see `WorkerReports`."""
+        """Return the extra sd_notify variable through which the parent follows this worker's log levels."""
         return {LOG_LEVELS: lambda: logs.level_overrides}
 
     def stop_node(self) -> None:

@@ -25,7 +25,7 @@ _SESSIONS: Final = re.compile(r"(\w+) ([0-9]+) session\(s\)")  # of `Lifecycle.c
 
 
 def merge_conditions(conditions: Sequence[str]) -> str | None:
-    """Merge status lines such as `serving 5 session(s)`. Return None unless all have that form and the same stage."""
+    """Add up status lines such as `serving 5 session(s)`. Return None unless all have that form and first word."""
     found = [_SESSIONS.fullmatch(condition) for condition in conditions]
     stages = {each and each[1] for each in found}
     if len(stages) != 1 or None in stages:
@@ -43,12 +43,12 @@ class Supervisor(Protocol):
 
 @implementer(IReadDescriptor)
 class WorkerReports:
-    """The notification socket for one worker. Twisted's datagram port is not used, because it logs about itself."""
+    """The socket that receives one worker's sd_notify messages. Twisted's datagram port would add its own log lines."""
 
     _log = Logger(namespace="wampha.node")
 
     def __init__(self, path: str, supervisor: Supervisor, *, logs: Logs, clock: Clock) -> None:
-        """`logs` follows the log levels that an operator sets in the worker."""
+        """`logs` is the parent's log. It adopts the log levels that an operator sets in the worker."""
         self._path: Final = path
         self._supervisor: Final = supervisor
         self._logs: Final = logs

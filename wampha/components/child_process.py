@@ -43,7 +43,7 @@ Variables = Mapping[str, str | None]
 
 
 def hidden_variables(inherited: Collection[str] | None) -> Variables:
-    """Return changes that remove all of the node's variables except `inherited`. With None, remove nothing."""
+    """Map the node's environment variables to None (unset), except `inherited`. If that is None, unset nothing."""
     return {} if inherited is None else dict.fromkeys(os.environ.keys() - set(inherited))
 
 
@@ -63,11 +63,11 @@ def python_command(module: str) -> tuple[str, ...]:
 class Lease(Protocol):
     @property
     def serving(self) -> bool:
-        """Return True while this node serves, so that no other node may start its exclusive processes."""
+        """Return True while this node serves. Meanwhile, no other node may take over its `run: one` components."""
 
 
 class Launcher:
-    """Starts processes that die with this one."""
+    """Starts child processes that are killed when the current process dies."""
 
     def __init__(self, reactor: Any, clock: Clock, lease: Lease | None, files: Sequence[int] = ()) -> None:
         """All children inherit the file descriptors in `files`."""
@@ -110,7 +110,7 @@ class ProcessRun(ProcessProtocol):
     def begin(self, stdin: str, output: Output, on_exit: Callable[[str], None], *, exclusive: bool) -> None:
         """Write `stdin` to the process and close its input. On exit, call `on_exit` with a description of the exit.
 
-        For `exclusive`, see `Guard.mark_exclusive`.
+        An `exclusive` process is killed soon after this node stops serving, before another node starts its own.
         """
         if exclusive:
             self._guard.mark_exclusive(self.pid)
@@ -120,7 +120,7 @@ class ProcessRun(ProcessProtocol):
         self.transport.closeStdin()
 
     def keep_as_spare(self, on_lost: Callable[[], None]) -> None:
-        """Keep the process as a spare. Call `on_lost` if it exits before `begin` is called."""
+        """Leave the process waiting for input, for a fast start later. Call `on_lost` if it exits before `begin`."""
         self._on_exit = lambda how: on_lost()
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
@@ -176,7 +176,7 @@ def _describe_exit(reason: Failure) -> str:
 
 
 class Guard(ProcessProtocol):
-    """The node's connection to the guard process (`guard.py`), which starts with the first child process."""
+    """The pipe to the process that kills the children if the node dies (`guard.py`). It starts with the first child."""
 
     transport: Any
 

@@ -1,7 +1,7 @@
 """Decide which components run on this node, and when.
 
     run: each   from when the node serves until it is fenced or stops
-    run: one    while this node holds the component's name in the cluster (`routing/singletons.py`)
+    run: one    while this node holds the cluster-wide lock on the component's name (`routing/singletons.py`)
 
 The node closes a component's socket as soon as the component may no longer run here, without waiting for its exit. So
 two instances of a `run: one` component never act at once, although their processes may overlap briefly.
@@ -57,7 +57,7 @@ class Component(ChildOwner):
     # ---- events from the node
 
     def on_serving(self) -> None:
-        """Start the component, or with `run: one` ask for its name. Called whenever the node starts serving."""
+        """Start the component, or with `run: one` request its cluster-wide lock. Called when serving starts."""
         if self.settings.run != ONE:
             self._begin()
         elif not self._wants_name and self._retry_timer is None:
@@ -72,12 +72,12 @@ class Component(ChildOwner):
         self._lose()
 
     def on_fenced(self) -> None:
-        """Stop a `run: each` component because the node was fenced. `Singletons` stops the others through `lost`."""
+        """Stop the component if it has `run: each`, because the node was fenced. `Singletons` stops `run: one`."""
         if self.settings.run != ONE:
             self._lose()
 
     def change(self, settings: ComponentSettings) -> None:
-        """Restart with new settings, which must have the same `name` and `run`. This node keeps holding the name."""
+        """Restart with new settings that have the same `name` and `run`. A `run: one` component stays on this node."""
         self._stop_watching()
         old, self.settings = self._child, settings
         self._child = self._make_child()
@@ -85,7 +85,7 @@ class Component(ChildOwner):
         self._group.children.remove(old).addCallback(lambda _: self._on_old_process_exit())
 
     def end(self) -> defer.Deferred[None]:
-        """Stop the component, then release its name to other nodes. The Deferred fires when that is done."""
+        """Stop the component, then let another node take it over if it has `run: one`. The Deferred fires when done."""
         self._may_run = False
         self._stop_watching()
         return self._group.children.remove(self._child).addCallback(lambda _: self._give_up())
@@ -147,7 +147,7 @@ class Component(ChildOwner):
             self._watch = None
 
     def on_failure(self) -> None:
-        """Count an unexpected exit. After repeated quick exits, let another node try, in case this one is the cause."""
+        """Count an unexpected exit. After repeated quick exits, offer a `run: one` component to the other nodes."""
         self._group.counters.add("component_ends")
         if self._wants_name and not self._singletons.serving:
             self._log.warn(
@@ -209,7 +209,7 @@ class Component(ChildOwner):
         return {**hidden_variables(settings.inherit), "PYTHONUNBUFFERED": "1", **settings.environment, **given}
 
     def stdin(self, environment: Variables) -> str:
-        """Return the `LaunchConfig` for `run_class.py`, or nothing if the component is a command."""
+        """Return the process's standard input: a `LaunchConfig` as JSON for a class or function, none for a command."""
         settings = self.settings
         if settings.command:
             return ""
@@ -283,7 +283,7 @@ class Components:
             self.reconfigure(self._wanted)
 
     def on_serving(self) -> None:
-        """Start the components, or ask for their names if they have `run: one`. Called when the node starts serving."""
+        """Start the components, or request the cluster-wide lock of each `run: one`. Called when serving starts."""
         self._serving = True
         for component in self._components.values():
             component.on_serving()
@@ -295,7 +295,7 @@ class Components:
             component.on_fenced()
 
     def stop(self) -> defer.Deferred[None]:
-        """Stop all components and release their names to other nodes. The Deferred fires when they have exited."""
+        """Stop all components, so other nodes can take over those with `run: one`. The Deferred fires when all exit."""
         self._stopped = True
         ends = [component.end() for component in self._components.values()]
         gone: defer.Deferred[Any] = defer.DeferredList([*ends, *self._ending.values()])
@@ -303,7 +303,7 @@ class Components:
         return gone.addCallback(lambda _: self.sockets.remove())
 
     def update_spare(self) -> None:
-        """Keep a spare Python process while a class or function component may fail over to this node."""
+        """Keep a Python process started in advance while a class or function component may fail over to this node."""
         on_standby = any(component.on_standby for component in self._components.values())
         self.children.keep_spare(RUN_CLASS if on_standby and not self._stopped else ())
 

@@ -63,12 +63,12 @@ class ChildOwner:
 
 
 class ChildProcesses:
-    """All child processes of one supervisor, and an optional spare process."""
+    """All child processes of one supervisor, and optionally a spare: a process started in advance to save time."""
 
     def __init__(self, reactor: Any, lease: Lease | None = None, files: Sequence[int] = ()) -> None:
         """`reactor` provides IReactorProcess and IReactorTime. Call all methods in its thread.
 
-        Exclusive children are killed soon after `lease` is lost. All children inherit the descriptors in `files`.
+        Children that may run on only one node die soon after `lease` is lost. All inherit the descriptors in `files`.
         """
         self.clock: Final = ReactorClock(reactor)
         self._launcher: Final = Launcher(reactor, self.clock, lease, files)
@@ -106,7 +106,7 @@ class ChildProcesses:
             self._spare_waiters.pop().callback(None)
 
     def launch(self, command: Sequence[str], directory: str, environment: Variables) -> ProcessRun:
-        """Return the spare process if it fits, otherwise start a new process. Raises OSError."""
+        """Start a process, or use the spare if it has this command and can adopt `environment`. Raises OSError."""
         spare = self._spare
         if spare is None or command != self._spare_command or any(map(_applies_at_start, environment)):
             return self._launcher.launch(command, directory, environment)
@@ -115,7 +115,7 @@ class ChildProcesses:
         return spare
 
     def remove_on_exit(self, directory: str) -> None:
-        """Have the guard delete a directory and its files when this process exits."""
+        """Have a directory and its files deleted when this process exits, even if it is killed."""
         self._launcher.guard.remove_on_exit(directory)
 
     def remove(self, child: ChildProcess) -> defer.Deferred[None]:
@@ -303,5 +303,5 @@ def _error_text(error: Exception) -> object:
 
 
 def _applies_at_start(variable: str) -> bool:
-    """Return True if a variable takes effect at process start, so that a spare process would ignore it."""
+    """Return True if an environment variable is read only at process start, too early for a process already running."""
     return variable.startswith(("LD_", "MALLOC_")) or (variable.startswith("PYTHON") and variable != "PYTHONUNBUFFERED")

@@ -54,7 +54,7 @@ class _FixedLogin:
         yield  # a generator, like all methods
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return nothing: a change of identity restarts the component, so its session needs no recheck."""
+        """Return no credential digests to recheck. A change of identity restarts the component anyway."""
         return ()
 
 

@@ -198,7 +198,7 @@ class ComponentSettings(Section):
 
 
 class Program(Protocol):
-    """The settings of a component or of a web program."""
+    """The settings that components and web programs, such as WSGI apps, have in common."""
 
     @property
     def directory(self) -> str | None: ...

@@ -86,7 +86,7 @@ def missing_roles(settings: Settings) -> list[str]:
 
 
 def _named_path(settings: Settings, path: PathInFile) -> str:
-    """Format a path by listener endpoint or component name: indexes of merged settings match no file."""
+    """Format a setting's path with a listener's endpoint or component's name, since a reload may shift list indexes."""
     section, index, *rest = path
     entry = getattr(settings, str(section))[index]
     return f"{section}[{getattr(entry, 'endpoint', None) or entry.name}]{format_path(('', *rest))}"  # "" adds a dot
@@ -109,7 +109,7 @@ def _of_realms(data: Any, *steps: str | int) -> Iterator[Found]:
 
 
 def _of_auths(data: Any, *steps: str | int) -> Iterator[Found]:
-    """Apply `select` to the `auth` section of each listener and path."""
+    """Yield (path, value) for each value at `steps` below the `auth` section of any listener or HTTP path."""
     yield from select(data, "listeners", EACH, "auth", *steps)
     yield from select(data, "listeners", EACH, "paths", EACH, "auth", *steps)
 
@@ -233,7 +233,7 @@ def _cookies(data: Any) -> Iterator[Problem]:
 
 
 def _assigned(data: Any, key: str) -> Iterator[Found]:
-    """Yield the `key` ("role" or "realm") of each component, anonymous section and static principal."""
+    """Yield (path, name) for the `key` ("role" or "realm") of each component, anonymous login and static principal."""
     for path, name in _strings(data, "components", EACH, key):
         if _string(data, *path[:-1], "router", "url") is None:  # otherwise it may refer to another router
             yield path, name

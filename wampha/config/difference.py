@@ -1,4 +1,4 @@
-"""Compare two configurations, decide which changes a reload can apply, and compute fingerprints.
+"""Compare two configurations, decide which changes a reload can apply, and hash settings to compare nodes.
 
 List entries are matched by identity instead of position: a listener by its endpoint, a realm or role by its name. A
 changed path therefore reads like `realms[realm1].roles[guest]`.
@@ -105,7 +105,7 @@ def _merged(before: _Value, after: _Value, path: Path) -> _Value:
 
 
 def _has_parts(before: Any, after: Any) -> bool:
-    """Return True if both values consist of parts that can be compared one by one."""
+    """Return True if both values are sections, mappings or lists of sections, which are compared entry by entry."""
     if isinstance(before, BaseModel):
         return type(before) is type(after)
     if isinstance(before, dict):
@@ -122,7 +122,7 @@ def parts(value: Any) -> dict[str, Any]:
 
 
 def _entries(value: Sequence[BaseModel]) -> dict[str, Any]:
-    """Index list entries by their identity in brackets. Duplicates get a number, such as `[name #2]`."""
+    """Index list entries by their name, endpoint, path or URI in brackets. Duplicates get a number: `[name #2]`."""
     entries: dict[str, Any] = {}
     for each in value:
         step = plain = _name(each)
@@ -197,7 +197,8 @@ _FORMERLY: Final[Mapping[str, tuple[str, str]]] = {
 def fingerprint(settings: Settings, *, first: bool = False) -> Mapping[str, str]:
     """Return a digest for each part of the configuration that should be the same on all nodes, by part name.
 
-    With `first`, return the digests that the first release computes from the same file. The two kinds never collide.
+    With `first`, return the digests that a node of Wampha's first release would compute, for rolling upgrades. They
+    never equal the current digests.
     """
     entries: list[Any] = [entry for listener in settings.listeners for entry in (listener, *listener.paths)]
     auths = [entry.auth for entry in entries if isinstance(getattr(entry, "auth", None), Auth)]
@@ -249,7 +250,7 @@ _NOTHING: Final = object()
 
 
 class _Key(NamedTuple):
-    """A section's key that is part of the fingerprint."""
+    """A setting that is included in the digest by which nodes compare their configurations."""
 
     name: str
     step: str  # as written in the file
@@ -258,7 +259,7 @@ class _Key(NamedTuple):
 
 
 def _keys(section: BaseModel, first: bool) -> Iterable[_Key]:
-    """Return the section's keys that enter the fingerprint. With `first`, only keys that the first release knew."""
+    """Return the section's settings that nodes compare. With `first`, only those that Wampha's first release knew."""
     keys = _keys_of(type(section), first)
     if keys.optional:
         return [each for each in keys.all if each.omit_if is _NOTHING or getattr(section, each.name) != each.omit_if]

@@ -171,7 +171,7 @@ def _number(bound: float) -> str:
 
 
 def _describe(value: Any) -> str:
-    """Describe an invalid value briefly, without revealing the content of a reference."""
+    """Describe an invalid value briefly. Never quote one from `{env: ...}` or `{file: ...}`, which may be a secret."""
     if value is None:
         return "nothing"
     if isinstance(value, bool):

@@ -30,7 +30,7 @@ _ANNOTATIONS: Final = ("title", "description", "default")
 
 
 def _with_references(schema: dict[str, Any]) -> dict[str, Any]:
-    """Return a copy of the schema that also accepts a reference in place of each scalar."""
+    """Return a copy of the schema that also accepts `{env: ...}` or `{file: ...}` in place of each scalar."""
     if schema.get("type") in ("string", "integer", "number", "boolean") or "const" in schema:
         annotation: dict[str, Any] = {key: schema[key] for key in _ANNOTATIONS if key in schema}
         rule = {key: value for key, value in schema.items() if key not in _ANNOTATIONS}

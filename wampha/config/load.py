@@ -48,7 +48,7 @@ class Loaded(NamedTuple):
 
 
 def load(path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ) -> Settings:
-    """Like `examine`, but return only the settings."""
+    """Read and validate a configuration file, and return its settings without the warnings. Raises ConfigError."""
     return examine(path, environment).settings
 
 
@@ -209,7 +209,7 @@ def _certificates_of(router: Any) -> Iterator[Path]:
 
 
 def _check_directories(document: Document, settings: Settings, private: PrivateFiles) -> None:
-    """Warn if a served directory is missing, or contains files of the node."""
+    """Warn if a static path's directory is missing, or contains private files such as keys or the configuration."""
     for section, path in _paths(settings):
         if isinstance(path, StaticPath):
             key = (*section, "directory")
@@ -298,7 +298,7 @@ def _replaced(data: Any, path: PathInFile, value: Any) -> Any:
 
 
 class ConfigFile:
-    """A reloadable configuration file that remembers which other files it referenced."""
+    """A reloadable configuration file that remembers the other files it names, such as secrets and certificates."""
 
     def __init__(self, path: str | os.PathLike[str], read: Callable[[Path], Loaded] = examine) -> None:
         """`read` loads the file. Pass a replacement for `examine` to load another format."""
@@ -309,7 +309,7 @@ class ConfigFile:
         self._read: Final = read
 
     def read(self) -> Loaded:
-        """Load the file and update `files` and `private`. Raises ConfigError like `examine`."""
+        """Load the file, and record the files to watch (`files`) and never to serve (`private`). Raises ConfigError."""
         try:
             loaded = self._read(self._path)
         except ConfigError as error:

@@ -26,8 +26,7 @@ _ENVIRONMENT: Final = "environment"  # its values may contain line breaks and ot
 
 
 def report(document: Document, *, variables: bool = True) -> None:
-    """Warn about each suspicious string. If the document has errors, report an error, since the string may be the
-    cause.
+    """Warn about each suspicious string. In an invalid document, report it as an error, since it may be the cause.
 
     With `variables=False`, skip variable and wildcard syntax, which Crossbar also takes literally.
     """

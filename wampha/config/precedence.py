@@ -74,7 +74,7 @@ def _same(one: Permission, other: Permission) -> bool:
 
 
 def _change(former: Permission, deciding: Sequence[Permission]) -> str:
-    """Describe how the role's rights change. Return "" if they stay the same."""
+    """Describe how a role's rights change now that `deciding` wins over `former`. Return "" if they stay the same."""
     verdicts = {action: (verdict_of([former], action), verdict_of(deciding, action)) for action in ACTIONS}
     refused = [action for action, (before, now) in verdicts.items() if before.allowed and not now.allowed]
     allowed = [action for action, (before, now) in verdicts.items() if now.allowed and not before.allowed]
@@ -105,7 +105,7 @@ def _of_templates(document: Document, templates: Sequence[RealmTemplate]) -> Ite
 
 
 def _indexed(patterns: Sequence[_Pattern]) -> PatternIndex[int]:
-    """Index the patterns by their position in the list. The last of equal patterns wins."""
+    """Build an index from each pattern to its position in the list. The last of equal patterns wins."""
     index: PatternIndex[int] = PatternIndex()
     for (match, uri), number in {pattern: number for number, pattern in enumerate(patterns)}.items():
         index.add(match, uri, number)

@@ -1,6 +1,6 @@
-"""The node's own files, which no web path may serve. This module alone decides which they are.
+"""Decide which files no web path may serve: the node's configuration, keys, state, logs and program code.
 
-A file is compared by its identity on disk when it is requested. That covers links, and files that appear later.
+A file is compared by device and inode when it is requested. That covers links, and files that appear later.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class PrivateFiles:
 
     @classmethod
     def of(cls, settings: Settings) -> PrivateFiles:
-        """Return the files that the settings name. The loader adds the configuration file and its references."""
+        """Return the private files that `settings` name. The loader adds the configuration and its included files."""
         node, cluster = settings.node, settings.cluster
         files = [os.path.join(node.data_dir, "journal")] if node.data_dir else []
         files += [each.tls.key for each in (*settings.listeners, cluster) if each and each.tls]
@@ -71,7 +71,7 @@ class PrivateFiles:
 
     @cached_property
     def by_name(self) -> Mapping[str, list[str]]:
-        """The files and guesses, by the last step of their path."""
+        """The private paths, including program arguments that may name a file, grouped by base name."""
         paths: dict[str, list[str]] = {}
         for path in self.files | self.guesses:
             paths.setdefault(os.path.basename(path), []).append(path)
@@ -143,11 +143,14 @@ class PrivateFilter:
         return (status.st_dev, status.st_ino) in self._files or self._has_private_name(path)
 
     def _is_state(self, served: list[Path]) -> bool:
-        """`data_dir: .` must not hide the pages, so the served directory itself loses only the node's own names."""
+        """Return True if a path is in `data_dir` or `run_dir`. `served` holds it and its parents, up to the root.
+
+        If the root itself is that directory, as with `data_dir: .`, only the node's own names count, such as `journal`.
+        """
         return bool(self._directories & _identities(served if _STATE.fullmatch(served[-2].name) else served[:-1]))
 
     def _has_private_name(self, path: Path) -> bool:
-        """Return True for a private file or a copy beside it. A rotated `.log` file counts in any directory."""
+        """Return True for a private file's name, or a backup's in the same directory. Rotated logs count anywhere."""
         name = _NUMBERED.sub("", path.name)
         for end in (len(name), *(found.start() for found in _COPY.finditer(name))):
             original, rest = name[:end], name[end:]

@@ -447,7 +447,7 @@ class ListenerSettings(Section):
 
     @property
     def websocket_paths(self) -> tuple[str, ...]:
-        """The paths of type websocket. If there are none, the default paths that no other entry uses."""
+        """The paths that accept WebSocket: those of type websocket, or else the default paths that are still free."""
         named = tuple(section.path for section in self.paths if section.type == "websocket")
         if named or "websocket" not in self.protocols or not self.has_auth:
             return named

@@ -45,7 +45,10 @@ def parse_stars(pattern: str) -> tuple[str, str]:
 
 
 def with_stars(match: str, pattern: str) -> str:
-    """Format a pattern with stars. `parse_stars` reverses this, unless a wildcard's only gap is at the end."""
+    """Format a pattern with stars: the prefix `a.` as `a.*`, the wildcard `a..c` as `a.*.c`.
+
+    `parse_stars` reverses this, unless a wildcard's only empty component is the last.
+    """
     if match == WILDCARD:
         return ".".join(component or "*" for component in pattern.split("."))
     return f"{pattern}*" if match == PREFIX else pattern

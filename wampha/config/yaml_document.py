@@ -349,7 +349,7 @@ def is_world_readable(file: IO[bytes]) -> bool:
 
 
 def _reference(node: yaml.MappingNode) -> tuple[str, str] | None:
-    """Return (`env` or `file`, name) if the mapping is a reference to a value."""
+    """Return (`env` or `file`, name) if the mapping is `{env: name}` or `{file: name}`, otherwise None."""
     if len(node.value) != 1:
         return None
     key, name = node.value[0]

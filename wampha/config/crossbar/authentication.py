@@ -36,7 +36,7 @@ _Converter = Callable[[Part, Known], dict[str, Any] | None]
 
 
 def auth(part: Part | None, transport: Part, known: Known) -> dict[str, Any]:
-    """Convert a transport's `auth`. Return {} if no client could join."""
+    """Convert `part`, the `auth` section of a Crossbar transport. Return {} if no client could join."""
     if part is None or not list(part):
         transport.skip("cookie", _UNUSED_COOKIE)
         # In Crossbar, a transport without `auth` admits anonymous clients.
@@ -64,7 +64,7 @@ def auth(part: Part | None, transport: Part, known: Known) -> dict[str, Any]:
 
 
 def is_for_proxies(transport: Part) -> bool:
-    """Return True if only proxy workers can log in at this transport."""
+    """Return True if this transport offers only the login methods that Crossbar's proxy workers use."""
     section = transport.part("auth")
     return section is not None and bool(list(section)) and set(section) <= _PROXY_METHODS
 

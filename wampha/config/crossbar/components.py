@@ -209,7 +209,7 @@ def _normalize(package: str) -> str:
 
 
 def _access_at(path: str, by_path: Mapping[str | None, AnonymousAccess]) -> AnonymousAccess | None:
-    """Return the anonymous access of the WebSocket endpoint that serves `path`, or None if there is none."""
+    """Return what a client without credentials gets at the WebSocket endpoint that serves `path`, or None."""
     below = [each for each in by_path if each is not None and f"{path}/".startswith(f"{each.rstrip('/')}/")]
     return by_path[max(below, key=len)] if below else None
 

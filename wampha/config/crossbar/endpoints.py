@@ -22,7 +22,7 @@ _BEHIND_PROXY: Final = "haproxy:"  # Twisted's endpoint prefix for the PROXY pro
 
 @dataclass(frozen=True)
 class Relocation:
-    """The rule for rewriting relative paths in a Crossbar file. By default, they stay unchanged."""
+    """Rewrites a Crossbar file's relative paths to start at `target` instead of `source`. By default, none change."""
 
     source: Path | None = None  # the directory at which Crossbar's paths start
     target: Path | None = None  # the directory of the converted file; without it, paths are joined to `source`

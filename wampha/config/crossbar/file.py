@@ -129,7 +129,7 @@ def _data(path: Path) -> Any:
 
 
 def _blank(found: re.Match[str]) -> str:
-    """Keep a matched string. Replace any other match with spaces, to preserve lines and columns."""
+    """Blank out a JSON comment or trailing comma with spaces, to preserve positions. Keep a string literal as it is."""
     return found[0] if found[1] is not None else re.sub(r"[^\n]", " ", found[0])
 
 

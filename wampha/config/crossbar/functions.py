@@ -23,7 +23,7 @@ class Names:
         self._taken: Final[set[str]] = set()
 
     def take(self, preferred: str) -> str:
-        """Reserve and return a valid, unique name that is as close as possible to `preferred`."""
+        """Reserve and return a valid, unique component name that is as close as possible to `preferred`."""
         base = _NOT_IN_A_NAME.sub("-", preferred).strip("-_")[:_NAME_MAX] or "component"
         name = _unique(base, self._taken)
         self._taken.add(name)
@@ -34,7 +34,7 @@ class Functions:
     """The function authenticators of all transports. Methods with identical settings share one component."""
 
     def __init__(self, names: Names, realms: Collection[str], roles: Collection[str]) -> None:
-        """`realms` and `roles` are the names already in use."""
+        """`realms` and `roles` are names in use, which the authenticators' private realm and role must avoid."""
         self._names: Final = names
         self._realm: Final = _unique("authenticators", {*realms, *roles})  # also the name of its only role
         self._components: Final[dict[str, dict[str, Any]]] = {}  # settings as JSON -> component

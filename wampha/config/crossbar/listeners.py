@@ -236,7 +236,7 @@ def _anonymous_access(auth: Mapping[str, Any]) -> AnonymousAccess:
 def _listener(
     result: dict[str, Any], entries: list[ClientEndpoint], sections: list[dict[str, Any]], part: Part
 ) -> dict[str, Any]:
-    """Build one listener. Its own settings come from RawSocket, or else from the first WebSocket endpoint."""
+    """Build a listener from a transport's parts. Its defaults come from RawSocket, or else the first WebSocket path."""
     raw = next((entry for entry in entries if entry.path is None), None)
     sockets = [entry for entry in entries if entry.path is not None]
     first = raw or (sockets[0] if sockets else None)
@@ -304,7 +304,7 @@ def _compression(options: Part) -> bool:
 
 
 def _limits(part: Part, *keys: str) -> dict[str, Any]:
-    """Convert those of the given limit keys that are present."""
+    """Convert the Crossbar options in `keys` that `part` sets, such as `max_message_size`, to a `limits` section."""
     result: dict[str, Any] = {}
     for key in keys:
         name, divisor = _LIMITS[key]

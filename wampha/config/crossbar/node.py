@@ -206,7 +206,7 @@ def _unusable(notes: Notes, lacking: PathInFile) -> ConfigError:
 
 
 def _guarded(path: PathInFile) -> PathInFile:
-    """Return the path to remove for an invalid value: the value, or the listener or web path that it protects."""
+    """Return the path to remove for an invalid value. For an access restriction, that is its listener or web path."""
     if path[0] == "listeners":
         for key, length in _GUARDS.items():
             if path[length : length + 1] == (key,):
@@ -229,7 +229,7 @@ def _problem(settings: dict[str, Any]) -> tuple[PathInFile, str] | None:
 
 
 def _accidental_references(data: Any, path: PathInFile = ()) -> Iterator[PathInFile]:
-    """Yield the paths of lone `env` or `file` keys in user data, which a Wampha file would treat as references."""
+    """Yield the paths of user data like `{"env": "X"}` or `{"file": "x"}`, which Wampha would wrongly expand."""
     if isinstance(data, Mapping):
         if len(data) == 1 and not isinstance(data, Reference):
             yield from ((*path, key) for key, value in data.items() if key in REFERENCES and isinstance(value, str))
@@ -257,7 +257,7 @@ def _remove(settings: Any, path: PathInFile) -> None:
 
 
 def frozen(data: Any, numbers: dict[str, int] | None = None) -> Any:
-    """Convert data to the form that the YAML reader returns: lists become tuples, and references get example values."""
+    """Prepare converted settings for validation: lists become tuples, and `{env: ...}` gets a placeholder value."""
     numbers = {} if numbers is None else numbers
     if isinstance(data, Reference):
         return example(data, numbers)

@@ -33,7 +33,7 @@ class Notes:
         self._found.setdefault(path, message)
 
     def lines(self, *, missing: bool | None = None) -> list[str]:
-        """Format the notes as "path: message", sorted by path. Filter them by `missing` unless it is None."""
+        """Format the notes as "path: message", sorted by path. `missing` selects breaking notes (True) or the rest."""
         ordered = sorted(self._found.items(), key=lambda note: [(isinstance(step, str), step) for step in note[0]])
         return [
             f"{format_path(path)}: {message}" for path, message in ordered if missing in (None, path in self._missing)
@@ -79,7 +79,7 @@ class Part:
         return [each for each in self.take(key, (list, tuple), ()) if isinstance(each, str)]
 
     def secret(self, key: str) -> Any:
-        """Take a string, and expand it if it is `${NAME}`. Add a note and return None if the variable is not set."""
+        """Consume a key's string, and expand it if it is `${NAME}`. Add a note and return None if NAME is not set."""
         value = self.take(key, str)
         matched = SECRET.fullmatch(value) if value is not None else None
         if matched is None:
@@ -90,12 +90,12 @@ class Part:
         return value
 
     def part(self, key: str) -> Part | None:
-        """Take a nested section. Return None if it is absent."""
+        """Mark a key as used and return its nested section, or None if it is absent."""
         data = self.take(key, Mapping)
         return None if data is None else Part(self.notes, (*self.path, key), data)
 
     def parts(self, key: str) -> Iterator[Part]:
-        """Take a list and yield its sections. Other entries get a note."""
+        """Mark a key as used and yield the sections in its list. Add a note for each entry that is no section."""
         for index, data in enumerate(self.take(key, (list, tuple), ())):
             path = (*self.path, key, index)
             if isinstance(data, Mapping):

@@ -75,7 +75,7 @@ def _service(kind: str, part: Part, relocation: Relocation) -> dict[str, Any] | 
 def longpoll(part: Part, path: str, auth: Mapping[str, Any]) -> dict[str, Any] | None:
     """Convert a long-poll service, or return None if `auth` is empty.
 
-    Crossbar cannot configure authentication here, so pass the `auth` of a transport that has none.
+    Crossbar's long-poll has no login settings, so pass the converted `auth` of a transport without authentication.
     """
     part.ignore("id")
     result: dict[str, Any] = {"path": path, "type": "longpoll", "auth": auth, "origins": [ANY]}

@@ -1,7 +1,8 @@
 """Convert a role's permissions so that Wampha makes the same decisions as Crossbar.
 
-Crossbar picks the permission with the longest text that the URI starts with, and denies the action if that permission
-does not match. So an exact `com.a` hides `*` from `com.ab`. Among permissions with the same text, the last wins.
+A permission's text is its URI without a final star. Crossbar picks the permission with the longest text that the
+requested URI starts with, and denies the action if that permission does not match. So `com.ab` is denied if an exact
+`com.a` exists, even if `*` allows it. Among permissions with the same text, the last wins.
 
 Wildcards (a star between two dots) beat all but exact permissions. Crossbar tries only the wildcard with the longest
 text before its star. A role that may call everything may also call the meta procedures that change state.
@@ -85,7 +86,7 @@ class _Rules:
                 self.plain[uri] = rule
 
     def literal_permissions(self) -> Iterator[dict[str, Any]]:
-        """Yield the exact and prefix permissions, plus deny rules for the URIs that an exact permission hides."""
+        """Yield the exact and prefix permissions, plus deny rules, since Crossbar's exact `com.a` denies `com.ab`."""
         for uri, rule in self.plain.items():
             if uri.startswith(".") or (not uri and rule.match != PREFIX):
                 continue  # no URI can match it
@@ -105,7 +106,7 @@ class _Rules:
                 yield {**rule.stated, **({} if uses_stars else {"uri": rule.uri, "match": WILDCARD})}
 
     def _allowed_below(self, text: str) -> Mapping[str, bool]:
-        """Return the actions allowed for a URI that extends `text` and starts with no longer permission text."""
+        """Return the actions that Crossbar allows for URIs that extend `text`, ignoring more specific permissions."""
         rule = self._longest(text)
         return rule.allow if rule is not None and rule.match == PREFIX else _NOTHING
 
@@ -113,9 +114,7 @@ class _Rules:
         return next((self.plain[uri[:end]] for end in range(len(uri), -1, -1) if uri[:end] in self.plain), None)
 
     def meta_permission(self) -> dict[str, Any] | None:
-        """Return the explicit `wamp.` permission that Wampha needs for the meta API. None if it exists or is not
-        needed.
-        """
+        """Return a `wamp.` permission that keeps the role's meta API access, or None if the role needs no new one."""
         rule = self._longest(_META)
         if rule is None or rule.uri == _META or not self._allowed_below(_META).get("call"):
             return None
@@ -138,7 +137,7 @@ class _Rules:
 
 
 def _prefix(text: str, like: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the keys for a prefix match on `text`, in the same style as `like`: with `match` or with a star."""
+    """Return permission keys that match the prefix `text`. Use `match` if the permission `like` does, else a star."""
     return {"uri": text, "match": PREFIX} if "match" in like else {"uri": f"{text}*"}
 
 

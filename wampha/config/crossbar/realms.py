@@ -92,7 +92,7 @@ def _queue(part: Part) -> int | None:
 
 
 def role(part: Part, *, has_meta_api: bool = True) -> tuple[dict[str, Any] | None, bool]:
-    """Convert a role. Return it (None if it has no name), and True if it needs filtered pattern subscriptions."""
+    """Return the converted role (None if unnamed), and True if its realm needs `pattern_subscriptions: filtered`."""
     name, authorizer = part.take("name", str), part.take("authorizer", str)
     part.ignore("id")
     permissions = _permissions(part)

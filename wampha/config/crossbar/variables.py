@@ -21,22 +21,22 @@ class Reference(dict[str, str]):
 
 
 class Variables:
-    """The variable resolver. Without an environment, it produces references, for a file that is loaded later."""
+    """Expands environment variables. Without an environment, it returns `{env: ...}` for the converted file instead."""
 
     def __init__(self, environment: Mapping[str, str] | None = None) -> None:
         self._environment: Final = environment
 
     @property
     def known(self) -> bool:
-        """True if variables are expanded now, and False if they become references."""
+        """True if variables are expanded now, and False if they become `{env: ...}` in the converted file."""
         return self._environment is not None
 
     def value(self, name: str) -> str | Reference | None:
-        """Return a variable's value (None if unset), or a reference if there is no environment."""
+        """Return a variable's value (None if unset), or `{env: NAME}` if variables are not expanded now."""
         return Reference(env=name) if self._environment is None else self._environment.get(name)
 
     def path(self, path: str) -> str:
-        """Expand the variables in a path, and keep unset ones. Without an environment, normalize them to `${NAME}`."""
+        """Expand the variables in a file path, and keep unset ones. Without an environment, write each as `${NAME}`."""
 
         def expand(found: re.Match[str]) -> str:
             name = found[1] or found[2]
@@ -45,17 +45,20 @@ class Variables:
         return _IN_PATH.sub(expand, path)
 
     def text(self, text: str) -> str | Reference:
-        """Wrap a string built from `value` and `path` in a reference, if it still contains variables."""
+        """Return `{env: text}` if `text` has `${NAME}` variables that are not expanded now, otherwise `text`."""
         return Reference(env=text) if self._environment is None and _IN_TEXT.search(text) else text
 
 
 def embed(value: str | int | Reference) -> str:
-    """Format a value for use inside a longer string. A reference becomes `${NAME}`."""
+    """Format a value for use inside a longer string. `{env: NAME}` becomes `${NAME}`."""
     return f"${{{value['env']}}}" if isinstance(value, Reference) else str(value)
 
 
 def example(reference: Reference, numbers: dict[str, int]) -> str:
-    """Return an example value for validating a reference. Each embedded variable becomes a distinct port number."""
+    """Return a placeholder, so that a setting with `{env: ...}` can be validated without the environment.
+
+    Each `${NAME}` in a longer string becomes its own port number, kept in `numbers`, so that endpoints stay distinct.
+    """
     name = reference["env"]
     if not _IN_TEXT.search(name):
         return "a reference"

@@ -68,7 +68,7 @@ def socket_path(path: Path | None, config: Path | None, alternative: str = "") -
 
 
 def _read_config(config: Path, needed: tuple[str, str]) -> dict[str, Any]:
-    """Read a configuration file without validating it. Raises CommandFailed if `needed` cannot be resolved."""
+    """Read a configuration file without validating it. Raises CommandFailed if the setting `needed` has an error."""
     from wampha.config.yaml_document import read  # noqa: PLC0415 - slow, and --socket does not need it
     from wampha.errors import ConfigError  # noqa: PLC0415
 
@@ -121,7 +121,7 @@ def drain(path: Path | None, config: Path | None, wait: bool, timeout: float) ->
 
 
 def _wait(address: Path, timeout_s: float, sessions: int) -> None:
-    """Wait until the node stops. Show a progress bar for its initial number of `sessions`, unless that is 0."""
+    """Wait until the node stops. Show a progress bar as its `sessions` end, unless that number is 0."""
     deadline = time.monotonic() + timeout_s
     with click.progressbar(length=sessions, label="sessions", file=sys.stderr, hidden=not sessions) as bar:
         while _listens(address):
@@ -134,7 +134,7 @@ def _wait(address: Path, timeout_s: float, sessions: int) -> None:
 
 
 def _listens(path: Path) -> bool:
-    """Return True if the socket accepts connections. A node closes it last; a killed node leaves only the file."""
+    """Return True if the admin socket accepts connections, so the node still runs. A killed node leaves the file."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(TIMEOUT_S)
         try:

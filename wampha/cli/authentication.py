@@ -57,7 +57,7 @@ class Login:
             raise LoginError(f"the router sent an invalid challenge: {type(error).__name__} {error}") from None
 
     def check(self, extra: Mapping[str, Any] | None) -> None:
-        """Verify the WAMP-SCRAM server signature in WELCOME's authextra. Raises LoginError. Other methods pass."""
+        """Verify the WAMP-SCRAM server signature in WELCOME's authextra, or raise LoginError. Skip other methods."""
         if self._credentials.method != "wamp-scram":
             return
         if self._server_signature is None:

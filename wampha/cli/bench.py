@@ -28,7 +28,7 @@ class Benchmark:
     """Sends `count` numbered messages, at most `window` at a time, and records the latency of each."""
 
     def __init__(self, unit: str, count: int, window: int, *, receivers: int = 1, progress: bool = False) -> None:
-        """A message is complete when all `receivers` have it. `progress` shows a bar, labelled `unit`, on stderr."""
+        """A message is complete when `receivers` sessions have it. `progress` shows a bar named `unit` on stderr."""
         self.unit: Final = unit
         self._count: Final = count
         self._window: Final = window

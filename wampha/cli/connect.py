@@ -123,7 +123,7 @@ async def connect(reactor: Any, target: Target) -> Session:
 
 
 async def _join(reactor: Any, url: Url, target: Target) -> Session:
-    """Join through the proxy, if any. Then try directly, since NO_PROXY may omit a host on the local network.
+    """Join through the HTTP proxy, if any. If that fails, try directly, since NO_PROXY may omit a local host.
 
     Raises SessionLost or JoinRefused.
     """

@@ -22,7 +22,7 @@ _SCRAM_MEMORY_KIB: Final = 19 * 1024
 
 
 def hash_ticket(ticket: str, salt: bytes) -> dict[str, Any]:
-    """Return the settings for a ticket principal. `salt` is 16 random bytes, here and below."""
+    """Return the settings for a ticket principal, with the ticket hashed. The hash's `salt` is 16 random bytes."""
     return {"ticket_hash": hashed(ticket, salt)}
 
 

@@ -148,7 +148,7 @@ def _find_realm(settings: Settings, name: str) -> PathInFile:
 
 
 def _reserved(settings: Settings, entry: _RoleEntry, realm: str | None, match: str, pattern: str) -> str | None:
-    """Return an authenticator or authorizer that matches the pattern and is reserved for other roles."""
+    """Return the URI of a matching authenticator or authorizer that this role may not register, or None."""
     realms, templates = rules_of(settings, settings.components)
     index = int(entry.path[1])
     rules = realms[index] if entry.path[0] == "realms" else templates[index].rules

@@ -116,7 +116,7 @@ class Session:
         transport.send(wamp.Hello(self._target.realm, _roles(), **self._login.offer()))
 
     def onMessage(self, message: Any) -> None:  # noqa: N802 - Autobahn's name
-        """Dispatch a message. If its handler raises CommandFailed, fail all waiting Deferreds and leave."""
+        """Dispatch a message. If its handler raises CommandFailed, fail all pending Deferreds and leave the realm."""
         handler = self._handlers.get(type(message))
         if handler is not None:
             try:
@@ -172,7 +172,10 @@ class Session:
             raise CommandFailed(Exit.FAILED, f"cannot send the message: {error}") from None
 
     def request(self, kind: Any, *args: Any, **options: Any) -> defer.Deferred[Any]:
-        """Send `kind(request_id, ...)`. The Deferred fires with the reply, or fails with ErrorReply or SessionLost."""
+        """Send a message of class `kind` with a new request id. Return a Deferred for the reply.
+
+        The Deferred fails with ErrorReply or SessionLost.
+        """
         request_id = next(self._ids)
         reply: defer.Deferred[Any] = defer.Deferred(lambda _: self._forget(request_id))
         self._pending[request_id] = reply
@@ -194,7 +197,7 @@ class Session:
         kwargs: Mapping[str, Any],
         on_progress: Callable[[Any], None] | None = None,
     ) -> defer.Deferred[Any]:
-        """Call a procedure and return a Deferred like `request`. Cancelling the Deferred sends CANCEL."""
+        """Call a procedure. The Deferred fires with the RESULT or fails with the error. Cancelling it sends CANCEL."""
         request_id = next(self._ids)
         reply: defer.Deferred[Any] = defer.Deferred(lambda _: self._cancel(request_id))
         self._pending[request_id] = reply

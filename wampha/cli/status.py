@@ -71,7 +71,7 @@ def _row(node: Status, before: Status | None, leader: str | None) -> list[str]:
 
 
 def _rate(node: Status, before: Status | None, count: Any) -> str:
-    """Format the increase of `count` per second since `before`. Return "" if the node has restarted since."""
+    """Format the growth per second of `count(node)` since the status `before`. Return "" if the node has restarted."""
     if before is None or before.get("started_s") != node.get("started_s"):
         return ""
     seconds = node["uptime_s"] - before["uptime_s"]
@@ -147,7 +147,7 @@ def _cluster_problems(status: Status) -> Iterable[str]:
 
 
 def _differences(nodes: Iterable[Status]) -> Iterable[str]:
-    """Return one message for each pair of nodes whose configurations differ, although both nodes report it."""
+    """Return one message for each pair of nodes whose configurations differ, even if both nodes report it."""
     found: dict[frozenset[str], str] = {}
     for node in nodes:
         for other, parts in sorted((node.get("config") or {}).get("differing", {}).items()):

@@ -118,7 +118,7 @@ def _option(option: str, variable: str, meaning: str, *, name: str = "", **more:
 
 
 def _secret(option: str, variable: str, meaning: str) -> list[Callable[[Any], Any]]:
-    """Return an option for a secret, and its safer variant that reads a file."""
+    """Return two options for a secret: one takes its value, and the safer `-file` variant reads it from a file."""
     return [
         _option(option, variable, f"{meaning}; visible to other users in `ps`"),
         _option(f"{option}-file", f"{variable}_FILE", f"read {option} from this file", type=_PATH),

@@ -21,7 +21,7 @@ _CONTROLS: Final = re.compile(f"[\x00-\x08\x0b-\x1f]|{_INVISIBLE.pattern}")
 
 
 def parse_argument(text: str) -> Any:
-    """Parse an argument like `json_or_string`. Raises click.UsageError if it is not valid UTF-8."""
+    """Parse an argument as JSON, or else keep it as a string. Raises click.UsageError if it is not valid UTF-8."""
     try:
         text.encode()
     except UnicodeEncodeError:
@@ -59,7 +59,7 @@ def parse_kwargs(pairs: Iterable[str]) -> dict[str, Any]:
 
 
 def _parse_typed(text: str) -> Any:
-    """Parse a typed argument. Warn if it looks like JSON whose quotes the shell has removed."""
+    """Parse a command-line argument. Warn if it looks like JSON whose quotes the shell has removed."""
     value = parse_argument(text)
     if value is text and text[:1] + text[-1:] in ("{}", "[]"):
         print_note(f"{text} is not valid JSON and is sent as a string; quote JSON for the shell, as in '{{\"a\": 1}}'")
@@ -74,7 +74,7 @@ def to_json(value: Any) -> str:
 
 
 def escaped(text: str) -> str:
-    """Escape a string as `to_json` does, but without the surrounding quotes."""
+    """Escape a string as in JSON, so that it is safe for a terminal, but without the surrounding quotes."""
     return to_json(text)[1:-1]
 
 
@@ -101,7 +101,7 @@ class Printer:
         self.on_terminal: Final = sys.stdout.isatty()
 
     def record(self, fields: Mapping[str, Any], text: str) -> None:
-        """Print `text` on a terminal, otherwise `fields` as JSON. Raises like `line`."""
+        """Print `text` on a terminal, otherwise `fields` as JSON. Raises CommandFailed if the write fails."""
         self.line(text if self.on_terminal else to_json(fields))
 
     def line(self, text: str) -> None:

@@ -77,7 +77,7 @@ def schema() -> None:
 
 
 def schema_text() -> str:
-    """Return the JSON Schema as it is committed in `wampha/config/schema.json`."""
+    """Return the JSON Schema as text, in the format of `wampha/config/schema.json`."""
     return json.dumps(json_schema(), indent=2, sort_keys=True) + "\n"
 
 

@@ -250,7 +250,7 @@ _NOTHING: Final = object()
 
 
 class _Key(NamedTuple):
-    """A setting that is included in the digest by which nodes compare their configurations."""
+    """A setting that nodes include in a digest to compare their configurations."""
 
     name: str
     step: str  # as written in the file

@@ -129,7 +129,7 @@ def _data(path: Path) -> Any:
 
 
 def _blank(found: re.Match[str]) -> str:
-    """Blank out a JSON comment or trailing comma with spaces, to preserve positions. Keep a string literal as it is."""
+    """Blank out a JSON comment or trailing comma with spaces, to preserve positions. Keep string literals."""
     return found[0] if found[1] is not None else re.sub(r"[^\n]", " ", found[0])
 
 

@@ -51,7 +51,7 @@ class Cookie:
         return grant.within(principal.realm)
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return no digests: the method of the original login revalidates these sessions."""
+        """Return nothing: the method of the original login checks whether these sessions stay valid."""
         return ()
 
 

@@ -43,7 +43,7 @@ class KeyHolder(Holder, frozen=True):
     shown_salt: ClassVar[str] = ""
 
     def shape(self, form: str) -> KeyHolder:
-        """Return the same shape for all principals, because their challenges look alike."""
+        """Return one constant template for decoys, because a cryptosign challenge shows nothing of the principal."""
         return KeyHolder("", ())
 
     def current_digests(self) -> tuple[bytes, ...]:
@@ -76,7 +76,7 @@ class KeyHolders(Principals[KeyHolder]):
         self._owners: Final = {each: authids[0] for each, authids in owners.items() if len(authids) == 1}
 
     def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[KeyHolder]]:
-        """Look up the authid or, without one, the sole owner of the client's public key. Otherwise return a decoy."""
+        """Find the principal by authid or, without one, as the only owner of the client's key. Else return a decoy."""
         authid = request.authid or self._owners.get(str(request.extra.get("pubkey")).lower())
         named = msgspec.structs.replace(request, authid=authid or "?")
         return (yield from super().find(named, method, **more))

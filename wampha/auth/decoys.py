@@ -41,7 +41,7 @@ _ALPHABETS: Final = (
 
 
 class Shaped(Protocol):
-    """A principal that decoys can imitate."""
+    """A principal that decoys, the made-up principals for unknown names, can imitate."""
 
     @property
     def role(self) -> str:
@@ -52,24 +52,24 @@ class Shaped(Protocol):
         """The salt in the principal's challenge; empty if there is none."""
 
     def shape(self, form: str) -> Self:
-        """Return a copy without secrets and realm, and with `form` (see `_form`) in place of the salt."""
+        """Return a template for decoys: a copy without secrets and realm, with the salt's format `form` as its salt."""
 
 
 S = TypeVar("S", bound=Shaped)
 
 
 class Decoys(Generic[S]):
-    """The shapes of one method's real principals, from which decoys are made."""
+    """Makes up principals for unknown names, whose challenges look like those of one method's real principals."""
 
     def __init__(self, key: bytes) -> None:
-        """`key` is secret. It is read at each use, since a node may adopt its cluster's key."""
+        """`key` is the secret from which decoys derive. It is read at each use: a node may adopt its cluster's key."""
         self._key: Final = key
         self._users: Final[Counter[S]] = Counter()  # how many principals have each shape
         self._ranks: Final[dict[S, tuple[int, int]]] = {}
         self._owners: Final[dict[str, tuple[str, S] | None]] = {}  # salt -> authid and shape; None: it is shared
 
     def add(self, authid: str, principal: S) -> None:
-        """Add a real principal's shape to those that decoys imitate."""
+        """Let decoys imitate this real principal's role, hash parameters and salt format."""
         salt = principal.shown_salt
         shape = principal.shape(_form(salt, authid))
         owner = self._owners.get(salt, (authid, shape))
@@ -97,14 +97,14 @@ class Decoys(Generic[S]):
             del self._users[shape], self._ranks[shape]
 
     def like(self, authid: str) -> S | None:
-        """Return the shape for an unknown name, by rendezvous hashing; None if no principal is known."""
+        """Pick the template that an unknown name imitates, by rendezvous hashing. None if no principal is known."""
         mixer, ranks = int.from_bytes(self.noise("shape", authid, 8)) | 1, self._ranks
         return min(
             ranks, key=lambda each: (ranks[each][0] * mixer % 2**64, ranks[each][1] * mixer % 2**64), default=None
         )
 
     def salt(self, method: str, authid: str, form: str) -> str:
-        """Return the salt for an unknown name. It differs between methods, as real ones do."""
+        """Make up a salt in the format `form` for an unknown name. It differs between methods, as real ones do."""
         if form.startswith("="):
             return form[1:].replace(_NAME, authid)
         kind, _, rest = form.partition(" ")
@@ -120,13 +120,13 @@ class Decoys(Generic[S]):
         return "".join(kind[number % len(kind)] for number in numbers)
 
     def noise(self, purpose: str, authid: str, length: int) -> bytes:
-        """Return bytes that are always the same for these arguments, and unpredictable without the key."""
+        """Return bytes that are always the same for these arguments, and unpredictable without the decoy key."""
         seed = hmac.digest(self._key, f"{purpose}\0{authid}".encode(errors="surrogatepass"), "sha256")
         return hashlib.shake_256(seed).digest(length)
 
 
 def _form(salt: str, authid: str) -> str:
-    """Describe a salt for `Decoys.salt`: `=TEXT`, `text FORM` (in base64), `uuid`, or an alphabet and a length."""
+    """Return a salt's format: `=TEXT` (copied), `text FORM` (in base64), `uuid`, or an alphabet and a length."""
     if _UUID.fullmatch(salt):
         return "uuid"
     for extra in ("+/", "-_"):
@@ -143,7 +143,7 @@ def _form(salt: str, authid: str) -> str:
 
 
 def _decoded(text: str, extra: str) -> bytes:
-    """Return the bytes of canonical base64 with these two extra characters; empty for any other text."""
+    """Decode canonical base64 whose last two alphabet characters are `extra`. Return b"" for any other text."""
     try:
         data = base64.b64decode(text, extra.encode())
     except ValueError:
@@ -152,7 +152,7 @@ def _decoded(text: str, extra: str) -> bytes:
 
 
 def _looks_random(salt: str, alphabet: str) -> bool:
-    """Return True if the salt looks randomly generated. False is the safe answer: a copied salt reveals no name."""
+    """Return True if the salt looks random. False is the safe answer: decoys then copy it, which reveals no name."""
     if len(salt) < 16 or not _varies(salt):
         return False
     runs = sum(1 for _ in groupby(salt, lambda each: (each.isdigit(), each.isupper())))

@@ -2,7 +2,8 @@
 
 A digest covers the principal's role, realm, and secret or key. A session stores the digest that it logged in with
 (`steps.Proved.standing`), and ends when its principal no longer has that digest. For a cookie or resume token, the
-cluster stores *evidence*: an HMAC of that secret and the digest, which reveals nothing about the principal.
+cluster stores *evidence*: an HMAC of the digest, keyed with the cookie or token, which reveals nothing about the
+principal.
 
 Digests are stored, and shared with other releases. They cover the names and order of a principal's fields, so never
 rename, add or reorder those.
@@ -28,7 +29,7 @@ class Holder(msgspec.Struct, frozen=True):
     """The base class of principals: users who hold a secret, key or certificate."""
 
     def current_digests(self) -> tuple[bytes, ...]:
-        """Return the principal's digests: one for each credential that is enough to log in."""
+        """Return a hash of role, realm and credential for each credential that is enough to log in."""
         return (stable_digest(self),)
 
 

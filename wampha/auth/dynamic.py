@@ -127,7 +127,7 @@ class Dynamic(Generic[P]):
         return DYNAMIC_DIGEST
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return the shared digest: these sessions stay valid as long as the method uses an authenticator."""
+        """Return one constant hash for all principals: sessions stay valid while the method uses an authenticator."""
         return (DYNAMIC_DIGEST,)
 
 

@@ -41,7 +41,7 @@ class ListenerAuth:
         sending: Iterable[str] = (),
         reasons: Mapping[str, str] = MappingProxyType({}),
     ) -> None:
-        """`authenticators` maps each method that calls an authenticator to a digest of its procedure and realm.
+        """`authenticators` maps each method that calls an authenticator to a hash of its procedure and realm.
 
         `sending` lists the methods that may put a client into another realm, even if the requested one does not exist.
         `reasons` maps our ABORT reasons to those that clients get instead.
@@ -68,7 +68,7 @@ class ListenerAuth:
         return not self._redirecting or self._credential_method(authmethods) not in self._redirecting
 
     def asks_about(self, authmethods: Sequence[str] | None) -> bool:
-        """Return True if the client's method calls an authenticator, for which an authid may differ by realm."""
+        """Return True if the client's method calls an authenticator. One authid may then mean a user in each realm."""
         return self._credential_method(authmethods) in self.authenticators
 
     def _credential_method(self, authmethods: Sequence[str] | None) -> str:
@@ -77,11 +77,11 @@ class ListenerAuth:
         return next((name for name in names if name != cookie.METHOD), names[0] if names else "")
 
     def reason(self, refused: SessionRefused) -> str:
-        """Return the reason URI for the ABORT message."""
+        """Return the reason URI for ABORT, as the listener renames it. An authenticator's own URI stays unchanged."""
         return refused.reason if isinstance(refused, LoginDenied) else self._reasons.get(refused.reason, refused.reason)
 
     def matching_digest(self, proved: Proved, realm: str, matches: DigestMatcher) -> bytes | None:
-        """Return the principal's current digest that `matches` accepts, or None if its login is no longer valid."""
+        """Return the principal's current credential hash that `matches` accepts; None if the login is now invalid."""
         method = self._methods.get(proved.method)
         digests = () if method is None else method.current_digests(proved.name, realm)
         return next(filter(matches, digests), None)
@@ -89,7 +89,7 @@ class ListenerAuth:
     def choose(self, authmethods: Sequence[str] | None, recognised: bool = False) -> Method:
         """Return the first method in HELLO that this listener accepts. Raise SessionRefused if there is none.
 
-        The `cookie` method is skipped unless the client's cookie is `recognised`.
+        The `cookie` method is skipped unless the client's cookie is `recognised` as logged in.
         """
         names = [
             name
@@ -115,7 +115,7 @@ _SECTIONS: Final = dict.fromkeys(scram.METHODS, "scram")  # method -> its config
 
 
 def listener_auth(auth: Any, key: bytes) -> ListenerAuth:
-    """Build the methods from a `config.authentication.Auth`. `key` is the decoy key."""
+    """Build a listener's methods from its `auth` settings. `key` is the secret behind challenges for unknown names."""
     methods: dict[str, Method] = {}
     if auth.anonymous:
         methods[anonymous.METHOD] = _anonymous(auth.anonymous)

@@ -49,7 +49,7 @@ class Principal(Shaped, Protocol):
         """The realm that the principal always joins, whatever HELLO asks for. None: any realm that has its role."""
 
     def current_digests(self) -> tuple[bytes, ...]:
-        """See `digests.Holder`."""
+        """Return a hash of role, realm and credential for each credential that is enough to log in."""
 
     @classmethod
     def decoy(cls, authid: str, decoys: Decoys[Self]) -> Self:
@@ -92,10 +92,10 @@ class PrincipalSource(Protocol[P]):
         """Look up the request's authid, yielding any steps needed. `more` adds to an authenticator's `details`."""
 
     def digest(self, principal: P) -> bytes:
-        """Return the digest to store for a principal that has just logged in."""
+        """Return the hash that a new session stores, to detect later changes of its principal's role or credentials."""
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return the digests with which this principal's sessions stay valid. Calls no authenticator."""
+        """Return the hashes of role and credentials that keep a principal's sessions valid. Calls no authenticator."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -114,7 +114,7 @@ class Principals(Generic[P]):
     provider: Final = STATIC
 
     def __init__(self, by_authid: Mapping[str, P], key: bytes, kind: type[P]) -> None:
-        """`key` is the decoy key, and `kind` is the method's class of principals."""
+        """`key` is the secret behind challenges for unknown names. `kind` is the method's class of principals."""
         self.key: Final = key
         self.kind: Final = kind
         self._by_authid: Final = dict(by_authid)

@@ -64,7 +64,7 @@ class Verifier(Holder, frozen=True):
         return self.salt
 
     def shape(self, form: str) -> Verifier:
-        """Return the shape for decoys. It has no role, because the challenge shows none."""
+        """Return a template for decoys, with only the hash parameters and salt format: the challenge shows no role."""
         return Verifier("", self.kdf, form, self.iterations, b"", b"", memory=self.memory)
 
     @classmethod
@@ -171,7 +171,7 @@ def in_base64(salt: str) -> str:
 def _verified_message(
     authid: str, verifier: Verifier, nonces: tuple[str, str], answer: Authenticate, bound: _Binding | None
 ) -> bytes | None:
-    """Return the AuthMessage if the client's proof is valid, or None. `nonces`: the client's, and the combined one."""
+    """Return SCRAM's AuthMessage if the client's proof is valid, or None. `nonces` is (client's, combined)."""
     client_nonce, nonce = nonces
     if answer.extra.get("nonce", nonce) != nonce:
         return None

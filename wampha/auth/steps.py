@@ -170,7 +170,7 @@ class Grant(msgspec.Struct, frozen=True):
         return self if realm is None else RealmGrant(*msgspec.structs.astuple(self), realm=realm)
 
     def kept(self) -> Grant:
-        """Return the part of the grant that the session stores: all but `standing` and the realm."""
+        """Return the part of the grant that the session stores: all but the realm and the hash for cookie logins."""
         return Grant(self.authid, self.authrole, self.authmethod, self.authprovider, self.authextra, b"", self.proved)
 
 
@@ -191,7 +191,7 @@ class Method(Protocol):
         """Return the steps of one client's login. They start when the generator is first resumed."""
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return the digests with which this principal's sessions stay valid under the current configuration."""
+        """Return the hashes of role and credentials that keep this principal's sessions valid as now configured."""
 
 
 def login_failed(cause: str = "") -> SessionRefused:

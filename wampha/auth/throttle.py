@@ -22,7 +22,7 @@ _IPV6_PREFIX_GROUPS: Final = 4  # a /64 network counts as one address
 
 
 class SharedCounts(Protocol):
-    """Counts that a node's workers add up. To take a slot, publish the new count first, then read the others."""
+    """Login slots in use, summed over a node's workers. To take one, publish the new count, then read the others."""
 
     def publish(self, key: bytes, count: int) -> None:
         """Set this worker's count."""
@@ -51,7 +51,7 @@ class Throttle:
         self._full_at: Final[dict[Hashable, float]] = {}  # when each bucket is full again; oldest failure first
 
     def wait_s(self, key: Hashable, now: float, *, known: bool = False) -> int:
-        """Return the whole seconds until the next attempt is allowed. A `known` client may use the second burst."""
+        """Return the whole seconds until the next attempt. A `known` client logged in recently: it gets two bursts."""
         if not self._burst or key not in self._full_at:
             return 0
         return max(0, math.ceil((1 - self.left(key, now, known=known)) * self._refill_s))

@@ -39,7 +39,7 @@ class TicketHolder(Holder, frozen=True):
     shown_salt: ClassVar[str] = ""
 
     def shape(self, form: str) -> TicketHolder:
-        """Keep only the cost of the hash, which shows in the time of a rejection."""
+        """Return a template for decoys, with only the hash's cost, which shows in the time that a rejection takes."""
         if self.hashed is None:
             return TicketHolder("", ticket="")
         return TicketHolder("", hashed=f"{self.hashed.rsplit('$', 2)[0]}${'A' * 22}${'A' * 43}")

@@ -24,7 +24,7 @@ class CertificateHolder(Holder, frozen=True):
         return tuple(map(self.digest_for, sorted(self.fingerprints)))
 
     def digest_for(self, fingerprint: str) -> bytes:
-        """Return the digest of a login with this certificate."""
+        """Return a hash of authid, role, realm and this fingerprint. A reload uses it to detect changes."""
         return stable_digest((self.authid, self.role, fingerprint, self.realm))
 
 

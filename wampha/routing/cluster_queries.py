@@ -183,7 +183,7 @@ class ClusterQueries:
         self._finish(pending)
 
     def node_lost(self, owner: Owner) -> None:
-        """Stop waiting for an incarnation's answers. It counts as missing if it is still up."""
+        """Stop waiting for an incarnation's answers. Report it as missing if the cluster still lists it as up."""
         for pending in list(self._pending.values()):
             if owner in pending.waiting:
                 if owner in self._ledger.tables.up:

@@ -1,8 +1,8 @@
 """Detect nodes that run a different configuration.
 
-A node asks another for its fingerprint when that node comes up, and when its own fingerprint changes. The question
-carries the sender's fingerprint, so both learn. Brief differences are not reported, because operators change one node
-after the other.
+A *fingerprint* has one hash for each part of the configuration. A node asks another for its fingerprint when that node
+comes up, and when its own fingerprint changes. The question carries the sender's fingerprint, so both learn. Brief
+differences are not reported, because operators change one node after the other.
 
 Nodes of the first release compute the fingerprint differently (`config/difference.py`) and know only their own format.
 So each node has a current and a legacy fingerprint. Two nodes agree on a part if either one matches.
@@ -57,18 +57,18 @@ class ConfigurationCheck:
         cluster_queries.answer(ConfigurationOf, self._asked, answers=dict[str, str])
 
     def set_fingerprint(self, fingerprint: Mapping[str, str], first: Mapping[str, str]) -> None:
-        """Set this node's fingerprints, and ask all nodes again. `first` is for nodes of the first release."""
+        """Store this node's configuration hashes, and ask all nodes again. `first` has the first release's format."""
         self._own, self._legacy = dict(fingerprint), dict(first)
         self._retries.clear()
         self._retries.update(dict.fromkeys(self._other_nodes(), (self._clock.now(), _AGAIN_S[0])))
 
     def fingerprint_of(self, owner: Owner) -> Mapping[str, str]:
-        """Return a node's fingerprint, or this node's if they agree. It is empty if unknown."""
+        """Return a node's configuration hashes by part, or the local ones if both agree. Empty if unknown."""
         theirs = self._own if owner == self._ledger.owner else self._others.get(owner, {})
         return self._own if theirs and not self._parts_that_differ(theirs) else theirs
 
     def status(self) -> dict[str, Any]:
-        """Return this node's configuration digest and the differing nodes, for the status report."""
+        """Return a hash of this node's configuration, and the nodes with a different one, for the status report."""
         return {"digest": public_digest(self._own), "differing": self.differing()}
 
     def differing(self) -> Differing:
@@ -87,7 +87,7 @@ class ConfigurationCheck:
         ]
 
     def ticked(self) -> None:
-        """Send the questions that are due, and report lasting differences. Skip nodes without a link."""
+        """Ask the nodes that are due for their fingerprints, and report lasting differences. Skip unlinked nodes."""
         now = self._clock.now()
         if not self._own or now < self._check_at:
             return
@@ -147,7 +147,7 @@ class ConfigurationCheck:
 
 
 def public_digest(fingerprint: Mapping[str, str]) -> str | None:
-    """Return one digest of all parts except the secrets, or None for an empty fingerprint."""
+    """Return one hash of all configuration parts except the secrets, or None for an empty fingerprint."""
     if not fingerprint:
         return None
     text = "".join(f"{part}={digest}\n" for part, digest in sorted(fingerprint.items()) if part != SECRETS)

@@ -1,4 +1,4 @@
-"""Write facts to the replicated log in batches, so that each takes effect exactly once and in order.
+"""Write facts, such as session updates or stored events, to the log in batches: in order and exactly once.
 
     queue -> one numbered batch at a time -> the tables show its number -> `_took_effect`
                   ^             |
@@ -24,10 +24,10 @@ _Fact = TypeVar("_Fact")
 
 
 class LogWriter(ABC, Generic[_Fact]):
-    """The base class of writers. Each batches one kind of fact for this node."""
+    """The base class for batched log writes. Each subclass writes one kind of item (*fact*) for this node."""
 
     def __init__(self, ports: Ports, *, repeats: str, bytes_max: int, facts_max: float = math.inf) -> None:
-        """`repeats` names the counter for repeated proposals. A fact above `bytes_max` gets its own batch."""
+        """`repeats` names the counter for repeated proposals. An item above `bytes_max` gets its own batch."""
         self._repeats: Final = repeats
         self._bytes_max: Final = bytes_max
         self._facts_max: Final = facts_max
@@ -45,7 +45,7 @@ class LogWriter(ABC, Generic[_Fact]):
 
     @abstractmethod
     def _size(self, fact: _Fact) -> int:
-        """Return a fact's size in bytes."""
+        """Return the size in bytes of one queued item."""
 
     @abstractmethod
     def _command_of(self, batch: Sequence[_Fact]) -> Command:
@@ -53,11 +53,11 @@ class LogWriter(ABC, Generic[_Fact]):
 
     @abstractmethod
     def _applied_number(self) -> int:
-        """Return the number of the last batch that the tables have applied."""
+        """Return the number of this node's last batch that the replicated tables have applied."""
 
     @abstractmethod
     def _took_effect(self, batch: Sequence[_Fact]) -> None:
-        """Handle a batch whose effect the tables now show."""
+        """Handle a batch that the replicated tables have now applied."""
 
     @abstractmethod
     def _answered(self) -> None:
@@ -82,7 +82,7 @@ class LogWriter(ABC, Generic[_Fact]):
         return True
 
     def _next(self) -> list[_Fact]:
-        """Remove the facts of the next batch from the queue and return them."""
+        """Remove the items of the next batch from the queue and return them."""
         batch = [self._waiting.popleft()]
         bytes_left = self._bytes_max - self._size(batch[0])
         while self._waiting and len(batch) < self._facts_max:
@@ -105,10 +105,10 @@ class LogWriter(ABC, Generic[_Fact]):
         self._answered()
 
     def reset(self) -> None:
-        """Drop all facts and restart the batch numbers, since the incarnation is dead (rules 4, 28)."""
+        """Drop all items and restart the batch numbers, since the incarnation is dead (protocol rules 4, 28)."""
         self._waiting.clear()
         self._batch, self._command, self._proposed, self._number = (), None, False, 0
 
     def stop(self) -> None:
-        """Stop this writer's proposals, since the incarnation is leaving the cluster (rules 5, 28)."""
+        """Stop this writer's proposals, since the incarnation is leaving the cluster (protocol rules 5, 28)."""
         self._stopped = True

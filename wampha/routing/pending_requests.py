@@ -20,7 +20,7 @@ class Adoption(PendingRequest):
     moves = True  # publish no meta events: the subscription is not new
 
     def __init__(self, session: Session, decided: Callable[[bool], None]) -> None:
-        """`decided` gets True if the row is confirmed here, else False. It is skipped if the session ends first."""
+        """`decided` gets True once the cluster confirms the request, else False; nothing if the session ends first."""
         super().__init__(session, 0, 0, no_cleanup)
         self._decided: Final = decided
 

@@ -23,10 +23,10 @@ class Client(Protocol):
 
     @property
     def group(self) -> Any:
-        """The frame group for which `Outbox.deliver` frames events. None once the client can receive nothing more."""
+        """The group of connections that get identical bytes for an EVENT. None if the client can receive no more."""
 
     def send_frames(self, frames: list[bytes]) -> None:
-        """Queue events that are already framed for `group`, in order."""
+        """Queue EVENTs that are already serialized and framed for this client's `group`, in order."""
 
     def recall(self, unwanted: Unwanted) -> int:
         """Remove the unwanted EVENTs and INVOCATIONs from every queue of this client. Return their number."""
@@ -115,7 +115,7 @@ class Outbox(Protocol):
         """Queue an EVENT for each receiver. It is encoded and framed once per kind of connection."""
 
     def unblock(self, awaited: Any) -> None:
-        """Retry the messages that were put off by an exception that named `awaited`."""
+        """Resume the clients whose messages were deferred by a `RetryLater` that named `awaited`."""
 
     def forward(self, owner: Owner, relayed: Relayed) -> bool:
         """Queue a message for an incarnation of another node. If no link is up, queue nothing and return False."""
@@ -125,7 +125,7 @@ class Outbox(Protocol):
 
     @property
     def behind(self) -> Collection[Owner]:
-        """The incarnations whose send queues are so full that clients must wait. Always the same object."""
+        """The incarnations whose send queues are so full that clients must wait. A live view, so it may be kept."""
 
 
 class Cancellable(Protocol):
@@ -182,14 +182,14 @@ class Ledger(Protocol):
 
     @property
     def safe(self) -> int:
-        """The log index that every possible lease holder has applied (rule 21)."""
+        """The highest log index that every node that may be serving has applied (protocol rule 21)."""
 
     @property
     def applied(self) -> int:
         """The log index up to which this node's `tables` are current."""
 
     def serving(self) -> bool:
-        """Return True if this incarnation is up and holds a lease right now. Reads the clock (rule 1)."""
+        """Return True if this incarnation is up and holds a lease right now. Reads the clock (protocol rule 1)."""
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
         """Propose a command. `outcome` is called once; at the proposal's deadline it gets UNKNOWN."""
@@ -202,13 +202,13 @@ class LedgerEvents(Protocol):
         """Handle the changes of an applied batch, which are in log order."""
 
     def installed(self) -> None:
-        """Compare all local state with the tables, after a snapshot replaced them (rules 32, 33)."""
+        """Compare all local state with the tables, after a snapshot replaced them (protocol rules 32, 33)."""
 
     def on_safe_advanced(self) -> None:
-        """Send the acknowledgements that became due because `safe` advanced (rule 22)."""
+        """Send the acknowledgements for changes that all serving nodes have now applied (protocol rule 22)."""
 
     def serving_changed(self, serving: bool) -> None:
-        """React to a gained or lost lease. The lease can expire at any time, so still call `serving()` per chunk."""
+        """React to a gained or lost lease. It can expire at any time, so still check `serving()` after each read."""
 
     def fenced(self, reason: str) -> None:
         """Drop all sessions and local state, since the incarnation is dead (rule 4). `owner` is already the new one."""

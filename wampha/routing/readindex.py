@@ -70,7 +70,7 @@ class ReadIndex:
             self._begin()
 
     def applied(self) -> None:
-        """Finish the current round if this node has now applied enough of the log."""
+        """Run the waiting readers if this node has now applied the log up to the index that each node returned."""
         if self._round is not None and self._round.answered:
             self._advance(self._round)
 

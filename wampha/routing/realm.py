@@ -259,7 +259,7 @@ class Realm:
             )
 
     def receive(self, session: Session, message: Any) -> None:
-        """Handle a message from an open session. Raises only ProtocolViolation or a request to retry later."""
+        """Handle a message from an open session. Raises only ProtocolViolation or RetryLater."""
         handler = self._handlers.get(type(message))
         if handler is None:
             raise ProtocolViolation(f"A client may not send {type(message).__name__.upper()} in an open session.")
@@ -307,7 +307,7 @@ class Realm:
                 raise NodeBehind(owner)
 
     def settled(self, session: Session) -> bool:
-        """Withdraw the session's registrations. Return True if it has no request, call or publication in progress."""
+        """Withdraw the session's registrations. Return True if the session has no request, call or event pending."""
         self.offers.retire(session)
         return not (
             session.removals

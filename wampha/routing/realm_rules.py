@@ -98,7 +98,7 @@ class RealmTemplate:
 def rules_of(settings: Any, components: Iterable[Any]) -> tuple[list[RealmRules], list[RealmTemplate]]:
     """Return the realms and templates of a `config.schema.Settings`.
 
-    `components` are those of the whole node: the settings of most workers have none.
+    Pass the whole node's `components` separately, because the settings of most workers list none.
     """
     templates = [RealmTemplate.of(template) for template in settings.realm_templates]
     sections = [*map(RealmRules.of, settings.realms), *(template.rules for template in templates)]

@@ -71,7 +71,7 @@ class Realms:
         """Publish one of the router's own events under a reserved URI, in one realm or (None) in all.
 
         It goes to this node's subscribers, and with `everywhere` also to those of other nodes. It needs no lease, so
-        clients learn about their node in any state. The arguments must suit `Payload.of`.
+        clients learn about their node in any state. The arguments must be serializable.
         """
         assert topic.startswith(("wamp.", "wampha.")), f"{topic!r} is not a reserved URI"
         payload = Payload.of(args, kwargs)
@@ -223,7 +223,7 @@ class Realms:
             self._empty[realm] = self._clock.now() + ((realm.rules.linger_s or 0.0) if realm.open else 0.0)
 
     def ticked(self) -> None:
-        """Once a second: reserve the procedures of components, and drop realms that have been empty for long enough."""
+        """Once a second: reserve authenticators and authorizers for components, and drop realms that stayed empty."""
         if (now := self._clock.now()) < self._check_at:
             return
         self._check_at = now + _CHECK_INTERVAL_S

@@ -1,9 +1,9 @@
 """Keep this node's rows in the replicated tables equal to what its sessions want (protocol rules 22 and 30-34).
 
-The broker and dealer declare the wanted value of a key, and this module proposes commands until the table agrees. A row
-is then *confirmed* (it *stands*) once no proposal is in flight or in doubt, and all nodes that may be serving have
-applied it (rule 22). There is no stored state such as "adding": `want` is the local truth, and `have` is the table
-(rule 31).
+A *row* is a node's route or a registration's callee. The broker and dealer declare the wanted value of a row, and this
+module proposes commands until the table agrees. A row is then *confirmed* (it *stands*) once no proposal is in flight
+or in doubt, and all nodes that may be serving have applied it (rule 22). There is no stored state such as "adding":
+`want` is the local truth, and `have` is the table (protocol rule 31).
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ Want = int | RegistrationTerms  # NOTHING, SUBSCRIBERS, or the terms of a regist
 
 
 class TableRow(msgspec.Struct, frozen=True, gc=False):
-    """A row of this node, as the table shows it."""
+    """A route or callee of this node, as the replicated table shows it."""
 
     value: Want
     id: int  # the subscription or registration id
@@ -56,7 +56,7 @@ class TableRow(msgspec.Struct, frozen=True, gc=False):
 
 
 class RowKey(NamedTuple):
-    """Identifies a row. `table` is a key of `TABLES`."""
+    """Identifies one of this node's routes or callees. `table` says which of the two, as a key of `TABLES`."""
 
     table: str
     realm: str
@@ -66,7 +66,7 @@ class RowKey(NamedTuple):
 
 
 class _Routes:
-    """Reads route rows and builds the commands that change them."""
+    """Reads this node's routes from the replicated table, and builds the commands that change them."""
 
     @staticmethod
     def have(tables: Tables, owner: Owner, key: RowKey) -> TableRow | None:
@@ -148,24 +148,24 @@ _DEFAULT_REVOKE_REASON: Final = "wampha.revoked"  # the reason if a snapshot ski
 
 
 class Watcher(Protocol):
-    """The object that wants a row and is notified of the outcome."""
+    """The object that asks for a route or callee (a *row*) in the replicated tables, and learns the outcome."""
 
     def is_pending(self) -> bool:
-        """Return True if `confirmed` should be called. Checked whenever the table has the wanted row."""
+        """Return True if a request still waits for `confirmed`. Checked whenever the table has the wanted row."""
 
     def confirmed(self, row_id: int) -> None:
-        """Acknowledge the requests that wait for the row, which is now confirmed."""
+        """Acknowledge the requests that wait for the route or callee, which all serving nodes now know."""
 
     def refused(self, outcome: Outcome) -> None:
-        """Handle a refusal: other rows conflict, or the table is full. The row is already withdrawn."""
+        """Handle a refusal: other callees conflict, or the table is full. The request is already withdrawn."""
 
     def revoked(self, reason: str) -> None:
-        """Handle the removal of a confirmed row by another command. The row is already withdrawn."""
+        """Handle the removal of the confirmed callee by another log command. This node will not add it again."""
 
 
 @attrs.define(eq=False, repr=False)
 class _Row:
-    """The wanted value of one key, and the state of its proposals."""
+    """The wanted value of one route or callee, and the state of the proposals for it."""
 
     key: RowKey
     generation: int  # the row is in doubt unless this equals `Rows._generation`
@@ -206,9 +206,9 @@ class Rows:
     # ---- requests from the broker and dealer
 
     def want(self, key: RowKey, value: Want, watcher: Watcher, session: int = 0) -> None:
-        """Declare that `key` should have `value`. For a route, `session` is the subscriber that asks.
+        """Ask for the route or callee `key` with `value`. For a route, `session` is the subscriber that asks.
 
-        Calls `watcher.confirmed` when the row is confirmed, possibly before this returns.
+        Calls `watcher.confirmed` when all serving nodes know it, possibly before this returns.
         """
         row = self._rows.get(key)
         if row is None:  # the table lacks it too, because `_rows` has all of this node's rows
@@ -219,7 +219,7 @@ class Rows:
             self._reconcile(row)
 
     def withdraw(self, key: RowKey, removed: Callable[[], None] | None = None, session: int = 0) -> None:
-        """Declare that `key` should have no row. For a route, `session` is the last subscriber.
+        """Remove the route or callee `key` from the tables. For a route, `session` is the last subscriber.
 
         Calls `removed` once the removal is applied, or the row stays because it is wanted again.
         """
@@ -235,7 +235,7 @@ class Rows:
         self._reconcile(row)
 
     def abandon(self, key: RowKey, removed: Callable[[], None] | None = None) -> None:
-        """Mark a row as unwanted without proposing its removal yet, so that conflicting requests wait for it.
+        """Mark a route or callee as unwanted, but propose no removal yet. Conflicting requests wait for the removal.
 
         The caller must call `withdraw` later, without `removed`.
         """
@@ -246,7 +246,7 @@ class Rows:
             self._clear_want(row)
 
     def expect_removal(self, token: Hashable) -> None:
-        """Make `after_removals` wait for a later withdrawal. `token` is a row's key, or a token for several rows."""
+        """Make `after_removals` wait for a coming `withdraw`. `token` is its key, or any value for several keys."""
         self._removals[token] = None
 
     def removal_done(self, token: Hashable) -> None:
@@ -267,7 +267,7 @@ class Rows:
         self._awaiting.append((set(self._removals), callback if only_keys else partial(self.after_removals, callback)))
 
     def confirmed_id(self, key: RowKey) -> int:
-        """Return the row's id if it is confirmed and this node is serving (rules 22 and 23), else 0."""
+        """Return the id of the route or registration if all serving nodes know it and this node serves, else 0."""
         row = self._rows.get(key)
         table_row = None if row is None else self._agreed(row)
         if table_row is None or table_row.added > self._ledger.safe or not self._ledger.serving():
@@ -277,7 +277,7 @@ class Rows:
     # ---- events from the ledger (rule 33)
 
     def applied(self, changes: Sequence[Any]) -> None:
-        """Reconcile this node's rows that a log batch changed, and remove unwanted ones."""
+        """Check this node's routes and callees that a log batch changed, and propose to remove unwanted ones."""
         owner = self._ledger.owner
         for change in [change for change in changes if type(change) in _OF_ROWS and change.owner == owner]:
             kind = type(change)
@@ -297,9 +297,9 @@ class Rows:
                 self._reconcile(row)
 
     def installed(self) -> None:
-        """Put all of this node's rows in doubt, wanted or not, after a snapshot replaced the tables (rule 32).
+        """Have all this node's routes and callees proposed again, after a snapshot replaced the tables (rule 32).
 
-        There may be very many, so the next ticks check them in portions.
+        There may be very many, so the next ticks handle them in batches, including those that no session wants.
         """
         owner, tables = self._ledger.owner, self._ledger.tables
         self._generation += 1
@@ -311,7 +311,7 @@ class Rows:
     def _strays(
         self, routes: list[tuple[str, Route]], offers: list[tuple[str, Registration, Callee]], generation: int
     ) -> Iterator[RowKey]:
-        """Start tracking this incarnation's table rows that no session wants, and yield their keys."""
+        """Start tracking this incarnation's routes and callees that no session wants, and yield their keys."""
         keys = chain(
             (RowKey(ROUTES, realm, row.match, row.topic) for realm, row in routes),
             (offer_key(realm, row, callee.session) for realm, row, callee in offers),
@@ -322,7 +322,7 @@ class Rows:
                 yield key
 
     def ticked(self) -> None:
-        """Propose a limited number of doubtful rows again, and confirm the rows that are due."""
+        """Repeat a limited number of proposals with an unknown outcome, and notify the watchers of confirmed rows."""
         for owner in [owner for owner in self._blocked if not self._may_be_dead(owner)]:
             self._due.update(self._blocked.pop(owner))
         self._reconcile_due(min(_RETRIES_PER_TICK, _FLIGHTS_MAX - self._flights))
@@ -338,7 +338,7 @@ class Rows:
                 self._reconcile(row)
 
     def notify_confirmed(self) -> None:
-        """Notify the watchers of newly confirmed rows. Call this when `safe` advances or the lease returns."""
+        """Notify the watchers of rows that all serving nodes now know. Call on a new `Ledger.safe` or lease."""
         safe = self._ledger.safe
         if not self._unclaimed or self._unclaimed[0][0] > safe or not self._ledger.serving():
             return
@@ -373,7 +373,7 @@ class Rows:
     # ---- one row
 
     def _agreed(self, row: _Row) -> TableRow | None:
-        """Return the table's row if it has the wanted value and no proposal is in flight or in doubt, else None."""
+        """Return the table's row if it has the wanted value and no proposal for it is pending or may be lost."""
         if row.flight or row.generation != self._generation:
             return None
         ledger = self._ledger
@@ -482,7 +482,7 @@ class Rows:
     def _blocking_suspect(self, key: RowKey) -> Owner | None:
         """Return a possibly dead node if all conflicting callees are on such nodes, else None.
 
-        Their clients fail over and register again, and must not conflict with their own old rows. The cluster soon
+        Those callees fail over and register again, and must not conflict with their old registrations. The cluster soon
         decides whether the node is dead.
         """
         registration = self._ledger.tables.registration(key.realm, key.match, key.uri)
@@ -503,7 +503,7 @@ class Rows:
             watcher.refused(outcome)
 
     def _confirm(self, row: _Row, watcher: Watcher, table_row: TableRow) -> None:
-        """Notify the watcher that its row is confirmed, or queue the row until `safe` reaches it (rule 22)."""
+        """Notify the watcher if all serving nodes know the row, or queue the row until they do (protocol rule 22)."""
         if table_row.added <= self._ledger.safe and self._ledger.serving():
             if row.key.table == REGISTRATIONS:
                 row.confirmed_id = table_row.id

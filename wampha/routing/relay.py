@@ -55,7 +55,7 @@ class Relay:
         }
 
     def relayed(self, source: Owner, relayed: Relayed) -> None:
-        """Dispatch a message that another node sent to this node's current incarnation (rule 29)."""
+        """Dispatch a message that another node sent to this node's current incarnation (protocol rule 29)."""
         if source.incarnation in self._ledger.tables.dead:
             # Invariant 3. The sender was paused, does not know that it was declared dead, and resends old messages.
             self._counters.add("forwards_of_the_dead")

@@ -130,7 +130,7 @@ class Router:
         return self._internal_sessions.has_pending_calls(name)
 
     def reconfigure(self, realms: Iterable[RealmRules], templates: Iterable[RealmTemplate] = ()) -> None:
-        """Replace the realms and templates. `access/policy_reload.py` describes the effect on open sessions."""
+        """Replace the realms and templates. Open sessions lose what is now forbidden, or end if their role is gone."""
         self.session_manager.revise(self._all_realms.adapt(realms, templates))
 
     # ---- clients
@@ -174,11 +174,11 @@ class Router:
         return () if found is None else found.subscriptions.subscribers(subscription)
 
     def drain(self, *, spread_s: float, answer_s: float, done: Callable[[], None]) -> None:
-        """Disconnect the sessions gradually before shutdown; see `SessionManager.drain`."""
+        """Disconnect the sessions over `spread_s`, give pending calls `answer_s` to finish, then call `done`."""
         self.session_manager.drain(spread_s=spread_s, answer_s=answer_s, done=done)
 
     def close(self) -> None:
-        """Close all remaining sessions and stop proposing. The node's rows go when the ledger leaves (rule 5)."""
+        """Close all sessions and stop proposing. Leaving the cluster then removes the node's routes and callees."""
         self._rows.stop()
         self._session_registry.stop()
         self._meta.stop()
@@ -220,7 +220,7 @@ class Router:
         self._read_index.applied()
 
     def installed(self) -> None:
-        """Resynchronize after a snapshot replaced the tables. End the calls to incarnations that it lacks."""
+        """Resynchronize after a snapshot replaced the tables. End the calls to incarnations that are no longer up."""
         up = self._ledger.tables.up
         for owner in (*self._calls.nodes(), *self.cluster_queries.nodes()):
             if owner not in up:
@@ -265,7 +265,7 @@ class Router:
         self.session_manager.fenced(answers, reason)
 
     def ticked(self) -> None:
-        """Retry proposals with an unknown outcome, and expire overdue requests (rule 33)."""
+        """Retry proposals with an unknown outcome, and expire overdue requests (protocol rule 33)."""
         self._rows.ticked()
         self.singletons.ticked()
         self._session_updates.on_tick()

@@ -2,7 +2,7 @@
 
 A lock is a registration with policy `single` in a realm that no client can join. The log grants it to only one node
 (P1) and removes it when that node dies (P8). A node without a lease may still believe that it holds a name. But it
-serves no client then (rules 1 and 26), so its holder has no effect.
+serves no client then (protocol rules 1 and 26), so its holder has no effect.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Candidate(Protocol):
 
 
 class Singleton:
-    """A name that this node competes for. It is the `Watcher` of the name's row."""
+    """A cluster-wide lock that this node competes for. `Rows` notifies it about the lock's registration."""
 
     def __init__(self, name: str, candidate: Candidate) -> None:
         self.name: Final = name
@@ -50,7 +50,7 @@ class Singleton:
         self.key = None
 
     def revoked(self, reason: str) -> None:
-        """Release the name, since its row was removed while this node lives."""
+        """Release the lock, since the log removed its registration while this node is still up."""
         self.lose()
 
     def lose(self) -> None:
@@ -62,7 +62,7 @@ class Singleton:
 
 
 class Singletons:
-    """The names that this node competes for."""
+    """The cluster-wide locks that this node competes for, by name."""
 
     def __init__(self, ports: Ports, *, rows: Rows) -> None:
         self._ledger: Final = ports.ledger
@@ -86,7 +86,7 @@ class Singletons:
 
     @property
     def serving(self) -> bool:
-        """True if this node holds a lease. Without one, holders must not act: another node may have their name."""
+        """True if this node holds a lease. Without one, lock holders must not act: another node may have the lock."""
         return self._ledger.serving()
 
     @property
@@ -99,7 +99,7 @@ class Singletons:
         return None if row is None else row.callees[0].owner.name
 
     def ticked(self) -> None:
-        """Propose this node as the holder of each wanted name that is free."""
+        """Propose this node as the holder of each wanted lock that is free."""
         for singleton in self._wanted.values():
             if singleton.key is None and self.home(singleton.name) is None and self._ledger.serving():
                 # Use a new session id each time, so that commands still in flight from the last attempt have no effect.
@@ -107,6 +107,6 @@ class Singletons:
                 self._rows.want(singleton.key, _SINGLE, singleton)
 
     def reset(self) -> None:
-        """Lose all names, since this incarnation and its rows are gone."""
+        """Lose all locks, since this incarnation and its registrations are gone."""
         for singleton in list(self._wanted.values()):
             singleton.lose()

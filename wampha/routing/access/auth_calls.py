@@ -79,7 +79,7 @@ class AuthCall:
 
     @property
     def cause(self) -> str:
-        """The reason why the call is still open, for the log. Empty if it has ended."""
+        """The procedure's latest answer to this open call, as text for the log. Empty if the call has ended."""
         return f"{self.ask.procedure} answered {self.error or 'nothing'}" if self.open else ""
 
     def __repr__(self) -> str:
@@ -140,7 +140,7 @@ class AuthCalls:
         self._internal_sessions.ask(call.ask, partial(self._answered, call))
 
     def retry(self, serving: bool = False) -> None:
-        """Retry the queued calls of procedures that have a new callee. Called when more of the log becomes safe.
+        """Retry the queued calls of procedures that have a new callee. Called when `Ledger.safe` advances.
 
         With `serving`, this node has just resumed serving: retry the calls of all procedures that have any callee.
         """
@@ -171,7 +171,7 @@ class AuthCalls:
         self._resetting = False
 
     def _newest_callee(self, procedure: _Procedure) -> int:
-        """Return the log index of the newest callee whose registration is safe (rule 22), or 0 if there is none."""
+        """Return the log index of the newest callee that all serving nodes know, or 0 (protocol rule 22)."""
         rows = self._ledger.tables.registrations.get(procedure[0])
         registration = None if rows is None else rows.first(procedure[1])
         if registration is None:
@@ -238,7 +238,7 @@ class AuthCalls:
 
 
 def _is_answer(result: ProcedureResult) -> bool:
-    """Return True if the result is the procedure's own decision. It may itself report that a realm is missing."""
+    """Return True if the procedure itself answered, even with `no_such_realm`; False if it was unavailable."""
     return result.error not in _UNAVAILABLE or (result.error == NO_SUCH_REALM and result.text is not None)
 
 

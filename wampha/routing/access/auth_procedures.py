@@ -5,7 +5,7 @@ Their callee decides who logs in and who may do what, so general permissions are
 1. If a role's permission names the URI, or a `create` component provides it, only such roles may register it.
 2. Otherwise, if a role has a pattern for it that is not general access, roles need a pattern narrower than `*`.
    A pattern is general access if it is `*`, or if it allows all four actions.
-3. Otherwise every role may that its permissions allow, as in Crossbar.io.
+3. Otherwise every role with the `register` permission for it may register it, as in Crossbar.io.
 
 In cases 2 and 3, only components may register it once a component has done so, and that component displaces
 earlier clients. Components are the operator's own programs: they need only their role's permission.
@@ -43,7 +43,7 @@ class AuthProcedure:
     has_components: bool  # the realm has local components
 
     def refuses(self, role: str) -> bool:
-        """Return True if the configuration reserves the procedure for other roles."""
+        """Return True if the configuration lets only other roles than `role` register the procedure."""
         return self.providers is not None and role not in self.providers
 
     def matches(self, match: str, pattern: str) -> bool:
@@ -62,9 +62,9 @@ class _Use(NamedTuple):
 def find(
     settings: Any, components: Iterable[Any], roles: Sequence[Roles], section_of: Callable[[str], int | None]
 ) -> list[list[AuthProcedure]]:
-    """Return the procedures of each section: the realms of the settings, followed by their templates.
+    """Return a list of the authenticators and authorizers in each configuration section: realms, then templates.
 
-    `roles` are those of each section. `section_of` returns the section whose rules apply to a realm name.
+    `roles` has each section's roles. `section_of` returns the index of the section whose rules apply to a realm name.
     """
     found: list[list[AuthProcedure]] = [[] for _ in roles]
     local = [each for each in components if each.role is not None]
@@ -92,7 +92,7 @@ def find(
 
 
 def _uses(settings: Any, section_of: Callable[[str], int | None]) -> dict[_Use, tuple[str | int, ...]]:
-    """Return each use, with the first configuration key that names it."""
+    """Map each use of an authenticator or authorizer to the first configuration key that names it."""
     uses: dict[_Use, tuple[str | int, ...]] = {}
     sections = [(name, *each) for name in ("realms", "realm_templates") for each in enumerate(getattr(settings, name))]
     for section, (name, index, realm) in enumerate(sections):
@@ -135,12 +135,12 @@ class ReservedProcedures:
         self._component_uris: set[str] = set()  # URIs that a component has registered, on any node
 
     def adapt(self, procedures: Iterable[AuthProcedure]) -> None:
-        """Apply a new configuration. A component's procedure stays reserved while a reload restarts the component."""
+        """Replace the reserved procedures. A reservation lasts while a reload restarts its component."""
         self.procedures = [each for each in procedures if each.realm in (None, self._realm)]
         self._component_uris &= {each.uri for each in self.procedures if each.has_components and not each.is_named}
 
     def learn(self) -> bool:
-        """Reserve the procedures that components have registered. Return True if there is a new one."""
+        """Reserve the authenticators and authorizers that components registered. Return True if any is new."""
         known = len(self._component_uris)
         for each in self.procedures:
             if not each.is_named and each.uri not in self._component_uris and COMPONENT in self._authmethods(each.uri):

@@ -96,13 +96,13 @@ class Authentication:
 
     @staticmethod
     def origin(request: LoginRequest) -> tuple[bytes | None, str]:
-        """Return the identity and the address under which the client's failed logins count."""
+        """Return the keys for counting failed logins: a hash of the account (None without authid), and the address."""
         return None if request.authid is None else _identity(request), _address(request)
 
     def permissions(self, realm: Realm, session: int, grant: Grant, client: Client) -> Rights:
         """Return the permissions of a session with this grant. Raise SessionRefused if the realm lacks its role.
 
-        An authorizer gets the connection details of `client`.
+        If the role has an authorizer, that procedure gets the connection details of `client`.
         """
         role = realm.permissions_of(grant.authrole)
         if role is None:
@@ -151,9 +151,9 @@ class Authentication:
 
 
 def _account(hello: Any, realm: str, listener_auth: ListenerAuth) -> str:
-    """Return the name under which failures count.
+    """Return the account name under which failed logins count: the authid, sometimes with the realm.
 
-    The realm is part of it only if that realm has its own authenticator. Otherwise a client could invent realms.
+    The realm is included only if it has its own authenticator. Otherwise a client could invent realms.
     """
     has_own_authenticator = listener_auth.asks_about(hello.authmethods) and listener_auth.needs_realm(hello.authmethods)
     return f"{realm if has_own_authenticator else ''} {hello.authid}"
@@ -164,12 +164,12 @@ def _who(request: LoginRequest) -> dict[str, Any]:
 
 
 def _metric_label(method: object) -> str:
-    """Return the method's label for failed logins: its class name, so don't rename those classes."""
+    """Return the method's label in the failed-login metric: its class name, so don't rename those classes."""
     return type(method.other if isinstance(method, CookieFirst) else method).__name__.lower()
 
 
 def _identity(request: LoginRequest) -> bytes:
-    """Return a hash of the account name. The limits store it, and clients may send very long names."""
+    """Return a hash of the account name, because the login limits store it and clients may send long names."""
     return hashlib.sha256(request.account.encode(errors="surrogatepass")).digest()
 
 

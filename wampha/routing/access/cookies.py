@@ -29,7 +29,7 @@ from wampha.state.cookie_table import BINDING, PERIOD_S
 
 
 class _CookieLogin(NamedTuple):
-    """A cookie's digest, its user, and its lifetime in units of `PERIOD_S`."""
+    """A cookie's hash, its user, and its lifetime in units of `PERIOD_S`."""
 
     digest: bytes
     identity: Identity
@@ -120,7 +120,7 @@ class KnownCookies:
         ledger.propose(RememberCookie(ledger.owner, login.digest, identity, login.periods, rows_max), self._remembered)
 
     def _rows_max(self) -> int:
-        """Return the row limit for the cookie table. Bindings do not count as cookies."""
+        """Return the cookie table's row limit: the cookie limit, plus the rows that name a cookie's authenticator."""
         return self._cookies_max + min(self._ledger.tables.cookies.bindings, self._cookies_max)
 
     def _remembered(self, outcome: Outcome) -> None:
@@ -132,7 +132,7 @@ class KnownCookies:
         self._sessions.setdefault(login.digest, {})[session.id] = session
 
     def digest(self, session: Session) -> bytes:
-        """Return the digest of the cookie whose logout ends this session, or b"" if it has no cookie."""
+        """Return the hash of the cookie whose logout ends this session, or b"" if the session has no cookie."""
         login = self._by_session.get(session.id)
         return b"" if login is None else login.digest
 
@@ -141,11 +141,11 @@ class KnownCookies:
         return if_unknown if known is None else known.void
 
     def logged_out(self) -> list[bytes]:
-        """Return the digests of cookies that are logged out and still have sessions here."""
+        """Return the hashes of cookies that are logged out and still have sessions on this node."""
         return list(filter(self.is_logged_out, self._sessions))
 
     def on_migration(self, session: Session, digest: bytes) -> None:
-        """Link a session from another node to the cookie that its token names."""
+        """Link a session from another node to its login cookie. `digest` is the cookie's hash from the resume token."""
         cookies = self._ledger.tables.cookies
         known = cookies.get(digest)
         if known is not None:
@@ -183,7 +183,7 @@ class KnownCookies:
             self._forget(login)
 
     def log_out_users(self, realm: str, users: Collection[tuple[str, str]]) -> None:
-        """Forget all cookies of these users, given as (method, name), except those for other realms."""
+        """Forget the cookies of these users, given as (authmethod, name), except cookies bound to another realm."""
         cookies = self._ledger.tables.cookies
         for cookie in list(cookies):
             identity = cookie.identity
@@ -226,7 +226,7 @@ class KnownCookies:
     # ---- time
 
     def on_tick(self) -> None:
-        """Retry logouts that may be lost. On the leader, also advance the period by which cookies expire."""
+        """Propose unconfirmed logouts again. On the leader, also end the period: cookie lifetimes count in periods."""
         ledger = self._ledger
         if not ledger.serving():
             return
@@ -241,7 +241,7 @@ class KnownCookies:
 
 
 def _cookie_login(cookie: BrowserCookie, identity: Identity) -> _CookieLogin:
-    """Build the record for a cookie. Its lifetime is the cookie's Max-Age, rounded up to whole periods."""
+    """Build a cookie's record. Its lifetime is Max-Age, rounded up to whole periods, plus the current period."""
     return _CookieLogin(digest_of(cookie.value), identity, math.ceil(cookie.lifetime_s / PERIOD_S) + 1)
 
 

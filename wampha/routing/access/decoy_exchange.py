@@ -1,6 +1,6 @@
-"""Nodes without a `cluster.secret` agree on one decoy key (`auth/decoys.py`): the oldest one wins.
+"""Nodes without a `cluster.secret` adopt the oldest decoy key, the secret behind challenges for unknown names.
 
-Each node asks all others once it is a member. The question carries its own key, so both sides know both keys after it.
+Each node asks all others once it is a member. The question carries the sender's key, so both sides learn both keys.
 Of two nodes that join together, the later one in the log sees the earlier one.
 """
 

@@ -21,7 +21,7 @@ class Entitlement(NamedTuple):
 
 
 def may_serve(session: Session, procedure: str) -> bool:
-    """Return False if the role's permissions forbid the procedure, even if its registration is not revoked yet."""
+    """Return False if the role's static permissions now forbid registering the procedure. True with an authorizer."""
     try:
         if isinstance(session.permissions, Permissions):  # an authorizer decides about whole registrations only
             session.permissions.require("register", procedure)

@@ -38,7 +38,7 @@ class Attempt:
     __slots__ = ("address", "authenticator", "identity", "places", "wake")
 
     def __init__(self, identity: bytes | None, address: str, authenticator: bytes) -> None:
-        """`identity` is None if the client gave no name; `authenticator` is empty if the router does the check."""
+        """`identity` is the account's hash, or None without one. `authenticator` is empty if the router checks."""
         self.identity: Final = identity
         self.address: Final = address
         self.authenticator: Final = authenticator
@@ -77,7 +77,7 @@ class LoginLimits:
             raise self._rejection(wait_s)
 
     def admit(self, attempt: Attempt, wake: _Wake) -> None:
-        """Give the attempt its places, or queue it. A queued attempt's `wake` later gets None or its rejection."""
+        """Reserve a slot in each of the attempt's buckets, or queue it: `wake` later gets None or the rejection."""
         queue = attempt.address, attempt.authenticator
         if attempt.identity in self._waiting.get(queue, ()) or self._take(attempt) is not None:
             attempt.wake = wake
@@ -95,7 +95,7 @@ class LoginLimits:
         self._early.setdefault(attempt.address, {})[attempt] = start
 
     def end(self, attempt: Attempt, *, failed: bool) -> None:
-        """Release the attempt's places or remove it from the queue. If it `failed`, count the failure first."""
+        """Free the attempt's bucket slots, or remove it from the queue. If it `failed`, count the failure first."""
         if attempt.wake is not None:
             self._dequeue(attempt)
         if failed:
@@ -119,7 +119,7 @@ class LoginLimits:
                 throttle.forget(now)
 
     def record_success(self, identity: bytes | None, address: str) -> None:
-        """Record a successful login, and let queued attempts from its address start early."""
+        """Record a successful login, and let queued attempts from that address call their authenticators now."""
         if identity is not None:
             self._known.add((address, identity))
         for start in self._early.pop(address, {}).values():
@@ -139,7 +139,7 @@ class LoginLimits:
         return SessionUnavailable(Unavailable.uri, f"Too many attempts have failed; try again in {wait_s} s.")
 
     def _take(self, attempt: Attempt) -> Throttle | None:
-        """Take a place in each bucket and return None. If a bucket has no free place, take none and return it."""
+        """Take a slot in each of the attempt's buckets and return None. If one is full, take none and return it."""
         identity, address, now = attempt.identity, attempt.address, self._clock.now()
         pair, at = (address, identity), b"%b %b" % (attempt.authenticator, address.encode())
         known = pair in self._known
@@ -157,7 +157,7 @@ class LoginLimits:
         return None
 
     def _occupy(self, attempt: Attempt, bucket: bytes) -> int:
-        """Take one place; return the number that all workers hold now."""
+        """Take one slot in the bucket. Return the number of its slots that all workers now hold together."""
         attempt.places.append(bucket)
         taken = self._taken[bucket] = self._taken.get(bucket, 0) + 1
         self.shared.publish(bucket, taken)
@@ -188,7 +188,7 @@ class LoginLimits:
             self._advance(queue)
 
     def _advance(self, queue: _Queue) -> None:
-        """Wake the attempts that can have their places now, and those that must be rejected."""
+        """Wake the queued attempts that can now get a slot in each bucket, and those that must be rejected."""
         self._due.discard(queue)
         ready = []
         for identity, attempts in self._waiting.get(queue, {}).items():

@@ -70,7 +70,7 @@ class Rights(Protocol):
         """Raise NotAuthorized unless the session may perform `action` on every URI that the pattern matches."""
 
     def require_explicit(self, action: str, uri: str) -> None:
-        """Raise NotAuthorized unless a permission specifically for the router's URIs allows `action`."""
+        """Raise NotAuthorized unless a permission that starts with `wamp.` or `wampha.` allows `action`."""
 
     def may_receive(self, topic: str) -> bool:
         """Return True if the session may receive events on this exact topic."""
@@ -115,7 +115,7 @@ class Permissions:
     def require(self, action: str, uri: str, options: Options = NO_OPTIONS) -> Verdict:
         """Return the verdict for `action` on this exact URI, or raise NotAuthorized. `options` is ignored.
 
-        Callers may compare the verdict with `PLAIN` by identity.
+        A verdict that allows the action without disclosure or trustlevel is always the object `PLAIN`.
         """
         verdict = self._verdicts[action].get(uri)
         if verdict is None:
@@ -188,7 +188,7 @@ def _allow(deciding: Sequence[Permission], action: str) -> bool:
 
 
 def verdict_of(deciding: Sequence[Permission], action: str) -> Verdict:
-    """Combine the deciding permissions into one verdict for `action`."""
+    """Combine the narrowest matching permissions into one verdict: all must allow `action`."""
     if len(deciding) == 1:
         (only,) = deciding
         if action not in only.allow:

@@ -72,7 +72,7 @@ class PolicyReload:
         self._start()
 
     def arrive(self, realm: Realm, session: Session, resume: Callable[[], None]) -> None:
-        """Apply this node's configuration to a session from another node. `resume` sends WELCOME and the queue."""
+        """Apply this node's configuration to a migrated session. `resume` sends WELCOME and its queued messages."""
         end = self._update_permissions(realm, session) or self._check_principal(session)
         recall(session, realm.dealer.callees, unregistered=False)
         resume()
@@ -88,7 +88,7 @@ class PolicyReload:
         self._start()
 
     def _check_principal(self, session: Session) -> Ending | None:
-        """If the session's principal has changed, remove its permissions and return the reason to end it."""
+        """If the session's principal has changed, strip the session of its permissions and return why it must end."""
         if self._revalidation.is_valid(session):
             return None
         session.permissions = _NO_PERMISSIONS
@@ -156,7 +156,7 @@ class PolicyReload:
                 self._recalls[session] = entitlement.action == "register" or self._recalls.get(session, False)
 
     def _refusal(self, entitlement: Entitlement) -> NotAuthorized | None:
-        """Return the error if the entitlement is now forbidden. May raise AwaitingAuthorization."""
+        """Return the error if the subscription or registration is now forbidden. May raise AwaitingAuthorization."""
         session, action, match, uri, _ = entitlement
         permissions = session.permissions
         if not isinstance(permissions, Permissions):

@@ -44,7 +44,7 @@ class Revalidation:
 
     @staticmethod
     def is_valid(session: Session) -> bool:
-        """Return True if the session's principal is unchanged since its login."""
+        """Return True if the role, realm and credentials of the session's principal are unchanged since the login."""
         return session.listener_auth is None or is_grant_valid(session.grant, session.realm, session.listener_auth)
 
 
@@ -63,7 +63,7 @@ def readmit(
 ) -> tuple[Grant, ListenerAuth | None]:
     """Return the grant of a session from another node, and the listener that revalidates it. Raises SessionRefused.
 
-    `sent` is the evidence for its token. An older node sends none; then the session is accepted as it is.
+    `sent` ties the resume token to the original login. An older node sends none; then nothing is checked.
     """
     if sent is None:
         return grant, None
@@ -76,7 +76,7 @@ def readmit(
 
 
 def authenticator_digest(session: Session) -> bytes:
-    """Return the digest of the authenticator that admitted the session, or b"" if none did."""
+    """Return the hash of the procedure and realm of the authenticator that admitted the session, or b""."""
     proved, listener_auth = session.grant.proved, session.listener_auth
     return b"" if proved is None or listener_auth is None else listener_auth.authenticators.get(proved.method, b"")
 
@@ -88,6 +88,6 @@ def is_grant_valid(grant: Grant, realm: str, listener_auth: ListenerAuth) -> boo
 
 
 def evidence_of(grant: Grant, token: str) -> Evidence | None:
-    """Return the evidence that ties a resume token to its session's login. None if that is never revalidated."""
+    """Return the login's method, name and an HMAC that ties them to the token. None if it is never revalidated."""
     proved = grant.proved
     return None if proved is None else Evidence(proved.method, proved.name, evidence(token, proved.standing))

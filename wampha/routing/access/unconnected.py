@@ -19,7 +19,7 @@ class Unconnected(Client):
 
     @property
     def group(self) -> None:
-        """Always None: this client has no subscriptions, so no events are framed for it."""
+        """Always None: this client has no subscriptions, so no events are serialized for it."""
 
     def send_frames(self, frames: list[bytes]) -> None:
         pass

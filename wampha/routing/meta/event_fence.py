@@ -19,11 +19,11 @@ MARK_TIMEOUT_S: Final = 1.0
 
 class MetaEventPublisher(Protocol):
     def publish_pending(self) -> None:
-        """Publish the queued meta events. The fence calls this when it may have stopped holding one."""
+        """Publish the queued meta events. `EventFence` calls this when the first one may no longer have to wait."""
 
 
 class EventFence:
-    """Tracks the last mark from each node, and holds meta events whose mark has not arrived."""
+    """Delays the meta events about a session's end until the session's own events have arrived from its node."""
 
     def __init__(self, ports: Ports, *, publisher: MetaEventPublisher) -> None:
         self._ledger: Final = ports.ledger
@@ -35,7 +35,7 @@ class EventFence:
         self._awaited: Owner | None = None  # the node that the timer waits for; other marks leave it running
 
     def holds(self, change: Change) -> bool:
-        """Return True if the first queued change must wait for a mark. If so, start the timeout."""
+        """Return True if this change must wait for the ended session's last events. If so, start the timeout."""
         if not isinstance(change, SessionLeft | TestamentsDue) or not change.report:
             return False
         owner = change.member.owner
@@ -48,7 +48,7 @@ class EventFence:
         return True
 
     def on_mark(self, owner: Owner, number: int) -> None:
-        """Record a node's mark for report `number`, and publish the meta events that waited for it."""
+        """Record that the events that `owner` sent before its session report `number` are here. Publish what waited."""
         self._marks[owner] = max(number, self._marks.get(owner, 0))
         if owner == self._awaited:
             self._cancel_timer()
@@ -64,7 +64,7 @@ class EventFence:
         self._cancel_timer()
 
     def _give_up(self, owner: Owner) -> None:
-        """Skip the marks of all the node's reports so far. With a broken link, reports come faster than timeouts."""
+        """Stop waiting for the events of all the node's ended sessions. On a broken link, timeouts would pile up."""
         self._counters.add("marks_missed")
         self.on_mark(owner, self._ledger.tables.session_table.reported(owner).number)
 

@@ -25,9 +25,9 @@ _Kind = TypeVar("_Kind", bound=_Row)
 def ids_by_match(
     rows: PatternIndex[_Kind] | None, ids_max: int, listed: Callable[[_Kind], bool] | None = None
 ) -> dict[str, list[int]]:
-    """Return the row ids by match policy, filtered by `listed` if given.
+    """Return the subscription or registration ids by match policy, filtered by `listed` if given.
 
-    Raises PayloadSizeExceeded if there are more than `ids_max` rows before filtering.
+    Raises PayloadSizeExceeded if there are more than `ids_max` entries before filtering.
     """
     lists: dict[str, list[int]] = {match: [] for match in MATCHES}
     if rows is not None:

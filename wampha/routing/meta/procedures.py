@@ -67,7 +67,7 @@ class MetaCall:
             awaiting.awaited.then(lambda: None if self.ended else self.handle(handler))
 
     def read(self, handler: Handler, *, anyway: bool = False) -> None:
-        """Run the handler once the tables show everything acknowledged to clients so far.
+        """Run the handler once this node's tables show every change that any node has acknowledged to a client.
 
         Skip it if the call has ended by then, unless `anyway` is set, as for procedures that change something.
         """
@@ -86,12 +86,12 @@ class MetaCall:
         return self._pending.ended
 
     def answer(self, *args: Any, **kwargs: Any) -> None:
-        """End the call with a RESULT, unless it has already ended. The arguments must suit `Payload.of`."""
+        """End the call with a RESULT, unless it has already ended. The arguments must be serializable."""
         if not self.ended:
             self._calls.result(self._pending, NO_OPTIONS, Payload.of(args, kwargs))
 
     def answer_gathered(self, result: QueryResult, *args: Any) -> None:
-        """Answer with values collected from other nodes. If some are missing, add the keywords `partial` and `missing`.
+        """Answer with values from other nodes. If some nodes gave no answer, add the keywords `partial` and `missing`.
 
         Answers that come only from the tables never have these keywords, even if a node was unreachable. With keywords,
         client libraries return a wrapper object instead of the expected value.
@@ -100,7 +100,7 @@ class MetaCall:
         self.answer(*args, **self._partial_kwargs())
 
     def refuse(self, error: WampError) -> None:
-        """End the call with an ERROR, unless it has already ended. Its keywords name any missing nodes."""
+        """End the call with an ERROR, unless it has already ended. The keywords name nodes that gave no answer."""
         if not self.ended:
             self._counters.add("meta_calls_refused")
             error.kwargs.update(self._partial_kwargs())

@@ -162,7 +162,7 @@ class SessionApi:
 
 
 def _number(member: SessionRow) -> int:
-    """Return a number that identifies a session on one incarnation. A session revived on another node joins twice."""
+    """Return a number unique to the session and its node's incarnation: a recovered session joins a second time."""
     return (member.owner.incarnation << 64) + member.id
 
 

@@ -115,7 +115,7 @@ class SubscriptionApi:
     def _ask_homes(
         self, call: MetaCall, kind: type[Subscribers | CountSubscribers], combine: Callable[[Iterable[Any]], Any]
     ) -> None:
-        """Ask the nodes that own the route, and answer with their combined results. Some may be empty."""
+        """Ask the nodes that have subscribers, and answer with their combined results. Some may be empty."""
         route = self._requested(call)
 
         def on_answers(result: QueryResult) -> None:
@@ -128,7 +128,7 @@ class SubscriptionApi:
         self._cluster_queries.ask(kind(call.caller.realm, route.id), on_answers, nodes=route.owners)
 
     def _answer_unless_gone(self, found: Any, call: MetaCall) -> None:
-        """Answer with the empty result, or raise NoSuchSubscription if the subscription was removed meanwhile."""
+        """Answer with the empty `found`, or raise NoSuchSubscription if the subscription was removed meanwhile."""
         self._requested(call)
         call.answer(found)
 
@@ -184,7 +184,7 @@ class SubscriptionApi:
             self._publish(change, ON_CREATE, change.subscription, change.session, details)
 
     def route_removed(self, change: RouteRemoved) -> None:
-        """Publish `on_delete` if the last node removed its route.
+        """Handle a node's loss of its last subscriber: publish `on_delete` if no other node has subscribers.
 
         If the node died, first publish `on_unsubscribe` with session id 0, since its subscribers are unknown.
         """

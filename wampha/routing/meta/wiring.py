@@ -127,11 +127,11 @@ class MetaApis:
             self.publish_pending()
 
     def marked(self, source: Owner, number: int) -> None:
-        """Record that all events that node `source` sent before its session report `number` have arrived."""
+        """Record that all events that node `source` sent before its batch `number` of session updates have arrived."""
         self._event_fence.on_mark(source, number)
 
     def installed(self) -> None:
-        """Publish `wampha.meta.on_gap` after a snapshot, since the meta events that it skipped are lost (P5)."""
+        """Publish `wampha.meta.on_gap` after a snapshot, since the meta events of the skipped log entries are lost."""
         for name, realm in self._realms.by_name.items():
             if any(realm.subscriptions.has_subscribers(*topics) for topics in _TOPICS.values()):
                 self._realms.announce(ON_GAP, [], realm=name)

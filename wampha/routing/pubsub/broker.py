@@ -173,7 +173,7 @@ class Broker:
                 self._outbox.forward(owner, forward)
 
     def send_late(self, late: Publication) -> None:
-        """Send a publication that was queued. This mirrors the end of `publish`."""
+        """Send a publication that waited for an event to be stored. Keep this in step with the end of `publish`."""
         publisher, publish, details = late.publisher, late.publish, late.details
         topic, options, payload = publish.topic, publish.options, publish.payload
         if options.get("acknowledge") is True:

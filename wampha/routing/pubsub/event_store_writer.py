@@ -44,7 +44,7 @@ class EventStoreWriter(LogWriter[_Write]):
         self._scheduled = False  # the next portion is scheduled
 
     def keep(self, request: StoreRequest, callback: OnStored) -> None:
-        """Store an event or clear retained events, then call `callback`.
+        """Store an event or clear retained events. Call `callback` when all serving nodes have applied that.
 
         `callback` may run before this returns. It never runs if this incarnation ends first.
         """
@@ -89,9 +89,9 @@ class EventStoreWriter(LogWriter[_Write]):
         self.notify_confirmed()
 
     def notify_confirmed(self) -> None:
-        """Run the callbacks of events that all possible lease holders have applied.
+        """Run the callbacks of the stored events that every node that may be serving has applied.
 
-        Call this when `safe` advances or the lease returns.
+        Call this when `Ledger.safe` advances or the lease returns.
         """
         if not self._scheduled:
             self._notify_some()

@@ -1,4 +1,4 @@
-"""Keep a session's publications in order while some of them are being stored (P3)."""
+"""Keep a session's publications in order while some of them are being stored (protocol promise P3)."""
 
 from __future__ import annotations
 

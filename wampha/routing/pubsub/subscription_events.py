@@ -1,8 +1,8 @@
 """Report subscribes and unsubscribes through the log, but only while some session subscribes to those meta events.
 
 Every node thus publishes `on_subscribe` and `on_unsubscribe` once and in log order, after `on_create` and before
-`on_delete`. A route is removed only after its reports are applied. Without a listener nothing is reported, so the log
-grows with topics times nodes, not with sessions.
+`on_delete`. A route is removed only after its reports are applied. Without such a subscriber nothing is reported, so
+the log grows with topics times nodes, not with sessions.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ class SubscriptionEvents:
     _session_updates: SessionUpdates
 
     def gained(self, session: int, subscription: int, topic: str) -> None:
-        """Report a new subscriber, if there is a listener. The route must already be confirmed."""
+        """Report a new subscriber, if the meta events have subscribers. The cluster must already know the route."""
         if self.has_listeners():
             self._report(session, subscription, topic, begins=True)
 
     def lost(self, session: int, subscription: int, topic: str) -> None:
-        """Report that a subscriber left, if there is a listener. The route must still exist."""
+        """Report that a subscriber left, if the meta events have subscribers. The node's route must still exist."""
         if self.has_listeners():
             self._report(session, subscription, topic, begins=False)
 
     def after_reports(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once all reports so far have been applied."""
+        """Call `callback` once the log has applied all session and subscriber updates queued so far."""
         self._session_updates.after(callback)
 
     def _report(self, session: int, subscription: int, topic: str, *, begins: bool) -> None:

@@ -31,7 +31,7 @@ _DROPPED_MAX: Final = 500  # an ended session's subscriptions dropped per event-
 
 
 class PendingSubscribe(PendingRequest):
-    """A SUBSCRIBE that waits until its route is confirmed."""
+    """A SUBSCRIBE that waits until all serving nodes know that this node subscribes to the topic."""
 
     __slots__ = ("retained",)
 
@@ -44,7 +44,7 @@ class PendingSubscribe(PendingRequest):
 
 
 class Subscription:
-    """This node's subscribers for one topic and match policy. It is the `Watcher` of their route."""
+    """This node's subscribers for one topic and match policy. `Rows` notifies it when the cluster knows its route."""
 
     __slots__ = ("_subscriptions", "id", "key", "leaving", "members", "receivers", "retained_indexes", "waiting")
 
@@ -90,7 +90,7 @@ class Subscription:
         self._subscriptions.drop_if_unused(self, pending_request.session.id)
 
     def receiving(self, topic: str) -> tuple[Session, ...]:
-        """Return the members that may receive an event on the topic. Cache the result if it holds for all topics."""
+        """Return the subscribers that may receive an event on the topic. Cache a result that holds for all topics."""
         members = tuple(self.members)
         if self.key.match != EXACT and self._subscriptions.filtered:
             allowed = {each for each in {session.permissions for session in members} if each.may_receive(topic)}
@@ -151,7 +151,7 @@ class Subscriptions:
     # ---- SUBSCRIBE
 
     def subscribe(self, session: Session, subscribe: Subscribe) -> None:
-        """Send SUBSCRIBED when the route is confirmed (rule 22). An existing route needs no wait (rule 23)."""
+        """Send SUBSCRIBED once all serving nodes have the route, at once if they do (protocol rules 22, 23)."""
         topic, options = subscribe.topic, subscribe.options
         match, retained = EXACT, False
         if options:
@@ -182,7 +182,7 @@ class Subscriptions:
         self._pending_requests.enter(request)
 
     def adopt(self, session: Session, followed: Followed, adoption: Adoption) -> None:
-        """Recreate the subscription of a session that migrates here. Its former node keeps it until then."""
+        """Recreate the subscription of a session that migrates here. The old node keeps its copy in the meantime."""
         key = RowKey(ROUTES, self._realm, followed.match, followed.topic)
         subscription = self._subscriptions.get(key)
         if subscription is None:
@@ -198,7 +198,7 @@ class Subscriptions:
         self._rows.want(subscription.key, SUBSCRIBERS, subscription, session.id)
 
     def acknowledge(self, subscription: Subscription, row_id: int) -> None:
-        """Answer all pending requests, since the route is confirmed with this id (rule 22)."""
+        """Answer all pending requests with this id, since all serving nodes have the route (protocol rule 22)."""
         if subscription.id != row_id:
             assert not subscription.members, "a route with subscribers keeps its id"
             if subscription.id:
@@ -243,7 +243,7 @@ class Subscriptions:
     # ---- UNSUBSCRIBE, revocation and the end of sessions
 
     def unsubscribe(self, session: Session, unsubscribe: Unsubscribe) -> None:
-        """Stop delivery and send UNSUBSCRIBED at once. Rule 22 does not require waiting for the log."""
+        """Stop delivery and send UNSUBSCRIBED at once, without waiting for the log (protocol rule 22)."""
         if unsubscribe.subscription not in session.subscriptions:
             raise NoSuchSubscription(f"Subscription {unsubscribe.subscription} does not belong to this session.")
         del session.subscriptions[unsubscribe.subscription]
@@ -267,7 +267,7 @@ class Subscriptions:
             session.client.send(SubscriptionRevoked(0, revocation("subscription", subscription.id, reason)))
 
     def leave(self, session: Session, *, moves: bool = False) -> None:
-        """Remove an ended session from its subscriptions. Unused routes are withdrawn in portions.
+        """Remove an ended session from its subscriptions. Unused routes are withdrawn in batches.
 
         With `moves`, the session continues on another node, so no meta events are reported.
         """
@@ -292,7 +292,7 @@ class Subscriptions:
             self._rows.removal_done(session_id)
 
     def reset(self) -> None:
-        """Forget all subscriptions without reporting them, since the incarnation is dead (rule 4)."""
+        """Forget all subscriptions without reporting them, since the incarnation is dead (protocol rule 4)."""
         self._subscriptions.clear()
         self.by_id.clear()
         self._withdrawing.clear()
@@ -308,7 +308,7 @@ class Subscriptions:
             self.drop_if_unused(subscription, session_id)
 
     def drop_if_unused(self, subscription: Subscription, session_id: int) -> None:
-        """Forget a subscription and withdraw its route if it has no members or pending requests. Idempotent.
+        """Forget a subscription and withdraw its route if it has no subscribers or pending requests. Idempotent.
 
         `session_id` is the last subscriber.
         """

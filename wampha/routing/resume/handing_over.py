@@ -240,7 +240,7 @@ class HandOffs:
     # ---- one session
 
     def _find(self, session: int) -> _HandOff | None:
-        """Return the session's migration, or None. Forget the migration if the session ended before it was cut."""
+        """Return the session's migration, or None. Forget the migration if the session ended before it left here."""
         hand_off = self._hand_offs.get(session)
         if hand_off is None or hand_off.stage is _Stage.CUT or hand_off.resumption.session.open:
             return hand_off
@@ -248,7 +248,7 @@ class HandOffs:
         return None
 
     def _wait_for_all(self, hand_off: _HandOff) -> None:
-        """Cut the session once its publications have left and other nodes' messages for it have arrived (P3)."""
+        """Remove the session once its publications are sent and other nodes' messages for it have arrived (P3)."""
         session = hand_off.resumption.session
         if self._find(session.id) is not hand_off:
             return
@@ -276,7 +276,7 @@ class HandOffs:
         hand_off.timer = StallTolerantTimer(self._clock, _SILENCE_S, self._give_up, hand_off)
 
     def _give_up(self, hand_off: _HandOff) -> None:
-        """Finish a migration whose new node is done or silent. If the session was not cut yet, try to keep it here."""
+        """End a migration whose new node is done or silent. If the session has not left yet, try to keep it here."""
         stage, resumption = hand_off.stage, hand_off.resumption
         self._forget(hand_off)
         session = resumption.session

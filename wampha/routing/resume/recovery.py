@@ -1,6 +1,6 @@
 """Recover the sessions of dead nodes: a client with a valid token gets its session id and identity back.
 
-The rest of the session's state died with its node. The cluster keeps the identity and the token's digest
+The rest of the session's state died with its node. The cluster keeps the identity and the token's hash
 (`state/session_table.py`). The log decides which node gets the session, so it is never on two nodes
 (docs/guide/resumable-sessions.md).
 
@@ -52,7 +52,7 @@ class Coordinator(Protocol):
 
 
 class Recoveries:
-    """Handles the requests for dead nodes' sessions that reach this node."""
+    """Handles requests to resume, on this node, the sessions of dead nodes."""
 
     def __init__(
         self,
@@ -97,7 +97,7 @@ class Recoveries:
         return self._clock.now() - self._deaths[lost.owner] <= rules.grace_s
 
     def begin(self, connection: Connection, hello: Any, realm: Realm) -> None:
-        """Ask the cluster for the session, then resume or refuse it. Raises SessionRefused if it is not admitted."""
+        """Ask the cluster to move the session here, then resume or refuse it. Raises SessionRefused if not allowed."""
         lost = self._ledger.tables.session_table.locks.lost(hello.realm, hello.resume_session)
         assert lost is not None, "`can_recover` has just found the record"
         recovery = Recovery(connection, hello, realm, lost)
@@ -115,7 +115,7 @@ class Recoveries:
         return grant, listener_auth, self._authentication.permissions(realm, lost.id, grant, connection.client)
 
     def _kill(self, change: SessionsMatched, callback: OnMatched) -> None:
-        """Remove the lost sessions that a Kill of this node matched, then report all sessions that it ended."""
+        """Remove the dead nodes' sessions that this node's Kill matched. `callback` gets the ids of all it ended."""
         assert change.kill is not None, "only a Kill matches lost sessions"
         realm = self._realms.get(change.kill.realm)
         rules = None if realm is None else realm.resumption

@@ -158,7 +158,7 @@ class ResumeCoordinator:
         self._resumptions.by_session[session].proved()
 
     def lost(self, connection: Connection, session: Session, proved: bool, ending: Ending = LOST) -> None:
-        """Detach a session whose connection was lost, or end it at the limit. `proved`: the client had got WELCOME."""
+        """Detach a disconnected session, or end it if too many are detached. `proved`: its client got WELCOME."""
         resumption = self._resumptions.by_session[session]
         self._connections.pop(connection, None)
         if proved:

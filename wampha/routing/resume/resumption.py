@@ -36,7 +36,7 @@ _SHRINK_TO: Final = 7 / 8  # shrink queues to this fraction of the node's limit,
 
 
 class Key(NamedTuple):
-    """A resume token's digest, with the session's counts of sent and dropped messages when the token was issued."""
+    """A resume token's hash, with the session's counts of sent and dropped messages when the token was issued."""
 
     digest: bytes
     sent: int
@@ -64,7 +64,7 @@ class Resumption:
     dropped: int = 0  # dropped events that the node's counter already includes
 
     def opened_by(self, digest: bytes) -> Key | None:
-        """Return the valid key with this digest, or None. The caller must still check for a migration in progress."""
+        """Return the record of the valid token with this hash, or None. The caller must check for a migration."""
         if self.session_outbox.ended:
             return None
         keys = [self.key] if self.session.connection or self.former is None else [self.key, self.former]
@@ -139,7 +139,7 @@ class Resumptions:
         return {"resumable": True, "resume_token": token}
 
     def opened_by(self, session: Session | None, hello: Any) -> tuple[Resumption, Key]:
-        """Check HELLO's resume token, and return the session's state with the matching key. Raises SessionRefused."""
+        """Check HELLO's resume token. Return the session's state and the token's record, or raise SessionRefused."""
         resumption = self.by_session.get(session) if session is not None and session.realm == hello.realm else None
         key = resumption.opened_by(digest_of(hello.resume_token)) if resumption is not None else None
         if resumption is None or key is None:
@@ -150,7 +150,7 @@ class Resumptions:
         return resumption, key
 
     def detach(self, resumption: Resumption) -> bool:
-        """Start the grace period after a lost connection. Return False at the limit: the caller ends the session."""
+        """Start the grace period of a disconnected session. Return False if too many are detached: then end it."""
         realm = resumption.session.realm
         others = self._of_realm.get(realm, 0)
         if others >= resumption.rules.sessions_max or len(self._detached) >= self._limits.detached_sessions_max:
@@ -196,7 +196,7 @@ class Resumptions:
         resumption.session_outbox.discard_invocations()
 
     def arrive(self, rules: ResumptionRules, policy: SlowPolicy, digest: bytes, sent: int) -> Resumption:
-        """Create the state for an arriving session. `sent` counts its messages since the token `digest` was issued."""
+        """Create a migrating session's state. `digest` is its token's hash; `sent` counts messages since that token."""
         resumption = Resumption(self, rules)
         resumption.session_outbox = SessionOutbox(client=None, policy=policy, owner=resumption, clock=self._clock)
         resumption.former = Key(digest, -sent, 0)

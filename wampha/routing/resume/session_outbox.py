@@ -49,7 +49,7 @@ class WaitingMessages:
         return (message for _, message, _ in self._others)
 
     def add(self, message: Any, room_bytes: int) -> bool:
-        """Queue a message, and drop events by the policy to stay within `room_bytes`. Return False if that fails."""
+        """Queue a message. Drop events by the slow-client policy to fit `room_bytes`; return False if that fails."""
         size = _size(message)
         is_event = type(message) is Event
         if self._policy is SlowPolicy.DROP_NEWEST and is_event and self.held_bytes + size > room_bytes:
@@ -61,7 +61,7 @@ class WaitingMessages:
         return self.held_bytes <= room_bytes or self.shrink(room_bytes)
 
     def shrink(self, room_bytes: int) -> bool:
-        """Drop events by the policy until at most `room_bytes` are queued. Return False if that is not possible."""
+        """Drop events by the slow-client policy until at most `room_bytes` are queued. Return False if that fails."""
         if self._policy is not SlowPolicy.DISCONNECT:
             drop = self._events.popleft if self._policy is SlowPolicy.DROP_OLDEST else self._events.pop
             while self._events and self.held_bytes > room_bytes:
@@ -167,7 +167,7 @@ class SessionOutbox:
 
     @property
     def group(self) -> Any:
-        """The connection's framing group, or `_UNFRAMED` if new events have to be queued."""
+        """The connection's `Client.group`, or `_UNFRAMED` if new events must be queued as message objects."""
         client = self._client
         if client is None or self._waiting_messages or self.ended or (self.queue and type(self.queue[-1]) is not bytes):
             return _UNFRAMED
@@ -320,7 +320,7 @@ class SessionOutbox:
         self._replay()
 
     def shrink(self, room_bytes: int) -> None:
-        """Drop events by the policy until at most `room_bytes` are queued. End the session if that is not possible."""
+        """Drop events by the slow-client policy down to `room_bytes`. End the session if that is not possible."""
         if not self._waiting_messages.shrink(room_bytes):
             self._overflow()
         self._owner.held()

@@ -5,7 +5,7 @@
 2. Add its subscriptions and registrations here (rule 22) before the old node removes them. Both nodes queue its events.
 3. Fetch the old node's queue and put it before the local one, without duplicate publications. Then send WELCOME.
 
-Once the old node has cut the session, it belongs to this node, even if the client disconnects.
+Once the old node has removed the session, the session belongs to this node, even if the client disconnects.
 """
 
 from __future__ import annotations
@@ -267,7 +267,7 @@ class Takeovers:
         takeover.connection.refused(refused)
 
     def _fail(self, takeover: Takeover) -> None:
-        """Abort the takeover and notify the old node, which keeps the session unless it has already cut it."""
+        """Abort the takeover and notify the old node, which keeps the session unless it has already removed it."""
         self._drop(takeover)
         self._ask_no_more(takeover)
 

@@ -64,7 +64,7 @@ class Calls:
         return pending
 
     def record_attempt(self, pending: PendingCall, callee: Callee) -> bool:
-        """Note that the call goes to `callee`. Return False if a later call of this caller went there first (P3).
+        """Note that the call goes to `callee`. Return False if the caller's later call went there first (P3).
 
         A call can be rerouted only after it was sent to another node, or to a callee that may decline it
         (`Offer.never_reroutes`). `Session.last_calls` stays None for a caller without such calls.
@@ -87,7 +87,7 @@ class Calls:
         self._retries.append((pending, retry))
 
     def on_tick(self) -> None:
-        """Retry calls that wait for a newer registration table, and check the deadline of queued calls."""
+        """Retry calls that wait for a newer registration table, and time out those that wait for this node's lease."""
         retries, self._retries = self._retries, []
         for pending, retry in retries:
             if not pending.ended:
@@ -161,7 +161,7 @@ class Calls:
         return self._loads.get(callee.index, 0)
 
     def pop_outgoing(self, source: Owner, number: int) -> PendingCall | None:
-        """Remove and return a call that was forwarded to `source`. If it has ended, count a late answer."""
+        """Remove and return a call forwarded to node `source`. If the call has ended, count a late answer instead."""
         pending = self._outgoing.get(source, {}).pop(number, None)
         if pending is None:
             self._counters.add("late_yields")
@@ -297,7 +297,7 @@ class Calls:
             self.reply_error(served.source, served.number, canceled_by_caller())
 
     def abandon_incoming(self, served: IncomingCall, mode: str, reason: str) -> None:
-        """Forget a call from another node and drop its callee's answer. See `abandon` for `mode` and `reason`."""
+        """Forget another node's call and drop its answer. In mode `killnowait`, interrupt the callee with `reason`."""
         del self._incoming[served.source][served.number]
         self._stop(served, mode, reason)
 
@@ -342,7 +342,7 @@ class Calls:
             self._outbox.forward(owner, CancelInvoke(number, Canceled.uri, KILLNOWAIT))
 
     def node_lost(self, owner: Owner) -> list[PendingCall]:
-        """Stop all calls from a lost node. Remove and return the calls that were forwarded to it."""
+        """Stop all calls from a lost node. Remove and return the calls that were forwarded to that node."""
         sent = list(self._outgoing.pop(owner, {}).values())
         for pending in sent:
             self._unload(pending)

@@ -108,7 +108,7 @@ class Dealer:
         return 1.0 if caller.features.caller_counts_seconds else MILLISECOND_S
 
     def callee_nodes(self, caller: Session, call: Call) -> Iterable[Owner]:
-        """Return the node that this CALL must go to, for backpressure. Return none if it can avoid all slow nodes."""
+        """Return the node that this CALL would go to, for backpressure. Return nothing if it can avoid slow nodes."""
         pending = caller.calls.get(call.request)
         if pending is not None:
             return () if pending.target is None else (pending.target.owner,)
@@ -204,7 +204,7 @@ class Dealer:
         return self._round_robin.choose(registration, free, rows=rows, position=self._position)
 
     def _position(self) -> tuple[int, int]:
-        """Return this node's position among the nodes that are up, and the number of those nodes."""
+        """Return this node's index in the list of nodes that are up, and the length of that list."""
         up, owner = self._ledger.tables.up, self._ledger.owner
         return (list(up).index(owner), len(up)) if owner in up else (0, 1)
 
@@ -322,7 +322,7 @@ class Dealer:
             self._calls.refuse(pending, Unavailable("This node is not serving now; no callee got the call. Try again."))
 
     def _is_table_outdated(self, pending: PendingCall) -> bool:
-        """Return True if the call should wait until this node's table shows that its only callee left or moved.
+        """Return True if the call should wait for a newer table, because this one lists only the declining callee.
 
         A progressive call never waits, because its later parts would have to be queued too.
         """
@@ -374,14 +374,14 @@ class Dealer:
 
 
 def _not_delivered(reason: str, may_wait: bool) -> NotTaken:
-    """Translate the error URI of a NOT_DELIVERED reply. `may_wait`: the call was allowed to wait for a slot."""
+    """Convert a NOT_DELIVERED reply's error URI to `NotTaken`. `may_wait`: the call could queue at the callee."""
     if reason == ConcurrencyReached.uri:
         return NotTaken.QUEUE_FULL if may_wait else NotTaken.FULL
     return NotTaken.SUSPENDED if reason == Unavailable.uri else NotTaken.ABSENT
 
 
 def _readable(pending: PendingCall, details: Options, payload: Payload) -> Payload:
-    """Convert the callee's payload to a form that the caller can read."""
+    """Return the callee's payload. A binary one becomes the only argument if the caller lacks support for it."""
     if BINARY not in details:
         return payload
     return payload.readable(takes_binary=pending.caller.features.caller_takes_binary)

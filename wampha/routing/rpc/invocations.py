@@ -76,7 +76,7 @@ class Callees:
     # ---- INVOCATION
 
     def invoke(self, source: Owner, invoke: Invoke) -> None:
-        """Deliver a call from another node if rule 3 allows it. Otherwise queue it, or report it as not delivered."""
+        """Deliver another node's call if this node serves and has the callee (rule 3). Else queue or decline it."""
         if not self._ledger.serving():
             self._queue_or_decline(source, invoke)
             return
@@ -102,7 +102,7 @@ class Callees:
             self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
 
     def _queue_or_decline(self, source: Owner, invoke: Invoke) -> None:
-        """Queue a call while this node does not serve, or report it as not delivered if it has other callees.
+        """Queue a call while this node does not serve. Decline it instead if the procedure has other callees.
 
         A progressive call is never queued, because its later parts would have to be queued too.
         """
@@ -114,7 +114,7 @@ class Callees:
             self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri))
 
     def _owns(self, offer: Offer) -> bool:
-        """Return True if the replicated table contains the offer. Rows are immutable, so the last match is cached."""
+        """Return True if the replicated table lists this callee. Its entries are immutable, so a match is cached."""
         row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
         if row is None or row.id != offer.id:
             return False
@@ -127,7 +127,7 @@ class Callees:
     def deliver(
         self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload, *, waits: bool
     ) -> bool:
-        """Send the INVOCATION, or queue the call for a slot if `waits` allows it. Return False if neither works."""
+        """Send the INVOCATION or, with `waits`, queue the call at a full callee. Return False if neither works."""
         slots = offer.slots
         if slots is not None and slots.queue:
             self._fill_slots(offer)  # queued calls arrived before this one
@@ -151,7 +151,7 @@ class Callees:
         session.client.send(Invocation(request, offer.id, details, payload))
 
     def _fill_slots(self, offer: Offer) -> None:
-        """Give the callee's free slots to the oldest queued calls, as soon as this node serves (rule 2)."""
+        """Deliver the oldest queued calls up to the callee's concurrency limit, once this node serves (rule 2)."""
         slots = offer.slots
         assert slots is not None, "only an offer with a concurrency limit has a queue"
         while slots.queue and not slots.full:
@@ -169,7 +169,7 @@ class Callees:
             self._reroute(work)
 
     def invoke_more(self, served: IncomingCall, part: InvokeMore) -> None:
-        """Deliver a later part of another node's call. End the call if this node does not serve (rule 2)."""
+        """Deliver a later part of another node's call. End the call if this node does not serve (protocol rule 2)."""
         served.parts += 1
         if self._ledger.serving():
             if self._calls.queued:

@@ -107,7 +107,7 @@ class Offers:
         self._forgotten: Callable[[ConcurrencySlots], None]
 
     def attach(self, *, freed: Callable[[Offer], None], forgotten: Callable[[ConcurrencySlots], None]) -> None:
-        """Set the callbacks for a freed slot and for the slots of a removed offer. Call this first, and once."""
+        """Call this first, and once. `freed` runs when a concurrency slot is free, `forgotten` when its offer ends."""
         self._freed = freed
         self._forgotten = forgotten
 
@@ -117,13 +117,13 @@ class Offers:
             yield from offers.values()
 
     def reserve(self, procedures: Iterable[AuthProcedure]) -> None:
-        """Set the realm's authenticators and authorizers, and revoke registrations that may no longer match them."""
+        """Set the realm's authenticators and authorizers, and revoke them from callees that may not provide them."""
         self._reserved.adapt(procedures)
         self._reserved.learn()
         self._revoke_reserved(self if self._reserved.procedures else ())
 
     def reserve_for_components(self) -> None:
-        """Reserve the authenticators and authorizers that a component has registered since the last call."""
+        """Revoke clients' registrations of authenticators and authorizers that a component has newly registered."""
         if self._reserved.learn():
             self._revoke_reserved(self)
 
@@ -169,7 +169,7 @@ class Offers:
         return offer
 
     def _local_conflict(self, match: str, procedure: str, session: Session, terms: RegistrationTerms) -> Outcome | None:
-        """Return the conflict with this node's own offers, if there is one.
+        """Return the conflict with the registrations of this node's sessions, or None.
 
         Raises the WampError at once if probing the other callees cannot resolve the conflict.
         """
@@ -188,7 +188,7 @@ class Offers:
         return conflict
 
     def _examine(self, offer: Offer, conflict: Outcome) -> None:
-        """Probe the conflicting callees. Refuse the offer if one is still connected, otherwise propose it."""
+        """Probe the conflicting callees. Refuse the REGISTER if one is still connected, otherwise propose it."""
         offer.examined = True
         key = offer.key
         row = self._ledger.tables.registration(key.realm, key.match, key.uri)
@@ -227,7 +227,7 @@ class Offers:
             self.reserve_for_components()
 
     def refuse(self, offer: Offer, outcome: Outcome) -> None:
-        """Refuse an offer that conflicts with other callees (rule 34). Probe them first if that could help."""
+        """Refuse a REGISTER that conflicts (rule 34). First check, once, that the other callees are still connected."""
         assert offer.pending_request is not None, "every offer has a request"
         if not (offer.examined or outcome is Outcome.FULL or isinstance(offer.pending_request, Adoption)):
             self._examine(offer, outcome)
@@ -272,7 +272,7 @@ class Offers:
             offer.pending_request.deny(error)
 
     def withdraw(self, offer: Offer) -> None:
-        """Forget a pending offer and remove it from the cluster."""
+        """Forget a pending registration and remove it from the cluster."""
         self._drop(offer)
         self._rows.withdraw(offer.key)
 
@@ -297,7 +297,7 @@ class Offers:
         self._abandon(session)
 
     def _abandon(self, session: Session, removed: Callable[[], None] | None = None) -> None:
-        """Stop delivering calls to the session, and remove its rows in batches. Meanwhile they block no REGISTER."""
+        """Stop the calls to the session, and remove its registrations in batches. Meanwhile they block no REGISTER."""
         if not session.registrations:
             return
         offers = self._offers_of(session)
@@ -335,7 +335,7 @@ class Offers:
         ]
 
     def _forget(self, offer: Offer) -> None:
-        """Stop delivering calls to an active offer, and reroute those that wait for its slots."""
+        """Stop delivering calls to an active registration, and reroute those queued by its concurrency limit."""
         self._drop(offer)
         del self.active[offer.id, offer.session.id]
         if offer.slots is not None:

@@ -45,7 +45,7 @@ class FailedAttempts:
         return [callee for callee in callees if self._reasons.get(callee.index, NotTaken.FULL) is NotTaken.FULL]
 
     def mark_rest_full(self, callees: Sequence[Callee]) -> None:
-        """Mark all untried callees as full. Call this when no candidate is left."""
+        """Mark all untried callees as being at their concurrency limit. Call this when no candidate is left."""
         for callee in callees:
             self._reasons.setdefault(callee.index, NotTaken.FULL)
 
@@ -71,7 +71,7 @@ def callee_lost() -> Canceled:
 def candidates(
     callees: Sequence[Callee], refusals: FailedAttempts | None, *, full: Callable[[Callee], bool], queues: bool
 ) -> tuple[list[Callee], bool]:
-    """Return the callees that can be tried now, in order, and a flag that lets the call wait there for a slot.
+    """Return the callees to try now, in order, and True if a callee at its concurrency limit may queue the call.
 
     `full(callee)` is True if the callee is known to have no free slot. `queues` is True if the realm queues calls.
     """

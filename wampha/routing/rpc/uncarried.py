@@ -1,4 +1,4 @@
-"""End calls whose payload the router cannot carry. The caller gets an ERROR, and both sessions stay open."""
+"""End calls whose payload the router cannot forward. The caller gets an ERROR, and both sessions stay open."""
 
 from __future__ import annotations
 

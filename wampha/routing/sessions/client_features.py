@@ -50,8 +50,8 @@ class ClientFeatures:
     def of(cls, roles: Mapping[str, Any], *, undeclared: Undeclared = Undeclared.REFUSED) -> ClientFeatures:
         """Derive the features from HELLO's roles, which map each role to an object with one attribute per feature.
 
-        Regardless of `undeclared`, a client gets INTERRUPT, progressive INVOCATIONs and an unrequested UNREGISTERED
-        only if it announced the feature.
+        Even if the policy `undeclared` tolerates unannounced features, a client gets INTERRUPT, progressive INVOCATIONs
+        and an unrequested UNREGISTERED only if it announced the feature.
         """
         announced = frozenset(zip(roles, map(_announced_by, roles.values()), strict=True))
         return _derive_features(announced, bool(_agent(roles)), undeclared)

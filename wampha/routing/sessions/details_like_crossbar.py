@@ -25,7 +25,7 @@ _FAKE_PROCESS_IDS: Final = 2**30
 
 
 def welcome_authextra(authextra: Options, owner: Owner, peer: str) -> Options:
-    """Add the node's identity and the client's address to WELCOME's `authextra`. `peer` is `Client.describe()`."""
+    """Add the node's identity and the client's address, taken from `peer`, to WELCOME's `authextra`."""
     added = TextMap(_router(owner), x_cb_peer=peer.partition(" ")[0])
     return {**authextra, **added} if authextra else added
 
@@ -49,7 +49,7 @@ def added_details(grant: Grant, request: LoginRequest) -> dict[str, Any]:
 
 
 def connection_details(transport: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the added details that describe the connection; None removes those of an earlier connection."""
+    """Return the HTTP headers, except secret and handshake ones. A None value erases an earlier connection's."""
     headers = {
         name: value
         for name, value in (transport.get(_HEADERS) or {}).items()

@@ -31,7 +31,7 @@ class SessionKiller:
     _manager: SessionEnder
 
     def expel(self, expelled: Sequence[tuple[Session, Ending]]) -> None:
-        """End each session with its ending, and notify its client. Skip sessions that have already ended."""
+        """End each session for the reason paired with it, and notify its client. Skip sessions that have ended."""
         self._expel_some(deque(expelled))
 
     def notify(self, notifications: Iterable[Notify]) -> None:

@@ -88,7 +88,7 @@ class Login:
     def _run_attempt(
         self, method: Steps, request: LoginRequest, step: _Next
     ) -> Generator[Step | AwaitPlace, Any, _Next]:
-        """Run one attempt: the steps between a client's message and the reply. Return the reply or the result."""
+        """Run the steps that check one client message. Return the next CHALLENGE, the grant or the refusal."""
         authenticator = f"{step.realm} {step.procedure}" if isinstance(step, CallProcedure) else ""
         attempt = Attempt(*self._authentication.origin(request), authenticator.encode(errors="replace"))
         self._limits.check(attempt.identity, attempt.address)
@@ -112,7 +112,7 @@ class Login:
             self._limits.end(attempt, failed=failed)
 
     def _on_admission(self, refused: SessionRefused | None) -> None:
-        """Continue a queued attempt, or reject it at once: a delay could reveal its result."""
+        """Continue an attempt that the login limits had queued, or reject it now: a delay could reveal its result."""
         if refused is not None:
             self.stop()
             self._refuse(refused)

@@ -285,7 +285,7 @@ class PendingCall(BaseCall):
         return f"<PendingCall {self.call.request} {state} procedure={self.call.procedure!r} caller={self.caller.id}>"
 
     def failed_attempts(self) -> FailedAttempts:
-        """Return `refusals`, and create it on first use."""
+        """Return the record of the callees that did not take this call, and create it on first use."""
         if self.refusals is None:
             self.refusals = FailedAttempts()
         return self.refusals

@@ -161,7 +161,7 @@ class SessionManager:
         return StallTolerantTimer(self._clock, self._limits.goodbye_timeout_s, expired)
 
     def serving(self) -> bool:
-        """Return True if this node serves right now (rule 1)."""
+        """Return True if this node serves right now (protocol rule 1)."""
         return self._ledger.serving()
 
     def ended(self, connection: Connection, session: Session | None, ending: Ending) -> None:
@@ -180,7 +180,7 @@ class SessionManager:
             raise _unavailable(STOPPING)
 
     def when_serving(self, connection: Connection, finish_login: Callable[[None], None]) -> None:
-        """Call `finish_login` as soon as this node serves (rule 2), unless the connection closes first."""
+        """Call `finish_login` as soon as this node serves (protocol rule 2), unless the connection closes first."""
         self._admitted[connection] = finish_login
 
     def open_sessions(self) -> None:
@@ -231,7 +231,7 @@ class SessionManager:
         return session, details
 
     def welcome_details(self, realm: Realm, session: Session, peer: str) -> dict[str, Any]:
-        """Build WELCOME.Details. `peer` is the result of `Client.describe`."""
+        """Build WELCOME.Details. `peer` is the client's address, transport and serializer (`Client.describe`)."""
         grant = session.grant
         details: dict[str, Any] = {
             "realm": realm.name,
@@ -272,7 +272,7 @@ class SessionManager:
     # ---- resuming sessions
 
     def resume(self, hello: Any, connection: Connection) -> None:
-        """Start to resume a session on `connection`, as `ResumeCoordinator.resume` does. Raises SessionRefused."""
+        """Resume the session that HELLO names on `connection`, now or later. Raises SessionRefused."""
         self.check_open()
         if not self.serving():
             raise _unavailable(SUSPENDED)
@@ -339,7 +339,7 @@ class SessionManager:
     # ---- changes in the cluster and the configuration
 
     def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
-        """Apply a reload to the sessions of the changed roles in each realm (`policy_reload.py`)."""
+        """Apply a reload to open sessions: revoke what is now forbidden. `changed` maps realms to changed roles."""
         self.policy_reload.revise(changed)
 
     def node_gone(self, owner: Owner) -> None:
@@ -347,7 +347,7 @@ class SessionManager:
         self.resumes.node_gone(owner)
 
     def installed(self) -> None:
-        """Apply the logouts and node deaths that a snapshot has skipped."""
+        """Apply the logouts and node deaths of the log entries that a snapshot has replaced."""
         for digest in self._cookies.logged_out():
             self.logged_out(digest)
         for owner in dict.fromkeys(lost.owner for lost in self._ledger.tables.session_table.locks):
@@ -362,7 +362,7 @@ class SessionManager:
                 self.end_session(session, LOGGED_OUT)
 
     def fenced(self, answers: Mapping[Session, Notify], reason: str) -> None:
-        """End all sessions because this incarnation is dead (rule 4). `answers` first send ERROR for their calls."""
+        """End all sessions, as this incarnation is dead. Each function in `answers` first fails a session's calls."""
         ending, notifications = fenced(reason), list[Notify]()
         for connection in list(self._connections):
             session = connection.session

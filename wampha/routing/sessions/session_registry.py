@@ -79,14 +79,14 @@ class SessionRegistry:
         self.session_updates.report(Come(*msgspec.structs.astuple(join)))
 
     def killed(self, session: int) -> Ending | None:
-        """Return the ending of a session that was killed recently, on any node."""
+        """Return the reason and message with which a session was recently killed on any node, or None."""
         kill = self._kills.get(session)
         if kill is not None:
             return _killed(kill)
         return KILLED if self._ledger.tables.session_table.is_killed(session) else None
 
     def migrated_out(self, session: Session) -> None:
-        """Forget a session that migrates to another node, without a report: its new node reports it."""
+        """Forget a session that migrates to another node. Only the new node writes that change to the log."""
         self._sessions.pop(session.id, None)
 
     def revived(self, session: Session) -> None:
@@ -98,7 +98,7 @@ class SessionRegistry:
         self._sessions[session.id] = session
 
     def report_key(self, session: Session, key: Key) -> None:
-        """Report the key that lets the client resume the session if this node dies."""
+        """Store the resume token's hash in the cluster, so that the client can resume if this node dies."""
         self.session_updates.report(Lock(session.id, key.digest, key.evidence))
 
     def detached(self, session: Session) -> None:
@@ -147,7 +147,7 @@ class SessionRegistry:
         return expelled
 
     def _remember(self, kill: Kill, sessions: Sequence[int]) -> dict[int, Ending]:
-        """Remember killed sessions. Return those that are here, even if the table placed them on another node."""
+        """Remember killed sessions. Return those on this node, even if the session table placed them elsewhere."""
         short = msgspec.structs.replace(kill, of=SESSION, value=0, message=None)  # without texts of any length
         self._kills.update(dict.fromkeys(sessions[-LOST_MAX:], short))
         while len(self._kills) > LOST_MAX:
@@ -180,17 +180,17 @@ class SessionRegistry:
         self.session_updates.notify_safe()
 
     def reset(self) -> None:
-        """Forget all sessions and pending reports, because the incarnation is dead (rules 4, 28)."""
+        """Forget all sessions and pending reports, because the incarnation is dead (protocol rules 4, 28)."""
         self._sessions.clear()
         self.session_updates.reset()
 
     def stop(self) -> None:
-        """Stop reporting, because the incarnation leaves and takes its sessions with it (rules 5, 28)."""
+        """Stop reporting, because the incarnation leaves and takes its sessions with it (protocol rules 5, 28)."""
         self._sessions.clear()
         self.session_updates.stop()
 
     def _kill_unreported(self, kill: Kill) -> dict[int, Ending]:
-        """Return the local sessions that match a kill but are not in the table yet. The kill's result omits them."""
+        """Return the local sessions that match a kill, which missed them because their joins are not in the log yet."""
         members = (SessionRow.of(join, self._ledger.owner) for join in self.session_updates.joining())
         return {
             member.id: _killed(kill)
@@ -204,19 +204,19 @@ def _killed(kill: Kill) -> Ending:
 
 
 def discarding(lost: LostSession) -> tuple[AnyFact, ...]:
-    """Return the facts that remove a lost session from the tables of every release: revive it, then end it."""
+    """Return the updates that remove a dead node's session in every release: revive it, then end it."""
     names = (lost.authid, lost.authrole, lost.authmethod, lost.authprovider)
     return Revive(lost.id, lost.realm, *names, DISCARDED, lost.digest), End(lost.id)
 
 
 def transport_of(client: str) -> Transport:
-    """Parse the result of `Client.describe`."""
+    """Split the `Client.describe` string into peer address, transport and serializer."""
     peer, kind, protocol, *_ = (*client.split(" "), "", "")
     return Transport(kind, protocol, peer)
 
 
 def join_of(session: Session, client: str) -> Join:
-    """Build the Join update for a session. `client` is the result of `Client.describe`."""
+    """Build the log update for a new session. `client` has its address, transport and serializer as one string."""
     grant = session.grant
     return Join(
         session=session.id,

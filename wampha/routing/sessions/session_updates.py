@@ -30,7 +30,7 @@ OnMatched = Callable[[tuple[int, ...] | None], None]  # gets the ids of the matc
 
 
 class _Entry:
-    """A fact that waits to be applied, with its optional callback."""
+    """A session update that waits to be applied, with its optional callback."""
 
     __slots__ = ("callback", "deadline", "fact", "index", "met")
 
@@ -68,17 +68,17 @@ class SessionUpdates(LogWriter[_Entry]):
     # ---- queueing facts
 
     def report(self, *facts: AnyFact) -> None:
-        """Queue facts for the next report, without waiting for the outcome."""
+        """Queue session updates for the next log entry, without waiting for the outcome."""
         if not self._waiting and not self._batch and self._clock.now() >= self._reported_at + INTERVAL_S:
             self._clock.call_later(0, self._report)  # otherwise the next tick sends the report
         for fact in facts:
             self._enqueue(_Entry(fact, None, 0.0))
 
     def report_now(self, fact: AnyFact, callback: OnMatched) -> None:
-        """Report a fact at once, and call `callback` when every node that may be serving has applied it (rules 20-24).
+        """Propose an update at once, and call `callback` when every node that may be serving has applied it.
 
         `callback` gets the ids of the sessions that a Kill, Modify or Revive matched. If the outcome is unknown it gets
-        None, after `decide_timeout_s` at the latest. The fact may still take effect then.
+        None, after `decide_timeout_s` at the latest. The update may still take effect then (protocol rules 20-24).
         """
         entry = _Entry(fact, callback, self._clock.now() + self._limits.decide_timeout_s)
         self._enqueue(entry)
@@ -86,9 +86,9 @@ class SessionUpdates(LogWriter[_Entry]):
         self._report()
 
     def after(self, action: Callable[[], None], *, soon: bool = False) -> None:
-        """Call `action` once all facts queued so far have been applied. It is never called if this incarnation ends.
+        """Call `action` once all updates queued so far are applied. It is never called if this incarnation ends.
 
-        With `soon`, facts that do not fit into the current report do not wait for the next tick.
+        With `soon`, updates that do not fit into the current log entry do not wait for the next tick.
         """
         self._actions.append((self._facts_queued, action))
         if soon:
@@ -97,12 +97,12 @@ class SessionUpdates(LogWriter[_Entry]):
         self._run_actions()
 
     def joining(self) -> Iterator[Join]:
-        """Yield the Join facts that are not applied yet. Some of their sessions may have ended."""
+        """Yield the session joins that the log has not applied yet. Some of those sessions may have ended."""
         return (entry.fact for entry in (*self._batch, *self._waiting) if isinstance(entry.fact, Join))
 
     @contextmanager
     def withheld(self) -> Iterator[None]:
-        """Hold back reports while applied changes are processed, so that their consequences are announced in order."""
+        """Propose no updates inside this block, so that a log batch's meta events precede those of its effects."""
         self._withheld = True
         try:
             yield
@@ -120,7 +120,7 @@ class SessionUpdates(LogWriter[_Entry]):
     # ---- called by the ledger
 
     def met(self, change: SessionsMatched) -> None:
-        """Store the sessions that a Kill, Modify or Revive matched, if the fact came from this node."""
+        """Store the ids that a Kill, Modify or Revive matched for its callback, if this node proposed it."""
         last = self._last
         if last is not None and (change.owner, change.report) == last[:2]:
             entry = last[2][change.place]
@@ -130,7 +130,7 @@ class SessionUpdates(LogWriter[_Entry]):
                 self.kill_lost(change, callback or (lambda met: None))
 
     def installed(self) -> None:
-        """Catch up with a new snapshot. Facts in it whose matches are unknown report None to their callbacks."""
+        """Catch up after a snapshot. Callbacks of the updates in it get None if the matched sessions are unknown."""
         self.settle()
         for entry in self._applied_entries:
             if entry.met is None:
@@ -138,7 +138,7 @@ class SessionUpdates(LogWriter[_Entry]):
                 entry.met = ()
 
     def notify_safe(self) -> None:
-        """Call the callbacks of the facts that every node that may be serving has applied."""
+        """Call the callbacks of the session updates that every node that may be serving has applied."""
         ledger = self._ledger
         while self._applied_entries and self._applied_entries[0].met is not None:
             entry = self._applied_entries[0]
@@ -148,7 +148,7 @@ class SessionUpdates(LogWriter[_Entry]):
             entry.finish(entry.met)
 
     def on_tick(self) -> None:
-        """Propose queued and undecided facts, time out overdue callbacks, and call those that are due."""
+        """Propose queued and undecided updates, time out overdue callbacks, and call those that are due."""
         if self._batch or self._waiting:
             self._report()
         while self._awaited and (self._awaited[0].callback is None or self._awaited[0].deadline <= self._clock.now()):
@@ -162,7 +162,7 @@ class SessionUpdates(LogWriter[_Entry]):
             self._run_actions()
 
     def reset(self) -> None:
-        """Forget all facts because the incarnation is dead (rules 4, 28). Their callbacks get None."""
+        """Drop all updates, as the incarnation is dead (protocol rules 4, 28). Their callbacks get None."""
         waiting = [*self._applied_entries, *self._batch, *self._waiting]
         super().reset()
         self._last = None
@@ -173,14 +173,14 @@ class SessionUpdates(LogWriter[_Entry]):
             entry.finish(None)
 
     def stop(self) -> None:
-        """Stop reporting for good, because the incarnation leaves (rules 5, 28)."""
+        """Stop reporting for good, because the incarnation leaves (protocol rules 5, 28)."""
         super().stop()
         self.reset()
 
     # ---- writing a report
 
     def _report(self) -> None:
-        """Propose the next report, unless one is pending or reports are withheld."""
+        """Propose the next batch of updates, unless one is pending or a `withheld` block is running."""
         if not self._withheld and self._write():
             self._counters.add("reports")
             self._reported_at = self._clock.now()
@@ -203,7 +203,7 @@ class SessionUpdates(LogWriter[_Entry]):
         return Report(self._ledger.owner, self._number, tuple(entry.fact for entry in batch))
 
     def _mark(self, number: int) -> None:
-        """Send all nodes a marker that follows the events published before this report (`meta/event_fence.py`)."""
+        """Send all nodes a marker after the events published so far. The meta events of batch `number` wait for it."""
         for owner in self._ledger.tables.up:
             if owner != self._ledger.owner:
                 self._outbox.forward(owner, SessionsReported(number))

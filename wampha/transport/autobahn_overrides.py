@@ -38,7 +38,7 @@ METHODS: Final = (
 
 
 def check_library(protocol: type) -> None:
-    """Raise StartError if Autobahn's server protocol class lacks a method in METHODS."""
+    """Raise StartError if Autobahn's server protocol class lacks one of the methods that Wampha relies on."""
     missing = [name for name in METHODS if not callable(getattr(protocol, name, None))]
     if missing:
         raise StartError(
@@ -50,7 +50,7 @@ def check_library(protocol: type) -> None:
 class ErrorsOnlyLogger:
     """A replacement for Autobahn's logger that passes on only errors, which indicate bugs.
 
-    We count the other events ourselves, and a client must not be able to flood the log.
+    Wampha has counters for what Autobahn logs at lower levels, and a client must not be able to flood the log.
     """
 
     _log = Logger(namespace="wampha.transport.autobahn")
@@ -133,7 +133,7 @@ OPTIONS: Final[dict[str, Any]] = {
 
 
 def unset_options(protocol: Any) -> list[str]:
-    """Return the options that the class `protocol` lacks. Another Autobahn version may have more than OPTIONS."""
+    """Return the Autobahn options that `protocol` has no class attribute for. Another release may add options."""
     return [name for name in protocol.CONFIG_ATTRS if not hasattr(protocol, name)]
 
 

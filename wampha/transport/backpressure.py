@@ -27,14 +27,14 @@ class Held(Protocol):
     """A connection whose input is paused."""
 
     def resume(self) -> int:
-        """Handle the held input like new input, which checks the lease gate again. Return the number of bytes."""
+        """Handle the held input, unless the node has lost its lease again. Return the number of bytes handled."""
 
 
 class LeaseGate:
-    """A gate for client input that is open while the node serves. Check it after reading each chunk (rule 1)."""
+    """A gate for client input, open while the node has a lease. Check it after reading each chunk (protocol rule 1)."""
 
     def __init__(self, *, serving: Callable[[], bool], reactor: Reactor) -> None:
-        """`serving` must read the clock on every call."""
+        """`serving` returns True while the node has a lease. It must read the clock on every call."""
         self.open: Final = serving
         self._reactor: Final = reactor
         self._waiting: Final[dict[Held, None]] = {}  # oldest first
@@ -58,7 +58,7 @@ class LeaseGate:
         """Resume the held connections if the gate is open.
 
         The ledger does not notice a lease that ends and returns between two of its checks. So a timer also calls this
-        several times a second while there are connections.
+        method several times a second while there are connections.
         """
         if self._waiting and not self._scheduled and self.open():
             self._release()
@@ -82,7 +82,7 @@ class InputSource(Protocol):
     """A connection whose input is being handled: a client's, or a link to another node."""
 
     def stop_flow(self) -> None:
-        """Handle no further message until `resume` is called."""
+        """Stop handling this connection's messages until `resume` is called."""
 
     def resume(self) -> object: ...
 
@@ -96,7 +96,7 @@ class Backpressure:
 
     Such a message waits for a slow node to catch up or be lost, or for a decision such as an authorizer's. Its
     connection keeps it and stops reading, so only the clients that send to a slow node are slowed. That node's queue
-    exceeds its threshold by at most one message, however many clients there are.
+    exceeds the size that triggers backpressure by at most one message, however many clients there are.
     """
 
     def __init__(self, counters: Counters) -> None:
@@ -105,7 +105,7 @@ class Backpressure:
         self._awaited: Final[dict[Producer, Hashable]] = {}  # the reverse index
 
     def wait(self, producer: Producer, awaited: Hashable) -> None:
-        """Pause a client until `unblock(awaited)`. A client that waits for the same thing again keeps its place."""
+        """Pause a client until `unblock(awaited)`. A client that already waits for `awaited` keeps its position."""
         former = self._awaited.get(producer)
         if former is None:
             self._counters.add("clients_paused")

@@ -28,7 +28,7 @@ class BatchedWebSocketConnection(WebSocketConnection):
         self.outbox.join = batching.join
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
-        """Return the first bytes of the message in a batch of one."""
+        """Return up to `bytes_max` leading bytes of the WAMP message in an outgoing batch that has one message."""
         skipped = message_batching.PREFIX if self._batching is message_batching.BINARY else 0
         return super().unframed(frame, skipped + bytes_max)[skipped:]
 
@@ -52,12 +52,12 @@ class BatchedWebSocketConnection(WebSocketConnection):
         return self._batching.split(body)
 
     def on_closed(self, reason: Failure | None = None) -> None:
-        """Free the rest of the batch."""
+        """Free the messages of the current batch that were not routed yet."""
         self._rest = None
         super().on_closed(reason)
 
     def _route_messages(self, messages: Iterator[bytes]) -> None:
-        """Route messages until this iteration's limit is reached or input is paused. Keep the others in `_rest`."""
+        """Route messages until input is paused or this event-loop iteration's byte limit is reached. Keep the rest."""
         handled = 0
         try:
             for message in messages:

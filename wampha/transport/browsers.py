@@ -48,7 +48,8 @@ class Origins:
     def allow(self, origin: str, host: str) -> bool:
         """Return True if a request with these `Origin` and `Host` headers may connect. An empty origin always may.
 
-        `same-host` ignores the port, because all ports of a host share cookies and certificates. Patterns include it.
+        `same-host` ignores the port, because all ports of a host share cookies and certificates. Patterns compare the
+        port too.
         """
         if not origin or self._any:
             return True
@@ -71,7 +72,8 @@ class Origins:
 def may_name_page(origin: str) -> bool:
     """Return True if a browser could have sent this `Origin`: `scheme://host` or `null` (RFC 6454, section 6.2).
 
-    Some libraries send a bare host, `*` or an empty value. That needs no check, since they could omit the header.
+    Some libraries send a bare host, `*` or an empty value. Such a value needs no check, since they could omit the
+    header.
     """
     return "://" in origin or origin.strip().lower() == NULL
 
@@ -108,7 +110,7 @@ class BrowserCookies:
     ) -> None:
         """`settings` is a `config.authentication.CookieAuth`. `encrypted` is True if the listener uses TLS.
 
-        `knows` returns True if a login is stored for a cookie value. `draw` returns random bytes.
+        `knows` returns True if a login is stored for a cookie value. `draw(n)` returns n random bytes for a new cookie.
         """
         self.allows_login: Final[bool] = settings.login
         self._name: Final[str] = settings.name
@@ -124,7 +126,8 @@ class BrowserCookies:
     def of(self, headers: Mapping[str, str], encrypted: bool | None = None) -> tuple[BrowserCookie, dict[str, str]]:
         """Return the request's cookie, and the response headers that set it if it is new.
 
-        Names in `headers` are in lower case. `encrypted` is the browser's use of TLS, if a proxy has reported it.
+        Names in `headers` are in lower case. `encrypted` says if the browser uses TLS, as a proxy reported it, or is
+        None.
         """
         # Clients that follow Crossbar's example send the `Set-Cookie` header back unchanged.
         value = self._find(headers.get("cookie", "")) or self._find(headers.get("set-cookie", ""))

@@ -63,7 +63,7 @@ _PASS_THROUGH: Final = _PassThrough()
 
 
 class CompressedWebSocketConnection(WebSocketConnection):
-    """A connection that may negotiate compression. Without it, the object turns into a `WebSocketConnection`."""
+    """A connection that may negotiate compression. If it does not, its class changes to `WebSocketConnection`."""
 
     _agreement: Agreement | None = None
     _inflated_bytes = 0  # since the last call of `consume`
@@ -99,7 +99,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
         return self.service.compression.framing(framing, self._agreement.window_bits)
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
-        """Return the first bytes of the message in a frame, inflated if necessary."""
+        """Return up to `bytes_max` leading bytes of the WAMP message in an outgoing frame, inflated if necessary."""
         if frame[0] & COMPRESSED:
             frame = websocket_frame(frame[0] ^ COMPRESSED, inflated_prefix(frame[header_length(frame) :], bytes_max))
         return super().unframed(frame, bytes_max)
@@ -111,7 +111,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
         super().consume(data)
 
     def _route_frames(self, data: bytes, at: int = 0) -> int:
-        """Route both compressed and uncompressed frames. The COMPRESSED bit of `_first` marks the current kind."""
+        """Route unfragmented data frames, compressed or not. `_first` has the COMPRESSED bit of the current frame."""
         at = super()._route_frames(data, at)
         while at < len(data) and data[at] == self._first ^ COMPRESSED and self.phase is OPEN:
             self._first ^= COMPRESSED
@@ -140,16 +140,16 @@ class CompressedWebSocketConnection(WebSocketConnection):
         self._count(len(message))
 
     def _count(self, size: int) -> None:
-        """Let other clients go first after many inflated bytes."""
+        """Count inflated bytes. After too many, pause this connection until a later event-loop iteration."""
         self._inflated_bytes += size
         if self._inflated_bytes > _PORTION_MAX and self.flowing:
             self.stop_flow()
             self.service.write_batcher.resume_later(self)
 
     def _inflate(self, deflated: _Deflated) -> bytes | None:
-        """Return the inflated message. Return None if it is refused, or must wait in `_kept`.
+        """Return the inflated message, or None if it is refused or must wait for its turn to be inflated.
 
-        Only inflating reveals its size, so this tries growing limits.
+        Only inflating reveals its size, so this method tries increasing size limits.
         """
         assert self._client_handler is not None
         body, exceeds, _ = deflated
@@ -195,7 +195,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
         return self.service.compression.limits
 
     def _set_pending(self, message: Any) -> None:
-        """Keep the message if the node has room for it. Otherwise, keep only its compressed form."""
+        """Keep a message for a retry: parsed if the node's memory limit allows that, or else in compressed form."""
         source = self._source
         if source is not None and source.span is not None and not self._held_bytes:
             size = source.span[1] - source.span[0]
@@ -224,7 +224,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
             self._count(len(message))
 
     def _release(self) -> None:
-        """Free the memory of the last message, unless it still waits."""
+        """Release the memory reserved for the last inflated message, unless that message is still pending."""
         if self._kept is None:
             self._source = None
             if self._held_bytes:
@@ -232,21 +232,21 @@ class CompressedWebSocketConnection(WebSocketConnection):
                 self._held_bytes = 0
 
     def on_closed(self, reason: Failure | None = None) -> None:
-        """Free the memory of a message that waits."""
+        """Release the memory of a pending message."""
         super().on_closed(reason)
         self._release()
 
 
 class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, BatchedWebSocketConnection):  # type: ignore[misc]  # as `WebSocketConnection`
     def use(self, batching: Batching) -> None:
-        """Use this batch format from now on. Each message is compressed separately, so that clients can share it."""
+        """Switch to this batch format. Each outgoing message is compressed separately, so clients can share it."""
         super().use(batching)
         assert self._serializer is not None
         framing = self._compressing(batching.framing)
         self.outbox.group = self.service.groups.group(self._serializer, framing, UNBOUNDED)
 
     def _split(self, body: bytes) -> Iterator[bytes]:
-        """Inflate a long batch a second time, in pieces, so that its rest waits in compressed form."""
+        """Split a batch. Inflate a long one again in pieces, so that its unrouted messages stay compressed."""
         source, self._source = self._source, None
         if source is None or len(body) <= _PORTION_MAX:
             return super()._split(body)

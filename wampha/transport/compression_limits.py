@@ -1,7 +1,7 @@
 """Node-wide limits on the time and memory that compression takes.
 
 A client pays for an uncompressed message by sending it, and the node reads 64 KiB of it per event-loop iteration. A
-compressed message can be a thousand times smaller, so these limits replace that natural pace.
+compressed message can be a thousand times smaller, so these limits throttle its sender instead.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _OUTPUT_UNTIMED_BYTES: Final = 128 * KIB  # less than this needs no timer, which
 
 
 class InflationQueue:
-    """Lets connections inflate a fixed number of bytes per iteration on average, in the order of their arrival.
+    """Lets connections inflate a fixed number of bytes per event-loop iteration on average, first come first served.
 
     One message may exceed that number. The following iterations then inflate nothing, and serve the other clients.
     """
@@ -89,7 +89,7 @@ class CompressionLimits:
         return True
 
     def may_compress(self, size: int) -> bool:
-        """Count an outgoing message. Return False if this iteration has compressed enough."""
+        """Count `size` outgoing bytes to compress. Return False if this event-loop iteration has reached its limit."""
         before = self._compressed_bytes
         if before >= _OUTPUT_BYTES:
             return False

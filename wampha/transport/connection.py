@@ -108,11 +108,11 @@ class ClientConnection:
         self.outbox.close()
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
-        """Return the first bytes of the message in a frame for this client; empty for a control frame."""
+        """Return up to `bytes_max` leading bytes of the WAMP message in an outgoing frame; b"" for a control frame."""
         raise NotImplementedError
 
     def recall_written(self, unwanted: Unwanted) -> int:
-        """Return 0: bytes that were written to a socket cannot be recalled."""
+        """Remove unwanted messages from the transport, and return their number. A socket allows none, so return 0."""
         return 0
 
     def on_invalid_message(self, body: bytes) -> None:
@@ -125,7 +125,7 @@ class ClientConnection:
         return self.phase is Phase.OPENING
 
     def begin(self, service: Service, age: int) -> None:
-        """Start serving a connected transport that was accepted `age` ticks ago."""
+        """Start serving a connected transport. `age` is the number of timeout ticks since it was accepted."""
         self.service = service
         if service.proxies is not None and forwarded_client(self.transport) is not None:
             self.proxied = True
@@ -149,7 +149,7 @@ class ClientConnection:
     # ---- input
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Handle a chunk, or hold it if the node may not serve. The lease is checked after the read (rule 1)."""
+        """Handle received bytes, or hold them if the node has no lease after the read (protocol rule 1)."""
         service = self.service
         if self._held or (self.phase is not CLOSING and not service.lease_gate.open()):
             self._hold(data)
@@ -196,7 +196,7 @@ class ClientConnection:
         self.flowing = False
 
     def hold_rest(self, rest: bytes) -> None:
-        """Keep the unhandled bytes `rest` and stop reading until `resume`. Call this only if `flowing` is false."""
+        """Keep the unhandled bytes `rest` and stop reading until `resume`. Call this only while input is paused."""
         if self.phase is Phase.OPEN:
             self._held = (rest, *self._held)
             self.transport.pauseProducing()
@@ -206,7 +206,7 @@ class ClientConnection:
         self._missing = missing
 
     def route(self, body: bytes) -> None:
-        """Parse one message and pass it to the router. A long one is routed later, so that other clients get a turn."""
+        """Parse one message and pass it to the router. A long one is routed later, so that other clients are served."""
         assert self._client_handler is not None and self._serializer is not None
         if len(body) > OPENING_BYTES and (self._refuses(body) or self._defers(body)):
             return
@@ -226,7 +226,7 @@ class ClientConnection:
         self._client_handler.violated(violation)
 
     def _defers(self, body: bytes) -> bool:
-        """Parse a long message now and route it in a later iteration. Return False for a shorter one."""
+        """Parse a long message, route it in a later event-loop iteration, and return True; False if it is short."""
         assert self._serializer is not None
         if len(body) <= LONG_MESSAGE:
             return False
@@ -240,7 +240,7 @@ class ClientConnection:
         return True
 
     def _refuses(self, body: bytes) -> bool:
-        """Refuse a session message, or any message outside a session, that is too long to parse. Return True if so."""
+        """Abort and return True if HELLO, AUTHENTICATE, ABORT, GOODBYE or a message outside a session is too long."""
         assert self._client_handler is not None and self._serializer is not None
         bytes_max = opening_bytes_max(self.service.limits)
         if len(body) <= bytes_max:
@@ -254,7 +254,7 @@ class ClientConnection:
         return True
 
     def _set_pending(self, message: Any) -> None:
-        """Keep a parsed message until `_retry_pending`."""
+        """Keep a parsed message that cannot be routed yet, for `_retry_pending`."""
         self._kept = message
 
     def _wait_with(self, message: Any, later: RetryLater) -> None:
@@ -335,7 +335,7 @@ class ClientConnection:
     # ---- deadlines
 
     def tick(self, frozen: bool) -> None:
-        """Check the timeout of the current phase. While input is paused, time counts only in the phase CLOSING."""
+        """Advance and check the current phase's timeout. While input is paused, time counts only in CLOSING."""
         if (frozen or self._held) and self.phase is not Phase.CLOSING:
             return
         self._age += 1
@@ -422,7 +422,7 @@ class ClientConnection:
             self.close_normally()
 
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
-        """Close like `finish`, but so that the client's library reconnects (decision 34)."""
+        """Close after the queued data, without GOODBYE, so that the client's library reconnects (decision 34)."""
         if self.phase.value < Phase.CLOSING.value:
             self.closing()
             if clean:
@@ -451,7 +451,7 @@ class ClientConnection:
         self.transport.abortConnection()
 
     def ended(self) -> None:
-        """Report the client as lost to the router, once. The TCP connection may still be closing."""
+        """Notify the router, once, that the client is gone. The TCP connection may still be closing."""
         client_handler, self._client_handler = self._client_handler, None
         if client_handler is not None:
             try:
@@ -480,7 +480,7 @@ class ClientConnection:
 
     @property
     def forwarded_client(self) -> ForwardedClient | None:
-        """Return the client as reported by a trusted proxy, or None."""
+        """Return the client's address and other details as a trusted proxy reported them, or None."""
         return None if self.service.proxies is None else forwarded_client(self.transport)
 
     def certificate(self) -> Certificate | None:

@@ -62,7 +62,7 @@ class ConnectionLimit:
         return refusal if self._rejected <= _TURNED_AWAY_MAX else ""
 
     def admit(self, peer: Any) -> None:
-        """Accept a rejected connection after all, because it serves an open long-poll session."""
+        """Count a connection that `enter` rejected as accepted, because it serves an open long-poll session."""
         self._rejected -= 1
         self._count(address_of(peer), 1)
 
@@ -74,7 +74,7 @@ class ConnectionLimit:
             self._count(address_of(peer), -1)
 
     def hand_over(self, proxy: Any, client: Any) -> str | None:
-        """Count a proxy's connection for its client instead. Return an error message if the client has too many."""
+        """Move a connection's count from the proxy's address to the client's. Return an error message at the limit."""
         address = address_of(client)
         refusal = self._address_refusal(address, more=1)
         if refusal is None:
@@ -101,7 +101,7 @@ class ConnectionLimit:
         return self._connected + self.shared.elsewhere(_ALL) >= self._limits.connections_max
 
     def _refusal(self, address: str, proxy: bool, *, more: int) -> str | None:
-        """Return the message for the client if `more` further connections would exceed a limit."""
+        """Return an error message for the client if `more` further connections would exceed a limit, or else None."""
         limit, connected = self._limits.connections_max, self._connected + self.shared.elsewhere(_ALL)
         if connected + more > limit:
             self._counters.add("connections_refused_max")
@@ -171,7 +171,7 @@ class DescriptorReserve:
         self._warned = False
 
     def share(self, connections: Sized) -> None:
-        """Include a port's live collection of connections in the count."""
+        """Count one descriptor for each item in `connections`, a collection that its listener keeps up to date."""
         self._connections.append(connections)
 
     @property
@@ -208,7 +208,7 @@ class DescriptorReserve:
         return self.connections + self._others - self._sessions < self.clients_max
 
     def has_place(self) -> bool:
-        """Return True if another client may connect. Otherwise, count that, and warn once until there is room."""
+        """Return True if a descriptor is left for a new client. If not, count a refusal and warn once per shortage."""
         connections = self.connections + self._others
         if connections < self.clients_max:
             if self._warned and connections < self.clients_max * _RECOVERED:

@@ -142,7 +142,7 @@ class Compressor:
         self._idle: zlib._Compress | None = None
 
     def compressed(self, frame: bytes) -> bytes:
-        """Return the frame compressed, or unchanged if that does not pay or this iteration's limit is reached."""
+        """Return the frame compressed, or unchanged if that saves nothing or the iteration's CPU limit is reached."""
         if not _FRAME_MIN <= len(frame) <= _COMPRESSED_BYTES_MAX or not self._may_compress(len(frame)):
             return frame
         body = memoryview(frame)[header_length(frame) :]

@@ -31,7 +31,7 @@ class DataLinks(Protocol):
 
     @property
     def behind(self) -> Collection[Owner]:
-        """Return the live set of nodes with long queues. Call `Delivery.unblock` when a node leaves it."""
+        """Return the self-updating set of nodes with long send queues. Call `Delivery.unblock` when one leaves it."""
 
 
 class Delivery:
@@ -40,7 +40,7 @@ class Delivery:
     def __init__(
         self, *, counters: Counters, reactor: Reactor, links: DataLinks | None = None, cluster: Flushable | None = None
     ) -> None:
-        """`links` is None on a standalone node. `cluster` is flushed after the clients, at the end of each chunk."""
+        """`links` and `cluster` carry output to other nodes, if any. `cluster` is flushed after the clients."""
         self.write_batcher: Final = WriteBatcher(reactor, cluster)
         self.backpressure: Final = Backpressure(counters)
         self.forward: Final[Callable[[Owner, Relayed], bool]] = links.forward if links else lambda *_: False
@@ -50,11 +50,11 @@ class Delivery:
         self._problem: Exception = WamphaError()  # the latest framing error
 
     def unblock(self, awaited: Hashable) -> None:
-        """Resume the clients that wait for `awaited`, the node or decision that `errors.RetryLater` named."""
+        """Resume the clients that were paused for `awaited`, such as a slow node or an authorizer's decision."""
         self.backpressure.unblock(awaited, self.write_batcher.resume_later)
 
     def deliver(self, receivers: Sequence[Receiver], event: Any) -> None:
-        """Queue the event for each receiver. It is framed once per group, so each costs a lookup and an append."""
+        """Queue the event for each receiver. Receivers with the same wire format share one serialized frame."""
         if len(receivers) > _MANY:
             self.write_batcher.reached(len(receivers))
         frames: dict[FrameGroup | None, bytes] = {None: b""}
@@ -78,7 +78,7 @@ class Delivery:
             log_undelivered(skipped, event, self._problem)
 
     def _frame(self, group: FrameGroup | None, event: Any) -> bytes:
-        """Return the event's frame for this group, or empty bytes if it cannot be framed."""
+        """Return the event's frame for clients of one wire format, or b"" if it is too large or not serializable."""
         assert group is not None
         try:
             return group.frame(event)
@@ -90,7 +90,7 @@ class Delivery:
         return b""
 
     def flush(self) -> None:
-        """Write the queued output (`WriteBatcher.flush`)."""
+        """Write the output that is queued for clients and for other nodes."""
         self.write_batcher.flush()
 
 

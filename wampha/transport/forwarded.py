@@ -35,7 +35,7 @@ Trusts = Callable[[Peer], bool]
 
 
 def client_in(header: str, headers: Mapping[str, str], trusts: Trusts) -> ForwardedClient:
-    """Return the client named by `header`, which is one of `HEADERS`. Raises ForwardingError.
+    """Return the client that the proxy header `header` names. Raises ForwardingError.
 
     Names in `headers` are in lower case, and repeated headers are joined by commas.
     """

@@ -104,7 +104,7 @@ def header_length(frame: bytes) -> int:
 
 
 def masked_length(data: bytes, at: int, end: int) -> tuple[int, int]:
-    """Return the payload's offset and length for the masked frame at `at`, which has an extended length.
+    """Return the payload's offset and length for the masked frame at offset `at` with a 16-bit or 64-bit length.
 
     The length is -1 if it is not encoded in its shortest form. An incomplete header yields `(end + 1, 0)`.
     """
@@ -128,7 +128,7 @@ def rawsocket_message(body: bytes) -> bytes:
 
 @attrs.define(eq=False, repr=False)
 class FrameGroup:
-    """The format of clients that receive identical bytes. It is compared by identity, so get it from `FrameGroups`."""
+    """A wire format: serializer, framing and size limit. It is compared by identity, so get it from `FrameGroups`."""
 
     serializer: Serializer
     _framing: Callable[[bytes], bytes]
@@ -143,7 +143,7 @@ class FrameGroup:
 
 
 class FrameGroups:
-    """A cache with one `FrameGroup` per format."""
+    """A cache with one `FrameGroup` per combination of serializer, framing and size limit."""
 
     def __init__(self) -> None:
         self._groups: Final[dict[tuple[int, Callable[[bytes], bytes], int], FrameGroup]] = {}

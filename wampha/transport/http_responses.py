@@ -32,7 +32,7 @@ def denial(status: HTTPStatus, text: str) -> Exception:
 
 
 def greeting(here: bool, subprotocols: Iterable[str], status: int = HTTPStatus.UPGRADE_REQUIRED) -> tuple[int, str]:
-    """Return status and text for a plain HTTP request: `status` if the path has a router (`here`), otherwise 404."""
+    """Return status and text for a plain HTTP request: `status` if `here` (a WAMP endpoint's path), otherwise 404."""
     if not here:
         return HTTPStatus.NOT_FOUND, f"Nothing is at this path; a WAMP router is at {PATHS[0]}."
     return status, _GREETING.format(", ".join(subprotocols))
@@ -44,7 +44,7 @@ def path_of(request_line: str) -> str:
 
 
 def has_doubtful_length(head: bytes) -> bool:
-    """Return True if a request's `Transfer-Encoding` is not a single `chunked` without a length (RFC 9112, 6.3)."""
+    """Return True if a request has a `Transfer-Encoding` other than `chunked`, or also a length (RFC 9112, 6.3)."""
     found = [(name, rest.removeprefix(b":").strip(b" \t")) for name, rest in _LENGTH.findall(head.lower())]
     return any(name == b"transfer-encoding" for name, _ in found) and found != [(b"transfer-encoding", b"chunked")]
 

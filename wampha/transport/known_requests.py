@@ -1,4 +1,4 @@
-"""Cache parsed WebSocket handshake requests. All clients of one program send the same request, except for its key.
+"""Cache parsed WebSocket handshakes. All clients of one program send the same request, but for `Sec-WebSocket-Key`.
 
 Autobahn parses and validates each distinct request once. The router still decides for each client if it may connect.
 """
@@ -24,7 +24,7 @@ class KnownRequests:
         self._requests: Final[dict[bytes, ConnectionRequest]] = {}  # key: the head without its key; oldest first
 
     def find(self, head: bytes) -> ConnectionRequest | None:
-        """Return the cached request for `head`, with this head's key filled in, or None.
+        """Return the cached request for the raw headers `head`, with their `Sec-WebSocket-Key` filled in, or None.
 
         `head` includes the empty line that ends it. The result is valid until the next call.
         """

@@ -59,7 +59,7 @@ class WebServer(typing.Protocol):
 
     @property
     def services(self) -> Sequence[Service]:
-        """Return the services of the paths that accept WAMP clients with their own settings."""
+        """Return the connection settings of each path that accepts WAMP clients and overrides the listener's."""
 
     def choose(self, data: bytes) -> ConnectionFactory | None:
         """Return the factory for a connection whose first request starts with `data`, or None to close it."""
@@ -139,7 +139,7 @@ class ProtocolDetector(OpeningConnection):
             )
 
     def _audit_disabled(self, data: bytes) -> None:
-        """Log that the client's transport is disabled on this listener, since its library will not say so."""
+        """Audit that the client's transport is disabled on this listener, since client libraries do not show why."""
         wanted = RAWSOCKET if data[0] == MAGIC else WEBSOCKET if b"websocket" in data.lower() else None
         if wanted is not None:
             cause = f"This listener does not accept {wanted}: add it to the listener's `protocols`."
@@ -163,7 +163,7 @@ class ProtocolDetector(OpeningConnection):
         self._service.on_closed(cast(Ended, self))
 
     def tick(self, frozen: bool) -> None:
-        """Close the connection if its first byte is overdue. Time does not count while the node is not reading."""
+        """Close the connection if its first byte is overdue. Time does not count while the node has no lease."""
         if frozen:
             return
         self._age += 1
@@ -198,7 +198,7 @@ class _UniversalFactory(Factory):
         return "the port for clients is"
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:  # noqa: N802 - Twisted's name
-        """Accept a connection, or close it at once if the node is suspended or full, so that it tries another node."""
+        """Accept a connection. If the node is suspended or full, close it, so that the client tries another node."""
         if self._is_suspended():
             return self._refused()
         full = not self._descriptors.has_place()
@@ -216,7 +216,7 @@ class _UniversalFactory(Factory):
         return False
 
     def _refused(self) -> Protocol | None:
-        """Return None without TLS: Twisted then closes the connection normally instead of resetting it."""
+        """Return a protocol that drops the connection. Without TLS, return None: Twisted closes it without a reset."""
         return _Refused() if self._encrypted else None
 
 
@@ -244,8 +244,8 @@ class Listener:
     ) -> None:
         """`endpoint_string` is in the format of Twisted's `serverFromString`.
 
-        `service` belongs to this listener. All listeners share `serializers`, `descriptors` and `connection_limit`. If
-        `web` is given, it gets all HTTP requests, including WebSocket handshakes.
+        `service` has the settings of the connections. All listeners share `serializers`, `descriptors` and
+        `connection_limit`. If `web` is given, it gets all HTTP requests, including WebSocket handshakes.
         """
         self._endpoint_string: Final = endpoint_string
         self._service: Final = service

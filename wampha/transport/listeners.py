@@ -61,7 +61,7 @@ class Listeners:
         return self._state is State.OPEN
 
     def bind_now(self, *, keep: bool) -> None:
-        """Bind all addresses now, and stay open if `keep` is set. Raises StartError if an address cannot be bound."""
+        """Bind all addresses now, and close them again unless `keep` is set. Raises StartError if binding fails."""
         for port in self._listeners:
             now(port.listen())
         if keep:
@@ -71,7 +71,7 @@ class Listeners:
             self.close()
 
     def open(self) -> None:
-        """Bind the ports once every member is linked, so that what clients publish reaches all nodes.
+        """Bind the ports once this node has a link to every member, so that clients' events reach all nodes.
 
         An address that cannot be bound is retried every second. This does nothing unless the state is CLOSED.
         """

@@ -71,7 +71,7 @@ def tcp_status(transport: Any) -> TcpStatus | None:
 
 
 def through_proxy(headers: Mapping[str, str]) -> bool:
-    """Return True if the headers show that a request came through a proxy. TCP then says nothing about the client."""
+    """Return True if the request's headers reveal a proxy. TCP's status then describes the proxy, not the client."""
     return not headers.keys().isdisjoint(_PROXY_HEADERS) or headers.get("connection") == _NGINX_CONNECTION
 
 
@@ -98,7 +98,7 @@ class Silence:
     __slots__ = ("_awaited", "_deadlines", "_pinged", "_segments", "_ticks", "_tolerates_busy", "_transport")
 
     def __init__(self, transport: Any, deadlines: Deadlines, *, pinged: bool, proxied: bool) -> None:
-        """`pinged` is True if the client was sent a ping. Otherwise, this starts TCP keep-alive probes.
+        """Start the check. If the client was not sent a ping (`pinged`), enable TCP keep-alive probes now.
 
         `proxied` is True if the TCP peer is known to be a proxy, whose responses say nothing about the client.
         """
@@ -120,7 +120,7 @@ class Silence:
     def check(self, silent_ticks: int, *, slow: bool) -> str | None:
         """Return the reason to disconnect the client, or None. Call this every `Deadlines.check_interval` ticks.
 
-        `silent_ticks` counts the ticks since this check began. `slow` is True if the client has a backlog.
+        `silent_ticks` counts the ticks since this object was created. `slow` is True if the client has a send backlog.
         """
         self._update()
         deadlines = self._deadlines
@@ -161,7 +161,7 @@ class TcpProbe:
     """
 
     def __init__(self, connection: Probed, reactor: Reactor) -> None:
-        """Start probing. The result is reported once, possibly before this returns. It is True if in doubt."""
+        """Start probing. Call `on_probe_result` once, possibly before returning, with True if alive or in doubt."""
         self._transport: Final = connection.transport
         self._reactor: Final = reactor
         self._connection: Final = connection

@@ -55,10 +55,10 @@ class Fetch(Protocol):
 
     @property
     def mark(self) -> str:
-        """Return a value that only a browser's repetition of this request shares. It is empty for other clients."""
+        """Return the request's unique token, which a browser's automatic retry repeats; empty for other clients."""
 
     def answer(self, body: bytes, kind: str, done: Callable[[bool], None]) -> None:
-        """Respond with messages in the serializer `kind`. An empty body makes the client poll again.
+        """Respond with `body`, the messages in the serializer named `kind`. An empty body makes the client poll again.
 
         `done` is called once, now or after the client has read the response, with False if the client had left.
         """
@@ -110,7 +110,7 @@ class Mailbox:
         return self._fetch is not None or self._sending is not None
 
     def fetch(self, request: Fetch) -> None:
-        """Answer `request` when messages arrive or it times out. An earlier waiting request is answered empty."""
+        """Answer `request` when messages arrive or it times out. An earlier waiting request gets an empty response."""
         self.release()
         self._fetch = request
         self._deadline = self._reactor.callLater(self._request_timeout_s, self.release)
@@ -119,7 +119,7 @@ class Mailbox:
             self._answer_soon()
 
     def _repeat(self) -> None:
-        """Queue the last response's messages again if the browser repeats its request, which means it missed them."""
+        """Queue the last response's messages again if the browser has retried that request, and so has missed them."""
         if self._fetch is None or self._sending is not None:
             return
         last_sent, self._last_sent = self._last_sent, []
@@ -151,7 +151,7 @@ class Mailbox:
         return fetch
 
     def _answer_soon(self) -> None:
-        """Answer in a later iteration: the router is in mid-operation, and the next request may follow at once."""
+        """Answer in a later event-loop iteration: the router is still busy, and the next request may follow at once."""
         if self._answering is None:
             self._answering = self._reactor.callLater(0, self._answer)
 
@@ -209,7 +209,7 @@ class Mailbox:
             self._producer.resumeProducing()
 
     def recall(self, unwanted: Unwanted) -> int:
-        """Remove the unwanted messages that were in no answer yet. Return their number."""
+        """Remove the queued messages that `unwanted` selects, unless they were sent before. Return their number."""
         before, again = len(self._messages), self._again - len(self._sending or ())
         for number in range(before):
             message = self._messages.popleft()
@@ -306,7 +306,7 @@ class LongPollConnection(ClientConnection):
     # ---- requests
 
     def send(self, body: bytes, sent: Sent) -> None:
-        """Accept a message or batch from the client. `sent` is called once, after this method returns."""
+        """Accept a message or batch from the client. Later, call `sent` once, with an error message or None."""
         sent = self._count(len(body) + _REQUEST_BYTES, sent)
         batching = BINARY if self._subprotocol.serializer.BINARY else TEXT
         messages = iter((body,)) if self._subprotocol.batching is None else batching.split(body)
@@ -323,7 +323,7 @@ class LongPollConnection(ClientConnection):
             self.handle_request(request)
 
     def _count(self, size: int, sent: Sent) -> Sent:
-        """Count `size` bytes as unhandled until the returned callback runs. Disconnect the client above the limit."""
+        """Count `size` input bytes as unhandled until the returned callback runs. Disconnect above the limit."""
 
         def count_off(problem: str | None) -> None:
             self._waiting_bytes -= size
@@ -346,7 +346,7 @@ class LongPollConnection(ClientConnection):
             self._input_call = self.service.reactor.callLater(0, self._handle_input)
 
     def _handle_input(self) -> None:
-        """Handle and answer queued requests, until input is paused or this iteration's limit is reached."""
+        """Handle and answer queued `send` requests, up to a limit per event-loop iteration or until input pauses."""
         self._input_call = None
         self._answer_handled()
         handled = 0
@@ -385,7 +385,7 @@ class LongPollConnection(ClientConnection):
                 sent(None)
 
     def fetch(self, fetch: Fetch) -> None:
-        """Answer `fetch` when messages arrive or it times out. Disconnect a client that repeats it too often."""
+        """Answer a poll when messages arrive or it times out. Disconnect a client that retries one poll too often."""
         if self.phase is Phase.OPEN:  # polling must not extend the closing timeout
             self._age = 0
         self.transport.fetch(fetch)
@@ -396,7 +396,7 @@ class LongPollConnection(ClientConnection):
         self.transport.forget(fetch)
 
     def unreached(self) -> None:
-        """Disconnect the client, because a response with messages was lost without its knowledge."""
+        """Disconnect the client, because a response with messages was lost and the client cannot notice that."""
         if self.phase is not Phase.GONE:
             self.force_close("a response with messages did not reach it")
 
@@ -419,7 +419,7 @@ class LongPollConnection(ClientConnection):
             self.hold_rest(b"")
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
-        """Return the first bytes behind the length."""
+        """Return up to `bytes_max` leading bytes of the WAMP message in an outgoing, length-prefixed frame."""
         return frame[_PREFIX : _PREFIX + bytes_max]
 
     def recall_written(self, unwanted: Unwanted) -> int:
@@ -453,7 +453,7 @@ class LongPollConnection(ClientConnection):
         callback(self.phase is Phase.OPEN)
 
     def on_closed(self, reason: Failure | None = None) -> None:
-        """Answer all pending `send` requests with an error, and call `left`."""
+        """Answer all pending `send` requests with an error, and call the `left` callback, which removes the session."""
         super().on_closed(reason)
         if self._order is not None:
             self._order.stop()

@@ -29,7 +29,7 @@ class Batching:
     """
 
     def __init__(self, first: int, separator: bytes) -> None:
-        """`first` is a frame's first byte. An empty `separator` selects length prefixes."""
+        """`first` is the first byte of each WebSocket frame. An empty `separator` selects length prefixes."""
         self._separator: Final = separator
         self.framing: Final[Callable[[bytes], bytes]] = (
             (lambda body: websocket_frame(first, body + separator)) if separator else _frame_binary
@@ -38,7 +38,7 @@ class Batching:
         self.join: Final[Callable[[Sequence[bytes]], bytes]] = partial(joined, first)
 
     def split_pieces(self, pieces: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
-        """Like `split`, for a batch that comes in pieces. Yield each message with its offset in the batch.
+        """Split a batch that comes in pieces, and yield (offset in the batch, message). Raises ProtocolViolation.
 
         While the generator is paused, it holds about one piece, and not the message that it yielded.
         """

@@ -110,7 +110,7 @@ class ClientOutbox:
             self.write(frame)
 
     def send_frames(self, frames: list[bytes]) -> None:
-        """Queue events that were framed for `group`, unless the connection is closing."""
+        """Queue events that are already framed in this client's wire format, unless the connection is closing."""
         if self.group is None:
             return
         if not self.queue:
@@ -120,7 +120,7 @@ class ClientOutbox:
                 self.queue.append(frame)
 
     def recall(self, unwanted: Unwanted) -> int:
-        """Remove the unwanted EVENTs and INVOCATIONs that wait for the client to read. Return their number."""
+        """Remove the queued EVENTs and INVOCATIONs that `unwanted` selects by their header. Return their number."""
 
         def unwanted_frame(frame: bytes) -> bool:
             header = read_header(self.kind[1], partial(self._connection.unframed, frame))
@@ -171,7 +171,7 @@ class ClientOutbox:
         self.queue.append(data)
 
     def flush(self, *, at_once: bool = False) -> None:
-        """Write the queued frames. A large write may be postponed to a later iteration, unless `at_once` is set."""
+        """Write the queued frames. A large write may wait for a later event-loop iteration, unless `at_once` is set."""
         queue = self.queue
         if not queue or self._backlog is not None:  # a backlog waits for `resumeProducing`
             return
@@ -219,7 +219,7 @@ class ClientOutbox:
     def made_progress(self) -> bool:
         """Return True if a slow client has acknowledged data since the last call, or since it became slow.
 
-        Nothing is written to the transport in between, so the unacknowledged amount can only shrink.
+        Nothing is written to the transport while the client is slow, so the unacknowledged amount can only shrink.
         """
         backlog = self._backlog
         if backlog is None:
@@ -242,7 +242,7 @@ class ClientOutbox:
         self._disconnect_slow("clients_cut_crowded", backlog.held_bytes + self.unsent(), "clients_queue_bytes_max")
 
     def _disconnect_slow(self, counter: str, waiting: int, limit: str) -> None:
-        """Discard the backlog now, and disconnect in a later iteration: an event's delivery may be in progress."""
+        """Discard the backlog now, but disconnect in a later event-loop iteration: an event may be in delivery."""
         self._slow.counters.add(counter)
         publish = self._connection.slow_announcer()
         if publish is not None:

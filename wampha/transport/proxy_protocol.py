@@ -99,7 +99,7 @@ def _read_binary(data: bytes) -> tuple[ForwardedClient | None, int] | None:
 
 
 def _uses_tls(tlvs: bytes) -> bool | None:
-    """Return True if the client uses TLS to the proxy, or None if the TLVs don't say (section 2.2.6)."""
+    """Return True if the client uses TLS to the proxy, or None if the header's TLV fields omit that (section 2.2.6)."""
     while tlvs:
         end = 3 + int.from_bytes(tlvs[1:3], "big")
         if len(tlvs) < max(end, 3):
@@ -122,7 +122,7 @@ class _HeaderReader(OpeningConnection):
     _done = False
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
-        """Count the connection as the proxy's."""
+        """Count the connection toward the node's limit. A proxy is exempt from the limit per address."""
         self.refusal = self._connection_limit.enter(cast(Any, self.transport).getPeer(), proxy=True)
         if self.refusal == "":
             self.force_close()
@@ -164,7 +164,7 @@ class _HeaderReader(OpeningConnection):
         self._service.on_closed(cast(Ended, self))
 
     def tick(self, frozen: bool) -> None:
-        """Close the connection if the header is overdue. Time does not count while the node is not reading."""
+        """Close the connection if the header is overdue. Time does not count while the node has no lease."""
         if frozen or self._done:
             return
         self._age += 1
@@ -177,7 +177,7 @@ class _HeaderReader(OpeningConnection):
 
 class Admission(typing.Protocol):
     def rejects(self) -> bool:
-        """Return True, and count it, if a new connection must be closed at once."""
+        """Return True, and count a refusal, if the node is suspended or has no descriptor for a new connection."""
 
 
 @attrs.define(eq=False, repr=False, slots=False, kw_only=True)

@@ -35,7 +35,7 @@ _KINDS_WITH_25TH_BIT: Final = tuple(
 
 
 class Refusal(enum.IntEnum):
-    """Handshake error codes. The specification's other codes never occur, because every LENGTH is acceptable."""
+    """RawSocket's handshake error codes. The specification's other codes never occur: every LENGTH is acceptable."""
 
     SERIALIZER_UNSUPPORTED = 1
     RESERVED_BITS_USED = 3
@@ -155,7 +155,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
     # ---- output
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
-        """Return the first bytes of the message in a frame; empty for PING and PONG."""
+        """Return up to `bytes_max` leading bytes of the WAMP message in an outgoing frame; b"" for PING and PONG."""
         return frame[_PREFIX : _PREFIX + bytes_max] if frame[0] == RAWSOCKET_MESSAGE else b""
 
     def ping(self) -> bool:
@@ -171,7 +171,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
         self._reset_if_acknowledged()
 
     def tick(self, frozen: bool) -> None:
-        """Check the timeouts, and send a pending reset if all data is acknowledged."""
+        """Check the timeouts. After `close_uncleanly`, reset the connection once all data is acknowledged."""
         super().tick(frozen)
         if self._resets:
             self._reset_if_acknowledged()

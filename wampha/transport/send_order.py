@@ -47,7 +47,7 @@ class SendOrder:
         self._timer: Any = None
 
     def add(self, message: bytes, request: Any) -> None:
-        """Pass `request` to the receiver when it is the turn of its `message`."""
+        """Pass the HTTP `request` with this WAMP `message` to the receiver, in the order of WAMP request ids."""
         numbered = _NUMBERED.match(message)
         if numbered is not None:
             number, new_id = int(numbered[2]), numbered[1] != _CANCEL
@@ -90,7 +90,7 @@ class SendOrder:
         self._receiver.handle_request(request)
 
     def _deliver_ready(self) -> None:
-        """Deliver the early requests whose predecessors have all arrived."""
+        """Deliver the buffered requests for which all lower request ids have arrived."""
         while self._early and self._early[0][0] - self._next + (not self._early[0][2]) <= 0:
             number, _, new_id, request = self._early.pop(0)
             self._deliver(number, new_id, request)
@@ -99,7 +99,7 @@ class SendOrder:
             self._timer = None
 
     def _skip_gap(self) -> None:
-        """Stop waiting for the first gap in the ids."""
+        """Stop waiting for the lowest missing request ids, and deliver the requests that follow them."""
         self._timer = None
         if self._early:
             number, _, new_id, _ = self._early[0]

@@ -22,7 +22,7 @@ _REPORTS_MAX: Final = 10  # reports of dropped events per event-loop iteration: 
 
 
 class SlowClient(Protocol):
-    """A client whose transport is full (`outbox.ClientOutbox`)."""
+    """A client whose transport's write buffer is full (`outbox.ClientOutbox`)."""
 
     @property
     def held_bytes(self) -> int:
@@ -38,7 +38,7 @@ class SlowClient(Protocol):
         """Return the number of bytes in the transport's buffer."""
 
     def overflowed(self, waiting: int) -> None:
-        """Disconnect the client, but in a later iteration: an event may be in the middle of its delivery."""
+        """Disconnect a client whose backlog is over its limit. Do it later, since an event may be in delivery."""
 
 
 class SlowClients:
@@ -75,18 +75,18 @@ class SlowClients:
         self._clients.pop(client, None)
 
     def changed(self, delta_bytes: int) -> None:
-        """Add to the node's total, or subtract. Above the limit, free memory from the largest backlogs first."""
+        """Add to the total size of all backlogs, or subtract. Above the limit, shrink the largest backlogs first."""
         self.total_bytes += delta_bytes
         if self.total_bytes > self._total_bytes_max and delta_bytes > 0:
             self._shed()
 
     def report_later(self, backlog: Backlog) -> None:
-        """Schedule a report, within a second. Call this for a backlog's first dropped event since its last report."""
+        """Schedule the meta event about a backlog's dropped events within a second. Call it at the first new drop."""
         self._lossy.append(backlog)
         self._start()
 
     def later(self, abort: Callable[[], None]) -> None:
-        """Queue `abort` for a later event-loop iteration, which runs at most _ABORTS_MAX such calls."""
+        """Queue the disconnect function `abort` for a later event-loop iteration. Each runs `_ABORTS_MAX` at most."""
         if not self._aborts:
             self._reactor.callLater(0, self._run_aborts)
         self._aborts.append(abort)
@@ -140,7 +140,7 @@ class SlowClients:
         self._report(iter(reports.items()))
 
     def _take_unreported(self) -> dict[SlowClient, int]:
-        """Return the number of events dropped per client since the last tick, and reset the counts."""
+        """Return the number of dropped events per client that no meta event has reported yet, and reset the counts."""
         backlogs, self._lossy = self._lossy, []
         unreported: dict[SlowClient, int] = {}
         for backlog in backlogs:
@@ -223,7 +223,7 @@ class Backlog(deque[bytes]):
 
     @property
     def required_held_bytes(self) -> int:
-        """Return the part of `held_bytes` that must not be dropped."""
+        """Return the memory, in bytes, of the queued frames that must not be dropped, such as results."""
         return self._required_bytes + FRAME_OVERHEAD_BYTES * len(self._required)
 
     @property
@@ -232,13 +232,13 @@ class Backlog(deque[bytes]):
         return self.held_bytes + self._in_transport
 
     def in_transport(self, unsent: int) -> None:
-        """Record the size of the transport's buffer. It counts towards the client's limit, and can only shrink."""
+        """Record the bytes in Twisted's write buffer. They count toward the client's limit, and can only decrease."""
         self._in_transport = unsent
         self._room_bytes = self._slow.bytes_max - unsent
         self.update_total()
 
     def _full(self, held_bytes: int) -> bool:
-        """Return True if `held_bytes` exceeds the limit. A large transport buffer is measured again first."""
+        """Return True if `held_bytes` plus Twisted's write buffer, remeasured if large, exceed the client's limit."""
         if self._in_transport > _RECHECK_BYTES:
             self._in_transport = unsent = self.client.unsent()
             self._room_bytes = self._slow.bytes_max - unsent
@@ -359,7 +359,7 @@ class DropNewest(Backlog):
             self.lost(before - len(self))
 
     def _renumber_required(self) -> None:
-        """Renumber the required frames that followed dropped events, so that they precede all future events."""
+        """Fix the queue positions of undroppable frames that followed dropped events, so they precede future events."""
         end = self._removed + len(self)
         behind: list[bytes] = []
         while self._required and self._required[-1][0] > end:

@@ -16,12 +16,12 @@ _CHECKS: Final = 4  # checks of a connection's TCP status within `ping_timeout_s
 
 
 class Watched(Protocol):
-    """A connection that receives ticks. `Deadlines` stores its group number in `tick_group`."""
+    """A connection whose timeouts `Deadlines` drives by calling `tick`. `tick_group` is its slot in the timer wheel."""
 
     tick_group: int
 
     def tick(self, frozen: bool) -> None:
-        """Count one tick. `frozen` is True while the node reads from no client, so silence proves nothing."""
+        """Advance the timeouts by one tick. `frozen` is True while the node has no lease, and so reads no input."""
 
 
 class Deadlines:
@@ -61,7 +61,7 @@ class Deadlines:
         self.closing = self._ticks(limits.goodbye_timeout_s)
 
     def may_abort(self) -> bool:
-        """Count a disconnect. Return False if the current group has used up its limit."""
+        """Count a disconnect for a timeout. Return False if this step of the timer wheel has reached its limit."""
         self._aborts_left -= 1
         return self._aborts_left >= 0
 

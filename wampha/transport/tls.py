@@ -43,7 +43,7 @@ _MEANINGS: Final = {
 
 @implementer(IOpenSSLServerConnectionCreator)
 class Certificates:
-    """A listener's reloadable TLS context. Sessions are never resumed, so the current files apply to every client."""
+    """A listener's reloadable TLS context. It resumes no TLS sessions, so new files apply to every handshake."""
 
     def __init__(self, tls: Any) -> None:
         """`tls` is a `config.tls.Tls`. Raises CertificateError."""
@@ -52,7 +52,7 @@ class Certificates:
         self.digests = digests(tls)  # setting -> digest of the files in use
 
     def prepare(self, tls: Any) -> Callable[[], None]:
-        """Load the files of `tls`, and return a function that starts using them. Raises CertificateError."""
+        """Load the files that the `tls` settings name; return a function to activate them. Raises CertificateError."""
         fresh, end, content = context_of(tls), expires(tls), digests(tls)
 
         def use() -> None:
@@ -69,7 +69,7 @@ class ClientTransport(TlsTransport, BufferingTLSTransport):
 
 
 class TlsFactory(TLSMemoryBIOFactory):
-    """Twisted's TLS factory, with our TLS layer."""
+    """Twisted's TLS factory, changed to wrap each connection in a `ClientTransport`."""
 
     protocol = ClientTransport
 
@@ -134,7 +134,7 @@ _TOO_WEAK: Final = ("md5", "sha1")  # SHA-256 replaces these (RFC 5929, section 
 def channel_data(transport: Any, binding: str) -> bytes:
     """Return a TLS connection's channel binding data of the given type. Raises SessionRefused if there is none.
 
-    `tls-unique` is the first Finished message (RFC 5929). That is the client's, because sessions are never resumed.
+    `tls-unique` is the first Finished message (RFC 5929). That is the client's, as TLS sessions are never resumed.
     """
     check_binding(binding, (*CHANNEL_BINDINGS, TLS_SERVER_END_POINT))
     if not over_tls(transport):

@@ -47,14 +47,15 @@ class TrustedProxies:
         return any(address in network for network in self._networks)
 
     def is_proxy(self, transport: Any) -> bool:
-        """Return True if the connection comes from a trusted proxy and has no client attached yet."""
+        """Return True if the connection comes from a trusted proxy and is not yet assigned to one of its clients."""
         return forwarded_client(transport) is None and self.trusts(transport.getPeer())
 
     def client_of(self, transport: Any, headers: Mapping[str, str], *, needed: bool = True) -> ForwardedClient | None:
         """Return the client that a trusted proxy reports for a request, or None if the TCP peer is the client.
 
         If the header is missing or invalid, log that and raise ForwardingError. If `needed` is False, a proxy may omit
-        the header, as its health checks do. `headers` has the format of `forwarded.client_in`.
+        the header, as its health checks do. Names in `headers` are in lower case, and repeated headers are joined by
+        commas.
         """
         client = forwarded_client(transport)
         if client is not None or self.use_proxy_protocol or not self.trusts(transport.getPeer()):
@@ -72,7 +73,7 @@ class TrustedProxies:
         return client if client.encrypted is not None else client._replace(encrypted=over_tls(transport))
 
     def attach_client(self, transport: Any, client: ForwardedClient | None) -> str | None:
-        """Attach the client to the connection permanently. Return an error message if it has too many connections."""
+        """Assign a proxy's connection to this client for good. Return an error message if the client has too many."""
         if client is None or forwarded_client(transport) is not None:
             return None
         refusal = self._connection_limit.hand_over(transport.getPeer(), client.peer)

@@ -173,7 +173,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         return denial(status, message)
 
     def _identify_client(self, headers: Mapping[str, str]) -> None:
-        """Identify the client behind a trusted proxy. Raises ConnectionDeny if it is unnamed or over its limit."""
+        """Identify the client behind a trusted proxy. Raises ConnectionDeny if it is not named or is at its limit."""
         proxies = self.service.proxies
         if proxies is None:
             return
@@ -261,7 +261,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         self.dropConnection(abort=False)
 
     def _audit_stripped_upgrade(self, cause: str) -> None:
-        """Log a handshake that a proxy has broken: the upgrade is gone, but the WebSocket key is still there."""
+        """Audit a handshake that a proxy has broken: `Upgrade` is missing, but `Sec-WebSocket-Key` is present."""
         if "sec-websocket-key" in self.http_headers:
             asked = {"peer": self.describe(), "path": path_of(self.http_status_line)}
             self.service.audit.record("handshake_refused", {**asked, "cause": cause})
@@ -278,7 +278,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
     # ---- input
 
     def consume(self, data: bytes) -> None:
-        """Route a chunk's leading ordinary frames, and pass the rest to Autobahn."""
+        """Route the masked, unfragmented data frames at the start of `data`, and pass the rest to Autobahn."""
         if self.state == self.STATE_CLOSED:
             return  # just waiting for the peer to close
         if self._partial is not None:
@@ -320,9 +320,9 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             )
 
     def _route_frames(self, data: bytes, at: int = 0) -> int:
-        """Route the ordinary frames from offset `at` on. Return the offset of the first other frame.
+        """Route the masked, unfragmented data frames from offset `at` on. Return the offset of the first other frame.
 
-        An incomplete ordinary frame is kept for later and counts as handled.
+        An incomplete frame of that kind is kept for later and counts as handled.
         """
         end, first = len(data), self._first
         while end - at >= MASKED_HEADER_MIN and data[at] == first and self.flowing:
@@ -385,7 +385,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         self.outbox.write(data)
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
-        """Return the first bytes of the message in a frame; empty for a control frame."""
+        """Return up to `bytes_max` leading bytes of the WAMP message in an outgoing frame; b"" for a control frame."""
         body = header_length(frame)
         return b"" if frame[0] & _CONTROL else frame[body : body + bytes_max]
 

@@ -24,7 +24,7 @@ class WebSocketFactory(WampWebSocketServerFactory):
     noisy = False
 
     def __init__(self, service: Service, serializers: Sequence[Serializer], *, anywhere: bool = False) -> None:
-        """With `anywhere`, accept requests for any path. Otherwise, accept only `http_responses.PATHS`."""
+        """With `anywhere`, accept handshakes for any path. Otherwise, accept only `/ws` and `/`."""
         check_library(WampWebSocketServerProtocol)
         make: Any = super().__init__  # untyped in Autobahn; its session factory is never called
         make(lambda: None, serializers=list(serializers), reactor=service.reactor, server="wampha")

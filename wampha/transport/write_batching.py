@@ -31,7 +31,7 @@ class Queued(Protocol):
 
 
 class Flushable(Protocol):
-    """The node's connection to the cluster, which also queues output during a chunk."""
+    """The node's connection to the cluster, which also queues output while received data is being handled."""
 
     @property
     def flush(self) -> Callable[[], None]: ...
@@ -55,7 +55,7 @@ class WriteBatcher:
         self._paused: Final[deque[InputSource]] = deque()
 
     def begin(self, source: InputSource | None = None) -> None:
-        """Start handling a chunk from `source`. The caller must call `flush` afterwards, so no timer is needed."""
+        """Start handling data from `source`. The caller must call `flush` afterwards, so no timer is needed."""
         self.in_chunk = True
         self._source = source
         self._reached = 0
@@ -67,7 +67,7 @@ class WriteBatcher:
             self._flush_timer = self._reactor.callLater(0, self._flush_on_timer)
 
     def reached(self, receivers: int) -> None:
-        """Count the receivers of a message. Pause the chunk's connection if its messages reach too many."""
+        """Count a message's receivers. Pause the sender's connection if the data of one read reaches too many."""
         self._reached += receivers
         if self._reached > _RECEIVERS_MAX and self._source is not None:
             source, self._source = self._source, None
@@ -75,7 +75,7 @@ class WriteBatcher:
             self.resume_later(source)
 
     def pause_source(self) -> Callable[[], None]:
-        """Pause the connection whose chunk is being handled. Return a function that resumes it."""
+        """Pause the connection whose input is being handled. Return a function that resumes it."""
         source, self._source = self._source, None
         if source is None:  # it is already paused, or no chunk is being handled
             return lambda: None
@@ -88,7 +88,7 @@ class WriteBatcher:
         self._continue_later()
 
     def flush(self) -> None:
-        """Write each client's queue, up to this iteration's limit, then flush the links. Call it after every chunk."""
+        """Write clients' queues, up to a limit per event-loop iteration, then flush the links. Call after each read."""
         self.in_chunk = False
         self._source = None
         while self._dirty and not self._postponed:
@@ -100,7 +100,7 @@ class WriteBatcher:
         self._flush_links()
 
     def postpones(self, client: Queued, size: int) -> bool:
-        """Count a write of more than `LARGE` bytes. Return True if it is postponed to a later iteration instead."""
+        """Count a write of over 64 KiB. Return True if it is postponed to a later event-loop iteration instead."""
         if self._written > self._room:
             self._postponed.append(client)
             self._continue_later()
@@ -117,7 +117,7 @@ class WriteBatcher:
                 client.failed()
 
     def _write_some(self, clients: list[Queued], count: int) -> None:
-        """Write the first `count` clients now, and the others in later iterations."""
+        """Write the queues of the first `count` clients now, and the others in later event-loop iterations."""
         self._write(clients[:count])
         self._postponed.extend(clients[count:])
         self._continue_later()

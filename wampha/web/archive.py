@@ -32,10 +32,10 @@ _Fingerprint = tuple[int, ...] | None  # changes when the file changes; None if 
 
 
 class ArchivedFiles:
-    """The `FileSource` for an archive. It hides the same names as a served directory."""
+    """The files of a ZIP archive, as a `FileSource`. Like a served directory, it hides names such as dotfiles."""
 
     def __init__(self, archive: ZipArchive, modified_at: int) -> None:
-        """`modified_at` is the archive's time, in seconds since 1970."""
+        """`modified_at` is the archive's modification time, in seconds since 1970."""
         self.archive: Final = archive
         self._modified_at: Final = modified_at
         self._unpacked: Final[dict[str, Unpacked | None]] = {}  # by path; None if unpacking failed
@@ -155,7 +155,7 @@ class ArchiveLoader:
                 self._on_loaded(self._current)
 
     def _on_loaded(self, result: _LoadResult) -> None:
-        """Store the result, log a change, and call the waiting callbacks."""
+        """Store the loaded archive or the error, log it if it is new, and call the callbacks of `get_files`."""
         before, self._current = self._current, result
         if result.failure and result.failure != before.failure:
             self._log.warn("{failure}; requests get 503 until you fix this", failure=result.failure)

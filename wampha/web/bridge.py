@@ -80,7 +80,7 @@ class Bridge(JsonPost):
         exchange.try_send()
 
     def complete(self, exchange: Exchange, reply: Reply) -> None:
-        """Send the HTTP response of an exchange, unless its client has disconnected."""
+        """Answer an exchange's HTTP request with the router's reply, unless the HTTP client has disconnected."""
         if exchange not in self._exchanges:
             return
         del self._exchanges[exchange]
@@ -94,7 +94,7 @@ class Bridge(JsonPost):
         exchange.end()
 
     def _retry_unsent(self) -> None:
-        """Retry the unsent messages after the session has ended, because some of them waited on that session."""
+        """Retry the messages that the router has not accepted yet. The WAMP session that some waited for has ended."""
         for exchange in self._exchanges:
             self.service.clock.call_later(0, exchange.try_send)
 
@@ -115,7 +115,7 @@ class Bridge(JsonPost):
     def compose(
         self, request_id: int, uri: str, options: Mapping[str, Any], args: bytes, kwargs: bytes = b""
     ) -> Publish | Call | Uncarried:
-        """Serialize the message and parse it again, so that the limits and rules for WebSocket clients apply."""
+        """Build a PUBLISH or CALL as JSON and parse it, so that the limits and rules for WebSocket clients apply."""
         header = msgspec.json.encode([self.CODE, request_id, options, uri])[:-1]
         payload = [args or b"[]", kwargs] if kwargs else [args] if args else []
         try:
@@ -133,7 +133,7 @@ class Bridge(JsonPost):
 
 
 class Exchange:
-    """A WAMP message whose HTTP request waits for the reply. The lease and backpressure can delay it."""
+    """An HTTP request and its WAMP message, until the reply arrives. A missing lease or backpressure delays it."""
 
     blocked = False  # set by `Backpressure` while the message waits
 
@@ -153,7 +153,7 @@ class Exchange:
         return f"<Exchange {self._request_id} {'ended' if self._ended else 'sent' if self._sent else 'waiting'}>"
 
     def try_send(self) -> None:
-        """Pass the message to the router, or wait until it can. The lease is checked after the read (rule 1)."""
+        """Pass the message to the router, or wait for the lease (protocol rule 1) or for the end of backpressure."""
         if self._ended or self._sent:
             return
         if not self._service.lease_gate.open():
@@ -172,7 +172,7 @@ class Exchange:
             self._service.write_batcher.flush()
 
     def resume(self) -> int:
-        """Retry the message when the wait is over. Return 0, because its few bytes need no accounting."""
+        """Retry the message after backpressure. Return 0 as the bytes handled, because they are too few to count."""
         self.try_send()
         return 0
 

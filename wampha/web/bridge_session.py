@@ -47,7 +47,7 @@ class BridgeSession(Unconnected):
     """A `routing.ports.Client` inside the node, which opens its session on demand."""
 
     def __init__(self, *, router: Router, realm: str, role: str, peer: str, clock: Clock) -> None:
-        """`peer` is shown in place of a client's address."""
+        """`peer` is the text that describes this session in place of a client's address."""
         self._router: Final = router
         self._realm: Final = realm
         self._peer: Final = peer
@@ -63,9 +63,9 @@ class BridgeSession(Unconnected):
         return next(self._request_ids)
 
     def receive(self, message: Publish | Call | Uncarried, on_reply: OnReply) -> None:
-        """Pass a message to the router. `on_reply` is called once, at once or later. Check the node's lease first.
+        """Pass a message to the router; check the node's lease first. `on_reply` is called once, now or later.
 
-        If the message must wait, raise the router's retry exception without any effect.
+        Raises RetryLater, without any effect, if the message must wait.
         """
         request = message.message.request if isinstance(message, Uncarried) else message.request
         client_handler = self._client_handler
@@ -95,7 +95,7 @@ class BridgeSession(Unconnected):
                 self._clock.call_later(_RETRY_S, self._cancel, request)
 
     def _join(self) -> ClientHandler | None:
-        """Open a session. Return None, and set `_refusal`, if that is impossible now."""
+        """Open a session. If that is impossible now, store the reason in `_refusal` and return None."""
         self._refusal = None
         client_handler = self._client_handler
         if client_handler is None:
@@ -122,7 +122,7 @@ class BridgeSession(Unconnected):
     # ---- called by the router
 
     def send(self, message: Any) -> None:
-        """Pass a reply to its request. On ABORT or GOODBYE, end the session."""
+        """Pass the router's reply to the callback of its request. On ABORT or GOODBYE, end the session."""
         if isinstance(message, Published | Result | Error):
             on_reply = self._pending.pop(message.request, None)
             if on_reply is not None:

@@ -108,7 +108,7 @@ class Channel(HttpChannel):
         return persistent
 
     def requestDone(self, request: Any) -> None:  # noqa: N802 - Twisted's name
-        """Reset the stage before Twisted starts on a pipelined request."""
+        """Mark the connection as idle before Twisted starts on a pipelined request."""
         self.requests_answered += 1
         self._enter(Stage.IDLE)
         super().requestDone(request)
@@ -179,7 +179,7 @@ class Channel(HttpChannel):
             callback()
 
     def tick(self, frozen: bool) -> None:
-        """Abort the connection if the client has missed the deadline of the current stage."""
+        """Abort the connection if it was idle for too long, or the client is too slow to send or to read."""
         limit_s = {
             Stage.IDLE: IDLE_S,
             Stage.HEAD: self._service.limits.opening_timeout_s,

@@ -36,7 +36,7 @@ class SharedByPaths(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WebContext:
-    """The argument of each factory in `resources.FACTORIES`."""
+    """The settings and services from which the resource of one configured path is built."""
 
     settings: Any  # the path's section, a `config.paths.PathSettings`
     listener: ListenerSettings

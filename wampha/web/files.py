@@ -68,7 +68,7 @@ class FileSource(Protocol):
         """Return the entry with these path segments, or None if it is missing or private."""
 
     def list_directory(self, segments: Sequence[str]) -> Iterator[str]:
-        """Return a directory's listing; see `visible_names`."""
+        """Return the sorted public names in a directory. The names of subdirectories end with a slash."""
 
     def open(self, entry: Entry, *, gzip: bool) -> OpenFile:
         """Open a file. With `gzip`, the source may return it compressed. Raises OSError."""
@@ -77,7 +77,7 @@ class FileSource(Protocol):
 class PublicFiles:
     """The public files of a directory, for one request.
 
-    A name is followed through all links. Its target must be a regular file or a directory below this directory. It must
+    Symbolic links are resolved. The target must be a regular file or a directory below this directory. It must
     not be hidden, a private key, or one of the node's own files.
     """
 

@@ -35,7 +35,7 @@ class JsonPost(Resource):
     isLeaf = True  # noqa: N815 - Twisted's name
 
     def __init__(self, context: WebContext) -> None:
-        """`context.settings` is a `config.paths.BridgePath`."""
+        """`context.settings` has the path's configuration (`config.paths.BridgePath`)."""
         super().__init__()
         settings, service = context.settings, context.service
         self.service: Final = service

@@ -3,7 +3,7 @@
     POST <path>/open            {"protocols": ["wamp.2.json"]}  ->  {"protocol": "wamp.2.json", "transport": "<id>"}
     POST <path>/<id>/send       a message                       ->  204 once it is handled
     POST <path>/<id>/receive                                    ->  200 and a message, or 204 after a timeout;
-                                                                    a browser needs a mark (see `request_marks`)
+                                                                    a browser needs a unique token (`request_marks`)
     POST <path>/<id>/close                                      ->  204
 
 The specification uses 202 for an empty response. Autobahn|JS treats any status other than 200 and 204 as a failure, and
@@ -66,7 +66,7 @@ class LongPoll(Resource):
     isLeaf = True  # noqa: N815 - Twisted's name
 
     def __init__(self, context: WebContext) -> None:
-        """`context.settings` is a `config.paths.LongPollPath`, and `context.service` belongs to this path."""
+        """`context` has this path's configuration (`config.paths.LongPollPath`) and its own connection settings."""
         super().__init__()
         self._context: Final = context
         self._settings: Final = context.settings
@@ -80,7 +80,7 @@ class LongPoll(Resource):
         return self._service.limits.message_bytes_max
 
     def has_session(self, segments: Sequence[bytes]) -> bool:
-        """Return True if the segments below the path name a session that is open here, or may be on a live node."""
+        """Return True if the segments `<id>/<action>` name a session that is open here, or may be on a live node."""
         return (
             len(segments) == 2
             and segments[1].decode("latin-1") in _ACTIONS
@@ -100,7 +100,7 @@ class LongPoll(Resource):
         return NOT_DONE_YET
 
     def _check_origin(self, request: Any) -> None:
-        """Check the origin as for WebSocket, and count and audit a refusal."""
+        """Check the `Origin` header by the rules for WebSocket, and count and audit a refusal."""
         try:
             check_origin(request, self._service.origins)
         except Refused as refused:
@@ -267,9 +267,9 @@ class _ReceiveRequest:
     """A `receive` request (`transport.longpoll.Fetch`). It ends the session if a response with messages is lost.
 
     A client normally notices a failed connection and drops its session. But a browser silently retries a request that
-    fails on a reused connection. Its mark then gets it the same response again.
+    fails on a reused connection. The retry has the same token (`request_marks`), so it gets the same response.
 
-    For a request without a mark, this class checks that TCP delivered the response. A reset before that counts as a
+    For a request without a token, this class checks that TCP delivered the response. A reset before that counts as a
     loss,
     unless the connection carried only this request: some proxies reset every such connection.
     """
@@ -301,10 +301,9 @@ class _ReceiveRequest:
         self._request.send_text(HTTPStatus.NOT_FOUND, message)
 
     def _check_delivery(self, channel: Any, line: object, segments: int, checks_left: int) -> None:
-        """Report a lost response to the session after a reset, or if the client's TCP stack stays silent.
+        """End the session if the response was lost: the connection was reset, or the client's TCP stack stays silent.
 
-        `segments` is the number of TCP segments received by the last check. New segments restart the `checks_left`
-        count.
+        `segments` is the number of TCP segments received by the last check. New segments reset `checks_left`.
         """
         if channel.request_line is not line or channel.transport is None:
             return  # the client has sent its next request

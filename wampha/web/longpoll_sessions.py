@@ -58,7 +58,7 @@ class LongPollSession(Protocol):
 
 
 class LongPollRequest(Question, frozen=True, tag="LongPollRequest"):
-    """A client's request, forwarded to the session's node. The answer is True if the session exists."""
+    """A client's request, as a query to the session's node. That node answers True if the session exists."""
 
     asker: Owner
     number: int  # unique for the asking node
@@ -69,7 +69,7 @@ class LongPollRequest(Question, frozen=True, tag="LongPollRequest"):
 
 
 class LongPollReply(Question, frozen=True, tag="LongPollReply"):
-    """The reply to a `LongPollRequest`. The answer is True if the client was still connected."""
+    """A query that carries the reply to a `LongPollRequest`. Its answer is True if the client was still connected."""
 
     number: int
     problem: str | None = None
@@ -87,7 +87,7 @@ class LongPollSessions:
     def __init__(
         self, *, ledger: Ledger, cluster_queries: ClusterQueries, behind: Collection[Owner], reactor: Reactor
     ) -> None:
-        """`behind` is the live set of nodes whose send queue is backlogged."""
+        """`behind` is the self-updating set of nodes to which this node has a long send queue."""
         self._ledger: Final = ledger
         self._cluster_queries: Final = cluster_queries
         self._behind: Final = behind
@@ -185,7 +185,7 @@ class LongPollSessions:
             on_answer(None)
 
     def reply(self, asker: Owner, reply: LongPollReply, tries: int = _REPLY_TRIES) -> None:
-        """Send a reply that has no messages. Retry if it may be lost, because the client would wait forever."""
+        """Send the node `asker` a reply without WAMP messages. Retry if it may be lost, or the client waits forever."""
 
         def on_answer(delivered: bool | None) -> None:
             if delivered is None and tries > 1:
@@ -194,9 +194,9 @@ class LongPollSessions:
         self.query(asker, reply, on_answer)
 
     def with_timeout(self, answer: Callable[[bool], None]) -> Callable[[bool], None]:
-        """Wrap `answer` so that it runs once, with True after `_CHECK_S` at the latest.
+        """Wrap the callback `answer` so that it runs exactly once: when called, or with True after one second.
 
-        This keeps a slow client from delaying a cluster query.
+        The timeout keeps a slow client from delaying a cluster query.
         """
         timer = self._reactor.callLater(_CHECK_S, answer, True)
 

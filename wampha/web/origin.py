@@ -35,7 +35,7 @@ class RequestOrigin(NamedTuple):
 
 
 def origin_of(request: Any) -> RequestOrigin:
-    """Return a request's origin. Always use this function, because it honors a trusted proxy's headers."""
+    """Return a request's client address, scheme and host. Always use this function: it honors trusted proxies."""
     peer, local = request.getClientAddress(), request.getHost()
     forwarded = request.forwarded_client
     host = (forwarded and forwarded.host) or (request.getHeader("host") or "").strip()

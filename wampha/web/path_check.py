@@ -1,6 +1,6 @@
-r"""Refuse request paths that another server could resolve to a place outside their section.
+r"""Refuse request paths that another server could resolve to a place outside their configured prefix.
 
-A section is an entry of a listener's `paths`. Servers read a path in different ways. Some decode `%2F`, treat `\` as
+Each prefix is an entry of a listener's `paths`. Servers read a path in different ways. Some decode `%2F`, treat `\` as
 `/`,
 merge `//`, drop `;parameters` or resolve `..`. A backend gets the path as the client wrote it, so the path must be
 harmless under every such reading.
@@ -31,9 +31,9 @@ def check_form(path: bytes) -> None:
 def check_below(
     segments: Sequence[bytes], sections: Iterable[Sequence[bytes]], exact: Iterable[Sequence[bytes]]
 ) -> None:
-    """Raise Refused if the decoded `segments` below a section could leave it or reach a longer configured path.
+    """Raise Refused if the decoded `segments` after a configured path could leave it or reach a longer one.
 
-    `sections` and `exact` are those longer paths, relative to the section. `exact` ones do not cover paths below them.
+    `sections` and `exact` are the longer paths, relative to the first. Only `sections` cover the paths below them.
     """
     depth = 0  # the lowest of all readings: only the first piece of a segment surely leads down
     for segment in segments:
@@ -54,7 +54,7 @@ def check_below(
 
 
 def _pieces(segments: Iterable[bytes]) -> list[bytes]:
-    """Split at every separator that some server accepts, and drop parameters."""
+    """Split path segments at every separator that some server accepts, and drop `;parameters`."""
     return [_PARAMETERS.sub(b"", piece) for segment in segments for piece in _SEPARATOR.split(segment)]
 
 

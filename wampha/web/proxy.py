@@ -78,7 +78,7 @@ class ReverseProxy(Resource):
         return NOT_DONE_YET
 
     def release(self, _: object = None) -> None:
-        """Free the request slot and the descriptor of a request or tunnel that has ended."""
+        """Stop counting an ended request or tunnel toward the limits on proxied requests and file descriptors."""
         self._requests -= 1
         self.context.descriptors.give_back()
 
@@ -86,7 +86,7 @@ class ReverseProxy(Resource):
         return Agent(self.context.reactor, connectTimeout=_CONNECT_S, pool=pool)
 
     def forward(self, request: Any, body: Any) -> Any:
-        """Send a request to the backend. Return a Deferred of its response, or of a `ServerEnd` after a 101."""
+        """Send a request to the backend. The Deferred gives its response, or the tunnel's `ServerEnd` after a 101."""
         headers = self.headers_for(request)
         agent = self._pooled_agent if body is None and request.method in _RETRYABLE else self._new_connection_agent
         if body is None and request.method == b"GET" and request.asks_for_websocket:

@@ -119,7 +119,7 @@ class Request(BaseRequest, server.Request):
         return {name.decode("latin-1").lower(): b", ".join(values).decode("latin-1") for name, values in lines}
 
     def assign_connection(self) -> str | None:
-        """Count a proxy's connection as this client's. Return an error message if the client has too many."""
+        """Count a proxy's connection as that of this request's client. Return an error message if it has too many."""
         proxies = self.channel.site.service.proxies
         return None if proxies is None else proxies.attach_client(self.channel.transport, self.forwarded_client)
 

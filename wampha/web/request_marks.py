@@ -1,7 +1,7 @@
 """Recognize a long-poll `receive` request that a browser has retried.
 
 A browser silently retries a request whose connection closes without a response. The client library sends identical
-requests, so the router makes the browser add a unique mark to each new request. A retry repeats the mark.
+requests, so the router makes the browser add a unique token, the *mark*, to each new request. A retry repeats the mark.
 
     POST <id>/receive                       ->  307 to ?mark=1, and a cookie with 2
     POST <id>/receive?mark=1                ->  200, and a cookie with 3
@@ -26,7 +26,7 @@ _BROWSER_PREFIX: Final = "Mozilla/"  # of every browser's User-Agent; other clie
 
 
 def mark_of(request: Any) -> str | None:
-    """Return the request's mark. Return None if a browser has no mark yet, and "" for a client other than a browser."""
+    """Return the request's token for detecting retries: None if a browser has none yet, "" for other clients."""
     if not header_of(request, "user-agent").startswith(_BROWSER_PREFIX):
         return ""
     mark = request.args.get(_PARAMETER, [None])[0] or request.getCookie(_COOKIE)
@@ -34,13 +34,13 @@ def mark_of(request: Any) -> str | None:
 
 
 def redirect_with_mark(request: Any) -> None:
-    """Redirect the browser to the same URL with a new mark."""
+    """Redirect the browser to the same path with a new token in the query, which a retry will repeat."""
     set_next_mark(request)
     request.redirect_to(HTTPStatus.TEMPORARY_REDIRECT, b"?" + _PARAMETER + b"=" + _new_mark())
 
 
 def set_next_mark(request: Any) -> None:
-    """Set the cookie that marks the next request. It has no Path, so it applies only to this session's URLs."""
+    """Set a cookie with the token that identifies the next request. Without a Path, it applies only to this session."""
     # Most browsers accept a cross-site cookie if it is partitioned by site.
     cross_site = b"; Secure; SameSite=None; Partitioned" if request.isSecure() else b""
     cookie = b"%s=%s; Max-Age=%d; HttpOnly%s" % (_COOKIE, _new_mark(), _LIFETIME_S, cross_site)

@@ -95,7 +95,7 @@ class WebServer(server.Site):
         logs_requests: bool = False,
         hsts_max_age: int | None = None,
     ) -> None:
-        """`service` is the listener's. `services` belong to the paths that admit WAMP clients themselves."""
+        """`service` has the listener's connection settings. `services` has those of paths that admit WAMP clients."""
         super().__init__(None, Request, reactor=service.reactor, parsePOSTFormSubmission=False)
         self.routes: Final = routes
         self.service: Final = service
@@ -143,8 +143,8 @@ def web_server(
 ) -> WebServer:
     """Build the web server for a listener that has paths.
 
-    `entrances` maps each path that admits WAMP clients itself to its service. `context_fields` go into each
-    `WebContext`.
+    `entrances` maps each path that admits WAMP clients itself to its connection settings. `context_fields` are further
+    arguments for each path's `WebContext`.
     """
     make_context = partial(
         WebContext,

@@ -47,7 +47,7 @@ class ByteRange(NamedTuple):
 def parse_range(header: bytes | None, size: int) -> ByteRange | None:
     """Parse a Range header. Return None to send the whole file, or a length of 0 if the range is unsatisfiable.
 
-    A request for several ranges gets the whole file, as section 14.2 allows, because a client could ask for thousands.
+    A request for several ranges gets the whole file, since a client could ask for thousands (RFC 9110, section 14.2).
     """
     match = _RANGE.fullmatch(header or b"")
     if match is None or match.groups() == (b"", b""):
@@ -252,7 +252,7 @@ def _file_names(segments: Sequence[bytes]) -> tuple[str, ...]:
 
 
 def _is_cached(request: Any, etag: bytes, modified: int) -> bool:
-    """Return True if the client's cached copy is current (sections 13.1.2 and 13.1.3)."""
+    """Return True if the client's cached copy is current (RFC 9110, sections 13.1.2 and 13.1.3)."""
     etags = request.getHeader(b"if-none-match")
     if etags is not None:
         return etags.strip() == b"*" or etag in (each.strip().removeprefix(b"W/") for each in etags.split(b","))

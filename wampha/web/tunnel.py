@@ -30,7 +30,7 @@ class Proxy(typing.Protocol):
     def context(self) -> WebContext: ...
 
     def release(self) -> None:
-        """Free the request slot of a tunnel that has closed."""
+        """Stop counting a closed tunnel toward the proxy's limit on concurrent requests."""
 
 
 class _End(Protocol):
@@ -109,7 +109,7 @@ class ServerEnd(_End):
     _received: bytes | None = b""  # None once Twisted's client reads the response
 
     def request(self, request: Any) -> Any:
-        """Send the handshake. Return a Deferred of this end if the backend accepts it, else of the response."""
+        """Send the handshake. The Deferred gives this object if the backend accepts it, or else the HTTP response."""
         self._http = cast(Any, client).HTTP11ClientProtocol(lambda _: self.transport.loseConnection())
         self._http.makeConnection(self.transport)
         self._response = self._http.request(request)

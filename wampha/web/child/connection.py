@@ -1,6 +1,7 @@
-"""The header that describes the client's connection to a path's program.
+"""The request header that gives a `wsgi` or `resource` program the details of the client's connection.
 
-The program can trust it: only the node can reach the program's socket, and the node overwrites a client's own value.
+The program can trust the header: only the node can reach the program's socket, and the node overwrites a client's own
+value.
 """
 
 from __future__ import annotations

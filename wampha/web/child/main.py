@@ -1,6 +1,6 @@
 """The child process of one path: loads the user's program and serves it on a Unix socket.
 
-The node runs this file as a script and passes the settings as JSON in the environment. It contains no router.
+The node runs this file as a script and passes the settings as JSON in the environment. The process contains no router.
 """
 
 from __future__ import annotations

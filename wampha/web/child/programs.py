@@ -84,7 +84,7 @@ class Programs:
 
 @implementer(IStreamClientEndpoint, IAgentEndpointFactory)
 class Program(ChildOwner):
-    """A path's program, as a client endpoint."""
+    """The user's program behind a `wsgi` or `resource` path, as a Twisted client endpoint."""
 
     _log = Logger(namespace="wampha.web")
 
@@ -128,7 +128,7 @@ class Program(ChildOwner):
             self.child.start()
 
     def status(self) -> dict[str, Any]:
-        """Return the process's status, with the same keys as a component's."""
+        """Return the status of the program's process, with the same keys as the status of a component."""
         child = self.child
         return {
             "state": child.state.value,

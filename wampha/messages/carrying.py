@@ -33,7 +33,7 @@ class PayloadTooDeep(InvalidArgument):
 
 
 def payload_of(family: Family, parts: Parts, *, sealed: bool, depth_max: int) -> Payload:
-    """Parse the payload of a split message. With `sealed`, one binary value or string may replace Arguments.
+    """Parse the payload in `parts`. With `sealed` (`enc_algo`), one binary value or string may replace Arguments.
 
     Raise InvalidArgument if no receiver could decode it, ProtocolViolation if it is not Arguments and ArgumentsKw, and
     MalformedPayload if its bytes are invalid.

@@ -17,7 +17,7 @@ _LARGEST: Final = 2**64 - 1
 
 
 def argument(data: bytes, at: int, major: int) -> tuple[int, int]:
-    """Return the argument of the head at offset `at`, and the head's end. Raise KeyError unless its type is `major`."""
+    """Return the number in the CBOR head at offset `at`, and the head's end. Raise KeyError if not of type `major`."""
     first = data[at] - (major << 5)
     if 0 <= first < ONE_BYTE_FOLLOWS:
         return first, at + 1
@@ -51,7 +51,7 @@ def skip(data: bytes, at: int, stop: int) -> int:
 
 
 def with_pairs(data: bytes) -> bytes:
-    """Rewrite every map in the CBOR data as a list of alternating keys and values, tagged with `PAIRS`."""
+    """Rewrite every CBOR map as a tagged list of alternating keys and values, so that decoding hashes no keys."""
     pieces: list[bytes] = []
     copied, at, end = 0, 0, len(data)
     while at < end:

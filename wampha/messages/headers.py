@@ -24,7 +24,7 @@ _decode_json: Final = json.JSONDecoder().raw_decode
 
 
 class Header(NamedTuple):
-    """The part of an EVENT or INVOCATION that decides who may receive it."""
+    """The request id, subscription or registration, and URI of an EVENT or INVOCATION, which decide who may get it."""
 
     request: int  # the request id of an INVOCATION; 0 for an EVENT
     id: int  # the subscription or registration
@@ -44,7 +44,7 @@ def header_of(message: Any) -> Header | None:
 
 
 def read_header(serializer: str, prefix: Callable[[int], bytes]) -> Header | None:
-    """Like `header_of`, for a message that the router has serialized. `prefix(n)` returns its first n bytes."""
+    """Return the header of a serialized EVENT or INVOCATION, or None. `prefix(n)` returns the first n bytes."""
     try:
         return _read_header(serializer, prefix(_PREFIX_BYTES))
     except (ValueError, msgpack.OutOfData, cbor2.CBORDecodeError):  # the details are longer

@@ -36,7 +36,7 @@ class _ConvertedKey(str):
 
 
 def load(family: Family, data: bytes, *, depth_max: int = 600) -> Any:
-    """Decode exactly one value from data that a reader has already accepted.
+    """Decode exactly one value from data that a message parser has already accepted.
 
     `depth_max` applies only to CBOR; `validation.py` checks the depth of the other formats. Raises ValueError,
     RecursionError or `cbor2.CBORError`.
@@ -50,7 +50,7 @@ def load(family: Family, data: bytes, *, depth_max: int = 600) -> Any:
 
 
 def load_untrusted(family: Family, data: bytes, *, depth_max: int) -> Any:
-    """Like `load`, for data that no reader has checked.
+    """Decode exactly one value from unchecked data. Raises ValueError, RecursionError or `cbor2.CBORError`.
 
     CBOR with unusual map keys may nest up to twice `depth_max`, so callers must check the depth of the result.
     """
@@ -137,7 +137,7 @@ def reason_of(error: BaseException) -> str:
 
 
 def portable(value: Any) -> Any:
-    """Convert a value to its JSON form, which all serializers can write, but keep binary. Raises `Untranscodable`."""
+    """Reduce a value to JSON's types plus binary, which all serializers can write. Raises `Untranscodable`."""
     if _is_portable(value):  # the common case
         return value
     shared = load(JSON, dump(JSON, value))
@@ -148,7 +148,7 @@ _STRING_TYPES: Final = frozenset((str,))
 
 
 def _is_portable(value: Any) -> bool:
-    """Return True if the value is certainly the same in all serializers. False may be a false negative."""
+    """Return True if all serializers certainly represent the value unchanged. If in doubt, return False."""
     pending = [value]
     for each in pending:  # the list grows during the loop
         kind = type(each)

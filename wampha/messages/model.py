@@ -174,7 +174,7 @@ class Challenge(Hot, frozen=True):
 
 
 class Uncarried(Hot, frozen=True):
-    """A client's message whose payload was rejected: the message without its payload, and the error to report."""
+    """A client's message whose payload cannot be forwarded: the message without that payload, and the error to send."""
 
     message: Publish | Call | Yield | Error
     error: WampError

@@ -30,7 +30,7 @@ CLASSES: Final[Mapping[int, Any]] = {
 
 
 def read(message: list[Any]) -> Any:
-    """Convert a decoded session message to Autobahn's class for it. Raises ProtocolViolation."""
+    """Convert a decoded HELLO, ABORT, AUTHENTICATE or GOODBYE to Autobahn's class. Raises ProtocolViolation."""
     name = validation.SESSION_FORMS[message[0]]
     # Some clients send undefined for omitted values, even for a role's features. `authextra` is left unchanged.
     present = [_without_absent(element, 1) for element in message]
@@ -77,7 +77,7 @@ def _keep_features(roles: Mapping[str, Any], details: Mapping[str, Any]) -> None
 
 
 def _known_roles(roles: Any) -> Any:
-    """Drop unknown roles (basic profile, "Extensibility"), unless no known role would remain."""
+    """Drop unknown client roles from a HELLO (basic profile, "Extensibility"), unless no role would remain."""
     known = {role: roles[role] for role in roles if role in _ROLES} if type(roles) is dict else {}
     return known or roles
 

@@ -120,7 +120,7 @@ SEALED: Final = frozenset((bytes, str))
 
 
 def is_transparent(options: Options) -> bool:
-    """Return True if these options allow one binary value or string in place of Arguments."""
+    """Return True if the options have `enc_algo`, which allows one binary value or string in place of Arguments."""
     return BINARY in options
 
 
@@ -143,8 +143,8 @@ class OptionsReader:
     def read(self, data: bytes) -> Options:
         """Decode and check the options. Return the `NO_OPTIONS` object if none remain.
 
-        Raise ProtocolViolation if a known option has the wrong type, a value is not portable, or the data is too long.
-        Raise ValueError or `cbor2.CBORError` if the data is not a map.
+        Raise ProtocolViolation if a known option has the wrong type, a value cannot be converted to all formats, or the
+        data is too long. Raise ValueError or `cbor2.CBORError` if the data is not a map.
         """
         cached = self._cache.get(data)
         return self._decode(data) if cached is None else cached
@@ -167,7 +167,7 @@ class OptionsReader:
         return options
 
     def checked(self, options: Any) -> Options:
-        """Check decoded options like `read` does. Overlong receiver lists are truncated to the limit plus one."""
+        """Check the types and depth of decoded options. Cut overlong receiver lists to their limit plus one entry."""
         if not is_map(options):
             raise ValueError("options must be a map with string keys")
         if self._message == "PUBLISH":
@@ -183,7 +183,7 @@ class OptionsReader:
         return kept or NO_OPTIONS
 
     def _truncate_lists(self, options: dict[str, Any]) -> None:
-        """Shorten receiver lists that the broker will reject as too long, so that checking them is cheap."""
+        """Shorten `exclude` and `eligible` lists that the broker will reject as too long, so checking them is cheap."""
         for name in RECEIVER_LISTS.intersection(options):
             entries = options[name]
             if type(entries) is list and len(entries) > self._receivers_max:

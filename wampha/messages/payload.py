@@ -33,7 +33,7 @@ class Payload(msgspec.Struct, frozen=True, gc=False):
         return Payload(Family.MSGPACK, len(elements), dump(Family.MSGPACK, elements)[1:])
 
     def data_in(self, family: Family) -> bytes:
-        """Return the elements serialized in `family`. Raises `Untranscodable`; see the table in `values.py`.
+        """Return args and kwargs serialized in the format `family`. Raises `Untranscodable` if it cannot hold a value.
 
         Each call converts again. `Transcoder` converts once for many receivers.
         """
@@ -53,8 +53,8 @@ class Payload(msgspec.Struct, frozen=True, gc=False):
     def readable(self, *, takes_binary: bool) -> Payload:
         """If a binary value or string replaces args (`enc_algo`), return a payload with it as the only argument.
 
-        With `takes_binary`, a binary value stays as it is. A string is always wrapped, because it would make even those
-        receivers end their session.
+        With `takes_binary`, a binary value stays as it is. A string is always wrapped, because even receivers that
+        accept binary would end their session.
         """
         if self.count != 1 or not self.data.startswith(_BINARY_OR_STRING[self.family]):
             return self
@@ -107,7 +107,7 @@ class Transcoder:
         self._last: Final[dict[Family, tuple[Payload, bytes]]] = {}
 
     def data(self, payload: Payload, family: Family) -> bytes:
-        """Return `payload.data_in(family)`, from the cache if possible. Raises `Untranscodable`."""
+        """Return the payload serialized in the format `family`, from the cache if possible. Raises `Untranscodable`."""
         if payload.family == family or not payload.count:
             return payload.data
         last = self._last.get(family)

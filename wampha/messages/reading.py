@@ -46,11 +46,11 @@ class Unreadable(ValueError):
 
 
 class ElementLimitExceeded(ValueError):
-    """The message has too many elements. Nothing else about it has been checked."""
+    """The message has too many lists, maps, keys and scalars. Nothing else about it has been checked."""
 
 
 class Reader(Protocol):
-    """The part of a reader that a wire struct needs to build its `model` message."""
+    """The part of a reader that a `_Wire` struct needs to parse its options and payload into a `model` message."""
 
     options: Mapping[str, OptionsReader]
     empty: Raw  # an empty map
@@ -200,7 +200,7 @@ class JsonReader:
         return message
 
     def _read_long(self, data: bytes) -> model.Received:
-        """Like `read`, but with as few passes over `data` as possible: each takes milliseconds for a few megabytes."""
+        """Parse a long message with as few passes over `data` as possible: a pass over megabytes takes milliseconds."""
         structure = json_structure(data)
         if len(data) > self._elements_max and structure_exceeds(structure, self._elements_max):
             del structure  # the traceback would keep it

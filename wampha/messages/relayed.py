@@ -112,7 +112,7 @@ class QueryReply(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class SessionsReported(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """A marker that orders the sender's earlier forwarded messages before its session report with this number."""
+    """A marker on the data link: all events from before the sender's session update `number` in the log were sent."""
 
     number: int
 

@@ -1,4 +1,4 @@
-"""The slower fallback reader: it parses session messages and unusual forms, and explains errors."""
+"""The slower fallback reader: it parses HELLO, AUTHENTICATE, ABORT, GOODBYE and rare encodings, and explains errors."""
 
 from __future__ import annotations
 
@@ -32,13 +32,14 @@ def opening_bytes_max(limits: Limits) -> int:
 
 
 class TooManyElements(ProtocolViolation):
-    """The message exceeds the element limit outside its payload."""
+    """The message has too many lists, maps, keys and scalars outside its payload."""
 
 
 class FallbackReader:
     """Parses the messages that a format's fast reader rejects.
 
-    If only the payload is unacceptable, it returns `Uncarried`. For any other error it raises ProtocolViolation.
+    If only the payload is unacceptable, it returns the header and the error, as `Uncarried`. For any other error it
+    raises ProtocolViolation.
     """
 
     def __init__(
@@ -83,7 +84,7 @@ class FallbackReader:
     # ---- header and payload separately
 
     def _split(self, data: bytes) -> Parts | None:
-        """Split the message. Return None if it has no payload or its header is malformed."""
+        """Split the message into header and payload. Return None if it has no payload or its header is malformed."""
         try:
             return split(self._family, data, self._options_bytes_max)
         except Exception:  # libraries raise all kinds of errors for untrusted input
@@ -99,7 +100,7 @@ class FallbackReader:
             return self._read_whole(parts.header, error)
 
     def _with_payload(self, message: Any, parts: Parts) -> Any:
-        """Parse the payload and attach it to the message, or return `Uncarried`. Raises MalformedPayload."""
+        """Return the message with its parsed payload, or with an error (`Uncarried`). Raises MalformedPayload."""
         options = getattr(message, "details" if parts.code == _ERROR else "options")
         try:
             payload = payload_of(self._family, parts, sealed=is_transparent(options), depth_max=self._depth_max)

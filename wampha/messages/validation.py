@@ -222,10 +222,10 @@ def _outside_strings(data: bytes) -> Iterator[bytes]:
 
 
 def json_exceeds(data: bytes, depth_max: int) -> bool:
-    """Return True if the JSON text nests deeper than `depth_max`. `data` is valid JSON or its `json_structure`.
+    """Return True if the JSON text nests deeper than `depth_max`. `data` is valid JSON, possibly without strings.
 
-    A text with few opening brackets cannot. Otherwise the depth is the highest running sum of the brackets outside
-    strings.
+    A text with few opening brackets is never too deep. Otherwise the depth is the highest running sum of the brackets
+    outside strings.
     """
     if len(data) <= 2 * depth_max or count_of(b"[", data) + count_of(b"{", data) <= depth_max:
         return False
@@ -266,7 +266,7 @@ _WIDTHS: Final = {0: 1, 1: 2, 2: 4, 3: 8}  # low bits of the first byte -> width
 
 
 def exceeds(family: Family, data: bytes, elements_max: int) -> bool:
-    """Return True if the serialized message has more than `elements_max` elements.
+    """Return True if the serialized message has more than `elements_max` lists, maps, keys and scalars.
 
     A malformed message is counted up to its first error. In JSON, an empty list or map counts twice.
     """
@@ -278,7 +278,7 @@ def _json_exceeds(data: bytes, elements_max: int) -> bool:
 
 
 def structure_exceeds(structure: bytes, elements_max: int) -> bool:
-    """Like `exceeds`, for the `json_structure` of a message."""
+    """Return True if a JSON text whose strings were removed has more than `elements_max` elements."""
     # Each element follows a comma, a colon or an opening bracket.
     return len(structure) >= elements_max and len(structure.translate(None, _NOT_SEPARATORS)) >= elements_max
 

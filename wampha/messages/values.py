@@ -52,7 +52,7 @@ class Untranscodable(WamphaError):
 
 
 def dump(family: Family, value: Any) -> bytes:
-    """Serialize a value that `loading.load` could have returned for any format. Raises `Untranscodable`."""
+    """Serialize a value that was decoded from any format in the format `family`. Raises `Untranscodable`."""
     try:
         if family is Family.JSON:
             return _json_encode(for_json(value))

@@ -49,10 +49,10 @@ def overlap(match: str, uri: str, other_match: str, other: str) -> bool:
 
 
 def common(match: str, uri: str, other_match: str, other: str, depth: int = 1) -> str | None:
-    """Return the most general name that matches both patterns, or None if they don't overlap.
+    """Return the most general URI that matches both patterns, or None if they don't overlap.
 
-    A third pattern matches this name only if it covers the whole overlap. The name has the placeholder `_OTHER`
-    wherever any component would fit, so it may not be a valid URI. For two prefixes it gets `depth` extra components.
+    A third pattern matches this URI only if it covers the whole overlap. The URI has the placeholder `_OTHER`
+    wherever any component would fit, so it may be invalid. For two prefixes it gets `depth` extra components.
     Pass the length of the longest wildcard pattern as `depth`, so that none matches merely because of its length.
     """
     if PREFIX not in (match, other_match):
@@ -80,7 +80,7 @@ def _compatible(component: str, other: str) -> bool:
 
 
 def _literal_prefix_length(components: list[str], literal: int) -> int:
-    """Return the length of a wildcard pattern's literal prefix. `literal` is a bit mask of its literal components."""
+    """Return a wildcard pattern's length up to its first empty component. `literal` masks the non-empty components."""
     length = 0
     for index, component in enumerate(components, 1):
         if not literal >> (len(components) - index) & 1:
@@ -179,7 +179,7 @@ class PatternIndex(Generic[T]):
         return matches
 
     def matching(self, uri: str) -> tuple[T, ...]:
-        """Return the same as `match` without caching it. Use this for URIs that are looked up only once."""
+        """Return the values of all patterns that match a rarely used URI, most specific first, without caching."""
         return tuple(self._search(uri))
 
     def first(self, uri: str) -> T | None:
@@ -189,7 +189,7 @@ class PatternIndex(Generic[T]):
     def narrowest(self, uri: str) -> list[T]:
         """Return the values of the matching patterns, except patterns that strictly contain another matching pattern.
 
-        The order is that of `match`. The result is not cached.
+        The most specific pattern comes first. The result is not cached.
         """
         exact = self._tables[EXACT].get(uri)
         wildcards = self._narrowest_wildcards(uri) if self._tables[WILDCARD] else ()

@@ -62,14 +62,14 @@ class UriRules:
         self._known.add(uri)
 
     def check_reason(self, uri: str) -> None:
-        """Raise InvalidUri unless this is a valid reason for ERROR or GOODBYE, by the loose rules in every realm."""
+        """Raise InvalidUri unless this is a valid ERROR or GOODBYE reason. Loose URI rules apply in every realm."""
         if self._grammar is _GRAMMARS[False]:
             self.check(uri)
         else:
             self._check(_GRAMMARS[False], EXACT, uri)
 
     def check_pattern(self, match: str, uri: str) -> None:
-        """Raise InvalidUri unless the URI is valid under the match policy, which must be one of `MATCHES`."""
+        """Raise InvalidUri unless the URI is valid under the match policy, which must be exact, prefix or wildcard."""
         self._check(self._grammar, match, uri)
 
     def _check(self, grammar: Mapping[str, re.Pattern[str]], match: str, uri: str) -> None:
@@ -141,7 +141,7 @@ class Ids:
     __slots__ = ("_getrandbits", "_publication_bits")
 
     def __init__(self, rng: RandomBits, publications: RandomBits | None = None) -> None:
-        """`publications` is an optional faster source for publication ids, which need not be secret."""
+        """`rng` provides all random bits, unless `publications` is a faster source for publication ids (not secret)."""
         self._getrandbits: Final = rng.getrandbits
         self._publication_bits: Final = (publications or rng).getrandbits
 

@@ -1,3 +1,3 @@
-"""A WAMP router of several processes that behave as one."""
+"""A WAMP router whose nodes form a cluster that clients see as one router."""
 
 __version__ = "0.1.0"

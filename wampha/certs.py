@@ -44,7 +44,7 @@ class Authority:
 
     @classmethod
     def load(cls, directory: Path, file: str = CA) -> Authority:
-        """Read the CA in FILE.pem and FILE.key. Raises OSError or ValueError."""
+        """Read a CA's certificate and key from `<file>.pem` and `<file>.key`. Raises OSError or ValueError."""
         key = serialization.load_pem_private_key((directory / f"{file}.key").read_bytes(), None)
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise ValueError(f"{directory / file}.key does not contain an ECDSA key")
@@ -52,7 +52,7 @@ class Authority:
 
     @classmethod
     def of(cls, directory: Path, days: int, *, nodes: bool) -> Authority:
-        """Read the directory's CA for nodes or for clients, and create it first if needed. Raises like `load`."""
+        """Read the CA for nodes or for clients from `directory`; create it if missing. Raises OSError or ValueError."""
         file, name = (CA_OF_NODES, NODE_CA) if nodes else (CA, CLIENT_CA)
         if not (directory / f"{file}.pem").exists():
             created = cls.new(days, name)
@@ -80,7 +80,7 @@ class Authority:
 
 
 def write(directory: Path, name: str, key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> None:
-    """Write both NAME.pem and NAME.key, or neither. The key is written with `write_new`."""
+    """Write `<name>.pem` and `<name>.key`, or neither. The key file must be new, and only its owner can read it."""
     private, pem = directory / f"{name}.key", serialization.Encoding.PEM
     write_new(private, key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
     try:

@@ -13,7 +13,7 @@ _SOON: Final = 0.6  # replace the reactor's timer if it would fire within this f
 
 
 class MonotonicClock:
-    """Real time for measuring durations, also in a simulation. It has no timers."""
+    """A clock for measuring durations, without timers. It reads real time even in a simulation."""
 
     now: Final = staticmethod(time.monotonic)
 
@@ -34,7 +34,7 @@ class _Timer:
 
 
 class ReactorClock:
-    """The `Clock` port on top of Twisted's IReactorTime. Apply `use_boottime` to a real reactor first."""
+    """The `routing.ports.Clock` on Twisted's reactor. Call `twisted_internals.use_boottime` on a real reactor first."""
 
     def __init__(self, reactor: Any) -> None:
         self._reactor: Final = reactor

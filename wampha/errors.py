@@ -81,7 +81,7 @@ class ProcedureAlreadyExists(WampError):
 
 
 class PolicyConflict(WampError):
-    """The procedure is already shared with another invocation policy. Autobahn and Crossbar.io use this URI."""
+    """The procedure is already shared with another invocation policy. The error URI is Autobahn's and Crossbar.io's."""
 
     uri = "wamp.error.procedure_exists_with_different_invocation_policy"
 
@@ -111,7 +111,7 @@ class Canceled(WampError):
 
 
 class TimedOut(WampError):
-    """The call got no result within its `timeout`. `outcome` in kwargs says if it may have run."""
+    """The call got no result within its `timeout`. `outcome` in kwargs says if the procedure may have run."""
 
     uri = "wamp.error.timeout"
 
@@ -161,13 +161,13 @@ class LoginFailed(SessionRefused):
 
 
 class LoginDenied(LoginFailed):
-    """An authenticator rejected the client with an error of its own choice."""
+    """An authenticator rejected the client with a custom error."""
 
 
 class SessionUnavailable(SessionRefused):
     """The router cannot open a session now. The connection closes in a way that makes the client reconnect.
 
-    Only clients that retry after ABORT get that message.
+    The router sends ABORT only to clients that retry after it.
     """
 
 
@@ -180,7 +180,7 @@ class RetryLater(WamphaError):
 
 
 class NodeBehind(RetryLater):
-    """The queue to the message's target node is full. `awaited` is that node's `state.commands.Owner`."""
+    """The send queue to the message's target node is full. `awaited` identifies that node (`state.commands.Owner`)."""
 
 
 class AwaitingAuthorization(RetryLater):
@@ -196,7 +196,7 @@ class LinkRefused(WamphaError):
 
 
 class ConfigError(WamphaError):
-    """The configuration is invalid. `problems` has one line for each, with file, line, column and key.
+    """The configuration is invalid. `problems` has one line per error, with file, line, column and key.
 
     `files` are the files that the configuration refers to, as far as it was readable. A missing one may appear later.
     """

@@ -37,7 +37,7 @@ class FileWatch:
     _stopped: bool = False
 
     def start(self) -> None:
-        """Start polling. The first poll reports no change for a file that is missing from `known`."""
+        """Start polling. For a file that has no fingerprint in `known`, the first poll reports no change."""
         self._poll()
 
     def stop(self) -> None:
@@ -48,11 +48,11 @@ class FileWatch:
             self._next = None
 
     def report_again(self) -> None:
-        """Report the last change again after the next polls. Call this if the files could not be read yet."""
+        """Make the next polls call `changed` again. Call this if the changed files could not be read yet."""
         self._known = dict.fromkeys(self._known)
 
     def fingerprints(self, files: Iterable[Path]) -> Fingerprints:
-        """Examine the files, in a worker thread. A subclass may override this."""
+        """Return values for each file that change when the file does. Runs in a worker thread; may be overridden."""
         return stat_fingerprints(files)
 
     def _poll(self) -> None:

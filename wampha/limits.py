@@ -417,7 +417,7 @@ class SessionLimits(NamedTuple):
 
 
 class LiveLimits(Limits):
-    """The limits of a running node, shared by all its parts. A reload updates this object in place (see `LIVE`)."""
+    """The limits of a running node, shared by all its parts. A reload updates the limits named in `LIVE` in place."""
 
     @classmethod
     def of(cls, limits: Limits) -> LiveLimits:

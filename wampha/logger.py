@@ -34,7 +34,7 @@ class LogRateLimit:
         self._unlogged = 0
 
     def due(self) -> int:
-        """Count one occurrence. Return the count since the last line if a line is allowed now, or else 0."""
+        """Count one occurrence. If a line may be logged now, return the occurrences since the last one, or else 0."""
         self._unlogged += 1
         now = self._clock.now()
         if now < self._silent_until:

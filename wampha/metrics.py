@@ -75,7 +75,7 @@ class Distribution:
 
 
 class IntegerDistribution(Distribution):
-    """A histogram of mostly small, non-negative integers. Those below `SMALL` can be counted without a search."""
+    """A histogram of mostly small, non-negative integers. Values below `SMALL` are counted without a bucket search."""
 
     __slots__ = ("small",)
 
@@ -280,7 +280,7 @@ class Counters:
         self.turn_began = 0.0  # start of the current event-loop iteration; saves the hot path a clock read
 
     def add(self, name: str, amount: int = 1) -> None:
-        """Increase a counter. Raises KeyError if `name` is not in `CATALOGUE`."""
+        """Increase a counter. Raises KeyError if `CATALOGUE` defines no counter of that name."""
         self.values[name] += amount
 
     def __getitem__(self, name: str) -> int:

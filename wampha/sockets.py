@@ -50,7 +50,7 @@ def has_been_closed(transport: Any) -> bool:
 
 
 def has_unread_data(transport: Any) -> bool:
-    """Return True if the socket is readable, which means that a delay is ours and not the peer's. False if unknown."""
+    """Return True if the socket has unread data, so that this node is the slow side, not the peer. False if unknown."""
     return _has_event(transport, select.POLLIN)
 
 
@@ -64,7 +64,7 @@ def _has_event(transport: Any, event: int) -> bool:
 
 
 def close_system_socket(transport: Any) -> None:
-    """Close the TCP connection normally, bypassing TLS. Unlike a reset, Linux retransmits this for two minutes."""
+    """Close the TCP connection with a FIN, bypassing TLS. Linux retransmits a FIN for two minutes, unlike a reset."""
     while over_tls(transport):
         transport = transport.transport
     transport.loseConnection()

@@ -1,7 +1,7 @@
 """The stages of a node's lifecycle, and how the node treats clients in each (protocol section 1).
 
     JOINING --> SERVING <--> SUSPENDED
-       ^           |             |        the incarnation is fenced for good (rule 4), and a new one joins
+       ^           |             |        the incarnation is fenced for good (protocol rule 4), and a new one joins
        `-----------+-------------'
     any of them --> DRAINING --> LEAVING
 

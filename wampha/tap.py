@@ -137,7 +137,7 @@ def _worker() -> WorkerProcess | None:
 
 
 def _worker_arguments(options: Options) -> list[str]:
-    """Return the command-line options for the workers: all except --shutdownafter, which the parent handles."""
+    """Return the command-line options for the workers: all except --shutdownafter, which the parent process handles."""
     return [f"--{name}={value}" for name, value in options.items() if value is not None and name != "shutdownafter"]
 
 
@@ -179,7 +179,7 @@ class NodeService(Service):
         stop_after_s: int | None = None,
         worker: WorkerProcess | None = None,
     ) -> None:
-        """`loaded` was read from `file`, and `before` holds the file fingerprints taken before that read.
+        """`loaded` is the configuration from `file`. `before` has the files' `stat` fingerprints from before loading.
 
         `worker` is set if this process is one of a node's several workers.
         """
@@ -291,7 +291,7 @@ class NodeService(Service):
         return reloaded
 
     def _on_files_changed(self) -> None:
-        """Reload after the watched files changed. If they could not be read, make the watcher report them again."""
+        """Reload after the watched files changed. If they were unreadable, make the watcher trigger another reload."""
 
         def retry_if_unread(reloaded: ReloadResult) -> None:
             if not reloaded.was_read and self._watch is not None:
@@ -345,7 +345,7 @@ class NodeService(Service):
             os.kill(os.getpid(), signal.SIGTERM)
 
     def reload(self) -> defer.Deferred[dict[str, Any]]:
-        """Reload the configuration in all workers, and fire with the report for the admin socket."""
+        """Reload the configuration in all workers. The Deferred gives the result as a dict for the admin socket."""
         return self._worker.commands.reload() if self._worker else self._reload_with_result()
 
     def _log_status(self) -> None:

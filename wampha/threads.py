@@ -49,7 +49,7 @@ class Threads:
         return True
 
     def stop(self) -> None:
-        """Drop queued tasks and wait up to END_S for running ones. No `done` callback is called afterwards."""
+        """Drop queued tasks and wait up to `END_S` seconds for running ones. No `done` callback runs afterwards."""
         stop_all((self,))
 
     def shut_down(self) -> Iterable[Thread]:
@@ -103,7 +103,7 @@ class Threads:
 
 
 def stop_all(pools: Iterable[Threads]) -> None:
-    """Stop all pools in parallel, within END_S."""
+    """Stop all pools in parallel, and wait at most `END_S` seconds in all for their running tasks."""
     threads = [thread for pool in pools for thread in pool.shut_down()]
     now = time.monotonic()
     _join(threads, now + END_S / 2)

@@ -35,7 +35,7 @@ class CertificateError(WamphaError):
 
 
 def context(method: int, minimum_version: int, files: Any) -> SSL.Context:
-    """Build a context that presents `files.certificate` and never resumes a session. Raises CertificateError."""
+    """Build a TLS context from the `tls` settings in `files`, without session resumption. Raises CertificateError."""
     tls_context = SSL.Context(method)
     tls_context.set_min_proto_version(minimum_version)
     tls_context.set_options(_OPTIONS)
@@ -60,7 +60,7 @@ def context(method: int, minimum_version: int, files: Any) -> SSL.Context:
 
 
 def _use_chain(tls_context: SSL.Context, certificate: str, chain: Iterable[str]) -> None:
-    """Present the certificates of the `chain` files after those of `certificate`. Raises CertificateError."""
+    """Make the context present the certificates of `certificate`, then those of `chain`. Raises CertificateError."""
     own, *signers = x509.load_pem_x509_certificates(read("certificate", certificate))
     for path in chain:
         try:
@@ -79,7 +79,7 @@ def files_of(named: str | Sequence[str] | None) -> Sequence[str]:
 
 
 def digests(files: Any) -> dict[str, bytes]:
-    """Return a digest of the file contents for each setting of a `tls` section. Raises CertificateError."""
+    """Hash the files of each setting in a `tls` section, to detect changes. Raises CertificateError."""
     named = {key: paths for key in _FILES if (paths := files_of(getattr(files, key, None)))}
     return {key: hashlib.sha256(b"\n".join(read(key, path) for path in paths)).digest() for key, paths in named.items()}
 
@@ -125,7 +125,7 @@ def out_of_date(path: str, now: float) -> str | None:
 
 
 def trust_ca(tls_context: SSL.Context, key: str, path: str) -> None:
-    """Trust the CA certificates in a file. Raises CertificateError for the setting `key`."""
+    """Trust the CA certificates in a file. Raises CertificateError, which names the setting `key`."""
     read(key, path)
     try:
         tls_context.load_verify_locations(path)
@@ -134,7 +134,7 @@ def trust_ca(tls_context: SSL.Context, key: str, path: str) -> None:
 
 
 def read(key: str, path: str) -> bytes:
-    """Read a file. Raises CertificateError for the setting `key`."""
+    """Read the file that the setting `key` names. Raises CertificateError."""
     try:
         return Path(path).read_bytes()
     except OSError as error:

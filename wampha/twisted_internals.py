@@ -120,7 +120,7 @@ class NewConnections:
     def watch_port(self, port: Any) -> None:
         """Treat the connections that a Twisted port accepts as new, and accept only a few per iteration.
 
-        Twisted would raise that number by 20 in each iteration while connections are waiting.
+        Twisted would raise the number of accepted connections by 20 in each iteration while connections are waiting.
         """
         pollers = self._pollers
         if pollers is None:
@@ -153,7 +153,7 @@ class _Pollers:
         established.register(*self._new_ready)
 
     def register(self, descriptor: int, events: int) -> None:
-        """Register a descriptor. A new connection that was paused returns as an established one."""
+        """Register a file descriptor. A new connection that resumes after a pause counts as established."""
         if self.accepting:
             self._new.register(descriptor, events)
             self._reads_left[descriptor] = _READS
@@ -217,12 +217,12 @@ _DIRECT: Final = (tcp.Server, tcp.Client, unix.Server, unix.Client) if twisted_b
 
 
 def is_direct(transport: Any) -> bool:
-    """Return True if `write_direct` and `buffered_bytes` support the transport: a stream socket without TLS."""
+    """Return True if the transport is a stream socket without TLS, as `write_direct` and `buffered_bytes` require."""
     return isinstance(transport, _DIRECT) and not transport.TLS
 
 
 def write_direct(transport: Any, data: bytes) -> None:
-    """Send straight to the socket if Twisted's buffer is empty, and buffer the rest. Requires `is_direct`."""
+    """Send straight to the socket if Twisted's buffer is empty, and buffer the rest. `is_direct` must be true."""
     if not transport._tempDataLen and not transport.dataBuffer and transport.connected:
         try:
             sent = transport.socket.send(data)
@@ -240,7 +240,7 @@ def write_direct(transport: Any, data: bytes) -> None:
 
 
 def buffered_bytes(transport: Any) -> int:
-    """Return the number of bytes in Twisted's write buffer. Requires `is_direct`."""
+    """Return the number of bytes in Twisted's write buffer. `is_direct(transport)` must be true."""
     size: int = len(transport.dataBuffer) - transport.offset + transport._tempDataLen
     return size
 

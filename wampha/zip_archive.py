@@ -56,13 +56,13 @@ class Member(NamedTuple):
 
 
 class _Version(NamedTuple):
-    """The state of an archive's file when its list was read."""
+    """The path and `stat` result of an archive from the time when its file list was read."""
 
     path: str
     status: os.stat_result
 
     def check(self, descriptor: int) -> None:
-        """Raise OSError if the open file was written to since then."""
+        """Raise OSError if the open archive was overwritten after its file list was read."""
         before, now = self.status, os.fstat(descriptor)
         if (now.st_size, now.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
             raise OSError(errno.EIO, _DAMAGED)
@@ -149,7 +149,7 @@ class ZipArchive:
 
     @property
     def is_overwritten(self) -> bool:
-        """Return True if the file was changed in place, so the list is outdated."""
+        """Return True if the archive was overwritten in place, so that the loaded file list is outdated."""
         try:
             self._version.check(self._descriptor)
         except OSError:
@@ -158,7 +158,7 @@ class ZipArchive:
 
     @property
     def unreadable(self) -> str:
-        """A warning about the files in `left_out`, written to follow the archive's file name."""
+        """A warning about files that are encrypted or use an unsupported compression. It follows the archive's name."""
         more = f" and {len(self.left_out) - 1} more" if len(self.left_out) > 1 else ""
         return (
             "has files that are encrypted or compressed with a method other than Deflate, "
@@ -188,7 +188,7 @@ class Unpacked:
     """A file from an archive, inflated into a temporary file for fast seeking. Garbage collection deletes it."""
 
     def __init__(self, archive: ZipArchive, path: str) -> None:
-        """Inflate the file. This blocks, and raises OSError if the disk is full, for example."""
+        """Inflate the archived file into a temporary file. This blocks, and raises OSError, as on a full disk."""
         source, self._size = archive.open(path)
         with source, tempfile.TemporaryFile() as file:
             while data := source.read(MIB):
@@ -223,7 +223,7 @@ def _split_path(path: str) -> list[str]:
 
 
 def _decoded_name(info: ZipInfo) -> str:
-    """Return an entry's name. Many tools write UTF-8 without the flag, so Python assumes code page 437."""
+    """Return an entry's name. Many tools write UTF-8 but omit ZIP's UTF-8 flag, so Python assumes code page 437."""
     if not info.flag_bits & _UTF_8:
         try:
             return info.filename.encode("cp437").decode()
@@ -233,7 +233,7 @@ def _decoded_name(info: ZipInfo) -> str:
 
 
 class _Slice(io.RawIOBase):
-    """A byte range of a file. It duplicates the descriptor and keeps its own position."""
+    """A reader for a byte range of a file. It duplicates the file descriptor and keeps its own position."""
 
     _descriptor = -1  # until `os.dup` has succeeded, and after `close`
 

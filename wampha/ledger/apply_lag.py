@@ -17,7 +17,7 @@ class ApplyLag:
         self._since = 0.0
 
     def update(self, applied: int, safe: int) -> None:
-        """Finish or start a sample, given the index applied here and the `safe` one applied everywhere (rule 21)."""
+        """Finish or start a sample. `safe` is the log index that all nodes with a lease have applied."""
         if self._index and safe >= self._index:
             self._distribution.add(self._seconds() - self._since)
             self._index = 0

@@ -11,7 +11,7 @@ from wampha.routing.ports import Ledger
 class NodeLedger(Ledger, Protocol):
     @property
     def recovering(self) -> bool:
-        """True if this node is a voter that has started with empty state and may not vote yet (rule 40)."""
+        """True if this node is a voter that has started with empty state and may not vote yet (protocol rule 40)."""
 
     def start(self) -> None:
         """Start the ledger. It calls `LedgerEvents.serving_changed(True)` when this node may serve."""
@@ -23,7 +23,7 @@ class NodeLedger(Ledger, Protocol):
         """
 
     def leave(self, done: Callable[[], None]) -> None:
-        """Stop serving permanently, leave through the log (rule 5), and call `done()` within two seconds."""
+        """Stop serving for good, commit a `Leave` command, and call `done()` within two seconds (protocol rule 5)."""
 
     def stop(self) -> None:
         """Cancel all timers immediately."""

@@ -1,4 +1,4 @@
-"""Found a new cluster, and detect a cluster that has lost its quorum forever (rules 50-54, 56).
+"""Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 50-54, 56).
 
 A voter is *recovering* while it has no Raft state. Recovering voters found a cluster by pledging themselves to it, and
 each may pledge only once. If all configured voters are recovering, as at the first start, they do so immediately.
@@ -51,7 +51,7 @@ class Bootstrap:
         self.settled = False  # all voters are in one cluster and have reported that to each other
 
     def tick(self, cluster: int | None, leaderless_s: float, now: float) -> None:
-        """Send this voter's state to the voters that need it (rule 50), then found or abandon a cluster if that is due.
+        """Send this voter's `State` to voters that need it, then found or abandon a cluster if due (protocol rule 50).
 
         Call this once per ping period. `leaderless_s` is the time since this voter last heard from a leader.
         """
@@ -73,7 +73,7 @@ class Bootstrap:
             self._host.drop_life()  # rule 52: this is equivalent to a crash, which is always safe
 
     def on_state(self, voter: str, state: State, now: float) -> None:
-        """Record another voter's state. As the founder, answer a late pledge with `Go` (rule 53)."""
+        """Record another voter's `State`. As a cluster's founder, tell a late co-founder to join (protocol rule 53)."""
         self._received_states[voter] = (state, now)
         if self._founder and not self.recovering and state.recovering and state.pledge == self.pledge:
             self._host.send(voter, Go(state.pledge or 0, state.life, max(0.0, self._held_until - now)))
@@ -86,38 +86,38 @@ class Bootstrap:
         return sent.cluster == state.cluster == theirs.cluster
 
     def on_link_lost(self, voter: str) -> None:
-        """Forget the states exchanged with a voter whose link went down, because they may be outdated."""
+        """Forget the `State` frames exchanged with a voter whose link went down, because they may be outdated."""
         self._received_states.pop(voter, None)
         self._sent_states.pop(voter, None)
         self.settled = False  # both sides send their state again on the next link
 
     def on_found(self, voter: str, found: Found, cluster: int | None, now: float) -> None:
-        """Pledge this voter to the first new cluster that asks (rule 52). A pledge is permanent.
+        """Promise to join the first new cluster that is proposed (protocol rule 52). This pledge is permanent.
 
-        Ignore a request that names an earlier life id, or the `cluster` that this voter has already joined.
+        Ignore a request that was meant for this voter's earlier Raft state, or that proposes its current `cluster`.
         """
         if self.recovering and self.pledge is None and found.life == self._life and found.cluster != cluster:
             self.pledge, self._pledged_at = found.cluster, now
             self._host.send(voter, self._state(cluster, now))
 
     def on_go(self, go: Go, now: float) -> None:
-        """Join the cluster that this voter pledged itself to, which now exists (rule 53)."""
+        """Join the new cluster that this voter promised to found, now that a majority agrees (protocol rule 53)."""
         if self.recovering and self.pledge == go.cluster and go.life == self._life:
             self._join(now + min(max(0.0, go.hold), self._timing.stretched_lease_s))
 
     def wants_open(self, now: float) -> bool:
-        """Return True if this recovering voter should ask the leader to restore its vote (rule 42).
+        """Return True if this recovering voter should ask the leader to restore its vote (protocol rule 42).
 
-        It must be unpledged, and any vote that it cast before it lost its state must have expired.
+        It must not have promised to found a cluster, and any vote from before it lost its state must have expired.
         """
         return self.recovering and self.pledge is None and now - self._started_at > self._timing.embargo_s
 
     def on_vote_restored(self) -> None:
-        """End the recovery, because the leader allows this voter to vote again (rule 44)."""
+        """End the recovery, because the leader allows this voter to vote again (protocol rule 44)."""
         self.recovering = False
 
     def _may_propose(self, leaderless_s: float, now: float) -> bool:
-        """Return True if this voter should propose a new cluster (rule 51).
+        """Return True if this voter should propose a new cluster (protocol rule 51).
 
         It must have the smallest name among the recovering, unpledged voters. These must be either all voters, or a
         majority that has waited the whole grace period for a leader and for the other voters.
@@ -132,7 +132,7 @@ class Bootstrap:
         return leaderless_s > grace and 2 * len(old_enough) > len(self._voters) and self._name == min(old_enough)
 
     def _quorum_is_lost(self, cluster: int | None, now: float) -> bool:
-        """Return True if so many voters are recovering or in other clusters that `cluster` has no quorum (rule 56)."""
+        """Return True if `cluster` has no quorum because voters lost their state or left it (protocol rule 56)."""
         gone = sum(state.recovering or state.cluster != cluster for state in self._fresh_states(now).values())
         return 2 * (len(self._voters) - gone) <= len(self._voters)
 
@@ -159,7 +159,7 @@ class Bootstrap:
         self._host.on_founded(self.pledge, held_until)
 
     def _fresh_states(self, now: float) -> dict[str, State]:
-        """Return the states that other voters have reported recently, by voter name."""
+        """Return the `State` frames that other voters have sent recently, by voter name."""
         oldest = now - FRESH_PINGS * self._timing.ping_s
         return {voter: state for voter, (state, at) in self._received_states.items() if at >= oldest}
 

@@ -1,4 +1,4 @@
-"""Track which cluster this process belongs to, and under which identity (rules 4, 40-57).
+"""Track which cluster this process belongs to, and under which identity (protocol rules 4, 40-57).
 
 * life: A random id for the process's Raft state. It changes when the process discards that state.
 * incarnation: A random id under which the node serves clients. It changes when the node is fenced, which means that
@@ -29,10 +29,10 @@ class ControlLinks(Protocol):
     """The links to the other nodes, as the ledger uses them."""
 
     def send_control(self, name: str, data: bytes, /) -> bool:
-        """Queue a control frame for a peer, without calling back. Return False if there is no link to the peer."""
+        """Queue a frame for a peer, and never call the ledger synchronously. Return False if the peer has no link."""
 
     def identity_changed(self) -> None:
-        """Repeat the handshake on every link, because this node has a new life id or incarnation."""
+        """Repeat the handshake on every link, because this node has a new incarnation or discarded its Raft state."""
 
 
 class IdentityEvents(Protocol):
@@ -52,7 +52,7 @@ class IdentityEvents(Protocol):
 
 
 class ClusterIdentity:
-    """The current cluster, life id and incarnation of this process."""
+    """This process's current cluster, incarnation and life id (the random id of its Raft state)."""
 
     _log = Logger(namespace="wampha.ledger")
 
@@ -93,20 +93,20 @@ class ClusterIdentity:
 
     @property
     def recovering(self) -> bool:
-        """True for a voter that may not vote yet (rule 40). Always False for an observer."""
+        """True for a voter with lost or no Raft state that may not vote yet (protocol rule 40). False for observers."""
         return self.bootstrap is not None and self.bootstrap.recovering
 
     # ---- changes
 
     def restore_vote(self, leader: str, reply: Reply, member: RaftMember) -> None:
-        """Start to vote if the leader's reply allows it (rule 44), unless this voter is pledged to a new cluster."""
+        """Vote again if the leader's reply allows it, unless this voter is founding a cluster (protocol rule 44)."""
         bootstrap = self.bootstrap
         if bootstrap and bootstrap.pledge is None and member.restore_vote(leader, reply, self.life):
             bootstrap.on_vote_restored()
             self._log.info("{name} votes again", name=self._name)
 
     def on_other_cluster(self, reply: Reply) -> None:
-        """Join the cluster that sent `reply`, if it has a quorum and this node has no live leader (rule 55)."""
+        """Join the cluster of `reply`, if it has a quorum and this node has no live leader (protocol rule 55)."""
         member, bootstrap, timing = self.member, self.bootstrap, self._context.timing
         if self.leaving or not reply.quorate or (member and member.engine.heard_leader(timing.election_max_s)):
             return
@@ -130,7 +130,7 @@ class ClusterIdentity:
         self.drop_life(reason)
 
     def fence(self, reason: str) -> None:
-        """End this node's incarnation and start a new one, which must join the cluster again (rule 4)."""
+        """End this node's incarnation and start a new one, which must join the cluster again (protocol rule 4)."""
         self.predecessors = [*self.predecessors, self.owner.incarnation][-PREDECESSORS_MAX:]
         self.owner = self._new_owner()
         if self.member:
@@ -145,7 +145,7 @@ class ClusterIdentity:
         self._enter(cluster, recovering=False, held_until=held_until)
 
     def drop_life(self, reason: str = SUPERSEDED) -> None:
-        """Discard all Raft state and choose a new life id. This is as safe as a crash (rule 56)."""
+        """Discard all Raft state and draw a new id for it. This is as safe as a crash (protocol rule 56)."""
         self._log.warn("{name} discards its cluster state and rejoins", name=self._name)
         self.life = self._context.rng.getrandbits(63)
         if self.bootstrap:
@@ -164,7 +164,7 @@ class ClusterIdentity:
         self._events.entered()
 
     def _exit(self, reason: str = SUPERSEDED) -> None:
-        """Leave the current cluster, if any, discard its state and end the incarnation (rule 57)."""
+        """Leave the current cluster, if any, discard its state and end the incarnation (protocol rule 57)."""
         if self.member:
             self.member.stop()
             self.member = None

@@ -1,8 +1,8 @@
-"""Decide when a voter may start an election: pre-vote and fast failover (rules 40, 45; D14 in README.md).
+"""Decide when a voter may start an election: pre-vote and fast failover (protocol rules 40, 45).
 
-A node that can send but not receive must not raise the term and depose a healthy leader. So a voter first asks all
-others whether they would vote for it, and they agree only if they have no leader either. A pre-vote changes no term. It
-can therefore start as soon as the connection to the leader breaks, and can be repeated quickly.
+A node that can send but not receive must not raise the term and depose a healthy leader (defect D14). So a voter first
+asks all others whether they would vote for it, and they agree only if they have no leader either. A pre-vote changes no
+term. It can therefore start as soon as the connection to the leader breaks, and can be repeated quickly.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ can switch off each of these repairs (README.md describes the defects D1 to D20)
     next         An answer never lowers the leader's nextIndex needlessly, or raises it beyond the log (D1).
     answer-term  An answer counts only in the term of the message that it answers (D3).
     tail         A snapshot piece never commits the follower's own, unverified entries (D20).
-    recovering   A voter that has lost its state does not vote, and its answers do not count (rules 40, 41).
+    recovering   A voter that has lost its state does not vote, and its answers do not count (protocol rules 40, 41).
     steps        After a log conflict, the leader skips back a whole term at once (D19).
     compaction   The library never sees peers that need a snapshot, because it would busy-loop on them (D16).
     elections    Only `campaign()` starts an election; see election.py (D14).
@@ -101,7 +101,7 @@ class Engine:
 
     @property
     def leader(self) -> str | None:
-        """The name of the current term's leader, if known. It may be dead; see `has_live_leader`."""
+        """The name of the current term's leader, if known. That node may have died since."""
         peer = self._replica.leader
         return peer.name if peer else None
 
@@ -128,7 +128,7 @@ class Engine:
 
     @property
     def may_vote(self) -> bool:
-        """True if this node may vote and be elected (rule 40)."""
+        """True if this node may vote and be elected (protocol rule 40)."""
         return self._me is not None and not (self.recovering and self.has_repair("recovering"))
 
     @property
@@ -138,13 +138,13 @@ class Engine:
 
     @property
     def contradiction(self) -> str | None:
-        """A description of the last message from a leader that violated invariant 1, or None."""
+        """A description of the last leader message that contradicted this node's committed log or term, or None."""
         return self._follower.contradiction
 
     def heard_leader(self, within_s: float) -> bool:
-        """Return True if this node leads, or got AppendEntries in the last `within_s` seconds (rules 10, 56).
+        """Return True if this node leads, or got AppendEntries in the last `within_s` seconds (protocol rules 10, 56).
 
-        `leader` cannot answer this, because it may name a node that died long ago (H9).
+        The `leader` property cannot answer this, because it may name a node that died long ago (protocol hole H9).
         """
         return self.is_leader or self._now() - self.last_append_at < within_s
 
@@ -212,16 +212,16 @@ class Engine:
             self.postpone(*self._timing.failover_s, at_most=True)
 
     def reset_match_index(self, name: str) -> None:
-        """Forget which entries a peer has acknowledged, because it has lost its state (rule 40)."""
+        """Forget which entries a peer has acknowledged, because it has lost its state (protocol rule 40)."""
         self._leader.reset_match_index(self._peer(name))
 
     def restore_vote(self, leader: str) -> None:
-        """End this voter's recovery. Its vote in the current term counts as given to `leader` (rule 44)."""
+        """Let this voter vote again. Its vote in the current term counts as given to `leader` (protocol rule 44)."""
         self._replica.enter_term(self.term, self._peer(leader).id)
         self.recovering = False
 
     def received(self, name: str, body: RaftBody, recovering: bool) -> None:
-        """Handle a Raft message from a peer in this cluster. `recovering` is the state that the peer reports."""
+        """Handle a Raft message from a peer in this cluster. `recovering` is True if the peer may not vote yet."""
         peer = self._peer(name)
         if not self._transport.is_connected(peer):
             return
@@ -271,7 +271,7 @@ class Engine:
         return [name for name, peer in self._others.items() if self._leader.is_caught_up(peer)]
 
     def step_down(self) -> None:
-        """Give up leadership (rule 17)."""
+        """Give up leadership, because no majority has confirmed this leader for too long (protocol rule 17)."""
         self._install_clock()
         self._replica.become_follower()
         self._replica.election_deadline = self._now() + self.election_timeout()

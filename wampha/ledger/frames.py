@@ -45,7 +45,7 @@ class Piece(Body, frozen=True, tag=2):
 
 
 class Answer(Body, frozen=True, tag=3):
-    """A follower's response to `Append` or to a complete snapshot. `term` is the term that it responds to (D3)."""
+    """A follower's response to `Append` or to a complete snapshot. `term` is the term of that request (defect D3)."""
 
     term: Count
     next_index: Count
@@ -64,7 +64,7 @@ class Vote(Body, frozen=True, tag=5):
 
 
 class Forwarded(Body, frozen=True, tag=6):
-    """Commands that a follower forwards to the leader. `more` is used only if the leader has set `Reply.groups`."""
+    """Commands that a follower forwards to the leader. `more` holds further ones, if the leader accepts batches."""
 
     command: bytes
     request: Count | None  # request number of the first command; the others are numbered consecutively
@@ -118,7 +118,7 @@ class Frame(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Raft(Frame, frozen=True, tag=1):
-    """A Raft message, together with the sender's cluster, life id and recovery state."""
+    """A Raft message with the sender's cluster, the id of its Raft state (`life`), and whether it may vote yet."""
 
     cluster: Count
     life: Count
@@ -127,7 +127,7 @@ class Raft(Frame, frozen=True, tag=1):
 
 
 class Ping(Frame, frozen=True, tag=2):
-    """A node's progress report and lease request (rule 10). Without `cluster`, it is a search for any leader."""
+    """A node's lease request, with its applied log index (protocol rule 10). Without `cluster`, it seeks any leader."""
 
     cluster: Count | None
     term: Count
@@ -142,7 +142,7 @@ class Ping(Frame, frozen=True, tag=2):
 
 
 class Reply(Frame, frozen=True, tag=3):
-    """The leader's response to a `Ping`. It grants a lease of `left` seconds, counted from `sent` (rule 13)."""
+    """The leader's response to a `Ping`: a lease of `left` seconds from the ping's send time (protocol rule 13)."""
 
     cluster: Count
     term: Count
@@ -159,14 +159,14 @@ class Reply(Frame, frozen=True, tag=3):
 
 
 class Claim(Frame, frozen=True, tag=4):
-    """The leader's announcement that every node that may hold a lease has applied the log up to `index` (rule 21)."""
+    """The leader's announcement that all possible lease holders have applied the log to `index` (protocol rule 21)."""
 
     cluster: Count
     index: Count
 
 
 class State(Frame, frozen=True, tag=5):
-    """A voter's report of its state to the other voters (rule 50)."""
+    """Tells other voters whether the sender has Raft state, and which cluster it is in or founds (protocol rule 50)."""
 
     life: Count
     recovering: bool
@@ -176,14 +176,14 @@ class State(Frame, frozen=True, tag=5):
 
 
 class Found(Frame, frozen=True, tag=6):
-    """Asks the voter with this life id to pledge itself to a new cluster (rule 51)."""
+    """Asks a voter to promise to found `cluster`. `life` is the id of that voter's Raft state (protocol rule 51)."""
 
     cluster: Count
     life: Count
 
 
 class Go(Frame, frozen=True, tag=7):
-    """Announces that the new cluster exists. Its leader must grant no lease for `hold` seconds (rules 53, 54)."""
+    """Announces that a new cluster exists. Its leader grants no lease for `hold` seconds (protocol rules 53, 54)."""
 
     cluster: Count
     life: Count

@@ -6,10 +6,10 @@ from wampha.ledger.member import RaftMember
 
 
 class Invariants:
-    """Checks invariants 1 and 2. Create a new one for each cluster.
+    """Checks that the log never diverges or rewinds, and that a serving node is as far as the leader announced.
 
-    Invariant 3 says that an incarnation never serves after it has applied its own death. It needs no check: that entry
-    removes the incarnation from `up`, which `serving` tests.
+    These are protocol invariants 1 and 2. Create a new checker for each cluster. Invariant 3, that an incarnation never
+    serves after applying its own death, needs no check: `serving` tests that it is still a member.
     """
 
     def __init__(self) -> None:

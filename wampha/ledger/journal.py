@@ -113,7 +113,7 @@ class Journal:
         return replay
 
     def _truncate(self, whole: int, torn: int, *, damaged: bool) -> None:
-        """Cut the file after its last complete frame, so that new frames are readable. Back it up first if damaged."""
+        """Cut the file after its last complete record, so that new ones are readable. Back up a damaged file first."""
         if damaged:
             copy = self._path.with_name("journal.damaged")
             self._file.seek(0)
@@ -186,7 +186,7 @@ class Journal:
         self._writer.begin()
 
     def _continue_rewrite(self, encoder: Encoder) -> None:
-        """Queue the next snapshot pieces. After the last one, add the newer commands and replace the old file.
+        """Queue the next snapshot pieces for the new file. After the last, add newer commands and replace the old file.
 
         The more commands have arrived since the snapshot, the more pieces one call writes. Otherwise a rewrite might
         never finish under load.

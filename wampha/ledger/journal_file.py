@@ -48,7 +48,7 @@ def pack(frame: Frame) -> bytes:
 
 
 def frames(file: IO[bytes]) -> Iterator[Frame]:
-    """Yield the frames from the file's current position, and leave the position after the last complete frame."""
+    """Yield the records from the file's current position, and leave the position after the last complete one."""
     while True:
         begin = file.tell()
         head = file.read(_LENGTH_AND_CRC.size)
@@ -91,16 +91,16 @@ class JournalWriter:
         return self._queued - self._written
 
     def append(self, data: _Data) -> None:
-        """Append to the current file."""
+        """Queue data to append to the current journal file."""
         self._queue(self._append, data)
 
     def begin(self) -> None:
-        """Start a new file, and clear `failure` so that it shows the result of this attempt."""
+        """Start the file that will replace the journal, and clear `failure` so that it shows this attempt's result."""
         self.failure = None
         self._queue(self._begin, HEAD)
 
     def fill(self, data: _Data) -> None:
-        """Append to the new file."""
+        """Queue data to append to the file that will replace the journal."""
         self._queue(self._fill, data)
 
     def replace(self) -> None:

@@ -1,12 +1,12 @@
-"""Transfer leadership to another voter before a shutdown (Raft thesis section 3.10; rules 5, 11-17, 20, 45).
+"""Transfer leadership to another voter before a shutdown (Raft thesis section 3.10; protocol rules 5, 11-17, 20, 45).
 
 The leader stops appending commands, waits until a voter has its whole log, and asks that voter to start an election.
 Voters never refuse a vote to protect the old leader, and safety does not depend on such a refusal:
 
-    * Leases that the old leader granted end at Tq + F, and Tq precedes the vote of a majority (rule 11).
-      Every new leader waits for their holders, however it was elected (rule 20 b).
-    * The old leader's own lease ends at Tq + LS (rules 16, 20 c).
-    * Like any vote, these votes count only within raftMax of the start of the election (rule 45).
+    * The old leader's grants end at most one lease time after a majority last confirmed it, which was before the vote
+      (rule 11). Every new leader waits for their holders, however it was elected (rule 20 b).
+    * The old leader's own lease also counts from that last confirmation (rules 16, 20 c).
+    * Like any vote, these votes count only within the longest election timeout of the election's start (rule 45).
     * A recovering voter is never chosen, because its acknowledgements do not count (rule 41).
 """
 
@@ -61,7 +61,7 @@ class LeadershipTransfers:
         self._waiting: list[Callable[[], None]] = []
 
     def request(self, done: Callable[[], None], begin: Callable[[], LeadershipTransfer] | None) -> None:
-        """Start a transfer with `begin` unless one is running. `advance` returns `done` once no transfer is running.
+        """Start a transfer with `begin` unless one is running, and queue `done` for `advance` to return at its end.
 
         Pass None as `begin` if this node is not the leader.
         """

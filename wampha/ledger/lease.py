@@ -1,4 +1,4 @@
-"""The leader's lease bookkeeping: which nodes may serve, and which log index they have all applied (rules 11-21).
+"""The leader's bookkeeping: which nodes hold a lease, and which log index they all applied (protocol rules 11-21).
 
 This module reads no clock. The caller passes in all times, measured on the leader's clock.
 """
@@ -19,7 +19,7 @@ from wampha.state.tables import Tables
 
 @dataclass
 class LeaseRecord:
-    """The leader's record of one incarnation (rule 14)."""
+    """The leader's record of an incarnation's lease end, applied log index and last ping (protocol rule 14)."""
 
     end: float  # end of the lease, with a margin (factor K) so that it has expired on every clock
     applied: int
@@ -28,12 +28,12 @@ class LeaseRecord:
 
 
 class LeaseBook:
-    """The leases of one leader in one term. Each term starts with an empty book (rule 12)."""
+    """The leases that one leader has granted in one term. Each term starts with an empty book (protocol rule 12)."""
 
     def __init__(
         self, *, timing: Timing, name: str, voters: tuple[str, ...], term: int, now: float, held_until: float
     ) -> None:
-        """The leader grants no lease and claims no index before `held_until` (rule 54)."""
+        """Before the time `held_until`, grant no lease and don't announce what all nodes applied (protocol rule 54)."""
         self._timing: Final = timing
         self._held_until: Final = held_until
         # Other voter -> the latest of this leader's timestamps that it has echoed in this term.
@@ -52,42 +52,42 @@ class LeaseBook:
     # ---- quorum
 
     def record_echo(self, voter: str, stamp: float, now: float) -> None:
-        """Record that a voter has received this leader's timestamp `stamp` (rule 11). Skip recovering voters."""
+        """Record that a voter got this leader's timestamp (protocol rule 11). Skip voters that may not vote yet."""
         if voter in self._echoes and stamp <= now:
             self._echoes[voter] = max(stamp, self._echoes[voter])
             self._echoed_by_majority = self._majority_of_echoes()
 
     def echo(self, voter: str) -> float:
-        """Return the latest timestamp that the voter has echoed in this term, or minus infinity."""
+        """Return this leader's latest timestamp that the voter has sent back in this term, or minus infinity."""
         return self._echoes.get(voter, -math.inf)
 
     def quorum_time(self, now: float) -> float:
-        """Return the latest time at which a majority of the voters is known to have followed this leader (Tq)."""
+        """Return the latest time at which a majority of the voters is known to have followed this leader."""
         return min(now, self._echoed_by_majority)
 
     def _majority_of_echoes(self) -> float:
-        """Return the latest timestamp echoed by a majority that includes the leader, or infinity for a single voter."""
+        """Return the latest timestamp that a majority, counting the leader, confirmed; infinity for a single voter."""
         return sorted([math.inf, *self._echoes.values()], reverse=True)[(len(self._echoes) + 1) // 2]
 
     def quorate(self, now: float) -> bool:
         return self.quorum_time(now) + self._timing.lease_s > now
 
     def must_step_down(self, now: float) -> bool:
-        """Return True if no majority has confirmed this leader for the longest lease time (rule 17)."""
+        """Return True if no majority has confirmed this leader for the longest lease time (protocol rule 17)."""
         return now - max(self.quorum_time(now), self.since) > self._timing.lease_s
 
     # ---- leases
 
     def may_grant(self, now: float) -> bool:
-        """Return True if this leader may already grant leases and claim indexes (rules 12, 54)."""
+        """Return True if this leader may grant leases and announce what all nodes applied (protocol rules 12, 54)."""
         return self.start is not None and now >= self._held_until
 
     def own_lease_end(self, now: float) -> float:
-        """Return the end of the leader's own lease (rule 16), or minus infinity while it may not grant leases."""
+        """Return when the leader's own lease ends (protocol rule 16); minus infinity while it may not grant leases."""
         return self.quorum_time(now) + self._timing.leader_lease_s if self.may_grant(now) else -math.inf
 
     def record_ping(self, owner: Owner, applied: int, now: float, heard: float = math.inf) -> None:
-        """Record a node's ping (rule 14). `heard` is the leader's latest timestamp that the node got in this term."""
+        """Record a node's ping (protocol rule 14). `heard` is the last leader timestamp that it got in this term."""
         record = self.records.setdefault(owner, LeaseRecord(-math.inf, 0, now))
         record.applied = max(record.applied, applied)
         record.seen = now
@@ -99,10 +99,10 @@ class LeaseBook:
         return record is not None and record.end - now > self._timing.granted_s / 2
 
     def grant(self, owner: Owner, applied: int, tables: Tables, now: float, asked: float) -> float:
-        """Grant a lease and return its length in seconds, or 0 to refuse it (rules 13, 14). Call `record_ping` first.
+        """Grant a lease and return its length in seconds, or 0 to refuse it (protocol rules 13, 14).
 
-        The lease counts from the node's request, which arrived here at `asked`. A node that lags behind the claim gets
-        no lease, so other nodes wait for it at most k F (rule 24).
+        Call `record_ping` first. The lease counts from the node's request, which arrived at `asked`. A node that lags
+        in applying the log gets none, so other nodes wait for it only until its lease expires (rule 24).
         """
         if not self.may_grant(now) or owner not in tables.up or owner in self.dying:
             return 0.0
@@ -122,7 +122,7 @@ class LeaseBook:
     # ---- barrier
 
     def advance(self, own: Owner, applied: int, tables: Tables, now: float) -> bool:
-        """Raise `claim` to the index that all possible lease holders have applied (rules 20, 21). True if it rose."""
+        """Raise `claim`, the index that all lease holders applied. Return True if it rose (protocol rules 20, 21)."""
         if not self.may_grant(now):
             return False
         self._record_applied(applied, now)
@@ -143,9 +143,9 @@ class LeaseBook:
             history.popleft()
 
     def _required_index(self, now: float) -> int:
-        """Return the index that the leader had applied one lease time ago. A node needs it to get a lease (rule 24).
+        """Return the index that the leader had applied one lease time ago. A lease requires it (protocol rule 24).
 
-        Comparing with the claim is not enough. A stuck node holds the claim back, so it would always meet it.
+        `claim`, the index that all lease holders applied, is not enough: a stuck node holds it back and so meets it.
         """
         at, applied = self._applied_history[0] if self._applied_history else (now, 0)
         return applied if at <= now - self._timing.lease_s else 0
@@ -155,10 +155,10 @@ class LeaseBook:
         return record.applied if record else 0
 
     def _may_hold(self, owner: Owner, tables: Tables, now: float) -> bool:
-        """Return True if an incarnation in `up` may hold a lease.
+        """Return True if this member of the cluster may still hold a lease from any leader.
 
-        Incarnations outside `up` hold none: they left, were proven dead, or were declared dead after their lease had
-        expired (rules 5, 26-28).
+        Former members hold none: they left, were proven dead, or were declared dead after their lease had
+        expired (protocol rules 5, 26-28).
         """
         if owner in self.dying:
             return False
@@ -173,7 +173,7 @@ class LeaseBook:
     # ---- death
 
     def discount_pause(self, seconds: float, now: float) -> None:
-        """Don't count a pause of this process as silence of the other nodes (rule 26).
+        """Don't count a pause of this process as silence of the other nodes (protocol rule 26).
 
         No time moves beyond `now`, because a ping may already have been read since the pause ended.
         """
@@ -183,7 +183,7 @@ class LeaseBook:
                 record.seen = min(now, record.seen + seconds)
 
     def mark_dying(self, own: Owner, tables: Tables, now: float, hung_up: Mapping[str, float]) -> list[Owner]:
-        """Return the incarnations to declare dead now, and deny them leases for the rest of this term (rule 26).
+        """Return the incarnations to declare dead now, and deny them leases until this term ends (protocol rule 26).
 
         `hung_up` maps each peer that has closed its link and not reconnected to the time at which it closed the link.
         """
@@ -211,7 +211,7 @@ class LeaseBook:
     def _was_partitioned(self, record: LeaseRecord, since: float) -> bool:
         """Return True if the node had already lost contact when its link closed, so that its process may still run.
 
-        Such a node gets time to disconnect its clients (rule 4). Until then, events are still forwarded to it.
+        Such a node gets time to disconnect its clients (protocol rule 4). Until then, events are still forwarded to it.
         """
         return record.out_of_contact or since - record.seen > self._timing.election_min_s
 

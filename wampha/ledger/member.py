@@ -28,7 +28,7 @@ _LATE_SHARE: Final = 0.2  # fraction of the election timeout above which the ave
 
 @attrs.define(eq=False, repr=False)
 class _Proposal:
-    """A pending proposal. The engine may call it with a result several times; only the first call counts."""
+    """A proposed command that awaits its result. The engine may call this object several times; the first counts."""
 
     _proposals: Proposals
     callback: Callable[[Outcome], None]
@@ -99,7 +99,7 @@ class Proposals:
 
 
 class RaftMember:
-    """This node's engine, tables and lease in one cluster. A change of cluster discards all of it (rule 57)."""
+    """This node's engine, tables and lease in one cluster. A change of cluster discards them (protocol rule 57)."""
 
     def __init__(
         self,
@@ -111,7 +111,7 @@ class RaftMember:
         recovering: bool,
         held_until: float,
     ) -> None:
-        """As the leader, this member grants no lease and claims no index before `held_until` (rule 54)."""
+        """Until `held_until`, a leader grants no lease and doesn't announce what all applied (protocol rule 54)."""
         self.cluster: Final = cluster
         self.machine: Final = machine
         self._context: Final = context
@@ -143,7 +143,7 @@ class RaftMember:
         self.sync_lease_book()
 
     def received(self, peer: str, body: RaftBody, recovering: bool) -> None:
-        """Handle a Raft message. `recovering` is the state that the sender reports."""
+        """Handle a Raft message. `recovering` is True if the sender lost its state and may not vote yet."""
         if isinstance(body, PreVote):
             if not recovering:
                 self._election.on_pre_vote(peer, body)
@@ -157,11 +157,11 @@ class RaftMember:
         self.sync_lease_book()
 
     def leaderless_s(self) -> float:
-        """Return the seconds since this node last heard from a leader or was the leader (rules 51, 56)."""
+        """Return the seconds since this node last heard from a leader or was the leader (protocol rules 51, 56)."""
         return self._now() - max(self._leader_at, self.engine.last_append_at)
 
     def propose(self, command: Command, settled: ResultCallback) -> None:
-        """Propose a command. Refuse it if its version is too new for any member of the cluster."""
+        """Propose a command, or refuse it if any member runs a release that is too old to read it."""
         version = version_of(command)
         if version > 1 and version > self.tables.readable():
             settled(Outcome.REFUSED, SUCCESS)
@@ -170,7 +170,7 @@ class RaftMember:
 
     @property
     def is_late(self) -> bool:
-        """True if the average delay `late_s` is too high for the configured election timeout."""
+        """True if the leader's replies or ticks are, on average, too late for the configured election timeout."""
         return self.late_s > self._timing.election_min_s * _LATE_SHARE
 
     def record_delay(self, seconds: float) -> None:
@@ -182,7 +182,7 @@ class RaftMember:
         return LeadershipTransfer(self._context, self._sender, self.engine, self._now())
 
     def sync_lease_book(self) -> None:
-        """Create a lease book if this node has become the leader, and drop it if it no longer leads (rule 12)."""
+        """Start recording leases if this node now leads, and drop them if it no longer does (protocol rule 12)."""
         engine, book = self.engine, self.book
         if not engine.is_leader:
             self.book = None
@@ -214,9 +214,9 @@ class RaftMember:
     # ---- leases and the barrier
 
     def supervise(self, own: Owner) -> bool:
-        """As the leader, renew this node's lease and raise the claim, or step down without a quorum (rules 16, 17, 20).
+        """As the leader, renew this node's lease, or step down without a quorum (protocol rules 16, 17, 20).
 
-        Return True if `safe` rose.
+        Also update `safe`, the log index that all lease holders have applied. Return True if it rose.
         """
         book, now = self.book, self._now()
         if book is None:
@@ -230,14 +230,14 @@ class RaftMember:
         return book.advance(own, self.engine.applied, self.tables, now) and self.raise_safe(book.claim)
 
     def raise_safe(self, index: int) -> bool:
-        """Record that every possible lease holder has applied `index` (rule 21). Return True if `safe` rose."""
+        """Record that all possible lease holders applied `index` (protocol rule 21). Return True for a new maximum."""
         if index <= self.safe:
             return False
         self.safe = index
         return True
 
     def ping(self, owner: Owner, life: int, *, leaving: bool, wants_open: bool) -> Ping:
-        """Build a ping for the leader (rule 10). A leaving node asks for no lease, but still echoes the timestamp."""
+        """Build a ping (protocol rule 10). A leaving node asks for no lease, but confirms the leader's timestamp."""
         term = self.engine.term
         return Ping(
             cluster=self.cluster,
@@ -253,7 +253,7 @@ class RaftMember:
         )
 
     def on_ping(self, owner: Owner, ping: Ping) -> bool:
-        """As the leader, record a ping (rules 11, 14). Return True if the reply may wait for the next heartbeat."""
+        """As the leader, record a ping (protocol rules 11, 14). Return True if the reply may wait for a heartbeat."""
         book, now = self.book, self._now()
         if book is None or ping.cluster != self.cluster:
             return False
@@ -265,7 +265,7 @@ class RaftMember:
         return ping.patient and not ping.wants_open and echo > -math.inf and book.has_ample_lease(owner, now)
 
     def answer(self, owner: Owner, ping: Ping, asked: float) -> Reply | None:
-        """Build the reply to a ping that arrived at `asked` (rule 13). Return None if this node is not the leader."""
+        """Build the reply to a ping that arrived at `asked` (protocol rule 13), or None unless this node leads."""
         book, now = self.book, self._now()
         if book is None:
             return None
@@ -301,14 +301,14 @@ class RaftMember:
         )
 
     def restore_vote(self, leader: str, reply: Reply, life: int) -> bool:
-        """End this voter's recovery and return True if the reply allows that for `life` in this term (rule 44)."""
+        """Vote again and return True if `reply` allows it for this term and Raft state id `life` (protocol rule 44)."""
         if not self.engine.recovering or reply.opens != life or reply.term != self.engine.term:
             return False
         self.engine.restore_vote(leader)
         return True
 
     def on_reply(self, reply: Reply, owner: Owner) -> bool:
-        """Extend this node's lease from the leader's reply (rule 15). Return True for the first reply of a term."""
+        """Extend this node's lease from the leader's reply (protocol rule 15). Return True for a term's first reply."""
         if reply.term != self.engine.term or reply.incarnation != owner.incarnation or self.book:
             return False
         now = self._now()
@@ -329,4 +329,4 @@ class RaftMember:
 
 
 def _ignore_result(result: object, code: int) -> None:
-    """Do nothing. `Lead` is proposed again until the tables show it."""
+    """Ignore the result of a `Lead` command, which the leader proposes again until it is applied."""

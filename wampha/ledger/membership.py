@@ -1,4 +1,4 @@
-"""Propose the commands by which nodes join the cluster, leave it, or are declared dead (rules 5, 25, 26)."""
+"""Propose the commands by which nodes join the cluster, leave it, or are declared dead (protocol rules 5, 25, 26)."""
 
 from __future__ import annotations
 
@@ -34,17 +34,17 @@ class MembershipProposals:
     _in_flight: set[tuple[type[Command], Owner]] = attrs.field(init=False, factory=set)
 
     def propose_up(self, owner: Owner, succeeds: Sequence[int], tables: Tables) -> None:
-        """Propose `Up` unless the incarnation has joined (rule 25). A recovering voter joins too: it may serve."""
+        """Propose to join the cluster unless a member, even if this voter may not vote yet (protocol rule 25)."""
         if owner not in tables.up:
             self._propose_once(Up(owner, tuple(succeeds), self._address, self._version, self._reads), owner)
 
     def propose_down(self, owners: Iterable[Owner], term: int) -> None:
-        """As the leader of `term`, propose that these incarnations are dead (rule 26)."""
+        """As the leader of `term`, propose that these incarnations are dead (protocol rule 26)."""
         for owner in owners:
             self._propose_once(Down(owner, term), owner)
 
     def leave(self, owner: Owner, tables: Tables, done: Callable[[], None]) -> None:
-        """Propose `Leave` until it is applied or `leave_s` has passed, then call `done()` asynchronously (rule 5)."""
+        """Propose `Leave` until applied, for at most `leave_s`, then call `done()` asynchronously (protocol rule 5)."""
         self._on_left = done
         wait_s = self._leave_s if owner in tables.up else 0.0
         self._leave_timer = self._clock.call_later(wait_s, self._finish)

@@ -1,7 +1,7 @@
-"""Exchange control frames with connected nodes: pings and replies, claims, and the states of voters.
+"""Exchange control frames with connected nodes: lease requests and replies, applied indexes and voter states.
 
-Frames with an unexpected life id or cluster are ignored (rules 15, 40, 55). A node pings its leader to get a lease
-(rule 10). A node without a leader pings all voters to find a cluster.
+Frames with an unexpected life id or cluster are ignored (protocol rules 15, 40, 55). A node pings its leader to get a
+lease (rule 10). A node without a leader pings all voters to find a cluster.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Peers:
     # ---- links
 
     def up(self, name: str, life: int) -> bool:
-        """Register a control link to a peer. Return False if the peer was already connected with this life id."""
+        """Register a control link to a peer. Return False if it was already connected with the same Raft state id."""
         if self.connected.get(name) == life:
             return False
         self.down(name, hung_up=False)
@@ -76,7 +76,7 @@ class Peers:
         return True
 
     def discount_pause(self, seconds: float, now: float) -> None:
-        """Don't count a pause of this process as time in which a peer failed to reconnect (rule 26)."""
+        """Don't count a pause of this process as time in which a peer failed to reconnect (protocol rule 26)."""
         if seconds > 0:
             for name, since in self.hung_up.items():
                 self.hung_up[name] = min(now, since + seconds)
@@ -100,7 +100,7 @@ class Peers:
             self._answer(member, name)
 
     def all_await_reply(self, members: int) -> bool:
-        """Return True if all other members, out of `members` in total, await a reply to their ping (rule 13)."""
+        """Return True if all other members, of `members` in total, await a reply to their ping (protocol rule 13)."""
         return len(self._unanswered) == members - 1
 
     def _answer(self, member: RaftMember, name: str) -> None:
@@ -150,12 +150,12 @@ class Peers:
     # ---- outgoing frames
 
     def send_claim(self, member: RaftMember) -> None:
-        """Send this leader's claim to all connected peers (rule 21)."""
+        """Tell all connected peers which log index all lease holders have applied (protocol rule 21)."""
         for peer in sorted(self.connected):
             self._send(peer, Claim(member.cluster, member.safe))
 
     def ping(self) -> None:
-        """Ping the leader, or as the leader, answer the delayed pings. Without a leader, ping all voters (rule 10)."""
+        """Ping the leader, or all voters if there is none. As the leader, answer delayed pings (protocol rule 10)."""
         member = self._identity.member
         if member and member.engine.heard_leader(2 * self._timing.election_max_s):
             for name in list(self._unanswered):

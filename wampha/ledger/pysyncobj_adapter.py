@@ -158,7 +158,7 @@ def settings(timing: Timing, options: Options) -> SyncObjConf:
 
 
 class Driver(Protocol):
-    """The engine, as the library's replaced methods use it."""
+    """The part of `Engine` that the overridden methods of pysyncobj call."""
 
     campaigning: bool  # the library may start an election now
     holding: bool  # proposed commands must stay queued
@@ -169,13 +169,13 @@ class Driver(Protocol):
         """True if the follower may delete conflicting entries from its log while it handles the current message."""
 
     def has_repair(self, repair: str) -> bool:
-        """Return True if this repair from `REPAIRS` is enabled."""
+        """Return True if the named workaround for a pysyncobj defect is enabled. Only tests disable one."""
 
     def election_timeout(self) -> float:
         """Return a random election timeout in seconds."""
 
     def apply(self, index: int, entry: bytes) -> Any:
-        """Apply a log entry and return its result. Errors are logged, never raised (D6)."""
+        """Apply a log entry and return its result. Errors are logged, never raised (defect D6)."""
 
     def seconds(self) -> float:
         """Read the clock that is used for metrics."""

@@ -33,7 +33,7 @@ class Peer(Node):  # type: ignore[misc]  # pysyncobj has no types
 
 
 class LinkTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
-    """Passes the library's messages to `outgoing`, and reports connected and disconnected peers to the library.
+    """Passes pysyncobj's messages to the callback `outgoing`, and tells pysyncobj which peers are connected.
 
     It opens no sockets. `outgoing` must never call back synchronously.
     """

@@ -11,7 +11,7 @@ leader's heartbeat instead. Once such a tick leaves nothing to do, the node is *
 leases, until something other than a heartbeat happens.
 
 A restarted voter joins and serves immediately, but it is *recovering*. It does not count towards a quorum until the
-leader restores its vote, about 1.2 s after its start (rules 40-44).
+leader restores its vote, about 1.2 s after its start (protocol rules 40-44).
 """
 
 from __future__ import annotations
@@ -73,7 +73,8 @@ class RaftLedger:
         """Create the ledger. Raises StartError if the installed pysyncobj is not the supported version.
 
         A node whose name is not among `voters` is an observer. `machine_factory` takes a cluster id, or None, and
-        returns an empty state machine. `incarnations` knows which earlier incarnations of this node are dead (rule 27).
+        returns an empty state machine. `incarnations` knows which earlier incarnations of this node are dead (protocol
+        rule 27).
         """
         check_library()
         self._name: Final = name
@@ -155,7 +156,7 @@ class RaftLedger:
         return self._cluster_identity.recovering
 
     def serving(self) -> bool:
-        """Return True if this node is a member and its lease is valid at this instant (rule 1)."""
+        """Return True if this node is a member and its lease is valid at this instant (protocol rule 1)."""
         identity = self._cluster_identity
         member = identity.member
         return (
@@ -187,7 +188,10 @@ class RaftLedger:
         self._schedule_processing()
 
     def leave(self, done: Callable[[], None]) -> None:
-        """Stop serving, give up the lease, leave through the log, and call `done()`. Rule 5 requires this order."""
+        """Stop serving, give up the lease, commit `Leave`, and call `done()`.
+
+        In another order, a stopping node could rejoin, get a lease and then die with it (protocol rule 5).
+        """
         self._cluster_identity.leaving = True
         if self._member:
             self._member.lease_end = -math.inf
@@ -333,7 +337,7 @@ class RaftLedger:
         self._settled = self._is_settled()
 
     def _is_settled(self) -> bool:
-        """Return True if this node is idle and has no pending work, proposal, leadership transfer or bootstrap."""
+        """Return True if `_is_idle` holds and no work, proposal, leadership transfer or cluster founding is pending."""
         return (
             self._processing_call is None
             and self._is_idle()
@@ -349,10 +353,10 @@ class RaftLedger:
         return True
 
     def _renew_leases(self, now: float) -> bool:
-        """Run the cheap tick of a settled node. Return False if a full tick is needed, for example for a silent peer.
+        """Run a cheap tick that only renews leases. Return False if a full tick is needed, such as for a silent peer.
 
-        A follower pings the leader (rule 10). The leader answers all pings (rule 13), sends its heartbeat and renews
-        its own lease (rules 16, 17).
+        A follower pings the leader (protocol rule 10). The leader answers all pings (rule 13), sends its heartbeat and
+        renews its own lease (rules 16, 17).
         """
         member = self._member
         if member is None or not self.serving():
@@ -383,7 +387,7 @@ class RaftLedger:
             self._set_timer()
 
     def _process(self) -> None:
-        """Run the engine, then report proposal outcomes, table changes, the safe index and the serving state."""
+        """Run Raft, then report proposal outcomes, table changes, the index that all applied, and the serving state."""
         member = self._member
         if member is None:
             self._proposals.run_callbacks()
@@ -441,7 +445,7 @@ class RaftLedger:
         self._guarded(self._events.serving_changed, serving)
 
     def _fence_if_suspended_for_long(self, awake_s: float) -> None:
-        """End this incarnation if it has had no lease for too long (rule 4)."""
+        """End this incarnation if it has had no lease for too long (protocol rule 4)."""
         if self._suspension.timed_out(awake_s, lambda: not (self.serving() or self._cluster_identity.leaving)):
             self._cluster_identity.fence("this node had no contact with the cluster for too long")
 

@@ -37,7 +37,7 @@ Proposer = ResultCallback | Origin | None  # the recipient of a command's result
 
 
 class Replica:
-    """A view of the Raft state inside a `SyncObj`."""
+    """A view of the Raft state inside pysyncobj's `SyncObj`."""
 
     def __init__(self, lib: SyncObj) -> None:
         self._lib: Final = lib
@@ -50,7 +50,7 @@ class Replica:
 
     @property
     def leader(self) -> Peer | None:
-        """The leader of the current term, if known. It may be dead."""
+        """The leader of the current term, if known. That node may have died since."""
         peer: Peer | None = self._lib._SyncObj__raftLeader
         return peer
 
@@ -67,7 +67,7 @@ class Replica:
         self._lib._SyncObj__raftLeader = None
 
     def lose_leader(self) -> None:
-        """Forget the leader. Commands that it has not acknowledged get an unknown outcome (D7)."""
+        """Forget the leader. Forwarded commands that it has not acknowledged get an unknown outcome (defect D7)."""
         self._lib._SyncObj__onLeaderChanged()
         self._lib._SyncObj__raftLeader = None
 
@@ -208,7 +208,7 @@ class Replica:
     # ---- commands
 
     def append(self, command: bytes, on_result: Proposer) -> None:
-        """Queue a command until a leader is known. The result goes to a callback or to the forwarding peer."""
+        """Queue a command for the log, even without a leader. The result goes to a callback or the forwarding peer."""
         self._lib._applyCommand(command, on_result)
 
     def on_placed(self, placed: Placed) -> None:

@@ -23,7 +23,7 @@ def contiguous(append: Append) -> bool:
 
 
 def connects(append: Append, log: Sequence[Entry]) -> bool:
-    """Return True if the non-empty `log` has the entry that precedes the message's entries, with the same term."""
+    """Return True if the non-empty `log` has the entry just before those of `append`, with the term it states."""
     previous, first, last = append.previous_index, log[0][1], log[-1][1]
     return previous is not None and first <= previous <= last and log[previous - first][2] == append.previous_term
 
@@ -32,7 +32,7 @@ def first_conflicting_index(append: Append, log: Sequence[Entry], committed: int
     """Return the index from which the leader should resend after a conflict, or None if `log` lacks the previous index.
 
     This is the first uncommitted entry of the conflicting term, because the leader has all committed entries. The
-    library would go back one entry per round trip, for every command that a deposed leader had accepted (D19).
+    library would go back one entry per round trip, for every command that a deposed leader had accepted (defect D19).
     """
     previous, first = append.previous_index, log[0][1]
     if previous is None or not first <= previous <= log[-1][1]:
@@ -44,7 +44,7 @@ def first_conflicting_index(append: Append, log: Sequence[Entry], committed: int
 
 
 def without_known(append: Append, log: Sequence[Entry]) -> Append:
-    """Return the message without the entries that `log` already has. The message must connect to `log`.
+    """Return the message without the entries that `log` already has. `log` must have its previous entry.
 
     The library always truncates its log after the message's previous entry, and treats the resulting log as verified.
     So the last common entry becomes the previous entry. The commit index is capped at the end of the message, because
@@ -68,7 +68,7 @@ def _holds(log: Sequence[Entry], entry: Entry) -> bool:
 
 
 class Leader:
-    """Sends log entries and corrects the library's handling of the answers, while this node is the leader."""
+    """Sends log entries, and corrects how pysyncobj handles the followers' answers, while this node is the leader."""
 
     def __init__(self, context: LedgerContext, sender: RaftSender, replica: Replica, transport: LinkTransport) -> None:
         self._replica: Final = replica
@@ -143,7 +143,7 @@ class Leader:
 
 
 class Follower:
-    """Checks a leader's messages before the library sees them, and corrects the library's answers."""
+    """Checks a leader's messages before pysyncobj sees them, and corrects pysyncobj's answers."""
 
     _log = Logger(namespace="wampha.ledger.engine")
 
@@ -221,7 +221,7 @@ class Follower:
             self._snapshots.receive(peer.name, piece)
 
     def correct_answer(self, answer: Answer) -> Answer:
-        """Add the term to the library's answer (D3). After a conflict, also set the index to resend from (D19)."""
+        """Add the term to pysyncobj's answer, and after a conflict the index to resend from (defects D3, D19)."""
         next_index, reset = self._answer_override or (answer.next_index, answer.reset)
         return Answer(self._replica.term, next_index, reset, answer.success)
 
@@ -235,7 +235,7 @@ class Follower:
         return True
 
     def _report_conflict(self, message: str, **fields: Any) -> None:
-        """Record and log a leader's message that violates invariant 1. The caller must ignore that message."""
+        """Record and log a leader's message that contradicts this node's Raft state. The caller must ignore it."""
         self.contradiction = message.format(**fields)
         self._counters.add("log_conflicts")
         self._log.critical(message, **fields)

@@ -116,7 +116,7 @@ class SnapshotSender:
             progress.taken, progress.progressed_at = count, now
 
     def needed(self) -> int | None:
-        """Return the first log index that the running transfers need afterwards, or None if there are none."""
+        """Return the first log index that receivers need after their snapshots, or None if no transfer is running."""
         return min((progress.snapshot.index for progress in self._to.values()), default=None)
 
     def on_link_lost(self, name: str) -> None:
@@ -131,7 +131,7 @@ class SnapshotSender:
             self._snapshot = None
 
     def _current_snapshot(self, first: int) -> Snapshot:
-        """Return the cached snapshot, or start a new one if the log no longer reaches back to its end."""
+        """Return the cached snapshot, or start a new one if it ends before `first`, the log's first index."""
         if self._snapshot is None or self._snapshot.index < first:
             if self._snapshot:
                 self._snapshot.source.stop()

@@ -1,4 +1,4 @@
-"""Measure how long a node has been suspended, which means without a lease after it has served (rule 4)."""
+"""Measure how long a node has been suspended, which means without a lease after it has served (protocol rule 4)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Suspension:
         self._lasted_s = None
 
     def on_serving(self, *, leading: bool) -> None:
-        """Restart the timer. Leases are shorter than the maximum F, and the node gets the difference as extra time."""
+        """Restart the timer. A lease shorter than the longest allowed one adds the difference to the timeout."""
         lease_s = self._timing.leader_lease_s if leading else self._timing.granted_s
         self._lasted_s = lease_s - self._timing.lease_s
 

@@ -50,20 +50,21 @@ class Timing:
 
     @property
     def embargo_s(self) -> float:
-        """The time that a voter that has lost its state waits before it asks to vote again (E in rule 42)."""
+        """The time that a voter that has lost its state waits before it asks to vote again (protocol rule 42)."""
         return 1.1 * self.election_max_s
 
     @cached_property
     def granted_s(self) -> float:
         """The length of the leases that a leader grants. After a node dies, the others wait for its lease to expire.
 
-        A node that hears nothing from its leader for less than raftMin keeps its lease, with two pings to spare.
+        A node that hears nothing from its leader for less than an election timeout keeps its lease, with two pings to
+        spare.
         """
         return min(self.lease_s, self.election_min_s + 2 * self.ping_s)
 
     @property
     def stretched_lease_s(self) -> float:
-        """The time after which every earlier lease has expired on every node's clock (k F)."""
+        """The longest lease plus a margin for clock drift. After this time, a lease has expired on every node."""
         return K * self.lease_s
 
     def __post_init__(self) -> None:

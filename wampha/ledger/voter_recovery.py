@@ -1,4 +1,4 @@
-"""Decide when the leader lets a voter that has lost its state vote again (rules 42, 43)."""
+"""Decide when the leader lets a voter that has lost its state vote again (protocol rules 42, 43)."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ class VoterRecoveries:
     def on_request(
         self, voter: str, life: int, applied: int, *, last_index: int, quorum_time: float, now: float
     ) -> int | None:
-        """Handle a ping with `wants_open`. Return `life` if the voter may vote again, or None if it must wait.
+        """Handle a restarted voter's request to vote. Return `life`, its Raft state's id, if it may, or else None.
 
-        `applied` is the voter's applied index, and `last_index` is the end of the leader's log. `quorum_time` is the
-        leader's Tq, which excludes recovering voters.
+        `applied` is the voter's applied index, and `last_index` is the end of the leader's log. `quorum_time` is when a
+        majority last confirmed the leader, not counting voters that may not vote yet.
         """
         request = self._requests.get(voter)
         if request is None or request.life != life:

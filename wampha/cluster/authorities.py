@@ -40,7 +40,7 @@ class Admission:
 
     @classmethod
     def of(cls, settings: Any) -> Admission:
-        """Read the `client_ca` files that a node's `config.schema.Settings` name."""
+        """Build the check from the voters and the listeners' `client_ca` files in a node's `config.schema.Settings`."""
         cluster = settings.cluster
         if cluster is None or cluster.tls is None or cluster.secret:
             return cls()
@@ -54,7 +54,7 @@ class Admission:
 
 
 def warning(settings: Any) -> str | None:
-    """Explain how somebody who is not a node could join the cluster of these settings; None if nobody can."""
+    """Return a warning if these settings let a client's or server's certificate join the cluster, or else None."""
     cluster = settings.cluster
     if cluster.secret:
         return None
@@ -79,7 +79,7 @@ def warning(settings: Any) -> str | None:
 
 
 def name_of(certificate: x509.Certificate) -> str:
-    """Return the common name, or else the whole subject; empty if the subject cannot be read."""
+    """Return a certificate's common name, or else its whole subject; empty if the subject cannot be read."""
     try:
         names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
         return str(names[0].value) if names else certificate.subject.rfc4514_string()
@@ -88,7 +88,7 @@ def name_of(certificate: x509.Certificate) -> str:
 
 
 def _other_certificates(settings: Any) -> Iterator[tuple[str, Iterable[str]]]:
-    """Yield the key and the files of each setting that names certificates of clients or servers."""
+    """Yield the name and the files of each setting that holds certificates of clients or servers, not of nodes."""
     encrypted = [(f"listeners[{index}].tls", each.tls) for index, each in enumerate(settings.listeners) if each.tls]
     for section, tls in encrypted:
         yield f"{section}.client_ca", files_of(tls.client_ca)
@@ -100,7 +100,7 @@ def _other_certificates(settings: Any) -> Iterator[tuple[str, Iterable[str]]]:
 
 
 def _read(paths: Iterable[str]) -> list[x509.Certificate]:
-    """Return the certificates in these files. Loading them for TLS reports the files that cannot be used."""
+    """Return the certificates in these files. Skip unusable files, which the TLS setup reports."""
     found: list[x509.Certificate] = []
     for path in paths:
         with contextlib.suppress(OSError, ValueError, x509.InvalidVersion):

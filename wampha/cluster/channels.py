@@ -41,7 +41,7 @@ class Carrier(Protocol):
         """Finish a run of `receive` calls. Return True if the link must flush a reply at once."""
 
     def keep_alive(self) -> None:
-        """Make sure that the peer gets at least a keep-alive for this tick."""
+        """Queue a keep-alive frame, or any other frame, so that the peer sees that the link is alive."""
 
 
 class ControlReceiver(Protocol):
@@ -108,7 +108,7 @@ def _as_batch(frame: EnvelopeBatch) -> Batch:
 
 
 class StreamLink(Protocol):
-    """The part of `Link` that a stream and its receiver use. See `Link` for each method."""
+    """The methods of `Link` that a data stream and its receiver use."""
 
     def flush(self) -> None: ...
     def reset(self, reason: str) -> None: ...
@@ -133,14 +133,14 @@ class StreamEvents(Protocol):
         """Flush the output that a run of received messages caused."""
 
     def on_resumed(self, peer: Owner, outgoing: Loss | None, incoming: Loss | None) -> None:
-        """Handle the peer's `Resume`. The arguments give the loss in each direction, or None if there was none."""
+        """Handle the first frame on a new data link. `outgoing` and `incoming` are the lost messages, or None."""
 
     def on_missing(self, peer: Owner, loss: Loss) -> None:
         """Report that messages from `peer` were lost."""
 
 
 class DataCarrier:
-    """Carries a stream over one connection: first a `Resume` each way, then messages and acknowledgements."""
+    """Carries a message stream over one connection: first each side's position, then messages and acknowledgements."""
 
     def __init__(
         self,
@@ -181,7 +181,7 @@ class DataCarrier:
         return encode_frame(ack) if ack is not None else b""
 
     def keep_alive(self) -> None:
-        """Queue an acknowledgement, so that the peer can discard what it sent, or else a keep-alive."""
+        """Queue an acknowledgement, so that the peer can free the messages kept for resending, or else a keep-alive."""
         if not self._stream.offset and not self._extra:
             self._extra = self._ack() or KEEP_ALIVE
 

@@ -65,7 +65,7 @@ def round_trip_s(transport: Any) -> tuple[float, float] | None:
 
 class Identified(Protocol):
     def identity(self) -> tuple[int, int]:
-        """Return this node's current (life, incarnation), as defined in protocol section 1."""
+        """Return the random ids of this node's current Raft state (its life) and of its incarnation."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -139,7 +139,7 @@ class Connections:
         return link
 
     def _make_room(self) -> None:
-        """Refuse the oldest incoming handshake if the limit is reached, so idle connections cannot block members."""
+        """At the limit of incoming handshakes, refuse the oldest, so that idle connections cannot block members."""
         pending = [link for link in self._links if link.state is State.HANDSHAKING and not link.handshake.expects]
         if len(pending) >= self._limits.link_handshakes_max:
             pending[0].refuse(Refusal.CROWD)

@@ -23,7 +23,7 @@ class Flusher(Protocol):
 
 
 class _Peer:
-    """A peer's current control link. It buffers received frames until the peer is up."""
+    """A peer's current control link. It buffers received frames until the peer's data link is up too."""
 
     def __init__(self, name: str, link: Link) -> None:
         self.link: Final = link
@@ -40,7 +40,7 @@ class _Peer:
 class ControlLinks:
     """The control links of a node, one per peer.
 
-    A peer may consider both links up slightly before this node does. Its frames are buffered until `on_up`.
+    A peer may see the control and data links up slightly before this node does. Its frames are buffered until `on_up`.
     """
 
     _limits: Limits
@@ -56,7 +56,7 @@ class ControlLinks:
         link.carry(peer.carrier)
 
     def on_up(self, name: str) -> None:
-        """Deliver the peer's buffered frames, and all later ones, to the receiver. Call this when both links are up."""
+        """Deliver the peer's buffered frames, and all later ones. Call this when its control and data links are up."""
         peer = self._peers[name]
         peer.carrier.receiver = self._receiver
         early, peer.early = peer.early, []

@@ -89,7 +89,7 @@ class Dialer:
             self._attempt.cancel()
 
     def on_closed(self, connection: object, lasted: bool) -> None:
-        """Schedule a redial if the closed `connection` was this dialer's. `lasted` resets the backoff delay."""
+        """Schedule a redial if `connection` was this dialer's. Reset the backoff if it was long-lived (`lasted`)."""
         if connection is not self._connection:
             return
         self._connection = None
@@ -181,14 +181,14 @@ class Contacts:
         dialer.start()
 
     def dial(self, name: str, channel: Channel) -> defer.Deferred[Any]:
-        """Make one connection attempt. Prefer the host of the peer's dial request to its known address."""
+        """Make one connection attempt. If the peer asked to be dialled, prefer the host that it asked from."""
         address = self._addresses[name]
         if name in self._requested_from:
             address = f"[{self._requested_from[name]}]:{split_address(address)[1]}"
         return self._connections.dial(address, name, channel)
 
     def tick(self, linked: Container[str]) -> None:
-        """Send a dial request to each peer that should dial this node, but is not in `linked`.
+        """Ask each peer that should dial this node, but is not in `linked`, to do so. Call this every 0.5 s.
 
         Call this every 0.5 s. Requests go out after 2, 4, 8, 16 seconds and so on.
         """
@@ -204,7 +204,7 @@ class Contacts:
                 request.addErrback(lambda _: None)  # the peer is down, and will dial when it starts
 
     def on_dial_request(self, name: str, host: str) -> None:
-        """Handle a dial request: dial the peer at `host`, if this node is still trying to reach it."""
+        """Dial a peer that asked for it from `host`, if this node is still trying to reach that peer."""
         if self._is_dialling(name) and name in self._addresses:
             self._requested_from[name] = host
             self._dial_again(name)
@@ -239,7 +239,7 @@ class Contacts:
             self._dialers[name, channel].stop()
 
     def on_closed(self, name: str, channel: Channel, connection: object, lasted: bool) -> None:
-        """Notify the dialer that its connection closed, so that it redials. `lasted` resets the backoff delay."""
+        """Make the dialer of a closed connection redial. Reset the backoff if it was long-lived (`lasted`)."""
         dialer = self._dialers.get((name, channel))
         if dialer is None:  # the connection was only a dial request
             return

@@ -35,7 +35,7 @@ class FrameError(WamphaError):
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """A single message for the incarnation `target` (rule 29). `sequence` is its number in the stream, from 1."""
+    """A message for the incarnation `target` (protocol rule 29). `sequence` is its number in the stream, from 1."""
 
     target: int
     sequence: int
@@ -49,7 +49,7 @@ class Ack(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
 
 
 class Resume(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """The first data frame on a connection: the stream's position in each direction. `stream.py` lists the fields."""
+    """The first data frame on a connection: which messages the sender has received, and which it can resend."""
 
     stream: _Count
     heard: _Count

@@ -43,7 +43,7 @@ _Digest = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
 
 
 class Channel(enum.Enum):
-    """The purpose of a connection. Each pair of nodes has one of each, so payloads never delay heartbeats."""
+    """A connection's purpose: control or data. Each pair of nodes has both, so payloads never delay heartbeats."""
 
     CONTROL = "control"
     DATA = "data"
@@ -166,7 +166,7 @@ class Membership:
     versions: tuple[int, int] = VERSIONS
 
     def dials(self, dialer: str, acceptor: str) -> bool:
-        """Return True if `dialer` must dial `acceptor`. Observers dial voters; otherwise the greater name dials."""
+        """Return True if `dialer` must dial `acceptor`. Observers dial voters; otherwise the name sorted last dials."""
         if (dialer in self.voters) != (acceptor in self.voters):
             return acceptor in self.voters
         return dialer > acceptor
@@ -192,7 +192,7 @@ class Handshake:
         expects: str = "",
         channel: Channel | None = None,
     ) -> None:
-        """`identity` is this node's (life, incarnation). Only a dialer passes `expects` and `channel`."""
+        """`identity` is this node's (Raft state id, incarnation). A dialer passes `channel` and the peer `expects`."""
         self.role: Final = Role.ACCEPTOR if channel is None else Role.DIALER
         self.stage = Stage.HELLO
         self.channel = channel

@@ -39,7 +39,7 @@ _PIECE_BYTES: Final = 1024 * 1024
 
 @implementer(IPushProducer)
 class PacedWriter:
-    """Writes a carrier's bytes only as fast as the peer reads, because a transport would buffer without limit."""
+    """Writes a link's queued bytes only as fast as the peer reads, because a transport would buffer without limit."""
 
     def __init__(self, link: Link, source: Carrier, events: LinkEvents) -> None:
         transport = link.transport
@@ -52,7 +52,7 @@ class PacedWriter:
         transport.registerProducer(self, True)
 
     def flush(self) -> None:
-        """Write the carrier's bytes until it has none left or the transport's buffer is full."""
+        """Write the queued bytes until none are left or the transport's buffer is full."""
         while not self._paused:
             piece = self._source.take(_PIECE_BYTES)
             if not piece:
@@ -89,7 +89,7 @@ _CLOSING_TICKS_MAX: Final = 2  # time for the peer to read the last frames
 
 
 class State(enum.Enum):
-    """The state of a link. It only moves forward in this order."""
+    """The state of a link. A link passes through the states only in the order listed."""
 
     HANDSHAKING = 0
     OPEN = 1
@@ -166,7 +166,7 @@ class Link(Protocol):
 
     @property
     def is_responsive(self) -> bool:
-        """True if the peer sent data within the last two ticks."""
+        """True if the peer sent data within the last two ticks, which are 0.5 s apart."""
         return self._silent_ticks <= _TALKING_TICKS_MAX
 
     # ---- from Twisted
@@ -294,7 +294,7 @@ class Link(Protocol):
         self._events.on_open(self)
 
     def carry(self, carrier: Carrier) -> None:
-        """Attach the carrier that sends and receives on this open link. Call this once."""
+        """Attach the object that supplies this open link's outgoing bytes and handles its frames. Call this once."""
         self._carrier = carrier
         self._outgoing = PacedWriter(self, carrier, self._events)
         self._receive, self._read = carrier.receive, carrier.read
@@ -312,7 +312,7 @@ class Link(Protocol):
     # ---- sending
 
     def flush(self) -> None:
-        """Write the carrier's queued bytes, as far as the transport's buffer allows."""
+        """Write the link's queued bytes, as far as the transport's buffer allows."""
         if self.state is _IS_OPEN and self._outgoing is not None:
             self._outgoing.flush()
 

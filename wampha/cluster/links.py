@@ -43,7 +43,7 @@ from wampha.state.commands import Owner
 
 
 class LinkOwner(MessageReceiver, Identified, Protocol):
-    """The node that owns the links. `Links.send_control` and `Links.forward` never call it directly."""
+    """The node that owns the links. `Links.send_control` and `Links.forward` never call it synchronously."""
 
     def is_dead(self, owner: Owner) -> bool:
         """Return True if the ledger has declared this incarnation dead."""
@@ -178,7 +178,7 @@ class Links:
         self._ticker.cancel()
 
     def identity_changed(self) -> None:
-        """Abort all links, so that new handshakes carry this node's new life or incarnation.
+        """Abort all links, so that new handshakes carry this node's new Raft state id or incarnation.
 
         The node is notified of the closed links in a later event-loop iteration.
         """
@@ -236,7 +236,7 @@ class Links:
         """Return the link status of each voter and each connected peer, by name.
 
         For a peer that is down, `refusal` describes a recent refusal in either direction. `round_trip_s` is the
-        minimum.
+        shortest round-trip time.
         """
         queued = self._streams.queued_bytes()
         behind = {owner.name for owner in self.behind}
@@ -323,7 +323,7 @@ class Links:
         self._report_up(name, link)
 
     def _report_up(self, name: str, link: Link) -> None:
-        """Report the peer as up once both links are open, so the ledger admits only nodes that can get messages."""
+        """Report the peer as up once its control and data links are open, so only reachable nodes become members."""
         if name in self._up or not all((name, channel) in self._current for channel in Channel):
             return
         self._up[name] = None
@@ -343,7 +343,7 @@ class Links:
             self._contacts.on_closed(link.handshake.expects, link.channel, link, lasted)
 
     def _drop(self, key: tuple[str, Channel], *, hung_up: bool = False) -> None:
-        """Abort the current link for `key`, if there is one, and report its loss."""
+        """Abort the current link for this peer name and channel, if there is one, and report its loss."""
         link = self._current.pop(key, None)
         if link is None:
             return
@@ -361,7 +361,7 @@ class Links:
             self._node.on_down(name, hung_up)
 
     def on_refused(self, link: Link, error: LinkRefused) -> None:
-        """Count and log a failed handshake. A dial request is not a failure: if one was received, dial the peer."""
+        """Count and log a failed handshake. If the peer connected only to ask to be dialled, dial it instead."""
         own, dialled = self._membership, link.handshake.expects
         if isinstance(error, DialRequested):
             self._contacts.on_dial_request(error.name, link.address.rpartition(":")[0])
@@ -389,7 +389,7 @@ class Links:
         )
 
     def on_drained(self, link: Link) -> None:
-        """Check if slow peers have caught up."""
+        """Resume the senders that were paused for slow peers which have now caught up."""
         self._streams.update_behind()
 
     def schedule_flush(self) -> None:

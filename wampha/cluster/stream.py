@@ -109,13 +109,13 @@ class Stream:
     # ---- sending
 
     def refuse(self, relayed: Relayed) -> None:
-        """Count a message that is dropped because the stream is BROKEN, unless its loss is harmless."""
+        """Count a message as lost, because the stream was given up. Don't count the types that are harmless to drop."""
         if type(relayed) not in _HARMLESS_TO_DROP:
             self.sent = self._discarded = self.sent + 1
             self.refused += 1
 
     def seal(self) -> int:
-        """Number, encode and queue the gathered messages. Return how many were dropped as unencodable or too large."""
+        """Number, encode and queue the new messages. Return how many were dropped as unencodable or too large."""
         messages = tuple(self.gathered)
         self.gathered.clear()
         return sum(
@@ -188,7 +188,7 @@ class Stream:
         self._acked = max(self._acked, received)
 
     def give_up(self) -> Loss:
-        """Discard all unacknowledged messages, and enter the state BROKEN. Return the most that the peer can miss."""
+        """Discard all unacknowledged messages, and enter the state BROKEN. Return how many the peer may have missed."""
         self.sent += len(self.gathered)
         loss = Loss(self.sent - self._acked)
         self.gathered.clear()
@@ -204,7 +204,7 @@ class Stream:
     # ---- connections
 
     def connect(self, *, batches: bool = False) -> Resume:
-        """Switch to a new connection, and return the first frame to send. `batches`: the peer can read `Batch`."""
+        """Switch to a new connection, and return its first frame. `batches` is True if the peer can read `Batch`."""
         self.disconnect()
         self._batches = batches
         self.state = State.CONNECTING

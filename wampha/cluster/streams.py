@@ -1,7 +1,7 @@
 """Manages a node's data streams: forwards messages, detects slow peers, and reports lost messages.
 
 A stream starts when the ledger lists the peer, or with the first link. Without a link it waits for `WAIT_MAX_S`. Then
-it is given up, and the calls that use it fail. It ends when either incarnation ends (rule 29).
+it is given up, and the calls that use it fail. It ends when either incarnation ends (protocol rule 29).
 
 The message numbers outlive a stream, because the peer may reconnect and resend messages that already arrived. If this
 node forgets the numbers too, the peer sees that in the next `Resume` and resends nothing.
@@ -47,7 +47,7 @@ class Gap:
 
 
 class MessageReceiver(DataReceiver, Protocol):
-    """The node that receives the messages. `Streams.forward` never calls these methods directly."""
+    """The part of this node that handles peers' messages. `Streams.forward` never calls it synchronously."""
 
     def on_chunk_end(self) -> None:
         """Flush the output for clients, after a run of `on_data` calls."""
@@ -56,10 +56,10 @@ class MessageReceiver(DataReceiver, Protocol):
         """Report that messages between two live nodes were lost."""
 
     def on_owner_lost(self, owner: Owner) -> None:
-        """Stop waiting for messages in flight to or from `owner`. If there is a gap, `on_gap` comes first."""
+        """Stop waiting for messages in flight to or from the peer `owner`. If any were lost, `on_gap` comes first."""
 
     def on_relieved(self, owner: Owner) -> None:
-        """Resume the senders that were paused for `owner`, which has caught up and left `Links.behind`."""
+        """Resume the senders that were paused because the peer `owner` read too slowly. It has caught up."""
 
 
 @dataclass
@@ -161,7 +161,7 @@ class Streams:
                 self._report_refused(self._entries[stream.peer])
 
     def _report_refused(self, entry: _Entry) -> None:
-        """Schedule a gap report for a dropped message, unless one was made already or the peer has ended.
+        """Schedule a gap report for a dropped message, unless one was made already or the peer is dead or replaced.
 
         This covers a stream that was given up with nothing in flight, and therefore without a gap.
         """
@@ -170,7 +170,7 @@ class Streams:
             self._clock.call_later(0, self._report_given_up, entry, Loss(None), "there is no link to that node")
 
     def _on_high_water(self, stream: Stream) -> None:
-        """Mark the peer as behind, which pauses its senders. If the queue exceeds its limit, discard it instead."""
+        """Pause the senders to a peer whose send queue is long. If the queue exceeds its limit, discard it instead."""
         bytes_max = self._limits.link_queue_bytes_max
         if stream.queued_bytes <= bytes_max or stream.unsent_bytes() <= bytes_max:  # resent data has its own limit
             self.behind[stream.peer] = None
@@ -218,7 +218,7 @@ class Streams:
             self.update_behind()
 
     def _seal(self, stream: Stream) -> None:
-        """Encode the stream's gathered messages, then check the size of its queue."""
+        """Encode the messages newly added to the stream, then check the size of its send queue."""
         count = len(stream.gathered)
         dropped = stream.seal()
         self._counts["forwards_sent"] += count - dropped
@@ -229,7 +229,7 @@ class Streams:
             self._on_high_water(stream)
 
     def update_behind(self) -> None:
-        """Remove the peers that have caught up from `behind`, and schedule `on_relieved` for each."""
+        """Find the slow peers that have caught up, and schedule `on_relieved` to resume their senders."""
         for owner in tuple(self.behind):
             stream = self._streams.get(owner)
             if stream is None or stream.queued_bytes < self._high_water_bytes // 2:
@@ -257,7 +257,7 @@ class Streams:
         return entry
 
     def attach(self, peer: Owner, incarnation: int, link: StreamLink, *, batches: bool) -> DataCarrier:
-        """Connect the stream for `peer` to an authenticated link, and return the carrier for that link.
+        """Connect the stream for `peer` to an authenticated link, and return the object that handles the link's data.
 
         `incarnation` is this node's, as sent in the handshake. `batches` is True if the peer can read `Batch`.
         """
@@ -379,7 +379,7 @@ class Streams:
                 self._report_lost(owner)
 
     def on_dead(self, owner: Owner) -> None:
-        """Mark `owner` as dead, and end its stream once it has no link. The ledger notifies everything else."""
+        """Mark the peer `owner` as dead, and end its stream once it has no link. The ledger announces the death."""
         entry = self._entries.get(owner)
         if entry is None:
             return
@@ -402,7 +402,10 @@ class Streams:
         self._park(entry)
 
     def _park(self, entry: _Entry) -> None:
-        """Keep the message numbers of an abandoned stream. Above `GONE_MAX`, drop the oldest, dead peers first."""
+        """Keep an abandoned stream's message numbers, to detect resends.
+
+        Above `GONE_MAX` such streams, drop the oldest, preferring those of dead peers.
+        """
         self._gone.pop(entry.stream.peer, None)
         self._gone[entry.stream.peer] = None
         if len(self._gone) > GONE_MAX:

@@ -24,7 +24,7 @@ class RowRules(Protocol):
         """The function that applies each command type of this table."""
 
     def remove_node(self, owner: Owner) -> None:
-        """Remove all rows of a dead incarnation in one step, however many there are (rule 28)."""
+        """Remove all rows of a dead incarnation in one step, however many there are (protocol rule 28)."""
 
 
 class ApplyContext:
@@ -38,7 +38,7 @@ class ApplyContext:
         self.encoders: Final[dict[str, Encoder]] = {}  # purpose -> the latest snapshot for it
 
     def admit(self, owner: Owner, number: int) -> Outcome:
-        """Record a command's number and return OK, or return DEAD or STALE if it must have no effect (rule 30)."""
+        """Record a command's sequence number: return OK, DEAD for a non-member, or STALE if old (protocol rule 30)."""
         numbers = self.tables.number  # has an entry for each incarnation that is up
         last = numbers.get(owner)
         if last is None:
@@ -50,11 +50,11 @@ class ApplyContext:
         return _OK
 
     def dead(self) -> Outcome:
-        """Count a command from an incarnation that is not up, and return its outcome."""
+        """Count a command from an incarnation that is not a member of the cluster, and return DEAD."""
         self.counters.add("commands_dead")
         return Outcome.DEAD
 
     def before_change(self, route: Route) -> None:
-        """Let the snapshots in progress save the route's owners. Call this before changing them."""
+        """Let the snapshots in progress save which nodes subscribe to this route. Call this before changing that."""
         for encoder in self.encoders.values():
             encoder.before_change(route)

@@ -37,7 +37,7 @@ class CookieRules:
         return Outcome.OK
 
     def _forget(self, index: int, command: ForgetCookie) -> Outcome:
-        """Mark the cookie as void. The row stays until the cookie expires, to block a late `RememberCookie`."""
+        """Mark the cookie as logged out. It stays in the table until it expires, to block a late `RememberCookie`."""
         context, cookies = self._apply_context, self._apply_context.tables.cookies
         if command.owner not in context.tables.up:
             return context.dead()

@@ -20,7 +20,7 @@ class EventRules:
         self.handlers: Final[Mapping[type[Command], Handler]] = {Keep: self._keep}
 
     def remove_node(self, owner: Owner) -> None:
-        """Forget the incarnation's command number. Its stored events stay, because they belong to the realm."""
+        """Forget the number of a dead incarnation's last `Keep`. Its stored events stay: they belong to the realm."""
         self._apply_context.tables.kept.handled.pop(owner, None)
 
     def _keep(self, index: int, keep: Keep) -> Outcome:

@@ -1,4 +1,4 @@
-"""Applies the commands that record the leader and the live and dead incarnations (rules 5, 12, 25, 26, 28)."""
+"""Applies the commands that record the leader and the live and dead incarnations (protocol rules 5, 12, 25, 26, 28)."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class NodeRules:
         return Outcome.OK
 
     def _up(self, index: int, up: Up) -> Outcome:
-        """Add an incarnation unless it is known to be dead. Its predecessors die in the same entry (rule 25)."""
+        """Add an incarnation unless it is known to be dead, and declare its predecessors dead (protocol rule 25)."""
         tables = self._apply_context.tables
         if up.owner.incarnation in tables.dead:
             return self._apply_context.dead()
@@ -60,7 +60,7 @@ class NodeRules:
         return Outcome.OK
 
     def _down(self, index: int, down: Down) -> Outcome:
-        """Declare an incarnation dead, but only in the term of the leader that proposed it (rule 26)."""
+        """Declare an incarnation dead, but only in the term of the leader that proposed it (protocol rule 26)."""
         if down.term != self._apply_context.tables.term:
             return Outcome.REFUSED
         return self._end(down.owner, "down")
@@ -75,7 +75,7 @@ class NodeRules:
         return Outcome.OK
 
     def _remove_node(self, owner: Owner, reason: str) -> None:
-        """Remove all rows of the incarnation in one entry, and mark it as dead so it cannot return (rule 28)."""
+        """Remove the incarnation from all tables, and mark it as dead so it cannot return (protocol rule 28)."""
         for rows in self._owned:
             rows.remove_node(owner)
         tables = self._apply_context.tables

@@ -1,4 +1,4 @@
-"""Applies the commands that add and remove the callees of a procedure (rules 28, 30, 34).
+"""Applies the commands that add and remove the callees of a procedure (protocol rules 28, 30, 34).
 
 The first callee sets the invocation policy. Callees are kept in log order, which is the same on all nodes.
 """
@@ -93,7 +93,7 @@ class RegistrationRules:
 
     @staticmethod
     def _refusal(existing: Registration, add: AddRegistration) -> Outcome | None:
-        """Return None if the session can be added as a callee. Otherwise return the outcome: OK if it already is."""
+        """Return None if the session can be added as a callee, or else the outcome: OK if it is a callee already."""
         own = existing.callee(add.owner, add.session)
         if add.renews:
             return Outcome.OK if own is not None and existing.id == add.renews else Outcome.TAKEN
@@ -108,7 +108,7 @@ class RegistrationRules:
         return Outcome.FULL if len(existing.callees) >= CALLEES_MAX else None
 
     def _move(self, index: int, existing: Registration | None, add: AddRegistration, former: Owner) -> Outcome:
-        """Transfer a callee to its session's new node in a single entry (P1). It becomes the last callee."""
+        """Transfer a callee to its session's new node in one log entry, so nodes never disagree on it. It goes last."""
         if existing is None:
             return Outcome.TAKEN
         if existing.callee(add.owner, add.session) is not None:

@@ -1,4 +1,4 @@
-"""Applies the commands that record which nodes have subscribers for a topic (rules 28, 30)."""
+"""Applies the commands that record which nodes have subscribers for a topic (protocol rules 28, 30)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Applies the session updates that home nodes report (rules 28, 30).
+"""Applies the session updates that home nodes report (protocol rules 28, 30).
 
 An incarnation numbers its reports from 1. It has one report in flight, and proposes it again until it is applied. So
 each report takes effect exactly once and in order, and updates need not be idempotent. A session that joins and ends
@@ -76,7 +76,7 @@ class SessionRules:
         return self._apply_context.tables.session_table
 
     def remove_node(self, owner: Owner) -> None:
-        """End all sessions of a dead incarnation (rule 28). Remember the resumable ones as lost sessions."""
+        """End all sessions of a dead incarnation (protocol rule 28). Remember the resumable ones for a later resume."""
         table = self._session_table
         for row in list(table.owned(owner).values()):
             lock = table.locks.unlock(row.id)
@@ -110,7 +110,7 @@ class SessionRules:
         self._apply_context.changes.append(SessionJoined(row))
 
     def _come(self, report: Report, place: int, come: Come) -> None:
-        """Move a session to the reporting node without a join or leave event. If it has no row, it joins."""
+        """Move a session to the node that reports it, without a join or leave event. An unknown session joins."""
         table = self._session_table
         row = table.get(come.realm, come.session)
         if row is None:
@@ -125,7 +125,7 @@ class SessionRules:
             table.locks.lock(lock)
 
     def _revive(self, report: Report, place: int, revive: Revive) -> None:
-        """Resume a lost session if the token digest matches. If two nodes try, the first in the log wins."""
+        """Resume a dead node's session if its resume token's digest matches. Of two attempts, the first logged wins."""
         table = self._session_table
         lost = table.locks.lost(revive.realm, revive.session)
         resumed = lost is not None and lost.digest == revive.digest and not table.has(revive.session)
@@ -203,7 +203,7 @@ def _lost(row: SessionRow, lock: Lock) -> LostSession:
 
 
 def _matching(kill: Kill, table: SessionTable) -> list[SessionRow]:
-    """Return the live sessions that `kill` matches, in log order. The result may include the caller's session."""
+    """Return the live sessions that `kill` selects, in log order, even the one that asked for the kill."""
     if kill.of == SESSION:
         row = table.get(kill.realm, kill.value) if isinstance(kill.value, int) else None
         return [] if row is None else [row]
@@ -218,7 +218,7 @@ def _matching_lost(kill: Kill, table: SessionTable) -> list[LostSession]:
 
 
 def kill_matches(kill: Kill, row: SessionRow | LostSession) -> bool:
-    """Return True if `kill` selects this session. The caller must check the realm and `kill.spared`."""
+    """Return True if `kill` selects this session. This ignores the realm and the exempt session `kill.spared`."""
     of = _SELECTORS.get(kill.of)
     return of is not None and (kill.of == EVERYBODY or of(row) == kill.value)
 

@@ -24,7 +24,7 @@ class NodeUp(Change, frozen=True, gc=False):
 
 
 class NodeGone(Change, frozen=True, gc=False):
-    """An incarnation died. The changes that remove its rows come before this one."""
+    """An incarnation died. The changes that remove its sessions, routes and registrations come before this one."""
 
     owner: Owner
     reason: str  # "down", "left" or "succeeded"
@@ -110,7 +110,7 @@ class TestamentsDue(Change, frozen=True, gc=False):
 
 
 class SessionsMatched(Change, frozen=True, gc=False):
-    """The ids of the sessions that a `Kill`, `Modify` or `Revive` matched. `place` is its position in the report."""
+    """The sessions that a `Kill`, `Modify` or `Revive` matched. `place` is that update's position in its `Report`."""
 
     owner: Owner
     report: int
@@ -127,7 +127,7 @@ class CookieForgotten(Change, frozen=True, gc=False):
 
 
 class SubscriberChanged(Change, frozen=True, gc=False):
-    """A session subscribed to or unsubscribed from an existing route. Reported only while a client listens."""
+    """A session joined or left an existing subscription. Reported only while a client wants those meta events."""
 
     realm: str
     session: int

@@ -15,7 +15,7 @@ from wampha.state.session_updates import AnyFact
 
 
 class Owner(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
-    """A node's incarnation. It owns that node's sessions and table rows (protocol section 1)."""
+    """An incarnation of a node, as the owner of sessions, subscriptions and registrations in the replicated tables."""
 
     name: str
     incarnation: int
@@ -26,14 +26,14 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Lead(Command, frozen=True, gc=False, tag=1):
-    """Records the leader of a term. It is a new leader's first command (rule 12)."""
+    """Records the leader of a term. It is a new leader's first command (protocol rule 12)."""
 
     term: int
     name: str
 
 
 class Up(Command, frozen=True, gc=False, tag=2):
-    """Adds an incarnation to the cluster, and declares the earlier incarnations in `succeeds` dead (rule 25)."""
+    """Adds an incarnation to the cluster, and declares its predecessors in `succeeds` dead (protocol rule 25)."""
 
     owner: Owner
     succeeds: tuple[int, ...]
@@ -43,14 +43,14 @@ class Up(Command, frozen=True, gc=False, tag=2):
 
 
 class Down(Command, frozen=True, gc=False, tag=3):
-    """The leader declares the incarnation `owner` dead. The command is valid only in `term` (rule 26)."""
+    """The leader declares the incarnation `owner` dead. The command is valid only in `term` (protocol rule 26)."""
 
     owner: Owner
     term: int
 
 
 class Leave(Command, frozen=True, gc=False, tag=4):
-    """Removes an incarnation that is shutting down cleanly (rule 5)."""
+    """Removes an incarnation that is shutting down cleanly (protocol rule 5)."""
 
     owner: Owner
 
@@ -108,7 +108,7 @@ class RemoveRegistration(Command, frozen=True, gc=False, tag=8):
 
 
 class Report(Command, frozen=True, gc=False, tag=9):
-    """A node's session updates since its previous report. Reports are numbered from 1 (`apply_sessions.py`)."""
+    """A batch of session updates, such as joins and leaves, from one node. Each incarnation numbers them from 1."""
 
     owner: Owner
     number: int
@@ -157,7 +157,7 @@ class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
 
 
 class Keep(Command, frozen=True, gc=False, tag=10):
-    """A node's requests (`wishes`) to store or delete events since its previous `Keep`. Numbered from 1.
+    """A batch of one node's requests (`wishes`) to store or delete events. Each incarnation numbers them from 1.
 
     `topics_max` and `bytes_max` limit the retained events per realm. The command carries them so that all nodes apply
     the same limits.
@@ -200,14 +200,14 @@ class ForgetCookie(Command, frozen=True, gc=False, tag=12):
 
 
 class EndPeriod(Command, frozen=True, gc=False, tag=13):
-    """Advances the clock that expires cookies by one period, if `period` is still current (`cookie_table.py`)."""
+    """Advances the clock that expires cookies by one period (10 s), unless `period` has already ended."""
 
     owner: Owner
     period: int
 
 
 class Outcome(enum.Enum):
-    """The result of applying a command. The ledger reports UNKNOWN if it cannot determine the result (rule 32)."""
+    """The result of applying a command. The ledger reports UNKNOWN if it cannot tell the result (protocol rule 32)."""
 
     OK = "ok"
     TAKEN = "taken"  # another callee has registered the procedure (rule 34)
@@ -249,16 +249,16 @@ class UnreadableError(ValueError):
 
 
 class UnsupportedError(UnreadableError):
-    """A command or snapshot has a version that this release cannot read."""
+    """A command or snapshot has a format version that this release cannot read."""
 
 
 def encode(command: Command) -> bytes:
-    """Encode a command for the log, marked with the oldest version that includes it."""
+    """Encode a command for the log. The first byte is the log format version that introduced its type."""
     return bytes([version_of(command)]) + _ENCODER.encode(command)
 
 
 def version_of(command: Command) -> int:
-    """Return the version that introduced the command. Propose it only if all live nodes can read that version."""
+    """Return the log format version that introduced the command. All live nodes must read it before it is proposed."""
     return SINCE.get(type(command), 1)
 
 

@@ -41,7 +41,7 @@ class Cookies:
         return self._by_digest.get(digest)
 
     def identity(self, digest: bytes) -> Identity | None:
-        """Return the login that this cookie stands for, or None if the cookie is unknown or logged out."""
+        """Return the login for the cookie with this digest, or None if the cookie is unknown or logged out."""
         cookie = self._by_digest.get(digest)
         return None if cookie is None or cookie.void else cookie.identity
 
@@ -61,7 +61,7 @@ class Cookies:
     # ---- only for `apply_cookies.py`, and for restoring a snapshot or journal
 
     def end_periods(self, count: int) -> None:
-        """Advance the time by `count` periods, and drop the cookies that expire."""
+        """Advance the expiry clock by `count` periods of `PERIOD_S`, and drop the cookies that expire."""
         self.period += count
         for cookie in [cookie for cookie in self if cookie.ends <= self.period]:
             self.drop(cookie.digest)

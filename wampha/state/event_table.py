@@ -33,7 +33,7 @@ class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Handled(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The result of an incarnation's last applied `Keep` command."""
+    """The result of an incarnation's last applied request to store events (`Keep`)."""
 
     number: int
     index: int
@@ -165,11 +165,11 @@ class EventTable:
         return (realm for realm, archive in self.archives.items() if archive.has_events())
 
     def handled_of(self, owner: Owner) -> Handled:
-        """Return the result of the incarnation's last applied `Keep`. Its number is 0 if there was none."""
+        """Return the result of the incarnation's last request to store events. Its number is 0 if there was none."""
         return self.handled.get(owner, NOTHING_HANDLED)
 
     def in_realm(self, realm: str) -> Archive:
-        """Return the realm's archive, creating it if needed."""
+        """Return the realm's retained events and event histories, creating an empty archive if needed."""
         archive = self.archives.get(realm)
         if archive is None:
             archive = self.archives[realm] = Archive()

@@ -33,7 +33,7 @@ class SnapshotRestore:
         self._decoder: Final = Decoder(machine.reads)
 
     def add(self, piece: bytes) -> None:
-        """Decode the next piece, or raise UnreadableError. If its version is too new, set `Machine.unsupported`."""
+        """Decode the next piece, or raise UnreadableError. If its format is too new, set `Machine.unsupported`."""
         try:
             self._decoder.add(piece)
         except UnsupportedError as error:
@@ -49,7 +49,7 @@ class Machine:
     """The replicated state machine: holds the tables, and applies the log to them."""
 
     def __init__(self, counters: Counters, reads: int = VERSION) -> None:
-        """`reads` is the newest command version that the machine accepts. Only tests change it."""
+        """`reads` is the newest log format version that the machine accepts. Only tests change it."""
         context = ApplyContext(counters)
         self._apply_context: Final = context
         self.tables = self._apply_context.tables
@@ -71,8 +71,8 @@ class Machine:
     def apply(self, index: int, data: bytes) -> Outcome:
         """Apply the log entry at `index`. Indexes must ascend.
 
-        All nodes refuse an entry that is malformed, or whose version is too new for a node that is up. If only this
-        node cannot read the version, it sets `unsupported` and refuses all later entries.
+        All nodes refuse an entry that is malformed, or whose format version is too new for a node that is up. If only
+        this node cannot read the version, it sets `unsupported` and refuses all later entries.
         """
         if self.unsupported:
             return Outcome.REFUSED
@@ -86,7 +86,7 @@ class Machine:
         return self._handlers[type(command)](index, command)
 
     def _accept_version(self, version: int) -> bool:
-        """Return True, and record the version as used, if this node and all nodes that are up can read it."""
+        """Return True, and record the log format version as used, if this node and all other members can read it."""
         if version > self.tables.readable():
             self._counters.add("apply_failures")
             return False
@@ -97,7 +97,7 @@ class Machine:
         return True
 
     def execute(self, index: int, command: Command) -> Outcome:
-        """Apply a command object without encoding it or checking its version. A standalone node uses this."""
+        """Apply a command object without encoding it or checking its format version. A standalone node uses this."""
         return self._handlers[type(command)](index, command)
 
     def take_changes(self) -> list[Change]:

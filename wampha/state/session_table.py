@@ -94,7 +94,7 @@ class Load(msgspec.Struct, frozen=True, gc=False):
 
 
 class LastReport(msgspec.Struct, frozen=True, gc=False):
-    """The number and log index of an incarnation's last applied `Report`."""
+    """The sequence number and log index of an incarnation's last applied batch of session updates."""
 
     number: int
     index: int
@@ -160,7 +160,7 @@ class SessionTable:
         return self._rows[session].realm
 
     def reports(self) -> Mapping[Owner, LastReport]:
-        """Return the last applied report of each incarnation that has made one."""
+        """Return the number and log index of each incarnation's last applied batch of session updates."""
         return self._reported
 
     def all_testaments(self) -> Mapping[int, Testaments]:
@@ -176,7 +176,7 @@ class SessionTable:
     # ---- only for `apply_sessions.py`, and for restoring a snapshot
 
     def add(self, row: SessionRow) -> None:
-        """Add a row, or replace the row of the same session."""
+        """Add a session, or replace its details if it exists."""
         self._rows[row.id] = row
         self._realms.setdefault(row.realm, {})[row.id] = row
         self._owned.setdefault(row.owner, {})[row.id] = row
@@ -203,7 +203,7 @@ class SessionTable:
         return former
 
     def move(self, row: SessionRow) -> None:
-        """Replace a session's row with one that has a new home node. The session goes to the end of the order."""
+        """Replace a session's details with ones that name a new home node. The session then comes last in log order."""
         former = self._rows.pop(row.id)
         _drop(self._realms, former.realm, former.id)
         _drop(self._owned, former.owner, former.id)
@@ -226,7 +226,7 @@ class SessionTable:
         self._reported[owner] = LastReport(number, index)
 
     def remove_node(self, owner: Owner) -> None:
-        """Forget a dead incarnation's killed ids and report number. The caller must remove its sessions first."""
+        """Forget a dead incarnation's killed session ids and its last `Report`. Remove its sessions first."""
         self._killed.pop(owner, None)
         self._reported.pop(owner, None)
 
@@ -273,11 +273,11 @@ class Locks:
         return lost if lost is not None and lost.realm == realm else None
 
     def active(self) -> Mapping[int, Lock]:
-        """Return the locks of all live sessions, by session id."""
+        """Return the resume token digests of all live sessions, by session id."""
         return self._locks
 
     def __iter__(self) -> Iterator[LostSession]:
-        """Iterate over the lost sessions in log order."""
+        """Iterate over the resumable sessions whose nodes died, in log order."""
         return iter(self._lost.values())
 
     # ---- only for `SessionTable`, `apply_sessions.py`, and for restoring a snapshot
@@ -287,7 +287,7 @@ class Locks:
         self._locks[lock.session] = lock
 
     def unlock(self, session: int) -> Lock | None:
-        """Remove and return a session's lock, if it has one."""
+        """Remove and return the digest of a session's resume token, if it has one."""
         return self._locks.pop(session, None)
 
     def add_lost(self, lost: LostSession) -> None:

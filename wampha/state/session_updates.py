@@ -108,7 +108,7 @@ class Modify(Fact, frozen=True, gc=False, tag=7):
 
 
 class Subscribing(Fact, frozen=True, gc=False, tag=8):
-    """A session subscribed to (`begins`) or unsubscribed from an existing route. Sent only while a client listens."""
+    """A session joined (`begins`) or left an existing subscription. Sent only if a client wants those meta events."""
 
     realm: str
     session: int
@@ -117,11 +117,11 @@ class Subscribing(Fact, frozen=True, gc=False, tag=8):
 
 
 class Come(Join, frozen=True, gc=False, tag=11):
-    """The session continues at this node with a new connection. It joins if the table has no row for it."""
+    """A session continues with a new connection at the reporting node. An unknown session joins instead."""
 
 
 class Evidence(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The login behind a resumable session. A resume checks it, and fails if the principal has changed since."""
+    """The login that opened a resumable session. A resume fails if the principal has changed since that login."""
 
     method: str
     name: str  # the principal's name in that authentication method
@@ -137,7 +137,7 @@ class Lock(Fact, frozen=True, gc=False, tag=9):
 
 
 class Revive(Join, frozen=True, gc=False, tag=10):
-    """Resumes a dead node's session at this node, if `digest` matches its token and no other node resumed it first."""
+    """Resumes a dead node's session at the reporting node, if `digest` matches its token. The first node wins."""
 
     digest: bytes = b""
 

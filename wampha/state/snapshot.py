@@ -30,7 +30,7 @@ class _Member(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Facts(msgspec.Struct, frozen=True, array_like=True, tag=0):
-    """The first piece of a snapshot: the leader, the nodes, and the number of rows in each section."""
+    """The first piece of a snapshot: the leader, the nodes, and the number of rows of each table."""
 
     term: int
     leader: str
@@ -72,12 +72,12 @@ class Encoder:
         self._stopped = False
 
     def before_change(self, route: Route) -> None:
-        """Save the route's owners for this snapshot. Call this before changing them."""
+        """Save which nodes subscribe to this route, for this snapshot. Call this before changing that."""
         if not self._stopped and route not in self._former:
             self._former[route] = self._owners(route)
 
     def owners_of(self, route: Route) -> list[tuple[int, int]]:
-        """Return (owner's position, log index) for each owner that the route had when the snapshot started."""
+        """Return (position in the member list, log index) for each node that had this route at the snapshot's start."""
         former = self._former.get(route)
         return self._owners(route) if former is None else former
 
@@ -111,14 +111,14 @@ class Decoder:
     """Builds new tables from the pieces of a snapshot."""
 
     def __init__(self, reads: int) -> None:
-        """`reads` is the newest command version that this node can read."""
+        """`reads` is the newest log format version that this node can read."""
         self._reads: Final = reads
         self._tables: Final = Tables()
         self._owners: list[Owner] | None = None  # by position
         self._missing: list[int] = []  # rows still expected, by section
 
     def add(self, piece: bytes) -> None:
-        """Decode the next piece. Raise UnsupportedError for an unknown version, and UnreadableError for bad data."""
+        """Decode the next piece. Raise UnsupportedError for an unknown format, and UnreadableError for bad data."""
         if piece[:1] != _PREFIX:
             raise UnsupportedError(
                 f"The snapshot has version {piece[:1].hex() or 'none'}; this release reads {VERSION}."

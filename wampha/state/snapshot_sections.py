@@ -19,7 +19,7 @@ from wampha.state.tables import Callee, Registration, Route, Tables
 
 
 class SnapshotStart(Protocol):
-    """The state at the start of a snapshot. See `snapshot.Encoder`."""
+    """The members, and the nodes of each route, as they were when a snapshot started."""
 
     @property
     def position(self) -> dict[Owner, int]:
@@ -36,7 +36,7 @@ class Section(Protocol):
 
     @property
     def weigh(self) -> Callable[[Any], int] | None:
-        """A function that returns how many of `rows_max` a row counts for, or None if each counts for one."""
+        """A function that gives a row's weight towards the limit of rows per piece, or None if each row weighs one."""
         return None
 
     def rows(self, tables: Tables) -> list[tuple[Any, list[Any]]]:
@@ -203,7 +203,7 @@ class HomesPiece(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class HomeSection(Section):
-    """Each node's last applied session report, and the ids of its killed sessions."""
+    """Each node's last applied batch of session updates (number and log index), and its killed sessions' ids."""
 
     piece = HomesPiece
 
@@ -338,7 +338,7 @@ class HandledPiece(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class HandledSection(Section):
-    """Each node's last applied `Keep` command."""
+    """The result of each node's last applied request to store events (`Keep`)."""
 
     piece = HandledPiece
 
@@ -365,7 +365,7 @@ class CookiesPiece(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class CookieSection(Section):
-    """The login cookies. A first row with an empty digest carries the current period in `ends`."""
+    """The login cookies. The first row is no cookie: its digest is empty, and `ends` holds the expiry clock."""
 
     piece = CookiesPiece
 

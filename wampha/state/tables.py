@@ -24,7 +24,7 @@ DEAD_MAX: Final = 200  # dead incarnations to remember; a late `Up` from an olde
 
 
 class NodeRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The details that an incarnation announced in its `Up` command."""
+    """The address, release and newest readable log format that an incarnation announced when it joined."""
 
     address: str  # host:port of its peer listener
     version: str
@@ -88,16 +88,16 @@ class Tables:
     _places: dict[int, tuple[str, str, str]] = attrs.Factory(dict)  # route or registration id -> (realm, match, URI)
 
     def readable(self) -> int:
-        """Return the newest command version that all live nodes can read. Newer commands are refused."""
+        """Return the newest log format version that all live nodes can read. Newer commands are refused."""
         return min((node.reads for node in self.nodes.values()), default=self.newest)
 
     def route(self, realm: str, match: str, topic: str) -> Route | None:
-        """Look up the route for exactly this key, without pattern matching."""
+        """Look up the subscription for exactly this realm, match policy and topic, without pattern matching."""
         index = self.routes.get(realm)
         return None if index is None else index.get(match, topic)
 
     def registration(self, realm: str, match: str, procedure: str) -> Registration | None:
-        """Look up the registration for exactly this key, without pattern matching."""
+        """Look up the registration for exactly this realm, match policy and procedure, without pattern matching."""
         index = self.registrations.get(realm)
         return None if index is None else index.get(match, procedure)
 
@@ -126,20 +126,20 @@ class Tables:
         return row if row is not None and row.id == registration else None
 
     def add_route(self, realm: str, route: Route) -> None:
-        """Add a route. Its key and its id must be unused."""
+        """Add a route. Its id, and its (realm, match, topic), must be unused."""
         match, topic = route.match, route.topic
         assert route.id not in self._places, "two rows have the same id"
         self.routes_in(realm).add(match, topic, route)
         self._places[route.id] = (realm, match, topic)
 
     def add_registration(self, realm: str, row: Registration) -> None:
-        """Add a registration. Its key and its id must be unused."""
+        """Add a registration. Its id, and its (realm, match, procedure), must be unused."""
         assert row.id not in self._places, "two rows have the same id"
         self.registrations_in(realm).add(row.match, row.procedure, row)
         self._places[row.id] = (realm, row.match, row.procedure)
 
     def replace_registration(self, realm: str, row: Registration) -> None:
-        """Replace the existing registration that has the same key and id."""
+        """Replace the existing registration that has the same id, realm, match policy and procedure."""
         self.registrations[realm].replace(row.match, row.procedure, row)
 
     def drop_routes(self, realm: str, routes: Iterable[Route]) -> None:
@@ -161,14 +161,14 @@ class Tables:
             del by_realm[realm]
 
     def routes_of(self, owner: Owner) -> Iterator[tuple[str, Route]]:
-        """Yield (realm, route) for each route that includes this owner. This scans all routes."""
+        """Yield (realm, route) for each topic that has subscribers on the node `owner`. This scans all routes."""
         for realm, index in self.routes.items():
             for route in index:
                 if owner in route.owners:
                     yield realm, route
 
     def registrations_of(self, owner: Owner) -> Iterator[tuple[str, Registration, Callee]]:
-        """Yield (realm, registration, callee) for each callee of this owner. This scans all registrations."""
+        """Yield (realm, registration, callee) for each callee on the node `owner`. This scans all registrations."""
         for realm, index in self.registrations.items():
             for registration in index:
                 for callee in registration.callees:

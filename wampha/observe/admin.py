@@ -70,7 +70,7 @@ class Admin:
         self._stopped = False
 
     def listen(self) -> None:
-        """Create the socket for this user only, replacing a stale one. Raises StartError if it is in use."""
+        """Create the socket, for the process's user only, replacing a stale one. Raises StartError if it is in use."""
         self._remove_stale_socket()
         self._test_bind()
         mask = os.umask(0o177)  # Twisted sets the mode only after binding

@@ -24,7 +24,7 @@ class Reporter(Protocol):
     """The source of this node's part of the status (`monitor.Monitor`)."""
 
     def report(self) -> dict[str, Any]:
-        """Return this node's own report."""
+        """Return this node's entry in the cluster status."""
 
     def cluster_fields(self) -> Mapping[str, Any]:
         """Return the top-level fields of the status, such as the cluster's name and leader."""
@@ -58,7 +58,7 @@ class ClusterStatus:
             self._start_round()
 
     def stop(self) -> None:
-        """Cancel the timeout of the current round."""
+        """Cancel the timeout of the status query that is in progress."""
         if self._timer is not None:
             self._timer.cancel()
 

@@ -23,11 +23,11 @@ _COUNTERS: Final = ("events_delivered", "publications", "calls")
 
 
 class HistoryOf(Question, frozen=True, tag="HistoryOf"):
-    """Asks a node for its samples."""
+    """Asks a node for the recent values that the dashboard plots."""
 
 
 class Sample(msgspec.Struct, frozen=True, array_like=True):
-    """A node's values at one time. The dashboard computes rates from the totals."""
+    """A node's plotted values at one time. Counters are running totals, from which the dashboard computes rates."""
 
     at_ms: int  # Unix time, rounded so that the samples of all nodes line up
     sessions: int

@@ -18,7 +18,7 @@ _PORT: Final = re.compile(r":\d*\Z")
 
 
 def is_allowed(host: str, patterns: Iterable[str]) -> bool:
-    """Return True if a `Host` header is an IP address or a private name, or matches one of the patterns."""
+    """Return True for a `Host` that is an IP address, has no dot, is in a private domain, or matches a pattern."""
     name = _PORT.sub("", host).lower()
     if "." not in name:  # Compose, or a search domain
         return True

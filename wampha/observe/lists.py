@@ -24,7 +24,7 @@ BuildList = Callable[[ListQuery, Callable[[dict[str, Any]], None]], None]
 
 
 class Lists:
-    """The HTTP handlers of the three lists."""
+    """The HTTP handlers that list sessions, topics and procedures."""
 
     def __init__(self, *, ledger: Ledger, router: Router, shared_answers: SharedAnswers, clock: Clock) -> None:
         self._ledger: Final = ledger

@@ -87,5 +87,5 @@ threadable.synchronize(LogFile)  # type: ignore[no-untyped-call]  # untyped in T
 
 
 def install() -> None:
-    """Make `twistd` use this `LogFile`. It looks the class up after it has created the service."""
+    """Make `twistd` use this module's `LogFile`. `twistd` looks the class up only after creating the service."""
     cast(Any, logfile).LogFile = LogFile

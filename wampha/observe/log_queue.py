@@ -1,4 +1,4 @@
-"""Writes the log in a thread, where its reader can hang: for a pipe, a socket, a terminal or syslog.
+"""Writes the log in a thread if its destination can block: a pipe, a socket, a terminal or syslog.
 
 A write blocks while the reader's buffer is full. Without the thread, a hanging container log driver, Ctrl-S or `| less`
 would freeze the node.
@@ -156,5 +156,5 @@ class SystemLog(twisted_syslog.SyslogObserver, LogQueue[tuple[int, str]]):
 
 
 def install_syslog() -> None:
-    """Make `twistd --syslog` use `SystemLog`. It looks the class up after it has created the service."""
+    """Make `twistd --syslog` use `SystemLog`. `twistd` looks the class up only after creating the service."""
     cast(Any, twisted_syslog).SyslogObserver = SystemLog

@@ -49,13 +49,13 @@ class _Period:
 
 
 class LogLimiter:
-    """Limits each kind of log line to `LINES_MAX` per period."""
+    """Limits log lines with the same namespace, level and format string to `LINES_MAX` per `PERIOD_S`."""
 
     def __init__(self) -> None:
         self._periods: Final[dict[Any, _Period]] = {}  # oldest first
 
     def filter(self, event: LogEvent) -> list[LogEvent]:
-        """Return the events to log: summaries of expired periods, then `event` unless it exceeds the limit.
+        """Return the events to log: counts of lines suppressed earlier, then `event` unless it exceeds the limit.
 
         The events' own timestamps serve as the clock.
         """
@@ -150,12 +150,12 @@ class Logs:
         return name
 
     def configure(self, level: str) -> None:
-        """Apply a new level from the configuration, and clear all overrides."""
+        """Apply a new level from the configuration, and undo `set` and `toggle_debug`."""
         self.set(level)
         self._configured = self._chosen
 
     def set(self, level: str) -> None:
-        """Override the level. An unknown level raises `InvalidLogLevelError` and changes nothing."""
+        """Override the configured level. An unknown level raises `InvalidLogLevelError` and changes nothing."""
         self._chosen = self._effective = LogLevel.levelWithName(level)
 
     def toggle_debug(self) -> None:
@@ -169,7 +169,7 @@ class Logs:
         return "" if set(levels) == {self._configured} else " ".join(level.name for level in levels)
 
     def apply_level_overrides(self, levels: str) -> None:
-        """Apply the `level_overrides` of another process of this node."""
+        """Adopt the log level that was set at run time in another process of this node (its `level_overrides`)."""
         names = levels.split() or [self._configured.name] * 2
         self._chosen, self._effective = map(LogLevel.levelWithName, names)
 

@@ -129,7 +129,7 @@ def _file(path: Path) -> Handler:
 
 
 class RoundTrips(Protocol):
-    """The links to other nodes (`cluster.links.Links`)."""
+    """The source of the round-trip times to other nodes (`cluster.links.Links`)."""
 
     def round_trips(self) -> Mapping[str, Distribution]: ...
 
@@ -185,7 +185,7 @@ class Monitor:
         """Turns this process's reading into the whole node's. A node with several workers replaces this function."""
 
     def report(self) -> dict[str, Any]:
-        """Return this node's entry in the cluster status. It has a few kB."""
+        """Return this node's entry in the cluster status. Its size is a few kB."""
         status = dict(self._node.status())
         status.pop("pid", None)
         cluster = status.pop("cluster", None)
@@ -251,7 +251,7 @@ class Monitor:
         return stop_listening(port) if port else defer.succeed(None)
 
     def _on_metrics(self, request: HttpRequest, respond: Respond) -> None:
-        """Queue a request for the metrics. All queued requests share the next reading."""
+        """Queue a request for the metrics. The metrics are collected once for all queued requests."""
         self._scrapes.append((request.accept, respond))
         if len(self._scrapes) == 1:
             self._clock.call_later(max(0.0, self._read_at + _READ_INTERVAL_S - self._clock.now()), self._read)

@@ -249,7 +249,7 @@ LINK_HISTOGRAM: Final = Family(
 
 
 class Exposition:
-    """A prometheus-client collector for one `Reading`."""
+    """A prometheus-client collector that exports the metric values of one moment."""
 
     def __init__(self, reading: Reading) -> None:
         self._reading: Final = reading

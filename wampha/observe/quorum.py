@@ -7,7 +7,7 @@ from typing import Any
 
 
 def absent_nodes(status: Mapping[str, Any]) -> list[str]:
-    """Return the configured voters and the members that have no report in the status."""
+    """Return the configured voters and the members that have no entry in the cluster status."""
     reporting = {node["name"] for node in status["nodes"]}
     return sorted({*status.get("missing", ()), *status.get("voters", ())} - reporting)
 
@@ -18,7 +18,7 @@ def _linked(status: Mapping[str, Any]) -> set[str]:
 
 
 def joining_nodes(status: Mapping[str, Any]) -> set[str]:
-    """Return the absent nodes that are running. They are not members yet, so they were not queried."""
+    """Return the nodes that have a link but no entry in the status. They are not members yet, so were not queried."""
     return _linked(status).intersection(absent_nodes(status)).difference(status.get("missing", ()))
 
 

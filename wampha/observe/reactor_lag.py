@@ -29,7 +29,7 @@ _SOCKETS_MAX: Final = 8
 
 
 class ReactorLag:
-    """Statistics of one reactor's iterations since `watch`."""
+    """Statistics of a reactor's event-loop iterations since `watch` was called."""
 
     _log = Logger(namespace="wampha.observe")
 

@@ -1,4 +1,4 @@
-"""Keeps a node's recent cluster events for the dashboard: elections, stage changes, and members joining or leaving."""
+"""Keeps a node's recent events for the dashboard: elections, lifecycle changes, and members joining or leaving."""
 
 from __future__ import annotations
 

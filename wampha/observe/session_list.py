@@ -28,7 +28,7 @@ class SessionsOf(Question, frozen=True, tag="SessionsOf"):
 
 
 class Listed(msgspec.Struct, frozen=True, array_like=True):
-    """A session in the list. The optional fields are None if the row comes from the replicated table."""
+    """A session in the list. The optional fields are None if its home node did not supply them."""
 
     id: int
     realm: str
@@ -44,7 +44,7 @@ class Listed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ListedSessions(msgspec.Struct, frozen=True, array_like=True):
-    """A node's answer to `SessionsOf`."""
+    """A node's first matching sessions, and its number of all matches."""
 
     count: int
     sessions: list[Listed]
@@ -119,7 +119,7 @@ class SessionList:
         self._router.cluster_queries.ask(question, on_result, nodes=self._home_nodes())
 
     def _home_nodes(self) -> list[Owner]:
-        """Return the nodes to query. After a fence, the tables still list this node's old incarnation, so skip it."""
+        """Return the members to query. Skip this node's old incarnation, which the tables may list after fencing."""
         own = self._ledger.owner
         return [own, *(owner for owner in self._ledger.tables.up if owner.name != own.name)]
 

@@ -31,7 +31,7 @@ class SharedAnswers:
         self._cache: Final[dict[Hashable, tuple[float, HttpResponse]]] = {}  # (time, response), oldest first
 
     def ask(self, key: Hashable, build: Callable[[Callable[[dict[str, Any]], None]], None], respond: Respond) -> None:
-        """Respond with the JSON result for `key`.
+        """Respond with the JSON result of the query that `key` identifies.
 
         Unless the result is cached or in progress, call `build` with a callback for it. `build` may raise Unavailable.
         """

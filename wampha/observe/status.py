@@ -23,13 +23,13 @@ _PIECES_MAX: Final = 10  # snapshot pieces hashed per event-loop iteration, whic
 
 
 class StatusSource(Protocol):
-    """The node (`node.Node`)."""
+    """The node whose status is reported (`node.Node`)."""
 
     def status(self) -> Mapping[str, Any]: ...
 
 
 class MachineHolder(Protocol):
-    """A ledger. It may replace its state machine at any time."""
+    """A ledger, as the holder of the replicated tables. Its `machine` may be replaced at any time."""
 
     @property
     def machine(self) -> Machine: ...

@@ -106,7 +106,7 @@ class TopicList:
     def _add_subscribers(
         self, found: SearchResult[_RealmRow], callback: Callable[[dict[str, Any]], None], missing: tuple[str, ...] = ()
     ) -> None:
-        """Query the subscribers of the found topics. `missing` names the nodes that did not answer `PopularTopics`."""
+        """Query the found topics' subscribers. `missing` names the nodes that did not answer the search for them."""
         nodes = dict.fromkeys(owner for entry in found.rows for owner in entry.row.owners)
         question = SubscribersOf([(entry.realm, entry.row.id) for entry in found.rows])
         queries = self._router.cluster_queries
@@ -202,7 +202,7 @@ class ProcedureList:
 
 
 def _iter_rows(tables: Mapping[str, PatternIndex[Any]], realm: str | None) -> Iterator[_RealmRow]:
-    """Yield the rows of one realm or of all. Each realm's rows are copied when the iteration reaches that realm."""
+    """Yield the routes or registrations of one realm or of all. Each realm's are copied only when it is reached."""
     for name in list(tables) if realm is None else (realm,):
         for row in list(tables.get(name, ())):
             yield _RealmRow(name, row)

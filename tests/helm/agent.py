@@ -18,39 +18,39 @@ from tests.helm.store import PODS, SERVICES, Key, Object, Store, now, selects
 from tests.helm.volumes import Missing, Volumes, environment, expanded, names_of
 
 LOOK_S: Final = 0.1
-REFRESH_S: Final = 1.0  # how often mounted configuration is brought up to date; a kubelet takes up to a minute
-BACK_OFF_S: Final = 1.0  # before a container is started again
+REFRESH_S: Final = 1.0  # refresh interval of mounted configuration; a kubelet takes up to a minute
+BACK_OFF_S: Final = 1.0  # delay before a container restarts
 GRACE_S: Final = 30
 ENDED_WELL: Final = (0, 143)
-_FIRST_ADDRESS: Final = 10  # of the network's; each start of a pod takes the next
+_FIRST_ADDRESS: Final = 10  # first host number for pods; each pod start takes the next
 
 
 @dataclass
 class Stopped:
-    """How one container of a pod was ended by Kubernetes."""
+    """A record of Kubernetes stopping a pod's container."""
 
     pod: str
     told: float
     ended: float
     status: int
     grace_s: float
-    failed: bool  # since a probe failed, and not since the pod was deleted
+    failed: bool  # True if a failed probe caused the stop, False if the pod was deleted
 
     @property
     def by_itself(self) -> bool:
-        """Whether it ended in time and well."""
+        """Return True if the container exited cleanly within its grace period."""
         return self.status in ENDED_WELL and self.ended - self.told <= self.grace_s
 
 
 class Pod(threading.Thread):
-    """One pod, from the creation of its object until that is removed."""
+    """A pod, from the creation of its API object to its removal."""
 
     def __init__(self, agent: Agent, given: Object, address: str, folder: Path) -> None:
         super().__init__(name=given["metadata"]["name"], daemon=True)
         self.address: Final = address
         self.container: Container | None = None
         self.restarts = 0
-        self.ready_s: float | None = None  # from the start of its container until it was ready first
+        self.ready_s: float | None = None  # time from container start to first readiness
         self.failure: BaseException | None = None
         self._agent: Final = agent
         self._given: Final = given
@@ -59,10 +59,10 @@ class Pod(threading.Thread):
         self._uid: Final[str] = given["metadata"]["uid"]
         self._volumes: Final = Volumes(agent.store, given, folder)
         self._refreshed = 0.0
-        self._pid = 0  # of the container's first process, when podman was last asked
+        self._pid = 0  # the container's main process, as podman last reported it
 
     def run(self) -> None:
-        """Live."""
+        """Start the pod, supervise it, and remove it once it is deleted."""
         try:
             if self._start():
                 self._live()
@@ -71,13 +71,12 @@ class Pod(threading.Thread):
             self.failure = failure
 
     def logs(self) -> str:
-        """What its container has written."""
         return self.container.logs() if self.container else ""
 
     # ---- the beginning
 
     def _start(self) -> bool:
-        """Whether it came so far before it was deleted."""
+        """Start the container. Return False if the pod was deleted first."""
         while not self._deleted():
             try:
                 self._volumes.make()
@@ -175,7 +174,7 @@ class Pod(threading.Thread):
                 yield name, Probe(self._main[name], inside, passes=name == "livenessProbe")
 
     def _ask(self, probes: dict[str, Probe]) -> bool:
-        """Ask those whose turn it is; whether the container has started by its own word."""
+        """Run the probes that are due. Return False while the startup probe has not passed."""
         startup = probes.get("startupProbe")
         if startup is not None and not startup.passes:
             startup.ask()
@@ -186,7 +185,7 @@ class Pod(threading.Thread):
         return True
 
     def _ended(self) -> bool:
-        """The container ended by itself: start it again, if it is to run always; else tell how it ended."""
+        """Handle a container exit: restart it and return True if the policy says so, or report the final status."""
         assert self.container is not None
         status = self.container.state()["ExitCode"]
         policy = self._spec.get("restartPolicy", "Always")
@@ -222,14 +221,14 @@ class Pod(threading.Thread):
         return found is None or found["metadata"]["uid"] != self._uid or "deletionTimestamp" in found["metadata"]
 
     def _kill_failed(self) -> None:
-        """A probe says that the container is lost: end it, however it takes that, and start it again."""
+        """Stop and restart the container after a failed probe, whatever its exit status."""
         own = self._main.get("livenessProbe", {}).get("terminationGracePeriodSeconds", self._grace_s)
         self._report("Running", ready=False, reason="a probe failed")
         self._end_container(own, failed=True)
         self._again()
 
     def _end_container(self, grace_s: float, *, failed: bool = False) -> None:
-        """The hook, then SIGTERM, then SIGKILL when the grace is over."""
+        """Run the preStop hook, send SIGTERM, and send SIGKILL after the grace period."""
         assert self.container is not None
         told = time.monotonic()
         hook = self._main.get("lifecycle", {}).get("preStop")
@@ -274,7 +273,7 @@ class Pod(threading.Thread):
 
 
 def _set_status(found: Object, status: Object) -> None:
-    """Set it, unless nothing but the times would change."""
+    """Set the pod's status, unless only timestamps would change."""
 
     def essence(given: Object) -> str:
         bare = [{**each, "lastTransitionTime": ""} for each in given.get("conditions", [])]
@@ -285,8 +284,10 @@ def _set_status(found: Object, status: Object) -> None:
 
 
 def hardware_address(address: str) -> str:
-    """That of a pod: it stays when its container is started again, as a pod's network does. Else others send for half a
-    minute to the one that they remember."""
+    """Derive a pod's MAC address from its IP address, so that it survives a container restart.
+
+    Otherwise other pods would send to the cached old MAC address for half a minute.
+    """
     return ":".join(["02", "00", *(f"{int(part):02x}" for part in address.split("."))])
 
 
@@ -304,7 +305,7 @@ class Agent:
         self.network: Final = network
         self.pods: Final[dict[str, Pod]] = {}  # by uid
         self.stopped: Final[list[Stopped]] = []
-        self._logs: Final[list[tuple[str, str]]] = []  # (pod, log) of those that are no more
+        self._logs: Final[list[tuple[str, str]]] = []  # (pod, log) of removed pods
         self._addresses: Final = itertools.count(_FIRST_ADDRESS)
         self._folder: Final = tempfile.TemporaryDirectory()
         self._ending: Final = threading.Event()
@@ -325,16 +326,16 @@ class Agent:
         return [pod for pod in self.pods.values() if pod.name == name][-1]
 
     def keep_log(self, pod: str, log: str) -> None:
-        """Remember what a pod has written that is no more."""
+        """Keep the log of a removed pod."""
         self._logs.append((pod, log))
 
     def all_logs(self) -> list[tuple[str, str]]:
-        """What all pods have ever written."""
+        """Return the logs of all current and removed pods."""
         living = [(pod.name, pod.logs()) for pod in self.pods.values() if pod.is_alive()]
         return self._logs + living
 
     def check(self) -> None:
-        """Raise what went wrong in a pod's thread."""
+        """Re-raise any exception from a pod's thread."""
         for pod in self.pods.values():
             if pod.failure:
                 raise pod.failure

@@ -20,7 +20,7 @@ from tests.helm.store import Key, Object, Store
 
 
 class Kind(NamedTuple):
-    """One kind of object."""
+    """A Kubernetes resource type."""
 
     plural: str
     kind: str
@@ -62,33 +62,33 @@ _LOOK_S: Final = 0.2
 
 
 class Place(NamedTuple):
-    """What a path names."""
+    """The parts of a request path."""
 
     group: str
     version: str
     kind: Kind
     namespace: str
     name: str
-    part: str  # status, scale, log, or nothing
+    part: str  # the subresource: status, scale, log, or empty
 
     @property
     def api(self) -> str:
-        """As objects write it."""
+        """Return the `apiVersion` string."""
         return f"{self.group}/{self.version}" if self.group else self.version
 
     @property
     def key(self) -> Key:
-        """Of the object."""
+        """Return the object's key in the store."""
         return Key(self.group, self.kind.plural, self.namespace, self.name)
 
 
 def root_of(group: str, version: str) -> str:
-    """The path below which the objects of a group stand."""
+    """Return the path prefix of an API group."""
     return f"/apis/{group}/{version}" if group else f"/api/{version}"
 
 
 def place_of(path: str) -> Place | None:
-    """What a path names, if it is of a known kind."""
+    """Parse a request path. Return None for an unknown kind."""
     for (group, version), kinds in KINDS.items():
         below = path.removeprefix(root_of(group, version) + "/")
         if below == path:
@@ -116,7 +116,7 @@ class ApiServer:
     """Use as a context manager; `url` is where clients go."""
 
     def __init__(self, store: Store, logs: Callable[[str, str], str]) -> None:
-        """`logs(namespace, pod)` gives what a pod has written."""
+        """`logs(namespace, pod)` returns a pod's log."""
         handler = type("Handler", (_Handler,), {"store": store, "logs_of": staticmethod(logs)})
         self._server: Final = ThreadingHTTPServer(("127.0.0.1", 0), handler)
         self._server.daemon_threads = True
@@ -138,10 +138,10 @@ class _Handler(BaseHTTPRequestHandler):
     logs_of: Callable[[str, str], str]
 
     def log_message(self, *_: object) -> None:
-        """Quiet."""
+        """Suppress the request log."""
 
     def do_GET(self) -> None:
-        """Discovery, one object, many, or a watch."""
+        """Serve discovery, a single object, a list or a watch."""
         url = urlsplit(self.path)
         asked = {name: values[0] for name, values in parse_qs(url.query).items()}
         known = _discovery(url.path)
@@ -179,7 +179,7 @@ class _Handler(BaseHTTPRequestHandler):
             self._answer(200, given if "dryRun" in asked else self.store.replace(place.key, given))
 
     def do_PATCH(self) -> None:
-        """Apply, or merge."""
+        """Run a server-side apply or a merge patch."""
         place, given, asked = self._read()
         if place is None:
             return
@@ -194,7 +194,7 @@ class _Handler(BaseHTTPRequestHandler):
             self._refuse(415, "UnsupportedMediaType", f"this toy does not know {kind}")
 
     def do_DELETE(self) -> None:
-        """Remove; a pod is only asked to end, and is removed by who runs it."""
+        """Delete an object. A pod is only marked as terminating; the agent removes it."""
         place, _, _ = self._read()
         if place is None:
             return
@@ -215,7 +215,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _found(self, place: Place) -> Object | None:
         found = self.store.get(place.key)
-        if found is None and place.kind.kind == "Namespace":  # every namespace is there
+        if found is None and place.kind.kind == "Namespace":  # every namespace exists
             return {"kind": "Namespace", "apiVersion": "v1", "metadata": {"name": place.name}}
         return found
 
@@ -261,7 +261,7 @@ class _Handler(BaseHTTPRequestHandler):
                     self.wfile.flush()
                 self.wfile.write(b"0\r\n\r\n")
             except OSError:
-                self.close_connection = True  # the client has seen enough
+                self.close_connection = True  # the client ended the watch
 
     def _answer(self, code: int, about: Object) -> None:
         self._send(code, "application/json", json.dumps(about).encode())
@@ -299,7 +299,7 @@ def _patch(found: Object, given: Object) -> None:
 
 
 def _discovery(path: str) -> Any:
-    """What the server tells of itself, or None if `path` is about something else."""
+    """Return the discovery document for `path`, or None if it is not a discovery path."""
     if path in FIXED:
         return FIXED[path]
     if path == "/apis":
@@ -337,7 +337,7 @@ def _resources(group: str, version: str, kinds: tuple[Kind, ...]) -> Object:
 
 
 def _openapi(group: str, version: str, kinds: tuple[Kind, ...]) -> Object:
-    """Enough for clients to see that the server checks fields itself; else they ask for all descriptions."""
+    """Return just enough OpenAPI to claim server-side field validation. Otherwise clients fetch all schemas."""
     parameters = [{"name": name, "in": "query", "schema": {"type": "string"}} for name in _PARAMETERS]
     return {
         "openapi": "3.0.0",

@@ -20,12 +20,12 @@ from tests.support.wampclient import Session
 
 _CHUNK: Final = 1 << 16
 _DIAL_S: Final = 3.0
-_OTHER_HALF_S: Final = 10.0  # what one side may still send when the other has ended; who vanished never ends
+_OTHER_HALF_S: Final = 10.0  # timeout for a half-closed connection, since a vanished peer never closes
 
 
 @dataclass(frozen=True)
 class Target:
-    """Where a connection may go: the name is for those who ask `Balancer.target_of`."""
+    """A backend. `Balancer.target_of` returns its name."""
 
     name: str
     address: str
@@ -36,13 +36,13 @@ class Balancer:
     """Use as a context manager; `port` is where clients connect."""
 
     def __init__(self, host: Host, targets: Callable[[], Sequence[Target]]) -> None:
-        """`host` is where targets are reached from; `targets()` tells at any time, in another thread, what they are."""
+        """Connect to targets from `host`. Another thread calls `targets()` to get the current ones."""
         self._host: Final = host
         self._targets: Final = targets
         self._turns: Final = itertools.count()
         self._went: Final[dict[int, str]] = {}  # the client's port -> name of the target
-        self._open: Final[set[int]] = set()  # ports of clients whose connection, or that to the target, is open
-        self._listening: Final = socket.create_server(("127.0.0.1", 0), backlog=512)  # here, not inside
+        self._open: Final[set[int]] = set()  # client ports whose client side or target side is open
+        self._listening: Final = socket.create_server(("127.0.0.1", 0), backlog=512)  # outside the namespace
         self._listening.setblocking(False)
         self.port: Final[int] = self._listening.getsockname()[1]
         self._loop: Final = asyncio.new_event_loop()
@@ -59,7 +59,7 @@ class Balancer:
         self._listening.close()
 
     def session(self, transport: str = "rawsocket", serializer: str = "json", realm: str = "realm1") -> Session:
-        """A new session, wherever it comes to be."""
+        """Open a session on the next target."""
         return Session(self.port, transport, serializer, realm)
 
     def target_of(self, session: Session) -> str:
@@ -67,11 +67,11 @@ class Balancer:
         return self._went[session.connection.socket.getsockname()[1]]
 
     def is_over(self, port: int) -> bool:
-        """Whether a connection from this port has come to a target, and is closed there, too."""
+        """Return True if the connection from this port reached a target and is closed on both sides."""
         return port in self._went and port not in self._open
 
     def _run(self) -> None:
-        with self._host.inside():  # sockets that this thread makes belong there
+        with self._host.inside():  # this thread's sockets belong to the namespace
             self._spawn(self._accept())
             self._loop.run_forever()
         self._loop.close()
@@ -122,5 +122,5 @@ class Balancer:
     async def _copy(self, source: socket.socket, target: socket.socket) -> None:
         while data := await self._loop.sock_recv(source, _CHUNK):
             await self._loop.sock_sendall(target, data)
-        # Only this half: to close a socket with input unread resets the connection, which its target did not do.
+        # Half-close only: closing a socket with unread input would send a reset that the target never sent.
         target.shutdown(socket.SHUT_WR)

@@ -17,21 +17,18 @@ RELEASE, NAMESPACE = "router", "infra"
 
 
 class Refused(Exception):
-    """Helm does not install the chart with these values; the message is what a user would read."""
+    """Helm rejects the values. The message is the one that a user would see."""
 
 
 def lint(values: dict[str, Any]) -> list[str]:
-    """What `helm lint --strict` says, less the advice to have an icon."""
+    """Return the findings of `helm lint --strict`, except the advice to add an icon."""
     report = helm_python.lint(CHART, values, strict=True, namespace=NAMESPACE)
     said = [str(each["error"]) for each in report["messages"] if "icon is recommended" not in each["error"]]
     return [*said, *report["errors"]]
 
 
 def render(values: dict[str, Any], *, url: str | None = None) -> list[Object]:
-    """The objects that the chart makes of values, as `helm template` shows them; with `url` what a cluster would get.
-
-    Raises Refused.
-    """
+    """Render the chart like `helm template`, or against the cluster at `url`. Raises Refused."""
     return _objects(_manifests(values, url))
 
 
@@ -41,7 +38,7 @@ def _objects(manifests: dict[str, str]) -> list[Object]:
 
 
 def render_within(folder: Path, values: dict[str, Any], *aliases: str) -> list[Object]:
-    """The objects of a chart whose own values.yaml is `values` and which has this one as a dependency, once per alias.
+    """Render a parent chart with `values` as its values.yaml. It depends on this chart once per alias.
 
     Raises Refused.
     """
@@ -55,7 +52,7 @@ def render_within(folder: Path, values: dict[str, Any], *aliases: str) -> list[O
 
 
 def notes(values: dict[str, Any]) -> str:
-    """What a user reads after an installation."""
+    """Return the notes that Helm prints after an installation."""
     (text,) = [text for name, text in _manifests(values, None).items() if name.endswith("NOTES.txt")]
     return text
 

@@ -29,13 +29,13 @@ SERVICES: Final = (*NODES, "balancer", "prometheus")
 BALANCER, PROMETHEUS = 8080, 9090
 PAGES: Final = {"node-0": 9181, "node-1": 9182, "node-2": 9183}
 PATIENCE_S: Final = 90.0
-PAUSE_MAX_S: Final = 5.0  # between two calls that are answered, for a client whose node has died
+PAUSE_MAX_S: Final = 5.0  # longest gap between answered calls for a client whose node died
 EVERY_S: Final = 0.05
 Docker = Callable[..., str]
 
 
 class Caller:
-    """A client that calls all the time, through the balancer, and comes back when its node is gone."""
+    """A client that calls continuously through the load balancer, and reconnects when its node dies."""
 
     def __init__(self) -> None:
         self.answered = 0
@@ -44,7 +44,7 @@ class Caller:
         self._over: Final = threading.Event()
 
     def run(self) -> None:
-        """Call until the end."""
+        """Make calls until `stop` is called."""
         last: float | None = None
         while not self._over.is_set():
             with contextlib.suppress(OSError, ConnectionEndedError), Session(BALANCER, "rawsocket") as session:
@@ -58,12 +58,11 @@ class Caller:
             self._over.wait(EVERY_S)
 
     def stop(self) -> None:
-        """Let `run` end."""
         self._over.set()
 
 
 def play(docker: Docker, inside: Callable[[], Any], tell: Callable[[str], None]) -> None:
-    """Everything in turn; AssertionError when something is not as the documentation says."""
+    """Run all steps. Raise AssertionError if the behaviour differs from the documentation."""
     docker("compose", "up", "--build", "--wait", *SERVICES)
     tell("docker compose up --build --wait")
     with inside():
@@ -88,7 +87,7 @@ def play(docker: Docker, inside: Callable[[], Any], tell: Callable[[str], None])
 
 @contextlib.contextmanager
 def calling(count: int) -> Iterator[list[Caller]]:
-    """So many clients that call meanwhile."""
+    """Keep `count` clients calling during the block."""
     callers = [Caller() for _ in range(count)]
     threads = [threading.Thread(target=caller.run) for caller in callers]
     for thread in threads:
@@ -133,14 +132,13 @@ def _alerts() -> list[Any]:
 
 
 def local(*arguments: str) -> str:
-    """`docker` of this machine."""
+    """Run this machine's `docker`."""
     ran = subprocess.run(["docker", *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
     assert ran.returncode == 0, f"docker {' '.join(arguments)}:\n{ran.stdout}{ran.stderr[-4000:]}"
     return ran.stdout
 
 
 def main() -> int:
-    """Print what happens."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--engine", type=Path, help="make and use an engine of its own in this folder")
     folder = parser.parse_args().engine

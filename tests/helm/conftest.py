@@ -11,13 +11,13 @@ import pytest
 from tests.helm.containers import Network, alone, why_impossible
 from tests.helm.images import build
 
-# At its import jsonschema would compile 38 grammars for three seconds, for formats that nobody checks here.
+# On import, jsonschema would spend three seconds compiling 38 grammars for formats that these tests do not check.
 sys.modules.setdefault("rfc3987_syntax", None)  # type: ignore[arg-type]
 
 
 @pytest.fixture(scope="module")
 def containers() -> Iterator[None]:
-    """This module runs containers: skip it with the reason where it cannot; in CI that is a failure."""
+    """Skip the module if containers cannot run here. In CI, fail instead."""
     reason = why_impossible()
     if reason is not None and os.environ.get("CI"):
         pytest.fail(f"CI must run containers, but {reason}")

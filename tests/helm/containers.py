@@ -25,8 +25,8 @@ from tests.chaos.namespaces import PREFIX, Host, clear_away, run
 from tests.chaos.namespaces import why_impossible as why_no_namespaces
 
 TOOLS: Final = ("podman", "runc", "conmon", "mmdebstrap", "iptables")
-NETAVARK: Final = Path("/usr/lib/podman")  # where netavark and aardvark-dns stand
-LABEL: Final = "wampha.test"  # of every container that these tests make
+NETAVARK: Final = Path("/usr/lib/podman")  # contains netavark and aardvark-dns
+LABEL: Final = "wampha.test"  # marks every container of these tests
 START_S: Final = 60.0
 _NAME_SERVICE: Final = Path("/run/containers/networks/aardvark-dns/aardvark.pid")
 _SETTINGS: Final = Path(__file__).with_name("containers.conf")
@@ -36,7 +36,7 @@ _numbers: Final = itertools.count()
 
 
 def why_impossible() -> str | None:
-    """What keeps containers from running here, as a sentence; None if nothing does."""
+    """Return the reason why containers cannot run here, or None if they can."""
     if (reason := why_no_namespaces()) is not None:
         return reason
     for tool in TOOLS:
@@ -49,7 +49,7 @@ def why_impossible() -> str | None:
 
 
 def podman(*arguments: str | Path, check: bool = True) -> str:
-    """Run podman and give what it printed; raises AssertionError with its complaint."""
+    """Run podman and return its output. Raises AssertionError with podman's error message."""
     ran = subprocess.run(
         ["podman", *map(str, arguments)],
         env={**os.environ, "CONTAINERS_CONF": str(_SETTINGS)},
@@ -65,7 +65,7 @@ def podman(*arguments: str | Path, check: bool = True) -> str:
 
 @dataclass(frozen=True)
 class Ended:
-    """What a container left that ended by itself."""
+    """The result of a container that ran to completion."""
 
     status: int
     output: str
@@ -99,7 +99,7 @@ def run_once(image: str, *arguments: str) -> Ended:
 
 @contextlib.contextmanager
 def alone() -> Iterator[None]:
-    """Wait until nobody else runs containers, and clear away what a run has left that was killed."""
+    """Wait for exclusive use of podman, and remove the leftovers of a killed run."""
     with _LOCK.open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         left = podman("ps", "--all", "--quiet", "--filter", f"label={LABEL}").split()
@@ -108,7 +108,8 @@ def alone() -> Iterator[None]:
         for name in podman("network", "ls", "--quiet", "--filter", f"name={PREFIX}").split():
             podman("network", "rm", "--force", name)
         clear_away()
-        # Of a network that ended with its namespace: it would answer for the next one, which has the same addresses.
+        # Remove stale DNS records of a deleted network. They would answer for the next one, which has the same
+        # addresses.
         for names in _NAME_SERVICE.parent.glob(f"{PREFIX}*"):
             names.unlink()
         if not podman("ps", "--quiet"):
@@ -117,9 +118,9 @@ def alone() -> Iterator[None]:
 
 
 def _end_name_service() -> None:
-    """End what serves the names of no container: in a network that is no more it would serve no other either.
+    """Stop a leftover container DNS server, which cannot serve new networks once its own is gone.
 
-    There is one for all networks of the machine, in the namespace of the first one.
+    All networks of the machine share one server, which runs in the namespace of the first network.
     """
     pid = _name_service()
     if pid is not None:
@@ -127,7 +128,7 @@ def _end_name_service() -> None:
 
 
 def _name_service() -> int | None:
-    """The process that serves the names of containers, if there is one."""
+    """Return the pid of the container DNS server, or None."""
     with contextlib.suppress(OSError, ValueError):
         pid = int(_NAME_SERVICE.read_text())
         if Path(f"/proc/{pid}/comm").read_text().startswith("aardvark"):
@@ -136,7 +137,7 @@ def _name_service() -> int | None:
 
 
 def _require_names() -> None:
-    """Say it now if containers that are not of these tests have the name service in another network."""
+    """Fail early if unrelated containers keep the DNS server in another network."""
     foreign = set(podman("ps", "--quiet").split()) - set(podman("ps", "--quiet", "--filter", f"label={LABEL}").split())
     assert not foreign or _name_service() is None, (
         f"podman runs other containers with names of their own ({', '.join(sorted(foreign))}): there is one name "
@@ -152,27 +153,26 @@ class Container:
         self._network: Final = network
 
     def podman(self, *arguments: str, check: bool = True) -> str:
-        """Run podman where this container's network is."""
+        """Run podman in the container's network namespace."""
         return self._network.podman(*arguments, check=check)
 
     def inspect(self) -> dict[str, Any]:
-        """What podman knows of it."""
+        """Return the output of `podman inspect`."""
         found: list[dict[str, Any]] = json.loads(self.podman("inspect", "--type", "container", self.name))
         return found[0]
 
     def state(self) -> dict[str, Any]:
-        """Whether it runs, and how it ended."""
+        """Return podman's `State` object, which includes the exit status."""
         state: dict[str, Any] = self.inspect()["State"]
         return state
 
     def address(self) -> str:
-        """Its address now; empty while it does not run."""
+        """Return the current IP address, or an empty string if the container is not running."""
         networks = self.inspect()["NetworkSettings"]["Networks"]
         address: str = networks[self._network.name]["IPAddress"]
         return address
 
     def logs(self) -> str:
-        """All that it has written."""
         ran = subprocess.run(
             ["podman", "logs", self.name],
             env={**os.environ, "CONTAINERS_CONF": str(_SETTINGS)},
@@ -184,11 +184,11 @@ class Container:
         return ran.stdout
 
     def exec(self, *command: str, check: bool = True) -> str:
-        """Run a command in it and give what it printed."""
+        """Run a command in the container and return its output."""
         return self.podman("exec", self.name, *command, check=check)
 
     def exec_status(self, *command: str, timeout_s: float) -> int | None:
-        """Run a command in it and give its exit status; None if that takes too long."""
+        """Run a command in the container and return its exit status, or None on timeout."""
         with self._network.host.inside(), contextlib.suppress(subprocess.TimeoutExpired):
             ran = subprocess.run(
                 ["podman", "exec", self.name, *command],
@@ -202,40 +202,40 @@ class Container:
         return None
 
     def reach(self, address: str, port: int, timeout_s: float) -> socket.socket:
-        """A connection to it, or to another one of its network."""
+        """Connect to an address in the container's network."""
         with self._network.host.inside():
             return socket.create_connection((address, port), timeout_s)
 
     def start(self) -> None:
-        """Start it again after it ended."""
+        """Restart the stopped container."""
         self.podman("start", self.name)
 
     def kill(self, signal: str = "KILL") -> None:
-        """Send a signal to its first process."""
+        """Send a signal to the container's main process."""
         self.podman("kill", "--signal", signal, self.name)
 
     def stop(self, grace_s: int) -> int:
-        """SIGTERM, and SIGKILL after the grace; gives the exit status."""
+        """Send SIGTERM, then SIGKILL after the grace period. Return the exit status."""
         self.podman("stop", "--time", str(grace_s), self.name)
         status: int = self.state()["ExitCode"]
         return status
 
     def wait(self) -> int:
-        """Wait until it has ended; gives the exit status."""
+        """Wait for the container to exit, and return its exit status."""
         return int(self.podman("wait", self.name))
 
     def remove(self) -> None:
-        """End it at once and forget it."""
+        """Kill and remove the container."""
         self.podman("rm", "--force", "--time", "0", "--volumes", self.name, check=False)
 
     def resident_bytes(self) -> int:
-        """Memory of its first process."""
+        """Return the resident memory of the container's main process."""
         pages = int(Path(f"/proc/{self.state()['Pid']}/statm").read_text().split()[1])
         return pages * os.sysconf("SC_PAGE_SIZE")
 
 
 class Network:
-    """A bridge with a name server, in a namespace of its own. Use as a context manager: it clears up."""
+    """A bridge with a DNS server, in a separate namespace. Use as a context manager."""
 
     def __init__(self) -> None:
         _require_names()
@@ -243,7 +243,7 @@ class Network:
         run("ip", "netns", "add", self.name)
         run("ip", "-n", self.name, "link", "set", "lo", "up")
         self.host: Final = Host(self.name, "", "")
-        self._bridge = ""  # the name of its interface, which is there with the first container
+        self._bridge = ""  # interface name; the bridge appears with the first container
         self.podman("network", "create", "--subnet", f"{_SUBNET}.0/24", "--internal", self.name)
 
     def __enter__(self) -> Network:
@@ -263,7 +263,7 @@ class Network:
             return podman(*arguments, check=check)
 
     def address(self, number: int) -> str:
-        """An address of this network: 1 is its name server's, others may be given to containers."""
+        """Return an address of this network. Number 1 is the DNS server; the others are for containers."""
         assert 0 < number < 255, "this network has no more addresses"
         return f"{_SUBNET}.{number}"
 
@@ -280,10 +280,10 @@ class Network:
         return Container(self, name)
 
     def _keep_address_of_bridge(self) -> None:
-        """Give the bridge the hardware address that it has.
+        """Pin the bridge's current MAC address.
 
-        Else it has the lowest of its containers', another one when that container ends; and what the others send to
-        the balancer and to the name server is lost until they ask for the new one.
+        By default a bridge takes the lowest MAC address of its containers, which changes when that container stops.
+        Packets to the load balancer and DNS server are then lost until the senders refresh their ARP caches.
         """
         if not self._bridge:
             self._bridge = json.loads(self.podman("network", "inspect", self.name))[0]["network_interface"]
@@ -292,7 +292,7 @@ class Network:
 
 
 def clear_namespace(name: str) -> None:
-    """End what is left in a namespace, and the namespace."""
+    """Kill the processes left in a namespace, and delete it."""
     for pid in run("ip", "netns", "pids", name).split():
         with contextlib.suppress(ProcessLookupError):
             os.kill(int(pid), 9)

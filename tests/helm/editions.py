@@ -13,8 +13,8 @@ from typing import Any, Final
 from tests.helm.charts import CHART
 from tests.helm.images import ROOT, build
 
-NEEDS: Final = ("Dockerfile", "packaging/image", "helm/wampha/Chart.yaml")  # of a commit that can be installed
-SAME_CODE: Final = "0.0.1"  # what the image says that it is where no earlier commit is at hand
+NEEDS: Final = ("Dockerfile", "packaging/image", "helm/wampha/Chart.yaml")  # an installable commit must have these
+SAME_CODE: Final = "0.0.1"  # version label of the image that replaces an unavailable earlier commit
 _LOOK_BACK: Final = 200  # commits
 
 
@@ -31,7 +31,7 @@ class Edition:
     chart: Path
 
     def values(self) -> dict[str, Any]:
-        """Values of the chart: the image, and a drain that does not take long."""
+        """Return chart values that select this image and a short drain period."""
         repository, tag = self.image.rsplit(":", 1)
         drain = {"spread_s": 3.0, "answer_s": 1, "deadline_s": 20}
         return {
@@ -43,13 +43,13 @@ class Edition:
 
 
 def of_working_tree() -> Edition:
-    """What this checkout would release."""
+    """Build the edition of the working tree."""
     return Edition("the working tree", build(), CHART)
 
 
 @contextmanager
 def earlier(revision: str | None) -> Iterator[Edition]:
-    """A commit's own image and chart; without a commit: the same code as here, under another number.
+    """Yield a commit's image and chart, or without a commit the current code under another version number.
 
     Raises NotThere.
     """
@@ -77,7 +77,7 @@ def _about(revision: str) -> str:
 
 
 def commit_before() -> str | None:
-    """The newest commit on the first line of history whose router is not the one here; None if this clone has none."""
+    """Return the newest first-parent commit whose router differs from this one, or None if the clone has none."""
     try:
         commits = _git("rev-list", "--first-parent", f"--max-count={_LOOK_BACK}", "HEAD").split()
         return next((commit for commit in commits if _git("diff", "--name-only", commit, "--", "wampha")), None)

@@ -25,8 +25,8 @@ PROJECT: Final = "/work"  # where the engine sees the checkout
 _SUITE: Final = "trixie"
 _PACKAGES: Final = "docker.io,docker-cli,docker-compose,docker-buildx,iptables,ca-certificates"
 _START_S: Final = 60.0
-_CERTIFICATES: Final = "/etc/ssl/certs/ca-certificates.crt"  # of this machine, for pip
-# What stands in for an image: Debian's suite and package, and what the real one sets.
+_CERTIFICATES: Final = "/etc/ssl/certs/ca-certificates.crt"  # the host's CA certificates, for pip
+# Substitute images: the Debian suite and package, and the settings of the real image.
 STAND_INS: Final = {
     "haproxy:3.0-alpine": (
         "trixie",
@@ -45,7 +45,7 @@ STAND_INS: Final = {
     ),
     "python:3.11-slim-bookworm": ("bookworm", "python3-venv,ca-certificates", ()),
 }
-# The root of the engine becomes the root of its mount namespace: what it starts is looked up from there.
+# Make the engine's tree the root of its mount namespace, because the engine looks up programs from there.
 _ENTER: Final = """
 mount --bind "$1" "$1"; cd "$1"
 mount -t proc proc proc; mount --rbind /sys sys; mount --rbind /dev dev
@@ -57,7 +57,7 @@ exec dockerd --log-level=warn --storage-driver=overlay2
 
 
 class Engine:
-    """A running engine; a context manager. What was made in `folder` is used again the next time."""
+    """A running Docker engine. Use as a context manager. Later runs reuse the files in `folder`."""
 
     def __init__(self, folder: Path) -> None:
         for tool in ("mmdebstrap", "slirp4netns", "nsenter"):
@@ -94,7 +94,7 @@ class Engine:
         return (self._folder / "log").read_text(errors="replace")
 
     def docker(self, *arguments: str, stdin: Path | None = None, check: bool = True) -> str:
-        """Run `docker`, in the checkout, and give what it printed; AssertionError with its complaint."""
+        """Run `docker` in the checkout and return its output. Raises AssertionError with docker's error message."""
         enter = ["nsenter", "--mount", "--root", "--net", f"--target={self._engine.pid}"]
         with self._input(stdin) as source:
             ran = subprocess.run(
@@ -108,7 +108,7 @@ class Engine:
         return ran.stdout.strip()
 
     def stand_in(self, tag: str) -> None:
-        """Make the image that stands in for that of a registry, if it is not there."""
+        """Build the substitute for a registry image, unless it exists."""
         if self.docker("images", "--quiet", tag):
             return
         suite, packages, sets = STAND_INS[tag]

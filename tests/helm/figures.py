@@ -10,7 +10,7 @@ from typing import Final
 from tests.helm.images import compressed_bytes, unpacked_bytes
 from tests.helm.load import Step
 
-# Step and what of it was timed -> what that is.
+# (step, measurement) -> description
 STEPS: Final = {
     ("install", "ready"): "`helm install --wait`, three voters with mutual TLS, images there, `minReadySeconds: 2`",
     ("helm test", "done"): "`helm test`",
@@ -28,15 +28,15 @@ STEPS: Final = {
 
 @dataclass
 class Measured:
-    """What no step has."""
+    """Measurements that belong to no single step."""
 
     ready_s: float = 0.0  # the slowest of three nodes that were started together
     memory_bytes: int = 0  # of the largest of three idle nodes
-    gaps_s: list[float] = field(default_factory=list)  # of clients, from the end of a session to the next
+    gaps_s: list[float] = field(default_factory=list)  # time from the end of a client's session to its next one
 
 
 def table(image: str, steps: Sequence[Step], measured: Measured) -> Iterator[str]:
-    """The lines; what was done twice counts as it went the last time."""
+    """Yield the table's lines. A repeated step shows its last result."""
     yield f"measured at load {os.getloadavg()[2]:.0f} on {os.cpu_count()} cores"
     yield "| what | figure |"
     yield "| --- | --- |"

@@ -41,13 +41,13 @@ CONTEXT: Final = (
 )
 _PACKAGES: Final = "python3-venv,ca-certificates"
 _SUITE: Final = "bookworm"
-_EPOCH: Final = 1_700_000_000  # the time of every file that goes into a build
-_CERTIFICATES: Final = Path("/etc/ssl/certs")  # of this machine, for pip
-_KEPT: Final = 12  # images of earlier builds
+_EPOCH: Final = 1_700_000_000  # modification time of all files in a build
+_CERTIFICATES: Final = Path("/etc/ssl/certs")  # the host's CA certificates, for pip
+_KEPT: Final = 12  # number of earlier images to keep
 
 
 def base() -> str:
-    """The image that stands in for the official Python; made in half a minute if it is not there."""
+    """Return the substitute for the official Python image. Building it the first time takes half a minute."""
     recipe = hashlib.sha256(f"{_SUITE} {_PACKAGES}".encode()).hexdigest()[:12]
     tag = f"localhost/wampha-test-python:{recipe}"
     if not exists(tag):
@@ -61,9 +61,9 @@ def base() -> str:
 
 
 def build(*, revision: str | None = None, version: str | None = None, target: str | None = None) -> str:
-    """The tag of an image of the working tree, or of a commit; `version` replaces what it says of itself.
+    """Build an image of the working tree or of a commit, and return its tag.
 
-    `target`: another one than the last of the Dockerfile.
+    `version` overrides the image's version. `target` selects a Dockerfile stage other than the last.
     """
     with _context(revision, version) as folder:
         tag = f"{IMAGE}:{_digest(folder, base())}" + (f"-{target}" if target else "")
@@ -74,12 +74,11 @@ def build(*, revision: str | None = None, version: str | None = None, target: st
 
 
 def exists(tag: str) -> bool:
-    """Whether there is such an image."""
     return bool(podman("images", "--quiet", tag))
 
 
 def compressed_bytes(tag: str) -> int:
-    """How many bytes the image is when it travels: all layers, gzip -6."""
+    """Return the image's download size: all layers, compressed with gzip -6."""
     with tempfile.TemporaryDirectory() as folder:
         archive = Path(folder) / "image.tar"
         podman("save", "--quiet", "--output", archive, tag)
@@ -90,13 +89,13 @@ def compressed_bytes(tag: str) -> int:
 
 
 def unpacked_bytes(tag: str) -> int:
-    """How many bytes its layers are on a disk."""
+    """Return the size of the image's layers on disk."""
     return int(podman("image", "inspect", "--format", "{{.Size}}", tag))
 
 
 @contextmanager
 def _context(revision: str | None, version: str | None) -> Iterator[Path]:
-    """A folder with what the Dockerfile may copy, and nothing else."""
+    """Yield a directory with only the files that the Dockerfile may copy."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         if revision is None:
@@ -135,7 +134,7 @@ def _digest(folder: Path, base_tag: str) -> str:
 
 
 def _build(folder: Path, tag: str, target: str | None) -> None:
-    """Build with the network and the certificates of this machine, for pip; they get into no layer."""
+    """Build with the host's network and CA certificates, which pip needs. The certificates end up in no layer."""
     settings = folder / "pip.conf"
     settings.write_text("[global]\ncert = /etc/ssl/certs/ca-certificates.crt\ndisable-pip-version-check = true\n")
     version = re.findall(r'__version__ = "(.*)"', (folder / "wampha" / "__init__.py").read_text())[0]
@@ -157,7 +156,7 @@ def _forget_old() -> None:
 
 
 def main() -> None:
-    """Build, and say how large it is."""
+    """Build the image and print its size."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--revision", help="a commit; default: the working tree")
     with alone():

@@ -36,16 +36,16 @@ VOTERS: Final = tuple(f"{FULL}-{ordinal}" for ordinal in range(3))
 QUORUM: Final = 2
 CLIENTS: Final = 12
 WAIT_S: Final = 150.0
-SETTLE_S: Final = 2.0  # load between two steps
+SETTLE_S: Final = 2.0  # time under load between two steps
 CUT_S: Final = 10.0
 _LOOK_S: Final = 0.1
 _ERROR: Final = re.compile(r'"level": "(error|critical)"')
-# What a node may log when others vanish without a word.
+# Errors that a node may log when a peer vanishes without notice.
 _EXPECTED: Final = ("is declared dead", "Connection refused")
 
 
 class Life:
-    """One release and what is done to it; `steps` and `problems` are the outcome."""
+    """The life cycle of one release. `steps` and `problems` hold the results."""
 
     def __init__(self, kubernetes: Kubernetes, release: Release, tell: Callable[[str], None]) -> None:
         self.steps: Final[list[Step]] = []
@@ -61,7 +61,7 @@ class Life:
 
     @contextmanager
     def under_load(self) -> Iterator[None]:
-        """Clients work meanwhile; at the end it is judged what they saw."""
+        """Run clients during the block, then check their guarantees."""
         self._service = self._kubernetes.service(FULL, "wamp")
         self._crowd = Crowd(self._service, CLIENTS)
         with self._crowd.running():
@@ -75,7 +75,7 @@ class Life:
 
     @contextmanager
     def step(self, name: str, about: str = "", *, loaded: bool = True) -> Iterator[Step]:
-        """One thing that is done, `about` what edition, with a look at the voters all the while."""
+        """Run one step on the edition `about`, and monitor the voters throughout."""
         step = Step(name, time.monotonic(), ready_min=len(VOTERS))
         self.steps.append(step)
         over = threading.Event()
@@ -125,13 +125,13 @@ class Life:
         eventually(lambda: self._kubernetes.ready() >= set(VOTERS), WAIT_S, "all voters are ready", self.logs)
 
     def write_logs(self, folder: Path) -> None:
-        """What each pod has written, one file a pod."""
+        """Write each pod's log to its own file."""
         folder.mkdir(parents=True, exist_ok=True)
         for number, (name, log) in enumerate(self._kubernetes.agent.all_logs()):
             (folder / f"{number:02}-{name}.log").write_text(log)
 
     def logs(self) -> str:
-        """The end of what each pod has written, and why others could not be run."""
+        """Return the tail of each pod's log, and the errors of pods that could not run."""
         agent = self._kubernetes.agent
         failed = [f"---- {pod.name} could not be run: {pod.failure}" for pod in agent.pods.values() if pod.failure]
         return "\n".join([*failed, *(f"---- {name}\n{log[-3000:]}" for name, log in agent.all_logs())])
@@ -153,7 +153,7 @@ class Life:
             self._timed(step, "done", self._release.test)
 
     def upgrade(self, edition: Edition) -> None:
-        """`helm upgrade` to another image by its own chart: every pod is replaced, one after the other."""
+        """Run `helm upgrade` to another image and its chart. This replaces the pods one by one."""
         self._edition, self._values = edition, edition.values()
         before = len(self._kubernetes.agent.stopped)
         with self.step("upgrade", f"to {edition.name}") as step:
@@ -162,7 +162,7 @@ class Life:
         self._replaced("upgrade", before, len(VOTERS))
 
     def change_configuration(self) -> None:
-        """`helm upgrade` with one more realm: clients can join it at each node, and no pod is replaced for it."""
+        """Add a realm with `helm upgrade`. Every node must serve it, and no pod may be replaced."""
         self._values = copy.deepcopy(self._values)
         everything = {"call": True, "register": True, "publish": True, "subscribe": True}
         roles = [{"name": "anonymous", "permissions": [{"uri": "*", "allow": everything}]}]
@@ -188,7 +188,6 @@ class Life:
         return attempt
 
     def delete_leader(self) -> None:
-        """The leader's pod is deleted."""
         leader = self.leader()
         with self.step("the leader's pod is deleted") as step:
             uid = self._uid(leader)
@@ -199,7 +198,7 @@ class Life:
             self._timed(step, "ready", self._whole)
 
     def hang(self) -> None:
-        """A pod's process stands still until its liveness probe has it killed."""
+        """Freeze a pod's process until its liveness probe fails and it is killed."""
         name = max(set(VOTERS) - {self.leader()}, key=self._crowd.clients_at)
         pod = self._kubernetes.running(name)
         assert pod.container is not None
@@ -214,7 +213,7 @@ class Life:
             self._timed(step, "ready", self._whole)
 
     def part(self) -> None:
-        """The leader is cut off from the other pods, and comes back."""
+        """Partition the leader from the other pods, then heal the partition."""
         name = self.leader()
         with self.step("the leader is cut off") as step:
             step.hurt[name] = time.monotonic()
@@ -227,7 +226,7 @@ class Life:
             self._timed(step, "ready", self._whole)
 
     def scale_observers(self) -> None:
-        """Observers: none, two, to which clients come, none."""
+        """Scale the observers from zero to two, move clients to them, and scale back to zero."""
         before = len(self._kubernetes.agent.stopped)
         with self.step("two observers come") as step:
             self._timed(step, "done", lambda: self._apply({**self._values, "observers": {"replicas": 2}}))
@@ -242,7 +241,7 @@ class Life:
         self._replaced("observers come and go", before, 2)
 
     def rollback(self, edition: Edition) -> None:
-        """`helm rollback` to the first revision, which was that edition's."""
+        """Run `helm rollback` to the first revision, which installed `edition`."""
         before = len(self._kubernetes.agent.stopped)
         with self.step("rollback") as step:
             self._timed(step, "done", lambda: self._release.rollback(1))
@@ -257,7 +256,7 @@ class Life:
     # ---- what is seen
 
     def leader(self) -> str:
-        """Who leads, by what a node says."""
+        """Return the leader's name, as a node reports it."""
 
         def named() -> Any:
             return self._kubernetes.status(VOTERS[0]).get("leader")
@@ -266,14 +265,14 @@ class Life:
         return found
 
     def measure(self) -> None:
-        """Tell how soon the voters were ready, and what memory their processes have."""
+        """Record the voters' time to readiness and their memory use."""
         pods = [self._kubernetes.running(name) for name in VOTERS]
         ready_s = self.measured.ready_s = max(pod.ready_s or 0.0 for pod in pods)
         memory = self.measured.memory_bytes = max(pod.container.resident_bytes() for pod in pods if pod.container)
         self._tell(f"  from a container's start until it is ready: {ready_s:.1f} s; memory: {memory / 1e6:.0f} MB")
 
     def check_logs(self) -> None:
-        """No pod has written an error that nobody caused."""
+        """Check that no pod logged an unexpected error."""
         for name, log in self._kubernetes.agent.all_logs():
             errors = [*error_lines(log), *(line for line in log.splitlines() if _ERROR.search(line))]
             bad = [line for line in errors if not any(each in line for each in _EXPECTED)]
@@ -294,7 +293,7 @@ class Life:
 
 
 def live(life: Life, first: Edition, second: Edition, *, short: bool) -> None:
-    """The whole life of a release, or a short one."""
+    """Run the full or the short life cycle of a release."""
     life.install(first)
     life.measure()
     life.test()
@@ -317,7 +316,7 @@ def live(life: Life, first: Edition, second: Edition, *, short: bool) -> None:
 
 
 def run(*, short: bool, commit: str | None, tell: Callable[[str], None], logs: Path | None = None) -> list[str]:
-    """Build the images, live, and give what was wrong; without a commit the upgrade is one to the same code."""
+    """Build the images, run the life cycle, and return the problems. Without a commit, upgrade to the same code."""
     with ExitStack() as stack:
         first, second = stack.enter_context(earlier(commit)), of_working_tree()
         kubernetes = stack.enter_context(Kubernetes())
@@ -345,7 +344,7 @@ def _sentence() -> Iterator[None]:
 
 
 def main() -> int:
-    """Print what happens; the status is 1 if anything was wrong."""
+    """Run the life cycle and print its progress. Return 1 if there were problems."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--short", action="store_true", help="only what CI does")
     parser.add_argument(

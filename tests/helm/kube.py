@@ -25,11 +25,11 @@ from tests.helm.workloads import StatefulSets
 NAMESPACE: Final = "test"
 MONITORING_PORT: Final = 9180
 ANSWER_S: Final = 5.0
-LAG_S: Final = 0.5  # how long new connections still go to a pod that was told to end: rules take time to spread
+LAG_S: Final = 0.5  # simulated delay before a Service stops routing to a terminating pod
 
 
 class Kubernetes:
-    """Use as a context manager: it ends whatever runs."""
+    """The toy cluster. Use as a context manager, which stops all pods on exit."""
 
     def __init__(self) -> None:
         self.store: Final = Store()
@@ -37,7 +37,7 @@ class Kubernetes:
         self.network: Network
         self.agent: Agent
         self.url: str
-        self._told_to_end: Final[dict[str, float]] = {}  # uid of a pod -> when that was first seen
+        self._told_to_end: Final[dict[str, float]] = {}  # pod uid -> when it was first seen terminating
 
     def __enter__(self) -> Self:
         with ExitStack() as stack:
@@ -54,21 +54,24 @@ class Kubernetes:
     # ---- what there is
 
     def pods(self, **labels: str) -> list[Object]:
-        """The pods with these labels (`_` and `__` stand for `-` and `/`), by name; raises what went wrong in one."""
+        """Return the pods with these labels, sorted by name. Re-raises a pod's failure.
+
+        In label names, `_` stands for `-` and `__` for `/`.
+        """
         self.agent.check()
         wanted = {name.replace("__", "/").replace("_", "-"): value for name, value in labels.items()}
         return [pod for pod in self.store.list(*PODS) if not wanted or selects(wanted, pod)]
 
     def ready(self) -> set[str]:
-        """The names of the pods that are ready and stay."""
+        """Return the names of the pods that are ready and not terminating."""
         return {name_of(pod) for pod in self.pods() if is_ready(pod) and not ends(pod)}
 
     def running(self, name: str) -> Pod:
-        """A pod as the agent runs it."""
+        """Return the agent's `Pod` with this name."""
         return self.agent.pod(name)
 
     def service(self, name: str, port: str) -> Balancer:
-        """A port of this machine that leads to a port of a Service; it ends with this cluster."""
+        """Forward a local port to a port of a Service, until this cluster stops."""
         return self._stack.enter_context(Balancer(self.network.host, lambda: self._targets(name, port)))
 
     def _targets(self, name: str, port: str) -> Sequence[Target]:
@@ -91,7 +94,7 @@ class Kubernetes:
         return is_ready(pod) and time.monotonic() - since < LAG_S
 
     def status(self, name: str) -> dict[str, Any]:
-        """What a node tells of itself and the others at its monitoring port."""
+        """Fetch a node's cluster status from its monitoring port."""
         pod = self.running(name)
         assert pod.container is not None
         connection = http.client.HTTPConnection(pod.address)
@@ -104,33 +107,32 @@ class Kubernetes:
     # ---- what is done to it
 
     def delete_pod(self, name: str) -> None:
-        """As `kubectl delete pod` without waiting."""
+        """Delete a pod like `kubectl delete pod`, without waiting."""
         assert self.store.delete(Key(*PODS, NAMESPACE, name), graceful=True), name
 
     def scale(self, name: str, replicas: int) -> None:
-        """What an autoscaler does to a StatefulSet."""
+        """Set a StatefulSet's replica count, as an autoscaler does."""
         key = Key(*STATEFUL_SETS, NAMESPACE, name)
         assert self.store.update(key, lambda found: found["spec"].update(replicas=replicas)), name
 
     def part(self, address: str) -> None:
-        """From now on nothing passes between a pod and other pods; the node's own probes still reach it."""
+        """Drop all traffic between a pod and the other pods. Probes still reach it."""
         rules = "\n".join(f"ip {way} {address} drop" for way in ("saddr", "daddr"))
         text = f"table bridge parted {{\nchain forward {{\ntype filter hook forward priority 0;\n{rules}\n}}\n}}\n"
         run("ip", "netns", "exec", self.network.name, "nft", "-f", "-", stdin=text)
 
     def heal(self) -> None:
-        """Undo that."""
+        """End the partition."""
         run("ip", "netns", "exec", self.network.name, "nft", "delete", "table", "bridge", "parted")
 
 
 def name_of(about: Object) -> str:
-    """The name of an object."""
     name: str = about["metadata"]["name"]
     return name
 
 
 def ends(pod: Object) -> bool:
-    """Whether it was told to end."""
+    """Return True if the pod is terminating."""
     return "deletionTimestamp" in pod["metadata"]
 
 

@@ -20,15 +20,15 @@ from tests.support.nodes import eventually
 from tests.support.wampclient import CALL, ERROR, AnsweredError, Session
 
 SHUTDOWN: Final = "wamp.close.system_shutdown"
-MOMENT_S: Final = 1.0  # what was on its way when a session began or ended is nobody's promise
-DEATH_S: Final = 10.0  # a node that nobody reaches is given up after 4 s
+MOMENT_S: Final = 1.0  # no guarantees apply this close to the start or end of a session
+DEATH_S: Final = 10.0  # an unreachable node is declared dead after 4 s
 AGAIN_S: Final = 0.2
 AGAIN_WITHIN_S: Final = 30.0
 _PERIOD_S: Final = 0.2
 
 
 class Through:
-    """The way of one client through a Service; `name` is the pod of its last session."""
+    """One client's route through a Service. `name` is the pod of its latest session."""
 
     def __init__(self, service: Balancer) -> None:
         self.name = ""
@@ -42,7 +42,7 @@ class Through:
 
 
 class ServiceClient(Client):
-    """A client that also remembers when its calls failed, and whose they were."""
+    """A client that also records the time and error of each failed call."""
 
     def __init__(self, number: int, service: Balancer, clients: int) -> None:
         way: list[Any] = [Through(service)]
@@ -52,7 +52,7 @@ class ServiceClient(Client):
         self.refusals: Final[list[tuple[float, str]]] = []
 
     def _settle(self, session: Session) -> None:
-        """A procedure may still be offered by this client's former session, on a node that nobody reaches."""
+        """Subscribe and register. Retry while the client's old session on an unreachable node holds the procedure."""
         session.subscribe(TOPIC)
         deadline = time.monotonic() + DEATH_S
         while True:
@@ -73,26 +73,26 @@ class ServiceClient(Client):
 
 @dataclass
 class Step:
-    """One thing that was done, and to which pods it was done without asking them."""
+    """One step of the life cycle, and the pods that it disrupted without warning."""
 
     name: str
     begin: float
     end: float = 0.0
-    hurt: dict[str, float] = field(default_factory=dict)  # pod -> since when
-    ready_min: int = 0  # voters that were ready, at the worst moment
+    hurt: dict[str, float] = field(default_factory=dict)  # pod -> time of its disruption
+    ready_min: int = 0  # lowest number of ready voters
     problems: list[str] = field(default_factory=list)
-    seconds: dict[str, float] = field(default_factory=dict)  # figures, by what they are of
+    seconds: dict[str, float] = field(default_factory=dict)  # durations by label
 
 
 class Crowd:
-    """Clients of one Service. Use `running()` around what is done."""
+    """The clients of one Service. Wrap the cluster operations in `running()`."""
 
     def __init__(self, service: Balancer, clients: int) -> None:
         self.clients: Final = [ServiceClient(number, service, clients) for number in range(clients)]
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """They come, and go in the end."""
+        """Start the clients, and stop them after the block."""
         for client in self.clients:
             client.start()
         try:
@@ -114,22 +114,22 @@ class Crowd:
         return [gap for client in self.clients for gap in client.gaps_s[1:]]
 
     def settled(self) -> bool:
-        """Whether all have a session that lives."""
+        """Return True if every client has an open session."""
         return all(client.lives and client.lives[-1].began and not client.lives[-1].ended for client in self.clients)
 
     def come_again(self) -> None:
-        """Let each leave and come to another pod, one after the other."""
+        """Reconnect the clients one by one."""
         for client in self.clients:
             lives = len(client.lives)
             client.leave()
             eventually(lambda: len(client.lives) > lives and self.settled(), AGAIN_WITHIN_S, f"{client.number} is back")  # noqa: B023
 
     def clients_at(self, pod: str) -> int:
-        """How many have their session there."""
+        """Count the clients whose session is on this pod."""
         return sum(client.lives[-1].node == pod for client in self.clients)
 
     def problems(self, steps: Sequence[Step], stopped: Sequence[Stopped]) -> list[str]:
-        """What must not be: see the functions below."""
+        """Return all violations that the checks below find."""
         found = [f"client {client.number}: {each}" for client in self.clients for each in client.problems]
         hurt = _hurt_lives(self.lives, steps)
         for life in self.lives:
@@ -146,7 +146,7 @@ class Crowd:
         return list(counts.values())
 
     def report(self) -> Iterator[str]:
-        """Lines for people."""
+        """Yield a human-readable summary."""
         gaps = sorted(self.gaps_s) or [0.0]
         yield f"sessions: {len(self.lives)}; events heard: {sum(len(life.heard) for life in self.lives)}"
         refusals = Counter(answer.split()[0] for client in self.clients for _, answer in client.refusals)
@@ -157,7 +157,7 @@ class Crowd:
 
 
 def _hurt_lives(lives: Sequence[Life], steps: Sequence[Step]) -> dict[int, float]:
-    """By identity of the life: since when its pod was hurt, if that was what ended it."""
+    """Map `id(life)` to the time when its pod was disrupted, for each session that a disruption ended."""
     found = {}
     for life in lives:
         for step in steps:
@@ -165,12 +165,12 @@ def _hurt_lives(lives: Sequence[Life], steps: Sequence[Step]) -> dict[int, float
             if since is not None and life.began < since <= life.ended <= step.end + MOMENT_S:
                 found[id(life)] = since
             elif since is not None and since <= life.began <= life.ended <= step.end and not life.at_the_end:
-                found[id(life)] = life.began  # it came to a pod that nobody knew yet to be hurt
+                found[id(life)] = life.began  # it connected before the disruption was detected
     return found
 
 
 def _stop_of(life: Life, stopped: Sequence[Stopped]) -> Stopped | None:
-    """The stop of its pod that ended it."""
+    """Return the pod stop that ended this session, if any."""
     for stop in stopped:
         if stop.pod == life.node and stop.told <= life.ended <= stop.ended + MOMENT_S:
             return stop
@@ -178,7 +178,7 @@ def _stop_of(life: Life, stopped: Sequence[Stopped]) -> Stopped | None:
 
 
 def _interrupted(life: Life, hurt: dict[int, float], stopped: Sequence[Stopped]) -> Iterator[str]:
-    """A session ends with its pod, which sends it away if it was asked to stop; with no other pod."""
+    """Check that a session ends only with its own pod, and gets GOODBYE if the pod stops gracefully."""
     if life.at_the_end or id(life) in hurt:
         return
     if _stop_of(life, stopped) is None:
@@ -188,7 +188,7 @@ def _interrupted(life: Life, hurt: dict[int, float], stopped: Sequence[Stopped])
 
 
 def _interrupted_twice(lives: Sequence[Life], stopped: Sequence[Stopped], hurt: dict[int, float]) -> list[str]:
-    """One pod's end interrupts a client once."""
+    """Check that one pod stop interrupts a client at most once."""
     counts: dict[tuple[int, int], int] = defaultdict(int)
     for life in lives:
         stop = _stop_of(life, stopped)
@@ -202,7 +202,7 @@ def _interrupted_twice(lives: Sequence[Life], stopped: Sequence[Stopped], hurt: 
 
 
 def _missed(life: Life, crowd: Crowd, hurt: dict[int, float]) -> Iterator[str]:
-    """What was acknowledged to a session that stayed reaches every other that stayed."""
+    """Check that a session receives every publication that was acknowledged while it was connected."""
     heard = set(life.heard)
     until = hurt.get(id(life), life.ended) - MOMENT_S
     for other in crowd.lives:
@@ -217,9 +217,9 @@ def _missed(life: Life, crowd: Crowd, hurt: dict[int, float]) -> Iterator[str]:
 
 
 def _refused(clients: Sequence[ServiceClient], hurt: dict[int, float]) -> list[str]:
-    """A call is refused only around a moment in which its callee was on its way: else what was registered is served.
+    """Check that calls fail only while the callee or caller reconnects.
 
-    Whose pod is hurt, caller or callee, is owed nothing from then on.
+    The guarantee ends when the pod of either one is disrupted.
     """
 
     def steady(life: Life, moment: float, settled_s: float) -> bool:

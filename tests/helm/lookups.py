@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 
 from tests.helm.pods import Object
 
-OLDEST: Final = "v1.30.0"  # that the chart allows
-# By group and version: plural, kind, namespaced.
+OLDEST: Final = "v1.30.0"  # oldest version that the chart allows
+# Group and version -> (plural, kind) of each resource.
 RESOURCES: Final[dict[str, list[tuple[str, str]]]] = {
     "v1": [
         ("pods", "Pod"),
@@ -33,7 +33,7 @@ RESOURCES: Final[dict[str, list[tuple[str, str]]]] = {
 def cluster(
     objects: list[Object], namespace: str, kubernetes: str = OLDEST, *, further: tuple[str, ...] = ()
 ) -> Iterator[str]:
-    """Run one of that version that has these objects in the namespace, and further APIs; yields its URL."""
+    """Serve `objects` in `namespace` as this Kubernetes version, with any `further` APIs. Yield the URL."""
     plurals = {kind: plural for kinds in RESOURCES.values() for plural, kind in kinds}
     found = {
         f"{_root(each['apiVersion'])}/namespaces/{namespace}/{plurals[each['kind']]}/{each['metadata']['name']}": each
@@ -55,7 +55,7 @@ def cluster(
 
 
 class _Server(ThreadingHTTPServer):
-    request_queue_size = 64  # Helm asks for all groups at once; whoever finds no place waits for seconds
+    request_queue_size = 64  # Helm requests all groups at once; a full backlog delays it by seconds
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -86,7 +86,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(content)
 
     def log_message(self, *_: Any) -> None:
-        """Say nothing."""
+        """Suppress the request log."""
 
 
 def _root(version: str) -> str:
@@ -118,7 +118,7 @@ def _discovery(kubernetes: str, resources: dict[str, list[tuple[str, str]]]) -> 
         }
         for version, kinds in resources.items()
     }
-    # Helm leaves it to the server to know an object's fields if every PATCH says that the server does.
+    # Helm leaves field validation to the server if every PATCH operation advertises it.
     validating = {
         f"/openapi/v3{_root(version)}": {
             "openapi": "3.0.0",

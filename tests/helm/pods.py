@@ -24,7 +24,7 @@ def of_kind(objects: list[Object], kind: str) -> list[Object]:
 
 
 def environment(container: Object, pod: str, secrets: dict[tuple[str, str], str]) -> dict[str, str]:
-    """The variables of a container in the pod of that name; `$(NAME)` stands for a variable further up."""
+    """Return a container's environment in the named pod. `$(NAME)` expands to an earlier variable."""
     given: dict[str, str] = {}
     for entry in container["env"]:
         source = entry.get("valueFrom", {})
@@ -40,7 +40,7 @@ def environment(container: Object, pod: str, secrets: dict[tuple[str, str], str]
 
 
 def lay_out(objects: list[Object], template: Object, folder: Path, foreign: dict[str, dict[str, bytes]]) -> None:
-    """Write the files of a pod's volumes below `folder`; `foreign` are secrets that others have made."""
+    """Write the files of a pod's volumes below `folder`. `foreign` holds secrets that the chart does not create."""
     (container,) = [each for each in template["spec"]["containers"] if each["name"] == "wampha"]
     volumes = {each["name"]: each for each in template["spec"]["volumes"]}
     for mount in container["volumeMounts"]:

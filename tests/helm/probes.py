@@ -17,19 +17,19 @@ _GOOD: Final = range(200, 400)
 
 @dataclass
 class Inside:
-    """A running container as probes reach it."""
+    """A running container, as the target of probes."""
 
     container: Container
     address: str
     ports: dict[str, int]
 
     def port(self, given: int | str) -> int:
-        """A port by its name, or as a number."""
+        """Resolve a port name or number."""
         return given if isinstance(given, int) else self.ports[given]
 
 
 def succeeds(handler: Object, inside: Inside, timeout_s: float) -> bool:
-    """Do once what a probe or hook says, and tell whether it went well."""
+    """Run a probe or hook once. Return True if it succeeds."""
     if "exec" in handler:
         return inside.container.exec_status(*handler["exec"]["command"], timeout_s=timeout_s) == 0
     if "sleep" in handler:
@@ -47,7 +47,7 @@ def succeeds(handler: Object, inside: Inside, timeout_s: float) -> bool:
 def _get(given: Object, inside: Inside, timeout_s: float) -> int:
     plain = inside.container.reach(inside.address, inside.port(given["port"]), timeout_s)
     connected: socket.socket = plain
-    if given.get("scheme") == "HTTPS":  # a kubelet does not look at certificates either
+    if given.get("scheme") == "HTTPS":  # a kubelet does not verify certificates either
         context = ssl.create_default_context()
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         connected = context.wrap_socket(plain)
@@ -64,17 +64,17 @@ class Probe:
     """One probe of one container, with its thresholds."""
 
     def __init__(self, spec: Object, inside: Inside, *, passes: bool) -> None:
-        """`passes` is what holds until it was asked often enough."""
+        """`passes` is the initial state, which holds until a threshold is reached."""
         self.passes = passes
-        self.failed = False  # as often in a row as its threshold says
+        self.failed = False  # True once `failureThreshold` is reached
         self._spec: Final = spec
         self._inside: Final = inside
         self._due = time.monotonic() + spec.get("initialDelaySeconds", 0)
         self._last = False
-        self._row = 0  # how often in a row the answer was `_last`
+        self._row = 0  # number of consecutive results equal to `_last`
 
     def ask(self) -> None:
-        """Ask if it is time to."""
+        """Run the probe if it is due."""
         if time.monotonic() < self._due:
             return
         self._due = time.monotonic() + self._spec.get("periodSeconds", 10)

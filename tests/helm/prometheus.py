@@ -28,7 +28,7 @@ def need_promtool() -> None:
 
 
 def promtool(*arguments: str | Path) -> str:
-    """Run it; what it says, if it ends with 0. Raises AssertionError otherwise."""
+    """Run promtool and return its output. Raises AssertionError if it fails."""
     assert PROMTOOL, "promtool is missing; on Debian: make promtool"
     ran = subprocess.run([PROMTOOL, *map(str, arguments)], capture_output=True, text=True, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr
@@ -36,14 +36,14 @@ def promtool(*arguments: str | Path) -> str:
 
 
 def check_rules(rules: dict[str, Any], folder: Path) -> None:
-    """Rules are well-formed."""
+    """Check that the rules are well-formed."""
     file = folder / "rules.json"
     file.write_text(json.dumps(rules))
     promtool("check", "rules", file)
 
 
 def check_alerts(rules: dict[str, Any], tests: list[dict[str, Any]], folder: Path) -> None:
-    """What `promtool test rules` finds: series that are made up, and the alerts that they fire."""
+    """Run `promtool test rules`. `tests` holds synthetic series and the alerts that they must fire."""
     (folder / "rules.json").write_text(json.dumps(rules))
     file = folder / "tests.json"
     file.write_text(json.dumps({"rule_files": ["rules.json"], "evaluation_interval": "15s", "tests": tests}))
@@ -51,10 +51,10 @@ def check_alerts(rules: dict[str, Any], tests: list[dict[str, Any]], folder: Pat
 
 
 def check_alarms(scraped: dict[str, str | None], expected: dict[str, list[Labels]], folder: Path) -> None:
-    """Nodes that answer this at /metrics (None: nothing) for a quarter of an hour fire these alerts.
+    """Check the alerts that fire if nodes serve `scraped` at /metrics for 15 minutes. None means no response.
 
-    `expected`: by alert the labels `instance`, `peer` and so on of each one that fires; an alert that is not in it may
-    fire or not.
+    `expected` maps each alert to the labels (`instance`, `peer`, ...) of its firing instances. Other alerts are not
+    checked.
     """
     rules = yaml.safe_load(ALERTS.read_text().replace("JOB", "wampha").replace("NODES", str(len(scraped))))
     series = [each for node, text in scraped.items() for each in _constant(node, text)]

@@ -20,7 +20,7 @@ class Release:
     def __init__(self, kubernetes: Kubernetes) -> None:
         self.revision = 0  # the newest one
         self._kubernetes: Final = kubernetes
-        # Helm's storage is its own memory: as secrets it would send them in a form that the toy does not read.
+        # Use in-memory storage: Helm would send its Secrets in an encoding that the toy API server cannot read.
         self._config: Final = helm_python.Config(
             namespace=NAMESPACE, kube_apiserver=kubernetes.url, storage_driver="memory"
         )
@@ -37,7 +37,7 @@ class Release:
         self._config.install(chart, RELEASE, values, wait="watcher", timeout=WAIT_S)
 
     def upgrade(self, chart: Path, values: dict[str, Any]) -> None:
-        """`helm upgrade --wait`, with these values and no former ones."""
+        """Run `helm upgrade --wait` with only these values; earlier ones are not reused."""
         self.revision += 1
         self._config.upgrade(chart, RELEASE, values, reset_values=True, wait="watcher", timeout=WAIT_S)
 
@@ -51,6 +51,6 @@ class Release:
         self._config.test(RELEASE, timeout=WAIT_S)
 
     def uninstall(self) -> None:
-        """`helm uninstall --wait`, and until the last pod has ended."""
+        """Run `helm uninstall --wait`, and wait until the last pod has stopped."""
         self._config.uninstall(RELEASE, wait="watcher", timeout=WAIT_S)
         eventually(lambda: not self._kubernetes.pods(), WAIT_S, "all pods have ended")

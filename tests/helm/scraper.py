@@ -32,7 +32,7 @@ def need_prometheus() -> None:
 
 
 def hurried(rules: dict[str, Any], times: float) -> dict[str, Any]:
-    """The same rules, but what must hold `for` a while must hold for a shorter one; at least a second."""
+    """Return the rules with each `for` duration divided by `times`, but at least one second."""
 
     def shorter(rule: dict[str, Any]) -> dict[str, Any]:
         found = re.fullmatch(r"(\d+)([smh])", rule.get("for", ""))
@@ -44,12 +44,12 @@ def hurried(rules: dict[str, Any], times: float) -> dict[str, Any]:
 
 
 class Prometheus:
-    """The process; a context manager. It looks at its targets and its rules once in `interval_s`."""
+    """A Prometheus process that scrapes and evaluates every `interval_s`. Use as a context manager."""
 
     def __init__(
         self, folder: Path, job: str, targets: Mapping[str, int], rules: dict[str, Any], interval_s: int
     ) -> None:
-        """`targets`: what `instance` is to be, and its port of loopback."""
+        """`targets` maps each `instance` label to a loopback port."""
         assert PROGRAM, "prometheus is missing; on Debian: make promtool"
         folder.mkdir()
         (self._port,) = free_ports(1)
@@ -88,7 +88,7 @@ class Prometheus:
         self._process.wait(START_S)
 
     def log(self) -> str:
-        """What it has written: warnings and errors."""
+        """Return Prometheus' warnings and errors."""
         return (self._folder / "log").read_text()
 
     def _ready(self) -> bool:
@@ -104,22 +104,22 @@ class Prometheus:
         return answer.json["data"]
 
     def ask(self, query: str) -> list[tuple[dict[str, str], float]]:
-        """The series of a query now: labels, value."""
+        """Run an instant query, and return the labels and value of each series."""
         found = self._get("query", query=query)
         assert found["resultType"] == "vector", query
         return [(each["metric"], float(each["value"][1])) for each in found["result"]]
 
     def label_values(self, label: str, series: str) -> list[str]:
-        """What Grafana's variables ask for."""
+        """Return a label's values, as Grafana's variables query them."""
         values: list[str] = self._get(f"label/{label}/values", **{"match[]": series})
         return values
 
     def rules(self) -> dict[str, dict[str, Any]]:
-        """The alerting rules by name, with how they fare."""
+        """Return the alerting rules and their state, by name."""
         return {rule["name"]: rule for group in self._get("rules")["groups"] for rule in group["rules"]}
 
     def firing(self) -> set[tuple[str, str]]:
-        """The alerts that fire: their names, and at which node (empty: the cluster's)."""
+        """Return the firing alerts as (name, instance). The instance is empty for cluster-wide alerts."""
         return {
             (alert["labels"]["alertname"], alert["labels"].get("instance", ""))
             for alert in self._get("alerts")["alerts"]

@@ -18,7 +18,7 @@ Object = dict[str, Any]
 
 @dataclass(frozen=True)
 class Key:
-    """Where an object stands."""
+    """The address of an object in the store."""
 
     group: str
     plural: str
@@ -32,7 +32,7 @@ STATEFUL_SETS: Final = ("apps", "statefulsets")
 
 
 class Watch:
-    """Events about objects that match, in order."""
+    """An ordered queue of events about matching objects."""
 
     def __init__(self, matches: Callable[[Key, Object], bool]) -> None:
         self.matches: Final = matches
@@ -40,11 +40,11 @@ class Watch:
 
 
 class Store:
-    """All objects. What it gives is the caller's own copy; what it is given it keeps as it is then."""
+    """All objects of the cluster. Reads and writes copy them, so callers share no state with the store."""
 
     def __init__(self) -> None:
         self._objects: Final[dict[Key, Object]] = {}
-        self._applied: Final[dict[Key, Object]] = {}  # what was last applied, to know what an applier gave up
+        self._applied: Final[dict[Key, Object]] = {}  # last applied version, to detect removed fields
         self._watches: Final[list[Watch]] = []
         self._versions: Final = itertools.count(1)
         self._lock: Final = threading.RLock()
@@ -53,12 +53,11 @@ class Store:
     # ---- reading
 
     def get(self, key: Key) -> Object | None:
-        """An object, or None."""
         with self._lock:
             return _copy(self._objects.get(key))
 
     def list(self, group: str, plural: str, matches: Callable[[Key, Object], bool] = lambda *_: True) -> list[Object]:
-        """The objects of a kind that match, by name."""
+        """Return the matching objects of a kind, sorted by name."""
         with self._lock:
             found = [
                 (key.namespace, key.name, _copy(found))
@@ -71,7 +70,7 @@ class Store:
     def watching(
         self, matches: Callable[[Key, Object], bool], *, initial: Callable[[Object], Object] | None
     ) -> Iterator[Watch]:
-        """A watch; with `initial` it begins with all that there is, and then `initial` of nothing as a mark."""
+        """Yield a watch. With `initial`, it starts with all matching objects and a bookmark that `initial` builds."""
         watch = Watch(matches)
         with self._lock:
             if initial is not None:
@@ -94,15 +93,15 @@ class Store:
             return None if key in self._objects else self._put(key, given)
 
     def replace(self, key: Key, given: Object) -> Object:
-        """Put an object in the place of what there is; its status stays unless it brings one."""
+        """Replace an object. Keep its old status unless the new object has one."""
         with self._lock:
             old = self._objects.get(key, {})
             return self._put(key, {**given, "status": given.get("status") or old.get("status", {})})
 
     def apply(self, key: Key, given: Object) -> tuple[Object, bool]:
-        """Server-side apply by the one applier that there is; gives the object, and whether it is new.
+        """Run a server-side apply for a single field manager. Return the object, and True if it is new.
 
-        What was applied before and is not any more is removed; what others have set stays.
+        Fields that only the previous apply had are removed. Fields that others set stay.
         """
         with self._lock:
             old, last = self._objects.get(key), self._applied.get(key, {})
@@ -119,7 +118,7 @@ class Store:
             return found if found == self._objects[key] else self._put(key, found)
 
     def delete(self, key: Key, *, graceful: bool = False) -> Object | None:
-        """Remove an object; if `graceful`, only mark it, for whoever runs it to end and remove it."""
+        """Remove an object. If `graceful`, only mark it; the agent then stops and removes it."""
         with self._lock:
             if key not in self._objects:
                 return None
@@ -164,7 +163,7 @@ def _copy(value: Any) -> Any:
 
 
 def _merged(old: Object, last: Object, new: Object) -> Object:
-    """`old` without what was in `last` and is not in `new`, and with `new`; lists are one value."""
+    """Merge `new` into `old`, and drop the fields that `last` had but `new` lacks. Lists are replaced whole."""
     result = {name: value for name, value in old.items() if name in new or name not in last}
     for name, value in new.items():
         before = result.get(name)
@@ -177,18 +176,17 @@ def _merged(old: Object, last: Object, new: Object) -> Object:
 
 
 def now() -> str:
-    """The time as Kubernetes writes it."""
+    """Return the current time in Kubernetes' format."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
 
 
 def selects(selector: Object | None, about: Object) -> bool:
-    """Whether labels, or `matchLabels`, choose an object; an empty selector chooses nothing."""
+    """Return True if the labels or `matchLabels` select the object. An empty selector selects nothing."""
     wanted = (selector or {}).get("matchLabels", selector) or {}
     labels = about["metadata"].get("labels") or {}
     return bool(wanted) and all(labels.get(name) == value for name, value in wanted.items())
 
 
 def is_ready(pod: Object) -> bool:
-    """Whether a pod's condition Ready is true."""
     conditions = pod.get("status", {}).get("conditions", [])
     return any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)

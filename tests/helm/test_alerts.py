@@ -53,7 +53,7 @@ def exported() -> set[str]:
 
 
 def asked_for(query: str) -> set[str]:
-    """The names of series in a query: what stands before braces."""
+    """Return the metric names in a query: the words before opening braces."""
     return set(re.findall(r"\b([a-z_:][a-z0-9_:]*)\{", query))
 
 
@@ -123,7 +123,7 @@ def series(name: str, values: str, **labels: str) -> dict[str, str]:
     return {"series": f"{name}{{{shown}}}", "values": values}
 
 
-# By alert: series of a node, one sample each 15 s, that must fire it within ten minutes, and such that must not.
+# Per alert: series that must fire it within ten minutes, and series that must not. Samples are 15 s apart.
 CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
     "WamphaAbsent": ([], [series("wampha_build_info", "1x60")]),
     "WamphaNodeDown": ([series("up", "0x60")], [series("up", "1x20 0x2 1x40")]),
@@ -231,7 +231,7 @@ def test_the_documented_scrape_config_uses_the_job_name_of_the_alerts(tmp_path: 
     assert release == pod["metadata"]["labels"]["app.kubernetes.io/instance"]
     assert port in {each["name"] for each in pod["spec"]["containers"][0]["ports"]}
     need_promtool()
-    del job["kubernetes_sd_configs"]  # some builds of promtool know nothing of Kubernetes
+    del job["kubernetes_sd_configs"]  # some builds of promtool lack Kubernetes discovery
     (tmp_path / "prometheus.yaml").write_text(yaml.safe_dump({"scrape_configs": [job]}))
     promtool("check", "config", "--syntax-only", tmp_path / "prometheus.yaml")
 
@@ -254,7 +254,7 @@ def test_an_alert_names_the_node(rules: dict[str, Any], tmp_path: Path) -> None:
 
 @pytest.mark.promtool
 def test_a_healthy_cluster_fires_no_alert(rules: dict[str, Any], tmp_path: Path) -> None:
-    """Nodes that have just started, as a real one shows itself; see test_monitoring.py for the numbers."""
+    """The series mimic real nodes that have just started; see test_monitoring.py for the values."""
     values = {
         "up": 1, "wampha_ready": 1, "wampha_serving": 1, "wampha_raft_has_leader": 1, "wampha_link_up": 1,
         "wampha_certificate_expiry_timestamp_seconds": 2000000000, "process_max_fds": 20000, "wampha_build_info": 1,
@@ -265,7 +265,7 @@ def test_a_healthy_cluster_fires_no_alert(rules: dict[str, Any], tmp_path: Path)
 
 
 def _labels(rule: dict[str, Any], causes: list[dict[str, str]]) -> dict[str, str]:
-    """The labels that the alert has: those of its series which the expression leaves."""
+    """Return the alert's labels: the series labels that its expression keeps."""
     given = dict(re.findall(r'(\w+)="([^"]*)"', causes[0]["series"])) if causes else {"job": JOB}
     kept = re.search(r"^(?:sum|max|count) by \(([^)]*)\)", rule["expr"])
     names = kept[1].split(", ") if kept else list(given)

@@ -212,7 +212,7 @@ def test_pods_have_the_time_that_they_need_to_stop(objects: list[Object]) -> Non
 
 
 def test_pods_are_restricted(objects: list[Object]) -> None:
-    """Pod Security Standards, `restricted`: what each pod and container must and must not say."""
+    """Every pod and container meets the `restricted` Pod Security Standard."""
     specs = [template["spec"] for _, template in nodes(objects)] + [each["spec"] for each in of_kind(objects, "Pod")]
     for spec in specs:
         pod = spec["securityContext"]
@@ -253,13 +253,13 @@ def test_only_nodes_reach_the_peer_port(objects: list[Object], values: dict[str,
         assert set(policy["spec"]["policyTypes"]) == {"Ingress", "Egress"}
         rules = [rule for rule in policy["spec"]["ingress"] if {"port": "peers", "protocol": "TCP"} in rule["ports"]]
         assert [rule["from"] for rule in rules] == [[{"podSelector": {"matchLabels": NODES}}]]
-        assert all(rule.get("ports") for rule in policy["spec"]["ingress"])  # without, all ports would be open
+        assert all(rule.get("ports") for rule in policy["spec"]["ingress"])  # a rule without ports opens all ports
         open_to = [rule for rule in policy["spec"]["ingress"] if {"port": "wamp", "protocol": "TCP"} in rule["ports"]]
         assert ["from" in rule for rule in open_to] == ["clients" in values.get("networkPolicy", {})]
 
 
 def test_nodes_reach_the_workers_of_other_nodes() -> None:
-    """At the ports behind that of the node, of which the node may need some itself."""
+    """The network policy opens a range of ports above the node's peer port, which the workers use."""
     (policy,) = of_kind(render({"config": {"node": {"workers": 3}}}), "NetworkPolicy")
     for way in ("ingress", "egress"):
         named, further = policy["spec"][way][0]["ports"]
@@ -268,7 +268,7 @@ def test_nodes_reach_the_workers_of_other_nodes() -> None:
 
 
 def test_nodes_can_reach_dns_on_ports_53_and_5353() -> None:
-    """Kubernetes' listen on port 53, OpenShift's on 5353 behind a service whose port is 53."""
+    """Kubernetes' DNS pods listen on port 53. OpenShift's listen on 5353, behind a Service on port 53."""
     (policy,) = of_kind(render({}), "NetworkPolicy")
     anywhere = [port for rule in policy["spec"]["egress"] if "to" not in rule for port in rule["ports"]]
     assert {(port["port"], port["protocol"]) for port in anywhere} == {
@@ -277,7 +277,7 @@ def test_nodes_can_reach_dns_on_ports_53_and_5353() -> None:
 
 
 def test_the_run_directory_survives_a_container_restart(objects: list[Object]) -> None:
-    """The folder of the death certificate lives as long as the pod, and is the only place that a node writes to."""
+    """The lock file's directory lives as long as the pod, and is the only place that a node writes to."""
     assert configuration(objects)["node"]["run_dir"] == "/run/wampha"
     for _, template in nodes(objects):
         writable = [mount for mount in router(template)["volumeMounts"] if not mount.get("readOnly")]
@@ -295,7 +295,7 @@ def find_volume(template: Object, name: str) -> Object:
 
 @pytest.fixture(scope="module")
 def foreign(tmp_path_factory: pytest.TempPathFactory) -> dict[str, dict[str, bytes]]:
-    """The secrets that the cases name and the chart does not make."""
+    """Create the secrets that the cases refer to but the chart does not create."""
     folder = tmp_path_factory.mktemp("authority")
     authority = Authority.new(30)
     names = [f"{name}-{n}" for name in ("router-wampha", "router-wampha-observer") for n in range(5)]
@@ -340,7 +340,7 @@ def settled(
     foreign: dict[str, dict[str, bytes]],
     secrets: dict[tuple[str, str], str],
 ) -> Settings:
-    """What wampha reads in that pod, whose files are laid out in a folder."""
+    """Write the pod's files to `folder`, and load the settings that wampha would read there."""
     name, template = node
     lay_out(objects, template, folder, foreign)
     container = router(template)
@@ -480,7 +480,7 @@ def settings_of(objects: list[Object], folder: Path) -> Settings:
 def test_nodes_restart_only_for_changes_that_they_cannot_reload(values: dict[str, Any], tmp_path: Path) -> None:
     before, after = render({}), render(values)
     found = differences(settings_of(before, tmp_path / "before"), settings_of(after, tmp_path / "after"))
-    changed = [each for each in found if each.path[:2] != ("cluster", "tls")]  # only the folders of this test differ
+    changed = [each for each in found if each.path[:2] != ("cluster", "tls")]  # only the test's directories differ
     assert changed or values == {"peerTls": {"enabled": False}}
     needed = any(not each.live for each in changed) or values == {"peerTls": {"enabled": False}}
     assert (checksum(before) != checksum(after)) == needed, [str(each) for each in changed]

@@ -84,7 +84,7 @@ def test_prometheus_scrapes_the_ports_of_the_nodes() -> None:
 
 @pytest.fixture(scope="module")
 def haproxy() -> str:
-    """The balancer's program."""
+    """Return the path of `haproxy`. If it is missing, skip the test, or fail in CI."""
     found = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin")
     if found is None and os.environ.get("CI"):
         pytest.fail("CI must run the balancer, but `haproxy` is missing")
@@ -116,7 +116,7 @@ def nodes(image: str, network: Network) -> Iterator[dict[str, Container]]:
 
 @pytest.fixture(scope="module")
 def way(haproxy: str, nodes: dict[str, Container], network: Network, tmp_path_factory: Any) -> Iterator[Balancer]:
-    """HAProxy with the file's configuration beside the nodes, and a way for clients to it."""
+    """Run HAProxy with the compose file's configuration next to the nodes, and forward a local port to it."""
     place = tmp_path_factory.mktemp("haproxy") / "haproxy.cfg"
     place.write_text(CONFIGURATION.replace("parse-resolv-conf", f"nameserver pods {network.address(1)}:53"))
     with network.host.inside():
@@ -132,7 +132,7 @@ def way(haproxy: str, nodes: dict[str, Container], network: Network, tmp_path_fa
 
 
 def joined(way: Balancer) -> Session:
-    """A session, as soon as there can be one."""
+    """Retry until a session opens, and return it."""
 
     def attempt() -> Session | None:
         try:

@@ -19,8 +19,8 @@ from tests.support.nodes import ALL_RIGHTS, error_lines, eventually
 from tests.support.wampclient import EVENT, SUBSCRIBE, ConnectionEndedError
 from wampha import __version__
 
-COMPRESSED_BYTES_MAX: Final = 32_000_000  # it has 29.6 million; Debian's part of it changes from week to week
-UNCHECKED: Final = 0b01  # in the head of a .pyc: hash-based, and its source is never looked at
+COMPRESSED_BYTES_MAX: Final = 32_000_000  # currently 29.6 million; the Debian packages change weekly
+UNCHECKED: Final = 0b01  # .pyc header flags: hash-based, never checked against the source
 NAMES: Final = ("node-0", "node-1", "node-2")
 GRACE_S: Final = 30
 RESTRICTED: Final = ("--read-only", "--read-only-tmpfs=false", "--cap-drop=all", "--security-opt=no-new-privileges")
@@ -90,7 +90,7 @@ def test_the_image_contains_the_required_licence_files(root: Path) -> None:
 
 @pytest.fixture(scope="module")
 def clients(network: Network) -> Iterator[Callable[[Container], Balancer]]:
-    """Makes a way for clients into a container."""
+    """Yield a function that forwards a local port to a container."""
     with ExitStack() as stack:
 
         def way(container: Container) -> Balancer:
@@ -106,7 +106,7 @@ Ways = Callable[[Container], Balancer]
 
 @pytest.fixture
 def alone(image: str, network: Network) -> Iterator[Container]:
-    """A node with the image's own configuration, on a read-only file system, as a user whom nobody has foreseen."""
+    """Run a node with the image's default configuration, a read-only file system and an arbitrary user id."""
     container = network.run("alone", image, *RESTRICTED, "--user", "1234567:7654321")
     yield container
     log = container.logs()
@@ -116,7 +116,7 @@ def alone(image: str, network: Network) -> Iterator[Container]:
 
 
 def joins(way: Balancer, container: Container) -> Any:
-    """A session, as soon as there can be one."""
+    """Retry until a session opens, and return it."""
 
     def attempt() -> Any:
         assert container.state()["Running"], container.logs()
@@ -141,7 +141,7 @@ def test_it_serves_read_only_as_any_user_in_one_process(alone: Container, client
 def test_the_health_check_probes_liveness(alone: Container, clients: Ways) -> None:
     joins(clients(alone), alone).leave()
     probe = ("python3", "-m", "wampha.observe.probe")
-    alone.podman("healthcheck", "run", alone.name)  # fails if the check does; some versions say "healthy" besides
+    alone.podman("healthcheck", "run", alone.name)  # fails if the check fails; some versions also print "healthy"
     assert alone.exec_status(*probe, timeout_s=START_S) == 0
     assert alone.exec_status(*probe, "http://127.0.0.1:9180/nothing", timeout_s=START_S) == 1
 
@@ -154,7 +154,7 @@ def test_sigterm_drains_clients_and_exits_cleanly(alone: Container, clients: Way
 
 
 def test_a_start_writes_nothing(image: str, network: Network, clients: Ways) -> None:
-    """Neither the plugin cache nor a compiled module, though it could."""
+    """It writes no plugin cache and no bytecode, even on a writable file system."""
     container = network.run("writable", image, "--user", "0:0")
     try:
         joins(clients(container), container).leave()
@@ -182,20 +182,20 @@ def test_an_invalid_configuration_is_reported_in_one_line(image: str, tmp_path: 
 
 @pytest.fixture(scope="module")
 def crossbar_image(containers: None) -> str:
-    """The image for those who build upon Crossbar.io's."""
+    """Build the image for users who extend Crossbar.io's image."""
     return build(target="crossbar")
 
 
 def test_it_has_what_dockerfiles_expect_of_crossbars_image(
     crossbar_image: str, network: Network, clients: Ways
 ) -> None:
-    """A node that starts, its folder, its user, a shell, and pip for what components need."""
+    """They expect a node that starts, its directory, its user, a shell, and pip for component dependencies."""
     container = network.run("harbour", crossbar_image)
     try:
         joins(clients(container), container).leave()
         told = container.exec("sh", "-c", "id -un; id -u; pwd; command -v pip; python3 -c 'import autobahn'")
         assert told.split() == ["crossbar", "242", "/node", "/opt/wampha/bin/pip"]
-        # What people put there takes its place; config.yaml would go before their config.json.
+        # A user's configuration replaces this file. A config.yaml would take precedence over their config.json.
         assert container.exec("sh", "-c", "ls /node/.crossbar/config.*").split() == ["/node/.crossbar/config.json"]
         assert container.exec("crossbar", "version") == f"wampha {__version__}"
         assert "OK, standalone node wampha" in container.exec("crossbar", "check", "--cbdir", "/node/.crossbar")
@@ -209,7 +209,7 @@ def test_it_has_what_dockerfiles_expect_of_crossbars_image(
 
 
 def settings(name: str) -> dict[str, Any]:
-    """A voter that knows the others by name."""
+    """Return the settings of a voter that finds its peers by name."""
     return {
         "node": {"name": name, "run_dir": "/run/wampha", "drain": {"spread_s": 1.0}},
         "cluster": {
@@ -246,22 +246,22 @@ def three(image: str, network: Network, tmp_path_factory: pytest.TempPathFactory
 
 
 def leader(nodes: dict[str, Container]) -> str:
-    """Who leads, by the logs of all."""
+    """Return the leader's name, according to the logs of all nodes."""
     told = [re.findall(r"([\w.-]+) leads the cluster in term (\d+)", node.logs()) for node in nodes.values()]
     return max((int(term), name) for found in told for name, term in found)[1]
 
 
 def hears(publisher: Any, subscriber: Any, topic: str) -> None:
-    """What the one publishes reaches the other."""
+    """Check that the subscriber receives the publisher's event."""
     subscriber.answer(subscriber.start(SUBSCRIBE, {}, topic), START_S)
     publisher.publish(topic, ["told"])
     assert subscriber.next(EVENT)[4] == ["told"]
 
 
 def revive(node: Container) -> None:
-    """Start what was killed, until the others have found it at its new address.
+    """Restart a killed node, and wait until the others have found its new address.
 
-    A node waits for its links for three seconds, and then serves clients without.
+    A node waits only three seconds for its links, and then serves clients without them.
     """
 
     def links() -> int:
@@ -274,7 +274,7 @@ def revive(node: Container) -> None:
 
 @pytest.fixture
 def sessions(three: dict[str, Container], clients: Ways) -> Iterator[Callable[[str], Any]]:
-    """Makes sessions on the nodes, which end with the test however it ends."""
+    """Yield a function that opens a session on a node. All sessions close when the test ends."""
     with ExitStack() as stack:
         ways = {name: clients(node) for name, node in three.items()}
         yield lambda name: stack.enter_context(joins(ways[name], three[name]))
@@ -297,7 +297,7 @@ def test_three_containers_form_a_cluster_and_survive_losing_the_leader(
     again = sessions(dead)
     hears(again, one, "test.again")
     hears(two, again, "test.back")
-    # And once more with another node, since the first two now know the third at an address of its second life.
+    # Repeat with another node, because the first two now know the restarted node by its new address.
     other = next(name for name in NAMES if name != dead)
     three[other].kill()
     revive(three[other])

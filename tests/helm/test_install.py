@@ -14,7 +14,7 @@ pytestmark = pytest.mark.alone
 
 @dataclass(frozen=True)
 class Lived:
-    """What became of a release that began with `commit`'s image and chart; None: with the code that is here."""
+    """The results of a release that started with the image and chart of `commit`, or of this checkout if None."""
 
     commit: str | None
     told: list[str]
@@ -23,7 +23,7 @@ class Lived:
 
 @pytest.fixture(scope="module")
 def lived(containers: None) -> Lived:
-    """The short life of one release."""
+    """Run the short life cycle of one release."""
     told: list[str] = []
     commit = commit_before()
     return Lived(commit, told, run(short=True, commit=commit, tell=told.append))

@@ -14,7 +14,7 @@ STOPPED = [Stopped("pod-0", 10.0, 14.0, 0, 30.0, False)]
 
 
 def crowd(*lives: Life) -> Crowd:
-    """Clients that have lived so already."""
+    """Return clients with the given session histories."""
     nowhere: Any = None
     made = Crowd(nowhere, 1 + max(life.client for life in lives))
     for life in lives:
@@ -23,12 +23,12 @@ def crowd(*lives: Life) -> Crowd:
 
 
 def life(client: int, ordinal: int, node: str, ended: float, goodbye: str, **changes: Any) -> Life:
-    """A session from second 5 on, or from second 15 if it is not the first."""
+    """Return a session that starts at second 5, or at second 15 if it is not the client's first."""
     return Life(client, ordinal, node, 15.0 if ordinal else 5.0, ended, goodbye, **changes)
 
 
 def well(client: int) -> list[Life]:
-    """A client that is sent away from pod 0 and ends well on pod 1, and hears what client 0 publishes."""
+    """Return a valid history: the client is drained from pod 0, finishes on pod 1, and gets client 0's events."""
     last = life(client, 1, "pod-1", 30.0, "", at_the_end=True, acknowledged=[(20.0, 1)])
     last.heard = [(0, 1, 1), (1, 1, 1)]
     return [life(client, 0, "pod-0", 12.0, SHUTDOWN), last]

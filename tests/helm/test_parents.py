@@ -14,7 +14,7 @@ from tests.helm.charts import CHART, Refused, notes, render, render_within
 from tests.helm.pods import Object, configuration, of_kind
 
 TICKET: Final = {"principals": {"joe": {"ticket": "a", "role": "anonymous"}}}
-# What values.yaml has had since 0d2ede2. `helm upgrade --reuse-values` renders with the defaults of what runs.
+# Keys added to values.yaml since 0d2ede2. `helm upgrade --reuse-values` uses the running release's defaults.
 NEWER: Final = (
     "nameOverride", "config.monitoring", "service.ipFamilyPolicy", "ingress.pathType", "httpRoute.backendTls",
     "httpRoute.pathType", "httpRoute.timeout", "networkPolicy.extraIngress", "tls.certManager.serviceNames",
@@ -27,7 +27,7 @@ def auth(objects: list[Object]) -> Any:
 
 
 def test_a_parent_chart_can_disable_anonymous_access(tmp_path: Path) -> None:
-    """Helm takes no `null` from there, so that a default of this chart would stay."""
+    """Helm ignores `null` from a parent chart, so `null` cannot remove a default of this chart."""
     closed = {"listeners": {"wamp": {"auth": {"anonymous": {"enabled": False}, "ticket": TICKET}}}}
     assert auth(render_within(tmp_path, {"wampha": closed}, "wampha")) == {"ticket": TICKET}
     assert auth(render(closed)) == {"ticket": TICKET}
@@ -68,7 +68,7 @@ def test_an_upgrade_with_reused_values_works_without_newer_values(
     case: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     values = yaml.safe_load(case.read_text())
-    expected = [each for each in render(values) if each["kind"] != "Secret"]  # these are new each time
+    expected = [each for each in render(values) if each["kind"] != "Secret"]  # Secrets differ on each render
     old = shutil.copytree(CHART, tmp_path / "wampha")
     defaults = yaml.safe_load((old / "values.yaml").read_text())
     for path in NEWER:

@@ -64,7 +64,7 @@ def test_only_known_variables_are_expanded() -> None:
 
 
 def test_mounted_files_stay_when_their_source_is_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(os, "chown", lambda *_: None)  # who runs this need not be root
+    monkeypatch.setattr(os, "chown", lambda *_: None)  # the test need not run as root
     store, source = Store(), Key("", "configmaps", "test", "settings")
     store.create(source, {"data": {"config.yaml": "a: 1"}})
     pod = {

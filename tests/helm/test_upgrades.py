@@ -16,7 +16,7 @@ ACCOUNT: Final[Object] = {"apiVersion": "v1", "kind": "ServiceAccount", "metadat
 
 
 def upgrade(values: dict[str, Any], found: list[Object], version: str = OLDEST) -> list[Object]:
-    """Render for a cluster in which `found` stands, as objects of the release."""
+    """Render an upgrade for a cluster in which the release already has the objects `found`."""
     owned = {"meta.helm.sh/release-name": RELEASE, "meta.helm.sh/release-namespace": NAMESPACE}
     for each in found:
         each["metadata"]["annotations"] = {**each["metadata"].get("annotations", {}), **owned}
@@ -45,7 +45,7 @@ def running(values: dict[str, Any], ready: set[int]) -> list[Object]:
 
 
 def pod(ordinal: int, is_ready: bool) -> Object:
-    """A voter's pod, as far as it is looked at."""
+    """Return a voter's pod with only the fields that the chart reads."""
     status = {"conditions": [{"type": "Ready", "status": str(is_ready)}]}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"router-wampha-{ordinal}"}, "status": status}
 
@@ -59,7 +59,7 @@ def test_an_upgrade_that_would_break_the_quorum_is_refused() -> None:
     with pytest.raises(Refused, match=r"only 3 of 5 voters are ready"):
         upgrade({**five, **later}, running(five, {0, 3, 4}))
     assert upgrade({**five, **later}, running(five, {0, 1, 3, 4}))
-    with pytest.raises(Refused, match=r"only 2 of 3 voters are ready"):  # pods that were left as they are would follow
+    with pytest.raises(Refused, match=r"only 2 of 3 voters are ready"):  # the outdated pods would be replaced
         upgrade({}, running({"updateStrategy": "OnDelete"}, {0, 2}))
 
 
@@ -67,7 +67,7 @@ def test_an_upgrade_that_would_break_the_quorum_is_refused() -> None:
     ("ready", "change"),
     [
         ({0, 1, 2}, {"image": {"tag": "2"}}),
-        ({0, 1}, {"image": {"tag": "2"}}),  # the one that is replaced first is the broken one
+        ({0, 1}, {"image": {"tag": "2"}}),  # the broken pod is replaced first
         ({2}, {"image": {"tag": "2"}}),  # there is no quorum
         ({0, 2}, {"config": {"log": {"level": "debug"}}}),  # no pod is replaced
         ({0, 2}, {"image": {"tag": "2"}, "updateStrategy": "OnDelete"}),

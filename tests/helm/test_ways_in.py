@@ -19,7 +19,7 @@ def ports(objects: list[Object]) -> dict[str, Any]:
 
 
 def test_the_service_port_can_differ_from_the_pod_port() -> None:
-    """Such as 443, which no pod that is not root could open, and which many firewalls let through alone."""
+    """Many firewalls allow only port 443, which a non-root pod cannot open."""
     values = {"listeners": {"wamp": {"servicePort": 443}}, "httpRoute": ROUTE}
     objects = render(values)
     assert (ports(objects)["wamp"]["port"], ports(objects)["wamp"]["targetPort"]) == (443, "wamp")
@@ -80,7 +80,7 @@ def test_helm_test_and_the_notes_use_an_enabled_listener(gone: Any) -> None:
 
 
 def test_a_public_ca_is_asked_only_for_public_names() -> None:
-    """Let's Encrypt signs nothing that names a service of the cluster."""
+    """Let's Encrypt issues no certificates for cluster-internal service names."""
 
     def names(**how: Any) -> Any:
         certificates = {"enabled": True, "issuerRef": {"name": "letsencrypt"}, **how}
@@ -100,7 +100,7 @@ def test_external_issuers_are_accepted() -> None:
 
 
 def test_observers_scale_on_the_cpu_of_the_router_container() -> None:
-    """Kubernetes has no figure for a pod of which one container asks for no CPU, as those that meshes add."""
+    """Kubernetes has no pod CPU utilization if one container, such as a mesh sidecar, requests no CPU."""
     objects = render({"observers": {"autoscaling": {"enabled": True}}})
     (metric,) = of_kind(objects, "HorizontalPodAutoscaler")[0]["spec"]["metrics"]
     observers = find(objects, "StatefulSet", "router-wampha-observer")["spec"]["template"]["spec"]
@@ -109,7 +109,7 @@ def test_observers_scale_on_the_cpu_of_the_router_container() -> None:
 
 
 def test_the_network_policy_accepts_extra_ingress_and_egress_rules() -> None:
-    """A mesh brings all connections to a port of its own, and asks its control plane."""
+    """A mesh redirects all connections to its own port, and connects to its control plane."""
     rule = {"ports": [{"port": 4143, "protocol": "TCP"}]}
     (policy,) = of_kind(render({"networkPolicy": {"extraIngress": [rule], "extraEgress": [rule]}}), "NetworkPolicy")
     assert policy["spec"]["ingress"][-1] == policy["spec"]["egress"][-1] == rule
@@ -134,7 +134,7 @@ def modes(spec: Any) -> set[int]:
 
 
 def test_openshift_chooses_user_and_group() -> None:
-    """It refuses pods that name others than those of their namespace."""
+    """OpenShift rejects pods whose user or group is outside their namespace's range."""
     there = pod({}, "security.openshift.io/v1")
     assert not {"runAsUser", "runAsGroup", "fsGroup"} & there["securityContext"].keys()
     assert there["securityContext"]["runAsNonRoot"] and modes(there) == {0o444}

@@ -18,7 +18,7 @@ _numbers: Final = itertools.count()
 
 
 class Missing(Exception):
-    """The pod names an object that is not there: it waits."""
+    """The pod refers to a missing object, and must wait for it."""
 
 
 def data_of(store: Store, kind: str, namespace: str, name: str, *, optional: bool = False) -> dict[str, bytes]:
@@ -37,7 +37,7 @@ def data_of(store: Store, kind: str, namespace: str, name: str, *, optional: boo
 
 
 class Volumes:
-    """The volumes of one pod, as folders of this machine."""
+    """The volumes of one pod, as local directories."""
 
     def __init__(self, store: Store, pod: Object, folder: Path) -> None:
         self._store: Final = store
@@ -48,7 +48,7 @@ class Volumes:
         self._volumes: Final[dict[str, Object]] = {each["name"]: each for each in pod["spec"].get("volumes", [])}
 
     def make(self) -> None:
-        """Make all of them; raises Missing if something that they name is not there yet."""
+        """Create all volumes. Raises Missing if a referenced object does not exist yet."""
         folder_mode = 0o755
         self._folder.mkdir(parents=True, exist_ok=True)
         self._folder.chmod(folder_mode)
@@ -62,21 +62,21 @@ class Volumes:
                 self._update(name, volume)
 
     def refresh(self) -> None:
-        """Bring them up to date, as a kubelet does: what was deleted meanwhile stays mounted as it was."""
+        """Update the volumes as a kubelet does. A volume whose source was deleted keeps its content."""
         for name, volume in self._volumes.items():
             if "emptyDir" not in volume:
                 with contextlib.suppress(Missing):
                     self._update(name, volume)
 
     def _update(self, name: str, volume: Object) -> None:
-        """Write what has changed, all entries at one moment."""
+        """Update a changed volume atomically."""
         entries = self._entries(volume)
         if self._written.get(name) != entries:
             self._write(self._folder / name, entries, self._mode(volume))
             self._written[name] = entries
 
     def options(self, container: Object) -> list[str]:
-        """As options of `podman run`."""
+        """Return the container's mounts as options for `podman run`."""
         found = []
         for mount in container.get("volumeMounts", []):
             source = self._folder / mount["name"]
@@ -87,7 +87,6 @@ class Volumes:
         return found
 
     def remove(self) -> None:
-        """Delete the folders."""
         shutil.rmtree(self._folder, ignore_errors=True)
 
     def _group(self) -> int:
@@ -115,7 +114,7 @@ class Volumes:
         return data
 
     def _write(self, place: Path, entries: dict[str, bytes], mode: int) -> None:
-        """`..data` leads to a folder with all entries; the names in the volume lead through it."""
+        """Write the entries to a directory that `..data` links to. Each file of the volume links through `..data`."""
         fresh = place / f"..{next(_numbers)}"
         fresh.mkdir()
         for name, value in entries.items():
@@ -153,7 +152,7 @@ def environment(store: Store, pod: Object, container: Object, address: str) -> d
 
 
 def expanded(text: str, variables: dict[str, str]) -> str:
-    """`$(NAME)` stands for a variable that is known; any other stays as it is."""
+    """Expand `$(NAME)` references. Unknown names stay unchanged."""
     return re.sub(r"\$\(([\w.-]+)\)", lambda match: variables.get(match[1], match[0]), text)
 
 
@@ -186,9 +185,9 @@ def _field(pod: Object, path: str, address: str) -> str:
 
 
 def names_of(pod: Object, services: list[Object]) -> Iterator[str]:
-    """The names by which other pods reach it: its own below its headless service, and those of its services.
+    """Return the pod's DNS names: its own under the headless Service, and those of its Services.
 
-    A name of a service leads to any of its pods, ready or not: that is less than a real Service does.
+    Unlike in a real cluster, a Service name also resolves to pods that are not ready.
     """
     meta, spec = pod["metadata"], pod["spec"]
     bases = [service["metadata"]["name"] for service in services]

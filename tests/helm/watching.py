@@ -28,11 +28,11 @@ from tests.support.wampclient import ABORT, EVENT, HELLO, ROLES, ConnectionEnded
 from tests.support.watched import Watched
 from wampha.certs import CA, Authority, write
 
-JOB: Final = "infra/router-wampha"  # what the chart calls a release `router` in the namespace `infra`
+JOB: Final = "infra/router-wampha"  # the chart's job name for release `router` in namespace `infra`
 CHALLENGE, AUTHENTICATE = 4, 5
-DAYS: Final = 10  # until the nodes' certificates end
+DAYS: Final = 10  # until the nodes' certificates expire
 HOT: Final = "test.hot"
-DEAF: Final = "deaf"  # a realm in which a client that does not read loses events
+DEAF: Final = "deaf"  # a realm that drops events for slow clients
 EXPIRES: Final = {("WamphaCertificateExpires", name) for name in "abc"}
 
 
@@ -44,7 +44,7 @@ def chart_rules() -> dict[str, Any]:
 
 
 class Scene:
-    """Three nodes with certificates that end soon, a Prometheus that watches them, and what is done to them."""
+    """Three nodes whose certificates expire soon, a Prometheus that scrapes them, and the faults to inject."""
 
     def __init__(self, folder: Path, *, hurry: float, interval_s: int) -> None:
         self.cluster: Final = Cluster(folder)
@@ -64,14 +64,14 @@ class Scene:
             node.settings["limits"] = {
                 "client_queue_bytes_max": 65536,
                 "message_bytes_max": 65536,
-                "ping_timeout_s": 3600.0,  # who does not read does not answer either
+                "ping_timeout_s": 3600.0,  # a client that does not read cannot answer pings
             }
         rules = hurried(chart_rules(), hurry)
         self.prometheus: Final = Prometheus(folder / "prometheus", JOB, self._watched.ports, rules, interval_s)
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Nodes and Prometheus run; at the end no log may have an error that nobody caused."""
+        """Run the nodes and Prometheus. Afterwards, check the logs for unexpected errors."""
         try:
             self.cluster.start()
             with self.prometheus:
@@ -82,7 +82,7 @@ class Scene:
         self.cluster.check_logs()
 
     def traffic(self) -> None:
-        """Events and calls from node to node and a wrong ticket, so that there is something to show."""
+        """Generate data for the dashboard: events and calls across nodes, and a failed login."""
         with self.cluster["a"].session() as one, self.cluster["b"].session() as other:
             one.subscribe("test.topic")
             one.register("test.procedure")
@@ -98,7 +98,7 @@ class Scene:
             guess.send([HELLO, "realm1", {"authmethods": ["ticket"], "authid": "joe", "roles": ROLES}])
             try:
                 assert guess.receive()[0] == CHALLENGE
-            except ConnectionEndedError:  # who has guessed often is sent away unheard, to try again later
+            except ConnectionEndedError:  # repeated failed logins are rate limited
                 return
             guess.send([AUTHENTICATE, "bad", {}])
             assert guess.receive()[0] == ABORT
@@ -106,7 +106,7 @@ class Scene:
             guess.close()
 
     def fires(self, *expected: tuple[str, str], meanwhile: Callable[[], None] = lambda: None) -> float:
-        """Wait until these alerts fire, and do something at each look; gives after how many seconds."""
+        """Wait until these alerts fire, and call `meanwhile` at each poll. Return the seconds waited."""
         began = time.monotonic()
 
         def told() -> str:
@@ -120,7 +120,7 @@ class Scene:
         return time.monotonic() - began
 
     def calms(self, *names: str) -> float:
-        """Wait until alerts of these names fire no more; gives after how many seconds."""
+        """Wait until the named alerts stop firing. Return the seconds waited."""
         began = time.monotonic()
 
         def over() -> bool:
@@ -142,7 +142,7 @@ class Scene:
         eventually(evaluated, self._patience_s, "every rule is evaluated", lambda: str(self.prometheus.rules()))
 
     def check_up(self, *names: str) -> None:
-        """These nodes are scraped, the others are not reached."""
+        """Check that exactly these nodes are scraped successfully."""
 
         def seen() -> bool:
             up = {labels["instance"]: value for labels, value in self.prometheus.ask(f'up{{job="{JOB}"}}')}
@@ -151,7 +151,7 @@ class Scene:
         eventually(seen, self._patience_s, f"{names} are up")
 
     def check_dashboard(self, window: str) -> int:
-        """Every query of the dashboard gives numbers with the labels of its legend; gives how many there are."""
+        """Check that every dashboard query returns data with its legend's labels. Return the number of queries."""
         dashboard = json.loads((CHART / "files" / "dashboard.json").read_text())
         assert self.prometheus.label_values("job", "wampha_build_info") == [JOB]
         assert self.prometheus.label_values("instance", f'wampha_build_info{{job="{JOB}"}}') == list("abc")
@@ -180,7 +180,7 @@ class Scene:
     # ---- what is done
 
     def spoil_configuration(self) -> None:
-        """Node a is told to read a configuration that it cannot use."""
+        """Make node a reload an invalid configuration."""
         node = self.cluster["a"]
         node.expect_log(r"wampha\.config#error")
         path = node.log_path.with_name("a.yaml")
@@ -192,7 +192,7 @@ class Scene:
 
     @contextmanager
     def deaf_client(self) -> Iterator[Callable[[], None]]:
-        """A client of node a that does not read, and has been sent more than it can be; what is given sends it more."""
+        """Overflow the queue of a client on node a that does not read. Yield a function that sends one more event."""
         with (
             Session(self.cluster["a"].port, "rawsocket", realm=DEAF) as deaf,
             Session(self.cluster["c"].port, "rawsocket", realm=DEAF) as publisher,
@@ -205,7 +205,7 @@ class Scene:
 
 
 def _filled(query: str, window: str) -> str:
-    """What Grafana makes of a query when all nodes are shown."""
+    """Fill in Grafana's variables, with all nodes selected."""
     values = {"$job": JOB, "$instance": ".*", "$__rate_interval": window, "$__range": "1h"}
     for name, value in values.items():
         query = query.replace(name, value)
@@ -213,7 +213,7 @@ def _filled(query: str, window: str) -> str:
 
 
 def play(scene: Scene, window: str, tell: Callable[[str], None]) -> None:
-    """Everything in turn; AssertionError when an alert does not fire, or fires for nothing."""
+    """Run all steps. Raise AssertionError if an alert is missing or fires without cause."""
     scene.check_up("a", "b", "c")
     scene.check_rules()
     tell(f"certificates that end in {DAYS} days: {scene.fires(*EXPIRES):.0f} s")
@@ -231,7 +231,7 @@ def play(scene: Scene, window: str, tell: Callable[[str], None]) -> None:
 
 
 def lose_quorum(scene: Scene, tell: Callable[[str], None]) -> None:
-    """After `play`, in which b was killed: c stands still, and both come back."""
+    """Freeze c after `play` has killed b, then restore both."""
     scene.cluster["c"].pause()
     alone = [("WamphaNoLeader", ""), ("WamphaNodeSuspended", "a"), ("WamphaNodeDown", "c")]
     tell(f"the second of three stands still: {scene.fires(*alone):.0f} s")
@@ -243,7 +243,6 @@ def lose_quorum(scene: Scene, tell: Callable[[str], None]) -> None:
 
 
 def main() -> int:
-    """Print what happens."""
     began = time.monotonic()
 
     def tell(line: str) -> None:

@@ -21,11 +21,11 @@ _REVISION: Final = "controller-revision-hash"
 
 
 class StatefulSets:
-    """Use as a context manager; it acts while it is open."""
+    """The controller. It runs while it is open as a context manager."""
 
     def __init__(self, store: Store) -> None:
         self._store: Final = store
-        self._ready_since: Final[dict[str, float]] = {}  # uid of a pod
+        self._ready_since: Final[dict[str, float]] = {}  # by pod uid
         self._current: Final[dict[str, str]] = {}  # uid of a set -> the revision that all its pods had
         self._ending: Final = threading.Event()
         self._failure: BaseException | None = None
@@ -52,7 +52,7 @@ class StatefulSets:
             self._failure = failure
 
     def _collect(self, living: set[str]) -> None:
-        """End pods whose set is no more."""
+        """Delete pods whose StatefulSet no longer exists."""
         for pod in self._store.list(*PODS):
             owners = {owner["uid"] for owner in pod["metadata"].get("ownerReferences", [])}
             if owners and not owners & living:
@@ -146,13 +146,13 @@ class StatefulSets:
 
 
 def revision_of(workload: Object) -> str:
-    """A name for what pods are made from."""
+    """Return a revision name derived from the pod template."""
     template = json.dumps(workload["spec"]["template"], sort_keys=True)
     return f"{workload['metadata']['name']}-{hashlib.sha256(template.encode()).hexdigest()[:10]}"
 
 
 def ordinal_of(pod: Object) -> int:
-    """The number at the end of its name."""
+    """Return the number at the end of the pod's name."""
     return int(pod["metadata"]["name"].rpartition("-")[2])
 
 

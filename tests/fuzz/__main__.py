@@ -29,10 +29,10 @@ if TYPE_CHECKING:
     from tests.fuzz.targets import Target
 
 FOUND: Final = Path(".fuzz")
-SLOW_S: Final = 10  # an input that takes longer is one that does harm
+SLOW_S: Final = 10  # a slower input counts as a failure
 MEMORY_MIB: Final = 2048
 _FRAMES: Final = "wampha.transport.frames"
-GUIDES: Final = {  # targets that coverage of few modules guides: that of all would double the time of an input
+GUIDES: Final = {  # targets that instrument only these modules; all would double the time per input
     "rawsocket-framing": {"wampha.transport.rawsocket", _FRAMES},
     "websocket-framing": {"wampha.transport.websocket", "wampha.transport.message_batching", _FRAMES},
     "websocket-compressed": {"wampha.transport.compressed_websocket", "wampha.transport.deflate"},
@@ -45,7 +45,7 @@ GUIDES: Final = {  # targets that coverage of few modules guides: that of all wo
     "forwarded": {"wampha.transport.forwarded", "wampha.transport.forwarded_client"},
     "link-framing": {f"wampha.cluster.{name}" for name in ("channels", "frames", "link", "stream")},
 }
-FORMER_MAX: Final = 100_000  # inputs before the one that does harm that are written down
+FORMER_MAX: Final = 100_000  # inputs saved from before a failing one
 
 
 def arguments(argv: Sequence[str]) -> argparse.Namespace:
@@ -61,7 +61,7 @@ def arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def watched(name: str, target: Target) -> Callable[[bytes], None]:
-    """What runs one input, and raises if it does harm; those before it are kept then, since a node meets many."""
+    """Wrap a target so that a failure also saves the preceding inputs, which shaped the node's state."""
     from twisted.logger import globalLogPublisher
 
     from tests.fuzz.targets import Watch
@@ -84,7 +84,7 @@ def watched(name: str, target: Target) -> Callable[[bytes], None]:
 
 
 def start(folder: Path, name: str, target: Target) -> list[bytes]:
-    """The inputs from which the search begins; they are put into the folder."""
+    """Write the initial inputs to `folder`, and return them."""
     from tests.fuzz.corpus import kept
 
     folder.mkdir(parents=True, exist_ok=True)
@@ -94,7 +94,7 @@ def start(folder: Path, name: str, target: Target) -> list[bytes]:
 
 
 def found(folder: Path) -> list[bytes]:
-    """All inputs that are there, shortest first."""
+    """Return the inputs in `folder`, shortest first."""
     return sorted((path.read_bytes() for path in folder.iterdir()), key=lambda data: (len(data), data))
 
 
@@ -115,7 +115,7 @@ def guided(name: str, runs: int, seconds: int, octets: bool, wide: bool) -> None
     packages = {"wampha", "autobahn"}
     guides = None if wide else GUIDES.get(name)
     aside = {each for package in packages for each in modules(package)} - guides if guides else set()
-    # As `atheris.instrument_imports` does it, but that always follows comparisons, too, for another fifth of the time.
+    # Like `atheris.instrument_imports`, but that always traces comparisons too, which takes 20 % longer.
     with HookManager(packages, aside, enable_loader_override=True, trace_dataflow=not aside):
         from tests.fuzz.targets import TARGETS
     target = TARGETS[name]
@@ -131,8 +131,8 @@ def guided(name: str, runs: int, seconds: int, octets: bool, wide: bool) -> None
         "artifact_prefix": f"{FOUND / name}-",
         "print_final_stats": 1,
         "verbosity": 1,
-        "keep_seed": int(name in GUIDES),  # of which some differ only in what is not looked at
-        "mutate_depth": 5 if steering is None else 1,  # the grammar changes enough at once
+        "keep_seed": int(name in GUIDES),  # some seeds differ only in code that is not instrumented
+        "mutate_depth": 5 if steering is None else 1,  # one grammar mutation changes enough
     }
     argv = [sys.argv[0], *(f"-{flag}={value}" for flag, value in flags.items()), str(folder)]
     if steering is None:
@@ -144,13 +144,13 @@ def guided(name: str, runs: int, seconds: int, octets: bool, wide: bool) -> None
             return steering.mutated(data, Random(seed), bytewise)[:size_max]
 
         atheris.Setup(argv, run, custom_mutator=mutator)
-    gc.freeze()  # what is there stays
+    gc.freeze()  # existing objects are never freed
     gc.set_threshold(20_000, 20, 20)
     atheris.Fuzz()
 
 
 def unguided(name: str, runs: int, seconds: int, octets: bool) -> None:
-    """Mutations at random."""
+    """Fuzz with random mutations, without coverage guidance."""
     from tests.fuzz.targets import TARGETS
 
     target = TARGETS[name]
@@ -169,7 +169,7 @@ def unguided(name: str, runs: int, seconds: int, octets: bool) -> None:
 
 
 def choose(name: str) -> None:
-    """Keep the shortest inputs that together reach what all do."""
+    """Reduce the inputs to the shortest ones with the same total coverage."""
     from tests.fuzz.corpus import keep, kept, least
     from tests.fuzz.targets import TARGETS
 
@@ -181,7 +181,7 @@ def choose(name: str) -> None:
 
 
 def replay(name: str, path: Path) -> None:
-    """Run inputs again, in their order."""
+    """Replay saved inputs in order."""
     from tests.fuzz.targets import TARGETS
 
     run = watched(name, TARGETS[name])

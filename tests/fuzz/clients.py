@@ -27,13 +27,13 @@ from wampha.errors import ProtocolViolation
 from wampha.messages.payload import Family
 from wampha.transport.connection import OPEN
 
-HEAD: Final = 3  # octets
-_SEAT_INPUTS_MAX: Final = 64  # that one connection meets, if nothing ends it
+HEAD: Final = 3  # bytes
+_SEAT_INPUTS_MAX: Final = 64  # inputs per connection
 _CHECK_EVERY: Final = 32  # inputs
 _CENSUS_EVERY: Final = 4096
-_RENEW_EVERY: Final = 1 << 18  # a new node now and then: what its tables have seen is not only one life
+_RENEW_EVERY: Final = 1 << 18  # inputs per node, so that the tables also start fresh at times
 _PASS: Final = (0.0, 0.0, 0.06, 11.0)  # seconds, by two bits of the flags
-_ENDS_TOLD: Final = 8  # one of so many messages that end a session
+_ENDS_TOLD: Final = 8  # send only one in this many messages that would end a session
 _ENDING: Final = (autobahn.Hello, autobahn.Abort, autobahn.Authenticate, autobahn.Goodbye)
 _FRESH: Final = 0x80
 _AT_ONCE: Final = 0x40
@@ -42,7 +42,7 @@ _NAMES: Final = {Family.JSON: "json", Family.MSGPACK: "msgpack", Family.CBOR: "c
 
 
 class Strangers:
-    """The company, and connections to it in each situation."""
+    """The node under test, and a fuzzed connection to it for each situation."""
 
     def __init__(self) -> None:
         self._company: Company | None = None
@@ -58,7 +58,7 @@ class Strangers:
         return self._company
 
     def meet(self, situation: int, flags: int, subprotocol: str, say: Callable[[Seat], None], websocket: bool) -> bool:
-        """Let a stranger speak; whether anything came of it."""
+        """Run `say` on a fuzzed connection. Return True if the client received any message."""
         company = self._begin()
         name = NAMES[situation % len(NAMES)]
         key = (name, subprotocol, websocket)
@@ -100,7 +100,7 @@ class Strangers:
             self.nothing_is_left()
 
     def opens(self, factory: str, data: bytes) -> bool:
-        """Somebody speaks from the first octet on; whether anything came of it."""
+        """Send `data` on a new connection, before any handshake. Return True if the router answered."""
         company = self._begin()
         socket = company.connect(getattr(company, factory))
         for chunk in pieces(data[1:], data[0] if data else 0):
@@ -117,7 +117,7 @@ class Strangers:
         return answered
 
     def nothing_is_left(self) -> None:
-        """All go; then nothing may be left of them."""
+        """Disconnect all fuzzed clients, and check that they leave no state behind."""
         if self._company is not None:
             self._company.nothing_is_left()
             self._seats.clear()
@@ -128,7 +128,7 @@ _JUDGE: Final = Wire(limits=LIMITS)
 
 
 def _goes_on(seat: Seat, body: bytes) -> bool:
-    """Whether this is a message that leaves an open session open."""
+    """Return True if the message is valid and would not end an open session."""
     try:
         message = _JUDGE[seat.family].parse(body)
     except ProtocolViolation:
@@ -140,7 +140,7 @@ def _goes_on(seat: Seat, body: bytes) -> bool:
 
 
 def usable(seat: Seat) -> bool:
-    """Whether the router waits for a new message of this client, not for the rest of one or for the end."""
+    """Return True if the connection is open and at a message boundary."""
     protocol = seat.transport.protocol
     parts = (protocol._partial, getattr(protocol, "current_frame", None), getattr(protocol, "data", b""))
     open_ = not seat.over and protocol.phase is OPEN
@@ -164,15 +164,15 @@ def _ids(seat: Seat) -> Callable[[str], int]:
 
 
 def _told(seat: Seat, body: bytes) -> bytes:
-    """The message with ids in it; empty: it is not sent, since it would end the session."""
+    """Replace the message's placeholders. Return empty bytes to skip a message that would end the session."""
     meant = seat.with_texts(with_ids(seat.family, body, _ids(seat)))
     return meant if len(body) % _ENDS_TOLD == 0 or seat.batched or _goes_on(seat, meant) else b""
 
 
 def messages(family: Family, data: bytes) -> bool:
-    """Messages of a client in one format.
+    """Fuzz client messages in one format.
 
-    Those that end an open session, as all do that no parser takes, are told it now and then: a new one costs much more.
+    Most messages that would end the session, including all malformed ones, are skipped: a new session is expensive.
     """
     if len(data) < HEAD:
         return False
@@ -191,7 +191,7 @@ def messages(family: Family, data: bytes) -> bool:
 
 
 def frames(data: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """RawSocket frames: head and body; the last one may be cut short."""
+    """Yield each RawSocket frame's header and body. The last frame may be truncated."""
     at = 0
     while at < len(data):
         end = at + 4 + int.from_bytes(data[at + 1 : at + 4], "big")
@@ -200,7 +200,7 @@ def frames(data: bytes) -> Iterator[tuple[bytes, bytes]]:
 
 
 def websocket_frames(data: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """A client's WebSocket frames: head, with the mask, and body as it came; the last one may be cut short."""
+    """Yield each WebSocket frame's header, with the mask, and its masked body. The last frame may be truncated."""
     at = 0
     while at < len(data):
         length = data[at + 1] & 0x7F if at + 1 < len(data) else 0
@@ -243,7 +243,7 @@ def _octets(meant: Callable[[Seat, bytes], bytes], data: bytes) -> Callable[[Sea
 
 
 def rawsocket(data: bytes) -> bool:
-    """RawSocket frames of an open connection."""
+    """Fuzz RawSocket frames on an open connection."""
     if len(data) < HEAD:
         return False
     subprotocol = _SUBPROTOCOLS[(data[1] >> 2) % 3]
@@ -251,7 +251,7 @@ def rawsocket(data: bytes) -> bool:
 
 
 def websocket(data: bytes) -> bool:
-    """WebSocket frames of an open connection."""
+    """Fuzz WebSocket frames on an open connection."""
     if len(data) < HEAD:
         return False
     subprotocol = _SUBPROTOCOLS[(data[1] >> 2) % 6]
@@ -260,12 +260,12 @@ def websocket(data: bytes) -> bool:
 
 
 def rawsocket_opening(data: bytes) -> bool:
-    """A RawSocket client, from its first octet."""
+    """Fuzz a RawSocket connection from its first byte."""
     return STRANGERS.opens("rawsocket", data)
 
 
 def websocket_opening(data: bytes) -> bool:
-    """A client that says this in the place of the HTTP request."""
+    """Fuzz a WebSocket connection from its first byte, in place of the HTTP request."""
     return STRANGERS.opens("websocket", data)
 
 
@@ -303,7 +303,7 @@ _ANSWERS: Final[list[list[Any]]] = [[5, "secret", {}], [5, "wrong", {"nonce": "a
 
 
 def _talks() -> list[tuple[int, Sequence[Any]]]:
-    """Situations, and what may be said in them: little at once, since a connection meets one input after the other."""
+    """Return situations with seed messages. The sequences are short, because one connection gets many inputs."""
     talks: list[tuple[int, Sequence[Any]]] = [(0, [HELLO, *CONVERSATION[:2]]), (1, CONVERSATION)]
     for number, name in enumerate(NAMES):
         proving = name in ("ticket", "wampcra", "scram", "cryptosign")
@@ -363,7 +363,7 @@ def websocket_seeds() -> list[bytes]:
 
 
 def batch(family: Family, said: Sequence[Any]) -> bytes:
-    """Messages as one WebSocket message."""
+    """Batch messages into one WebSocket message."""
     bodies = [ENCODE[family](message) for message in said]
     if family is Family.JSON:
         return b"".join(body + b"\x1e" for body in bodies)

@@ -56,10 +56,10 @@ LIMITS: Final = Limits(
 )
 _PATIENT: Final = Limits(ping_interval_s=3600, ping_timeout_s=3600)  # for Ana and Ben: no pings
 _GRACE_S: Final = 20.0
-_SETTLED_S: Final = 400  # by then all that waits for time has ended
+_SETTLED_S: Final = 400  # all timeouts expire within this time
 _NEIGHBOUR: Final = Owner("b", 7)
 _FORWARDED_MAX: Final = 10**6  # bytes of one frame
-_OBJECTS_MORE_MAX: Final = 200_000  # what is remembered up to a bound: verdicts, options, matchers
+_OBJECTS_MORE_MAX: Final = 200_000  # allowed growth, for the bounded caches of verdicts, options and matchers
 
 _OWN: Final = Permission(uri="own.", match="prefix", allow=frozenset())
 _RESTRICTED: Final = (
@@ -69,13 +69,13 @@ _RESTRICTED: Final = (
     Permission(uri="b.", match="prefix", allow=frozenset(("call", "register")), trustlevel=3),
 )
 _KEY: Final = b"k" * 32
-# As fuzzed clients do not call it: the method by which Ana and Ben are let in.
+# The bystanders' authentication method, with a name that fuzzed clients will not guess.
 _HIDDEN: Final = "x_7c0d5e9b41"
 ALL_ROLES: Final = {name: {} for name in ("caller", "callee", "publisher", "subscriber")}
 
 
 class _Entries:
-    """The newest entries of a log by index; the others are forgotten."""
+    """The newest log entries by index. Older ones are dropped."""
 
     def __init__(self) -> None:
         self._newest: deque[bytes] = deque(maxlen=256)
@@ -108,18 +108,18 @@ def _listener_auth() -> ListenerAuth:
             "wamp-scram": Scram(Principals({"joe": verifier("secret")}, _KEY, Verifier), "wamp-scram"),
             "cryptosign": Cryptosign(KeyHolders({"joe": KeyHolder("user", (bytes(32),))}, _KEY)),
         },
-        sending=["ticket"],  # whatever realm is named
+        sending=["ticket"],  # for any requested realm
     )
 
 
 class Company:
-    """The node, and who is there."""
+    """The node under test and its bystander sessions."""
 
     def __init__(self) -> None:
         self.reactor: Final = Clock()
         self._serving = True
         self._gates: Final[list[LeaseGate]] = []
-        self._invoked: Final[deque[Invoke]] = deque()  # what the neighbour has to answer
+        self._invoked: Final[deque[Invoke]] = deque()  # invocations that the neighbour must answer
         self.delivery: Final = Delivery(links=self, counters=Counters(), reactor=self.reactor)
         self.node: Final = self._node()
         self._listener_auth: Final = _listener_auth()
@@ -128,9 +128,9 @@ class Company:
         service = self._service(LIMITS)
         self.rawsocket: Final = RawSocketFactory(service, self._serializers)
         self.websocket: Final = WebSocketFactory(service, self._serializers)
-        self.strangers: Final[dict[Seat, None]] = {}  # whose connection has not been lost
-        self._objects = 0  # that there were at the first census
-        self._said = 0  # by Ben to Ana
+        self.strangers: Final[dict[Seat, None]] = {}  # fuzzed clients that are still connected
+        self._objects = 0  # object count at the first census
+        self._said = 0  # messages from Ben to Ana
         self._heard_by_ana: list[Any] = []
         self._settle_neighbour()
         patient = self._service(_PATIENT)
@@ -206,7 +206,7 @@ class Company:
         return True
 
     def _reply(self) -> None:
-        """The neighbour's callee answers, as Cara does."""
+        """Answer the neighbour's pending invocations, as Cara does."""
         while self._invoked:
             invoke = self._invoked.popleft()
             answers = (
@@ -265,12 +265,12 @@ class Company:
         return Seat(socket, family, websocket=websocket, batched=batched)
 
     def leave(self, seat: Seat) -> None:
-        """A stranger's connection is lost."""
+        """Drop a fuzzed client's connection."""
         self.strangers.pop(seat, None)
         seat.lose()
 
     def serve(self, serving: bool) -> None:
-        """Whether the node may serve; what arrives while it may not is held."""
+        """Resume or suspend the node. A suspended node queues incoming messages."""
         if serving is not self._serving:
             self._serving = serving
             for lease_gate in self._gates:
@@ -279,7 +279,7 @@ class Company:
     # ---- time
 
     def turn(self) -> None:
-        """One turn of the reactor: what is due at its beginning."""
+        """Run one event-loop iteration: only the calls that are due at its start."""
         clock = self.reactor
         now = clock.seconds()
         if not clock.calls or clock.calls[0].getTime() > now:
@@ -291,13 +291,13 @@ class Company:
                 call.func(*call.args, **call.kw)  # type: ignore[attr-defined]
 
     def rest(self, turns: int = 5) -> None:
-        """Let what was begun come to its end, as far as no time must pass."""
+        """Run pending work for some iterations, without advancing time."""
         for _ in range(turns):
             self._attend()
             self.turn()
 
     def pass_time(self, seconds: float) -> None:
-        """Time passes, in steps that timers notice."""
+        """Advance time in small steps, so that timers fire."""
         steps = 1 if seconds < 1 else 4
         for _ in range(steps):
             self.reactor.pump((seconds / steps,))
@@ -330,7 +330,7 @@ class Company:
         self.cara.hear()
 
     def _attend(self) -> None:
-        """Cara, Ana and the neighbour answer what they are asked."""
+        """Let Cara, Ana and the neighbour answer their invocations."""
         if self._invoked:
             self._reply()
         if self.ana.transport.writes:
@@ -342,7 +342,7 @@ class Company:
 
     def _answer(self, callee: Seat, invocation: list[Any]) -> None:
         _, number, registration, details, *payload = invocation
-        if registration != callee.known("registration"):  # that is b.silent, the last one
+        if registration != callee.known("registration"):  # that one is b.silent, registered last
             kind = number % 4
             if kind == 0:
                 callee.say([8, 68, number, {}, "a.error", *payload])
@@ -352,13 +352,13 @@ class Company:
                 callee.say([70, number, {}, *payload])
 
     def _hear_ana(self) -> None:
-        """What Ana was told; she answers who asks for permission: nothing that is hers, and of the others some."""
+        """Read Ana's messages. As the authorizer, she denies her own URIs and allows some of the others."""
         others = []
         for message in self.ana.hear():
             if message[0] == 68 and message[4][1:2] and isinstance(message[4][0], dict):
                 uri = message[4][1]
                 allow = not uri.startswith(("own", "wamp")) and len(uri) % 4 != 0
-                if len(uri) % 8 != 7:  # else she never answers
+                if len(uri) % 8 != 7:  # otherwise she never answers
                     self.ana.say([70, message[1], {}, [{"allow": allow, "cache": len(uri) % 2 == 0}]])
             elif message[0] != 69:
                 others.append(message)
@@ -366,7 +366,7 @@ class Company:
         self._heard_by_ana += others
 
     def check(self) -> None:
-        """Ana and Ben are as they were: nobody has disturbed them."""
+        """Check that Ana and Ben are undisturbed."""
         self._said += 1
         ana, ben, said = self.ana, self.ben, self._said
         assert not ana.over and not ben.over, "a bystander was cut off"
@@ -374,7 +374,7 @@ class Company:
         self._heard_by_ana = []
         assert ben.hear() == [], "Ben was told what he did not ask for"
         ben.say([16, ben.request(), {}, "own.topic", [said]], [48, ben.request(), {}, "own.procedure", [said]])
-        self.rest(3)  # what is written may have to wait for a turn
+        self.rest(3)  # writes may wait for the next iteration
         self._hear_ana()
         heard = [(each[0], each[4:]) for each in self._heard_by_ana]
         assert heard == [(36, [[said]]), (68, [[said]])], f"Ana was told {heard}"
@@ -390,7 +390,7 @@ class Company:
     # ---- what stays
 
     def nothing_is_left(self) -> None:
-        """All strangers go, and time passes: then nothing of them may be left."""
+        """Disconnect all fuzzed clients, advance time, and check that they leave no state behind."""
         for seat in list(self.strangers):
             self.leave(seat)
         self.rest()
@@ -415,7 +415,7 @@ _SIZED: Final = (dict, list, set, frozenset, tuple, deque)
 
 
 def reachable(root: object) -> int:
-    """How much hangs together with this: objects, and what stands in lists and tables; code and modules left aside."""
+    """Count the objects and container entries reachable from `root`, except code and modules."""
     seen, waiting, count = {id(root)}, [root], 0
     while waiting:
         here = waiting.pop()

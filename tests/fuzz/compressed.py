@@ -15,14 +15,14 @@ from wampha.transport.deflate import COMPRESSED
 
 BYTES_MAX: Final = 300  # of an input
 MESSAGE_MAX: Final = 1000
-HEAD: Final = 2  # octets: where the message is divided into two fragments, and where its first piece ends
+HEAD: Final = 2  # bytes: where to split the message into two fragments, and where the first chunk ends
 _OFFER: Final = "Sec-WebSocket-Extensions: permessage-deflate"
 _INVALID: Final = 1007
 _TOO_BIG: Final = 1009
 
 
 class Anything(Octets):
-    """A serializer that takes any octets for a message."""
+    """A serializer that accepts any bytes as a message."""
 
     def parse(self, data: bytes) -> bytes:
         return data
@@ -38,7 +38,7 @@ _BENCH: Final = Bench(
 
 
 def message(data: bytes) -> bool:
-    """One message, whole and in two fragments and pieces, with an ordinary one behind it."""
+    """Fuzz one message, followed by a normal one. Send it whole, then in two fragments and chunks."""
     if len(data) < HEAD:
         return False
     fragment, piece, body = data[0], data[1], data[HEAD:]
@@ -57,12 +57,12 @@ def message(data: bytes) -> bool:
 
 
 def _meet(*pieces: bytes) -> list[bytes] | int:
-    """What a new connection has routed, or the code by which it closes."""
+    """Feed a new connection. Return the routed messages, or the close code."""
     _ROUTER.conversations.clear()
     transport = _BENCH.open_websocket("wamp.2.json", _OFFER)
     for piece in pieces:
         transport.protocol.dataReceived(piece)
-    _BENCH.turn()  # after many answers the next one waits for it
+    _BENCH.turn()  # after many answers, the next one waits for an event-loop iteration
     answer = transport.taken()
     transport.protocol.on_closed()
     if not answer:
@@ -76,7 +76,7 @@ def _inflated(body: bytes) -> bytes:
 
 
 def message_seeds() -> list[bytes]:
-    """Messages of all makers, one that is too long, and one that ends early."""
+    """Return messages from each compressor, an oversized one and a truncated one."""
     bodies = [packed(table(size), level=level) for size in (1, 20, 250) for level in (0, 1, 6)]
     bodies += [packed(table(100), last=True), packed(bytes(5000)), packed(table(300))[:-9], b"\0"]
     return [bytes((at, at // 2)) + body[: BYTES_MAX - HEAD] for body in bodies for at in (0, 9)]

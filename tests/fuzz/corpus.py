@@ -14,30 +14,30 @@ KEPT_MAX: Final = 150  # inputs per target
 _FOLDER: Final = Path(__file__).with_name("corpus")
 _CODE: Final = str(Path(__file__).parents[2] / "wampha")
 
-Arc = tuple[str, int, int]  # file, and two lines of which the second was run behind the first
+Arc = tuple[str, int, int]  # file, line, and the line that ran next
 
 
 def kept(target: str) -> list[bytes]:
-    """The inputs that are kept for a target, shortest first."""
+    """Return a target's saved inputs, shortest first."""
     path = _FOLDER / f"{target}.txt"
     return [bytes.fromhex(line) for line in path.read_text().splitlines()] if path.exists() else []
 
 
 def keep(target: str, inputs: Iterable[bytes]) -> None:
-    """Replace what is kept for a target."""
+    """Replace a target's saved inputs."""
     _FOLDER.mkdir(exist_ok=True)
     (_FOLDER / f"{target}.txt").write_text("".join(f"{each.hex()}\n" for each in ordered(inputs)))
 
 
 def ordered(inputs: Iterable[bytes]) -> list[bytes]:
-    """Each once, shortest first."""
+    """Remove duplicates and sort by length."""
     return sorted(set(inputs), key=lambda each: (len(each), each))
 
 
 def least(target: Target, *, seeds: Sequence[bytes], found: Iterable[bytes]) -> list[bytes]:
-    """The shortest of those found that together reach, beyond what the seeds reach, what all reach."""
+    """Select the shortest inputs from `found` that, together with the seeds, keep the total coverage."""
     for data in seeds:
-        target.check(data)  # what only happens the first time is nobody's merit
+        target.check(data)  # warm up, so that no input gets credit for one-time initialization
     reached: set[Arc] = set()
     for data in seeds:
         reached |= arcs(target.check, data)
@@ -51,7 +51,7 @@ def least(target: Target, *, seeds: Sequence[bytes], found: Iterable[bytes]) -> 
 
 
 def arcs(check: Callable[[bytes], object], data: bytes) -> set[Arc]:
-    """The steps from line to line that an input takes in wampha."""
+    """Return the line-to-line transitions that an input causes in wampha."""
     seen: set[Arc] = set()
 
     def called(frame: FrameType, event: str, _: Any) -> Any:

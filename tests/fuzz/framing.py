@@ -35,12 +35,12 @@ from wampha.routing.sessions.end_reasons import Ending
 from wampha.transport.connection import OPEN
 
 BYTES_MAX: Final = 64  # of an input: room for some short messages
-HEAD: Final = 3  # octets: flags, the length of the first piece (0: all in one), and that of the second one
-RESTING: Final = 0x80  # flag: other turns pass between the pieces
+HEAD: Final = 3  # bytes: flags, length of the first chunk (0 for a single chunk), length of the second chunk
+RESTING: Final = 0x80  # flag: run event-loop iterations between the chunks
 OPENING: Final = 0x40  # flag: the connection is new
-FITTING: Final = 0x40  # flag: an input is what frames are made of, not the octets themselves
-_RECEIVERS: Final = 1 << 20  # more than are written in a turn
-_HEADER_MAX: Final = 14  # octets
+FITTING: Final = 0x40  # flag: the input describes frames instead of being raw bytes
+_RECEIVERS: Final = 1 << 20  # more than one event-loop iteration writes to
+_HEADER_MAX: Final = 14  # bytes
 _OF_EACH: Final = (
     "factory",
     "transport",
@@ -52,13 +52,13 @@ _OF_EACH: Final = (
     "_client_handler",
     "_serializer",
 )
-_FRAMES_MAX: Final = 4  # of an input
+_FRAMES_MAX: Final = 4  # per input
 _TURNS_MAX: Final = 10_000
 Answers = list[tuple[int, bytes]]
 
 
 class Octets:
-    """A serializer whose messages are octets."""
+    """A serializer that passes bytes through."""
 
     def __init__(self, name: str, number: int, binary: bool) -> None:
         self.SERIALIZER_ID: Final = name
@@ -80,7 +80,7 @@ class Memory:
     def __init__(self, client: Any) -> None:
         self.heard: list[bytes] = []
         self.over = False
-        self._undecided = False  # whether it has not taken the message that came last
+        self._undecided = False  # True if the core has not yet accepted the latest message
         self._client: Final = client
 
     def receive(self, message: bytes) -> None:
@@ -110,7 +110,7 @@ class Memory:
 class Core:
     """The router's side of all connections."""
 
-    memory: Memory | None = None  # of the one that was opened last
+    memory: Memory | None = None  # of the newest connection
     needs_connection_details = False
 
     def connected(self, client: Any, listener_auth: Any) -> Memory:
@@ -127,7 +127,7 @@ BENCH: Final = Bench(
 
 
 def cut(data: bytes, first: int, second: int) -> Iterator[bytes]:
-    """The stream in up to three pieces; `first` and `second`: octets of these."""
+    """Split `data` into up to three chunks. `first` and `second` are the lengths of the first two."""
     if first:
         yield data[:first]
         if second:
@@ -137,7 +137,7 @@ def cut(data: bytes, first: int, second: int) -> Iterator[bytes]:
 
 
 class Line(RecordingTransport):
-    """One that is made sooner, since most inputs end their connection."""
+    """A transport that is cheaper to create, since most inputs end their connection."""
 
     def __init__(self) -> None:
         self.writes = []
@@ -146,7 +146,7 @@ class Line(RecordingTransport):
 
 
 def connect(factory: Any) -> Line:
-    """A new connection of this kind."""
+    """Create a connection from this factory."""
     line = Line()
     line.protocol = protocol = factory.protocol()
     protocol.factory, protocol.transport = factory, line
@@ -154,16 +154,16 @@ def connect(factory: Any) -> Line:
 
 
 class Lane:
-    """Connections of one kind, one after the other, each as far as it goes."""
+    """A sequence of connections of one kind. Each is reused as long as possible."""
 
     def __init__(self, begin: Callable[[], Line], answers: Callable[[bytes], Answers]) -> None:
-        """`answers` reads what the client is sent."""
+        """`answers` parses the bytes sent to the client."""
         self._begin: Final = begin
         self._answers: Final = answers
         self._open: tuple[Line, Memory | None] | None = None
 
     def meets(self, data: bytes, expected: Reading) -> bool:
-        """Let a connection read an input, and compare; whether there was any message."""
+        """Feed an input to a connection and compare with `expected`. Return True if it contained a message."""
         (line, known), self._open = self._open or self._began(), None
         protocol = line.protocol
         for piece in cut(data[HEAD:] + expected.rest, data[1], data[2]):
@@ -190,18 +190,18 @@ class Lane:
 
 
 def _rest(protocol: Any) -> None:
-    """Let turns pass until nothing is put off any more."""
+    """Run the event loop until no deferred work remains."""
     for _ in range(_TURNS_MAX):
         if protocol._kept is not None:
             BENCH.delivery.unblock(protocol._client_handler)
-        elif len(BENCH.clock.calls) == 1:  # that of the deadlines
+        elif len(BENCH.clock.calls) == 1:  # only the deadline timer remains
             return
         BENCH.clock.advance(0)
     raise AssertionError("it never rests")
 
 
 def held(protocol: Any) -> int:
-    """Octets that wait for the rest of a message."""
+    """Return the number of buffered bytes of an incomplete message."""
     parts = (*(protocol._partial or ()), *getattr(protocol, "message_data", ()), getattr(protocol, "data", b""))
     return sum(map(len, parts))
 
@@ -213,7 +213,7 @@ def _rawsocket_answers(data: bytes) -> Answers:
     answers = []
     while data:
         end = 4 + int.from_bytes(data[1:4], "big")
-        if data[0] == 0x7F:  # of the opening handshake
+        if data[0] == 0x7F:  # the opening handshake's magic byte
             end = 4
             answers.append((data[0], data[1:end]))
         else:
@@ -241,7 +241,7 @@ _RAWSOCKET_OPENING: Final = Lane(_begun, _rawsocket_answers)
 
 
 def rawsocket(data: bytes) -> bool:
-    """Frames of an open RawSocket, or all that a client says there."""
+    """Fuzz RawSocket frames, with or without the opening handshake."""
     if len(data) <= HEAD:
         return False
     if data[0] & OPENING:
@@ -269,7 +269,7 @@ def rawsocket_seeds() -> list[bytes]:
 
 
 def _websocket_answers(batched: bool, data: bytes) -> Answers:
-    """Frames that the client is sent; of a close frame the code. What is in batches may have come in several."""
+    """Parse the frames sent to the client; a close frame yields its code. Adjacent batches are merged."""
     answers: Answers = []
     while data:
         assert data[0] in (0x81, 0x82, 0x88, 0x8A) and data[1] < 127, "a frame that is none"
@@ -286,7 +286,7 @@ def _websocket_answers(batched: bool, data: bytes) -> Answers:
 
 
 def copies(protocol: Any) -> Callable[[], Line]:
-    """What begins connections that are where this one is: to come there costs more than an input."""
+    """Return a factory of connections in this one's state, because a handshake costs more than an input."""
     state = {name: value for name, value in vars(protocol).items() if name not in _OF_EACH}
 
     def another() -> Line:
@@ -310,7 +310,7 @@ def _opens(subprotocol: str) -> Callable[[], Line]:
 
 
 class Subprotocol:
-    """How one subprotocol is read."""
+    """The framing rules of one subprotocol."""
 
     def __init__(self, name: str, kind: int) -> None:
         batched = name.endswith("batched")
@@ -329,9 +329,9 @@ _SUBPROTOCOLS: Final = (
 
 
 def fitting(data: bytes, kind: int, batched: bool) -> Iterator[bytes]:
-    """Frames that mostly fit together: of each the first octet says what it is, the second one how long.
+    """Build mostly valid frames from `data`. Each starts with one byte for its type and one for its length.
 
-    The last one is as long as it says, whatever there is of it: so short inputs have long frames, too.
+    The last frame is padded to its stated length, so short inputs can produce long frames.
     """
     opcode = kind
     for _ in range(_FRAMES_MAX):
@@ -353,7 +353,7 @@ def fitting(data: bytes, kind: int, batched: bool) -> Iterator[bytes]:
 
 
 def websocket(data: bytes) -> bool:
-    """Frames of an open WebSocket; two bits of the flags say of what subprotocol."""
+    """Fuzz frames on an open WebSocket. Two flag bits select the subprotocol."""
     if len(data) <= HEAD:
         return False
     subprotocol = _SUBPROTOCOLS[data[0] & 3]

@@ -42,7 +42,7 @@ _STRANGE: Final = (
     *([], [[]], {}, {"": None}, [[[[[[]]]]]], {"a": {"b": {"c": []}}}),
     *(Pairs([("a", 1), ("a", 2)]), Pairs([(1, 2)]), Pairs([(None, [])]), Pairs([([], 0)]), Pairs([(b"k", 0)])),
 )
-# What only one format has: a literal, an extension type, a tag.
+# Format-specific values: literals, extension types and tags.
 _OF_FORMAT: Final[Mapping[Family, tuple[bytes, ...]]] = {
     Family.JSON: (b"-0", b"1e999", b"01", b"+1", b'"\xff"', b'"\\u0000AA"', b"nul", b"", b"1,", b'"\\ud83d\\ude00"'),
     Family.MSGPACK: (
@@ -121,7 +121,7 @@ def _roles(chance: Random) -> Any:
 
 
 METHODS: Final = ("anonymous", "ticket", "wampcra", "wamp-scram", "scram", "cryptosign", "cookie", "tls", "x")
-ROLES: Final = ("restricted", "bounded", "meant", "asked")  # each has a method of its name, which proves nothing
+ROLES: Final = ("restricted", "bounded", "meant", "asked")  # each has an anonymous authmethod of the same name
 _EXTRA: Final[dict[str, Made]] = {
     "nonce": _one_of("abc", "", "x" * 300),
     "channel_binding": _one_of(None, "tls-unique", "tls-exporter", "x"),
@@ -211,7 +211,7 @@ def _args(chance: Random) -> Any:
     kind = chance.randrange(12)
     if kind < 6:
         return [_value(chance) for _ in range(chance.randrange(4))]
-    if kind < 10:  # as the router's own procedures and their options want it
+    if kind < 10:  # values that the meta procedures and their options expect
         return [chance.choice((IDENT, _URI, _TEXT))(chance) for _ in range(chance.randint(1, 3))]
     return _deep(chance) if kind == 10 else chance.choice((b"sealed", "sealed"))
 
@@ -260,7 +260,7 @@ def message(chance: Random) -> list[Any]:
 
 
 def mutated_message(value: Any, chance: Random, family: Family) -> Any:
-    """The message with one change; the value itself stays as it was."""
+    """Return a copy of the message with one mutation."""
     if type(value) is not list or not value or chance.random() < 0.05:
         return message(chance)
     changed = list(value)
@@ -274,7 +274,7 @@ def mutated_message(value: Any, chance: Random, family: Family) -> Any:
     elif kind == 2:
         changed.append(_value(chance))
     elif kind < 8 and form:
-        at = chance.randrange(len(form)) + 1  # as it should be, but another one
+        at = chance.randrange(len(form)) + 1  # replace one element with another valid one
         changed[at : at + 1] = [form[at - 1](chance)]
     elif kind < 11 and code in OPTIONS:
         _change_options(changed, OPTIONS[code], chance)
@@ -295,7 +295,7 @@ def _change_options(changed: list[Any], options: Mapping[str, Made], chance: Ran
 
 
 def mutated_value(value: Any, chance: Random, family: Family) -> Any:
-    """Another value in the place of this one, or the same with a change somewhere in it."""
+    """Return a different value, or this one with a mutation somewhere inside."""
     kind = type(value)
     within = _WITHIN.get(kind)
     if within is not None and value and chance.random() < 0.7:
@@ -337,7 +337,7 @@ _WITHIN: Final[Mapping[type, Callable[[Any, Random, Family], Any]]] = {
 
 
 def mutated_talk(talk: list[Any], chance: Random, family: Family, others: Callable[[], list[Any]]) -> list[Any]:
-    """A sequence of messages with one to four changes; pieces may come from `others`. Octets in it stay as they are."""
+    """Apply one to four mutations to a message sequence, possibly splicing from `others`. Raw bytes stay unchanged."""
     changed = list(talk)
     for _ in range(chance.choice((1, 1, 2, 3, 4))):
         kind = chance.randrange(10)

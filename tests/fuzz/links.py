@@ -36,7 +36,7 @@ from wampha.messages.relayed import (
 )
 from wampha.metrics import Counters
 
-_INPUTS_MAX: Final = 1000  # of one cluster
+_INPUTS_MAX: Final = 1000  # per cluster
 _LIMITS: Final = Limits()
 _COUNTERS: Final = Counters()
 _INCARNATION: Final = 1
@@ -45,7 +45,7 @@ _SOMEBODY: Final = Originator(77, "somebody", "user")
 
 
 class Events:
-    """What a link tells, kept; data goes where `carry` says."""
+    """Records a link's events, and passes its data to `carry`."""
 
     def __init__(self, carry: Any = None) -> None:
         self.told: list[str] = []
@@ -104,7 +104,7 @@ class Reports:
 
 
 def _own(**asked: Any) -> Handshake:
-    """This node's end: it is n1, or (`asked`) n3, which dials it."""
+    """Return this end's handshake: as acceptor n1, or with `asked` as dialer n3."""
     name = "n3" if asked else "n1"
     membership = Membership(
         cluster="demo",
@@ -118,7 +118,7 @@ def _own(**asked: Any) -> Handshake:
 
 
 def _stranger_speaks(handshake: Handshake, data: bytes) -> bool:
-    """Whether the link has come up by that."""
+    """Feed `data` to the handshake. Return True if the link came up."""
     events = Events()
     link = Link(handshake=handshake, events=events, limits=_LIMITS, counters=_COUNTERS)
     transport = StringTransport()
@@ -134,17 +134,17 @@ def _stranger_speaks(handshake: Handshake, data: bytes) -> bool:
 
 
 def acceptor(data: bytes) -> bool:
-    """A stranger on the port for other nodes."""
+    """Fuzz the accepting side of a peer handshake."""
     return _stranger_speaks(_own(), data)
 
 
 def dialer(data: bytes) -> bool:
-    """Whoever answers where another node should."""
+    """Fuzz the dialing side of a peer handshake."""
     return _stranger_speaks(_own(**_DIALLED), data)
 
 
 class Core:
-    """A node that has sessions and calls, and a neighbour that says anything; a new one now and then."""
+    """A node with sessions and calls, and a fuzzed neighbour. The node is replaced periodically."""
 
     def __init__(self) -> None:
         self._used = _INPUTS_MAX
@@ -188,7 +188,7 @@ class Core:
 
 
 def _proven(events: Events) -> Link:
-    """A link whose peer has proven itself, without the handshake's work for each input."""
+    """Return an authenticated link, without the cost of a handshake for each input."""
     handshake = _own()
     link = Link(handshake=handshake, events=events, limits=_LIMITS, counters=_COUNTERS)
     link.makeConnection(StringTransport())
@@ -199,7 +199,7 @@ def _proven(events: Events) -> Link:
 
 
 def _proof(channel: Channel) -> list[bytes]:
-    """What n2 says to n1 until it is believed; nonces do not change here."""
+    """Return the messages that authenticate n2 to n1. Nonces are fixed here."""
     theirs, ours = member("n2", channel=channel, configuration=bytes(32)), _own()
     hello = theirs.begin()
     proof = theirs.receive(ours.receive(hello[4:])[4:])
@@ -214,7 +214,7 @@ _RESUMED: Final = encode_frame(Resume(4711, 0, 0, 1, 4711))
 
 
 def data_frames(data: bytes) -> bool:
-    """A proven neighbour on the data link."""
+    """Fuzz the data link of an authenticated neighbour."""
     return _CORE.meets(data)
 
 
@@ -222,7 +222,7 @@ def data_frames(data: bytes) -> bool:
 
 
 class Told:
-    """A proven data link whose messages are only remembered, and all that it told."""
+    """An authenticated data link that only records its messages and events."""
 
     def __init__(self) -> None:
         self.told: list[Any] = []
@@ -243,14 +243,14 @@ class Told:
         pass
 
     def hears(self, pieces: Iterable[bytes]) -> list[Any]:
-        """What comes of that."""
+        """Feed the chunks to the link, and return what it recorded."""
         for piece in pieces:
             self.link.dataReceived(piece)
         return self.told
 
 
 def framing(data: bytes) -> bool:
-    """A proven neighbour, in any pieces and at once. An input is octets, or messages without what is around them."""
+    """Fuzz an authenticated link's framing, whole and in chunks. An input is raw bytes or unframed messages."""
     if len(data) <= HEAD:
         return False
     stream = _RESUMED + (_enveloped(data[HEAD:]) if data[0] & FITTING else data[HEAD:])
@@ -262,7 +262,7 @@ def framing(data: bytes) -> bool:
 
 
 def _enveloped(data: bytes) -> bytes:
-    """Frames of a stream; each message has its length before it."""
+    """Wrap length-prefixed messages in stream frames."""
     frames = []
     while data:
         end = 1 + data[0]
@@ -275,7 +275,7 @@ def _enveloped(data: bytes) -> bytes:
 
 
 def framing_seeds() -> list[bytes]:
-    """Of each kind of message one, alone and with the next one."""
+    """Return each kind of message, alone and followed by the next kind."""
     relayed = [msgspec.msgpack.encode(each) for each in _RELAYED]
     records = [bytes((len(each),)) + each for each in relayed if len(each) < 256]
     seeds = [bytes((FITTING, size, 5)) + each for each in records for size in (0, 9)]
@@ -284,7 +284,7 @@ def framing_seeds() -> list[bytes]:
 
 
 def handshake_seeds() -> list[bytes]:
-    """Whole handshakes of an acceptor's and of a dialer's peer, and what is none."""
+    """Return complete handshakes for both sides, and some invalid ones."""
     said = [b"".join(_proof(channel)) for channel in Channel]
     dialing, answering = _own(**_DIALLED), _own()
     answer = answering.receive(dialing.begin()[4:])

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from tests.fuzz.steering import Steering
 
 _CHANGES_MAX: Final = 4
-# What formats give a meaning: lengths, types, brackets, and numbers at their ends.
+# Bytes with a special meaning in the formats: lengths, types, brackets and boundary values.
 _TELLING: Final = (
     *(b"[", b"]", b"{", b'"', b"\\u0000", b"-0", b"1e999", b"null"),
     *(b"\x00", b"\x7f", b"\x80", b"\x9f", b"\xbf", b"\xc1", b"\xc4", b"\xd8\x1c", b"\xdf", b"\xff"),
@@ -19,7 +19,7 @@ _TELLING: Final = (
 
 
 def mutated(data: bytes, chance: random.Random, others: Sequence[bytes]) -> bytes:
-    """`data` with one to four changes; `others` are inputs from which pieces may come."""
+    """Apply one to four mutations to `data`, possibly splicing from `others`."""
     changed = bytearray(data)
     for _ in range(chance.randint(1, _CHANGES_MAX)):
         at = chance.randrange(len(changed) + 1)
@@ -44,7 +44,7 @@ def mutated(data: bytes, chance: random.Random, others: Sequence[bytes]) -> byte
 
 
 def mutations(corpus: Sequence[bytes], seed: str, steering: Steering | None = None) -> Iterator[bytes]:
-    """Without end, and the same ones each time for the same seed."""
+    """Yield mutations endlessly. The same seed gives the same sequence."""
     chance = random.Random(seed)
     while True:
         data = chance.choice(corpus)

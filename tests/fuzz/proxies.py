@@ -16,7 +16,7 @@ _NAMES: Final = (X_FORWARDED_FOR, "x-forwarded-proto", "x-forwarded-host", FORWA
 
 
 def header(data: bytes) -> bool:
-    """A PROXY header, at once and in two pieces. The first octet says where it is cut."""
+    """Fuzz a PROXY header, whole and in two chunks. The first byte is the split position."""
     if len(data) < 2:
         return False
     cut, data = data[0], data[1:]
@@ -37,7 +37,7 @@ def header(data: bytes) -> bool:
 
 
 def forwarded(data: bytes) -> bool:
-    """Headers, divided by line feeds. The first octet says which of the two kinds counts."""
+    """Fuzz newline-separated HTTP headers. The first byte selects which of the two header kinds applies."""
     if not data:
         return False
     lines = data[1:].decode("latin-1").split("\n")
@@ -68,7 +68,7 @@ def _judge_refusal(refused: ForwardingError) -> None:
 
 
 def header_seeds() -> list[bytes]:
-    """Both versions, with what may follow."""
+    """Return headers of both PROXY protocol versions, with trailing data."""
     tls = b"\x20\0\x05\x01\0\0\0\0"
     length = len(_ADDRESSES)
     return [
@@ -84,7 +84,7 @@ def header_seeds() -> list[bytes]:
 
 
 def forwarded_seeds() -> list[bytes]:
-    """Both kinds, with one proxy and with several."""
+    """Return both header kinds, with one proxy and with several."""
     return [
         b"\0203.0.113.9:4711, 10.0.0.2\nhttps, http\nexample.com, in",
         b"\0[2001:db8::9%eth0]:4711",

@@ -9,38 +9,38 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-MESSAGE_MAX: Final = 512  # octets; the least that a router can be told to accept
+MESSAGE_MAX: Final = 512  # bytes; the lowest limit that a router accepts
 
-NO_MESSAGE: Final = b"!"  # no parser takes it
-LAST: Final = b"."  # the core closes the connection behind it
-ECHOED: Final = b"="  # the core answers with the same
-AWAITING: Final = b"?"  # the core does not take it at first
-CROWDED: Final = b"~"  # it goes to so many that nothing is read from this client for a while
+NO_MESSAGE: Final = b"!"  # the parser rejects it
+LAST: Final = b"."  # the core closes the connection after it
+ECHOED: Final = b"="  # the core echoes it
+AWAITING: Final = b"?"  # the core accepts it only later
+CROWDED: Final = b"~"  # it has so many receivers that reading from this client pauses
 ABORT: Final = b"abort"
 
 TEXT, BINARY, CLOSE, PING, PONG = 1, 2, 8, 9, 10
 NORMAL, PROTOCOL_ERROR, INVALID, TOO_BIG = 1000, 1002, 1007, 1009
 SEPARATOR, AUTOBAHN_SEPARATOR = b"\x1e", b"\x18"
-_CODES: Final = (1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013)  # that a client may give
+_CODES: Final = (1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013)  # valid from a client
 _LAST_FRAGMENT: Final = b"\x80\x80\0\0\0\0"
-_LEAST: Final = {6: 0, 8: 126, 14: 65536}  # lengths, by the length of the head
+_LEAST: Final = {6: 0, 8: 126, 14: 65536}  # header size -> smallest payload length
 
 
 class Reading:
-    """What the core gets, and what the client is answered: frames by their kind and body."""
+    """The expected result: the messages that the core gets, and the (kind, body) frames that the client gets."""
 
     def __init__(self, kind: int, *, batched: bool = False) -> None:
-        """`kind`: of the frames that carry messages."""
+        """`kind` is the frame type that carries messages."""
         self.heard: list[bytes] = []
         self.answers: list[tuple[int, bytes]] = []
-        self.code = 0  # with which the connection is closed; 0: it stays open
-        self.rest = b""  # what was read behind the end of the stream, to complete the last message
+        self.code = 0  # close code, or 0 if the connection stays open
+        self.rest = b""  # padding added after the stream to complete the last message
         self.separator = SEPARATOR
         self._kind: Final = kind
         self._batched: Final = batched
 
     def at_least(self, length: int, data: bytes) -> bytes:
-        """What is left of the stream, and zeros where that is shorter."""
+        """Return the rest of the stream, padded with zeros to `length`."""
         if len(data) >= length:
             return data
         rest = bytes(length - len(data))
@@ -48,8 +48,8 @@ class Reading:
         return data + rest
 
     def message(self, opcode: int, body: bytes) -> None:
-        """What a WebSocket message carries: one message, or several (advanced profile, "Message Batching")."""
-        if opcode == TEXT != self._kind:  # JSON may come in either
+        """Handle a WebSocket message: one WAMP message or a batch (advanced profile, "Message Batching")."""
+        if opcode == TEXT != self._kind:  # JSON may use text or binary frames
             self.refuse()
         elif not self._batched:
             self.one(body)
@@ -62,7 +62,7 @@ class Reading:
                     break
 
     def one(self, message: bytes | None) -> None:
-        """One message; None: it is none."""
+        """Handle one WAMP message. None stands for a malformed one."""
         if message is None or message[:1] == NO_MESSAGE:
             self.refuse()
             return
@@ -73,12 +73,12 @@ class Reading:
             self.code = NORMAL
 
     def refuse(self) -> None:
-        """The client broke WAMP's protocol, and is told so."""
+        """Record the router's response to a WAMP protocol violation."""
         self._answer(ABORT)
         self.code = NORMAL
 
     def _answer(self, message: bytes) -> None:
-        """Neighbours are one frame if there are batches."""
+        """Record an answer. With batching, merge consecutive answers into one frame."""
         if self._batched:
             message = message + self.separator if self._kind == TEXT else len(message).to_bytes(4, "big") + message
             if self.answers and self.answers[-1][0] == self._kind:
@@ -87,7 +87,7 @@ class Reading:
 
 
 def text_batch(body: bytes, separator: bytes) -> Iterator[bytes | None]:
-    """The messages; None where it cannot go on."""
+    """Yield the messages of a text batch, and None at a malformed part."""
     *messages, rest = body.split(separator)
     yield from messages
     if rest or not messages:
@@ -95,7 +95,7 @@ def text_batch(body: bytes, separator: bytes) -> Iterator[bytes | None]:
 
 
 def binary_batch(body: bytes) -> Iterator[bytes | None]:
-    """The messages; None where it cannot go on."""
+    """Yield the messages of a binary batch, and None at a malformed part."""
     if not body:
         yield None
     while body:
@@ -108,12 +108,12 @@ def binary_batch(body: bytes) -> Iterator[bytes | None]:
 
 
 def rawsocket(data: bytes) -> Reading:
-    """Frames of an open RawSocket."""
+    """Parse the frames of an open RawSocket."""
     return _rawsocket(data, Reading(0))
 
 
 def rawsocket_opening(data: bytes) -> Reading:
-    """The same with the opening handshake. Its first octet has been looked at: it has told that this is a RawSocket."""
+    """Parse a RawSocket handshake and its frames. The first byte is already known to mean RawSocket."""
     reading = Reading(0)
     data = reading.at_least(4, data)
     serializer = data[1] & 15
@@ -143,7 +143,7 @@ def _rawsocket(data: bytes, reading: Reading) -> Reading:
 
 
 def websocket(data: bytes, kind: int, *, batched: bool = False) -> Reading:
-    """Frames of an open WebSocket; the last answer is the code of the close frame."""
+    """Parse the frames of an open WebSocket. The last answer is the close code."""
     reading = _websocket(data, Reading(kind, batched=batched))
     if reading.code:
         reading.answers.append((CLOSE, reading.code.to_bytes(2, "big")))
@@ -151,7 +151,7 @@ def websocket(data: bytes, kind: int, *, batched: bool = False) -> Reading:
 
 
 def _websocket(data: bytes, reading: Reading) -> Reading:
-    opcode, message = 0, b""  # of the message of which some fragments have come
+    opcode, message = 0, b""  # the incomplete fragmented message
     while (data or opcode) and not reading.code:
         if not data:
             data = _LAST_FRAGMENT
@@ -182,7 +182,7 @@ def _websocket(data: bytes, reading: Reading) -> Reading:
 
 
 def _wrong_head(data: bytes, inside: bool) -> int:
-    """The code for the first two octets of a frame; 0: there is nothing wrong with them."""
+    """Return the close code if a frame's first two bytes are invalid, otherwise 0."""
     first, length = data[0], data[1] & 0x7F
     head = first & 15
     if head > 7:
@@ -193,7 +193,7 @@ def _wrong_head(data: bytes, inside: bool) -> int:
 
 
 def _wrong_length(begin: int, length: int, before: int) -> int:
-    """The code for a length in more octets than it needs, or for a message that is too long with it."""
+    """Return the close code for a length that is not minimally encoded or makes the message too long."""
     if length < _LEAST[begin] or length >= 2**63:
         return PROTOCOL_ERROR
     return TOO_BIG if before + length > MESSAGE_MAX else 0
@@ -206,7 +206,7 @@ def _unmasked(mask: bytes, body: bytes) -> bytes:
 
 
 def _answer_to_close(body: bytes) -> int:
-    """The code of the answer to a close frame (section 7.4)."""
+    """Return the close code that answers a close frame (RFC 6455, section 7.4)."""
     code = int.from_bytes(body[:2], "big") if body else NORMAL
     if not (3000 <= code < 5000 or code in _CODES):
         return PROTOCOL_ERROR

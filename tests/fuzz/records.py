@@ -30,11 +30,11 @@ from wampha.state.machine import Machine, SnapshotRestore
 _A, _B = Owner("a", 1), Owner("b", 2)
 _FOUNDED: Final = (Lead(1, "a"), Up(_A, (), "127.0.0.1:1", "0"), Up(_B, (), "127.0.0.1:2", "0"))
 _COUNTERS: Final = Counters()
-_LENGTH: Final = 2  # octets before each record of an input
+_LENGTH: Final = 2  # bytes in each record's length prefix
 
 
 def control(data: bytes) -> bool:
-    """A frame of the control link: read or refused, and what is read can be written again."""
+    """Fuzz a control link frame. It must be rejected, or decode to something that can be encoded again."""
     try:
         frame = decode(data)
     except BadFrameError as error:
@@ -49,7 +49,7 @@ def control_seeds() -> list[bytes]:
 
 
 def records(data: bytes) -> Iterator[bytes]:
-    """The pieces of an input, each with its length before it; the last one may be cut short."""
+    """Yield the length-prefixed records of an input. The last one may be truncated."""
     at = 0
     while at + _LENGTH <= len(data):
         end = at + _LENGTH + int.from_bytes(data[at : at + _LENGTH], "big")
@@ -72,7 +72,7 @@ _DIGEST: Final = _founded().digest()
 
 
 def commands(data: bytes) -> bool:
-    """Entries of the log: each is applied or refused, and a snapshot of what comes of it is the same tables."""
+    """Fuzz log entries. Each is applied or rejected, and the resulting state must survive a snapshot round trip."""
     machine = _founded()
     for index, entry in enumerate(records(data), len(_FOUNDED) + 1):
         machine.apply(index, entry)
@@ -108,7 +108,7 @@ def commands_seeds() -> list[bytes]:
 
 
 def pieces(data: bytes) -> bool:
-    """Pieces of a snapshot: read or refused; what is read are tables, which go on."""
+    """Fuzz snapshot pieces. They must be rejected, or restore tables that can apply further entries."""
     machine = Machine(_COUNTERS)
     restoring = SnapshotRestore(machine)
     try:
@@ -119,7 +119,7 @@ def pieces(data: bytes) -> bool:
         assert str(error)
         return False
     tables = machine.tables
-    index = max((*tables.up.values(), *tables._places), default=0) + 1  # ids are those of entries
+    index = max((*tables.up.values(), *tables._places), default=0) + 1  # ids are log indexes
     for command in _some():
         machine.execute(index, command)
         index += 1

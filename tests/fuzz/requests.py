@@ -29,7 +29,7 @@ _BEGIN: Final = copies(BENCH.connect(BENCH.websocket).protocol)
 
 
 def changed(data: bytes) -> bytes:
-    """The request with other lines: of each change one octet says which, and how, and one how much text follows."""
+    """Apply edits to a valid request. Each edit has one byte for line and operation, one for length, then text."""
     lines = list(_LINES)
     while len(data) > 1:
         what, text, data = data[0], data[2 : 2 + data[1]], data[2 + data[1] :]
@@ -49,7 +49,7 @@ def changed(data: bytes) -> bytes:
 
 
 def request(data: bytes) -> bool:
-    """An opening request, in pieces and at once."""
+    """Fuzz an opening request, whole and in chunks."""
     if len(data) <= HEAD:
         return False
     stream = changed(data[HEAD:]) if data[0] & FITTING else data[HEAD:]
@@ -80,7 +80,7 @@ def _answer(pieces: Iterator[bytes]) -> bytes:
 
 
 def _judge(answer: bytes, opened: bool) -> None:
-    """Nothing of a request may become a head of the answer but the subprotocol, which is one of ours."""
+    """Check that the response headers reflect nothing from the request except a supported subprotocol."""
     head, _, body = answer.partition(b"\r\n\r\n")
     first, *lines = head.split(b"\r\n")
     names = [line.partition(b": ")[0] for line in lines]
@@ -93,7 +93,7 @@ def _judge(answer: bytes, opened: bool) -> None:
 
 
 def request_seeds() -> list[bytes]:
-    """Requests that are accepted, or refused for one reason each, and what is none."""
+    """Return valid requests, requests with one fault each, and non-requests."""
     seeds = [
         bytes((FITTING, 0, 0, at | how << 4, len(text))) + text for at in range(9) for how, text in enumerate(_TEXTS)
     ]

@@ -23,12 +23,12 @@ _READ: Final[dict[Family, Callable[[bytes], Any]]] = {
 _ROUTERS: Final = frozenset((2, 3, 4, 6, 8, 17, 33, 35, 36, 50, 65, 67, 68, 69))
 _TOLD: Final = {33: ("subscription", 2), 65: ("registration", 2), 68: ("invocation", 1), 17: ("publication", 2)}
 _ID_MAX: Final = 2**53
-_UNASKED: Final = 1 << 20  # octets of what it has not read yet that a client keeps
+_UNASKED: Final = 1 << 20  # unread bytes that a client keeps
 _SEPARATORS: Final = (b"\x1e", b"\x18")
 
 
 class Socket(RecordingTransport):
-    """A transport that forgets the oldest of what nobody reads."""
+    """A transport that drops its oldest unread data."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -52,12 +52,12 @@ class Socket(RecordingTransport):
 
     @property
     def over(self) -> bool:
-        """Whether the other end has ended the connection."""
+        """Return True if the router closed the connection."""
         return self.aborted or self.disconnecting or self.half_closed
 
 
 def rawsocket_messages(data: bytes) -> Iterator[bytes]:
-    """The messages in what the router wrote; an answer to the opening handshake is not among them."""
+    """Yield the messages in the router's output, without the handshake response."""
     at = 0
     while at < len(data):
         kind, length = data[at], int.from_bytes(data[at + 1 : at + 4], "big")
@@ -71,7 +71,7 @@ def rawsocket_messages(data: bytes) -> Iterator[bytes]:
 
 
 def websocket_messages(data: bytes) -> Iterator[bytes]:
-    """The bodies of data frames in what the router wrote behind the opening handshake."""
+    """Yield the bodies of the data frames that follow the handshake in the router's output."""
     at = 0
     while at < len(data):
         first, length, body = data[at], data[at + 1], at + 2
@@ -101,13 +101,13 @@ def _batched_binary(bodies: Iterator[bytes]) -> Iterator[bytes]:
 
 
 class Seat:
-    """One connection of a client, and the ids that it has been told."""
+    """A client connection, and the ids that it has received."""
 
     def __init__(self, transport: Socket, family: Family, *, websocket: bool = False, batched: bool = False) -> None:
         self.transport: Final = transport
         self.family: Final = family
-        self.used = 0  # inputs that it has met
-        self.heard = 0  # messages
+        self.used = 0  # inputs sent on this connection
+        self.heard = 0  # messages received
         self.texts: dict[str, str] = {}
         self._websocket: Final = websocket
         self.batched: Final = batched
@@ -116,7 +116,7 @@ class Seat:
 
     @property
     def over(self) -> bool:
-        """Whether the router has ended the connection."""
+        """Return True if the router closed the connection."""
         return self.transport.over
 
     def say(self, *messages: Any) -> None:
@@ -125,7 +125,7 @@ class Seat:
             self.send(ENCODE[self.family](message))
 
     def send(self, body: bytes) -> None:
-        """Send one message by its octets."""
+        """Send one serialized message."""
         if not self._websocket:
             self.transport.protocol.dataReceived(raw_frame(body))
             return
@@ -134,12 +134,12 @@ class Seat:
         self.transport.protocol.dataReceived(masked_frame(1 if self.family is Family.JSON else 2, body))
 
     def request(self) -> int:
-        """The number of the next request."""
+        """Return the next request id."""
         self._requests += 1
         return self._requests
 
     def hear(self) -> list[Any]:
-        """All messages that have come since, decoded as this client does it."""
+        """Decode and return the messages received since the last call."""
         data = self.transport.taken()
         if not data:
             return []
@@ -166,7 +166,7 @@ class Seat:
                 self.texts["resume_token"] = token
 
     def known(self, name: str) -> int | None:
-        """The id of that name, if it was told any."""
+        """Return the received id with this name, or None."""
         if self.transport.writes:
             self.hear()
         if name == "request":
@@ -176,12 +176,12 @@ class Seat:
         return self._ids.get(name)
 
     def inherit(self, former: Seat) -> None:
-        """Know what the connection knew that the session had before."""
+        """Copy the ids that the session's previous connection received."""
         self._ids = dict(former._ids)
         self.texts = dict(former.texts)
 
     def with_texts(self, body: bytes) -> bytes:
-        """The message with texts in the place of what stands for them, if they are as long."""
+        """Replace string placeholders with the real values, if their lengths match."""
         for name, text in self.texts.items():
             placeholder = SAME[name].encode()
             if placeholder in body and len(text) == len(placeholder):
@@ -189,13 +189,13 @@ class Seat:
         return body
 
     def lose(self) -> None:
-        """The connection ends, unless it has ended."""
+        """Drop the connection if it is still open."""
         if not self.transport.lost:
             self.transport.lose()
 
 
 def masked_frame(opcode: int, body: bytes, *, final: bool = True) -> bytes:
-    """A WebSocket frame of a client, under a mask that changes nothing: mutations stay readable."""
+    """Build a client's WebSocket frame with a zero mask, so that mutations stay readable."""
     if len(body) < 126:
         length = bytes((0x80 | len(body),))
     else:

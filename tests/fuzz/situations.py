@@ -24,7 +24,7 @@ _FEATURED: Final = dict.fromkeys(ALL_ROLES, _FEATURES)
 
 
 def _nothing(company: Company, seat: Seat) -> None:
-    """It has not said HELLO."""
+    """Leave the client before HELLO."""
 
 
 def _hello(realm: str = "realm1", roles: Mapping[str, Any] = _FEATURED, **details: Any) -> Prepare:
@@ -38,7 +38,7 @@ _joined: Final = _hello()
 
 
 def _busy(company: Company, seat: Seat) -> None:
-    """It has subscriptions, registrations, calls that wait for an answer, and invocations that it owes one."""
+    """Give the client subscriptions, registrations, pending calls and unanswered invocations."""
     _joined(company, seat)
     for match, topic in (("exact", "a.topic"), ("prefix", "a."), ("wildcard", "a..x")):
         seat.say([32, seat.request(), {"match": match}, topic])
@@ -61,7 +61,7 @@ def _busy(company: Company, seat: Seat) -> None:
 
 
 def _waiting(company: Company, seat: Seat) -> None:
-    """A session waits to be resumed; who comes knows its id and its token."""
+    """Prepare a detached session whose id and resume token the client knows."""
     first = company.stranger("msgpack", websocket=False)
     _hello(resumable=True)(company, first)
     first.say([32, first.request(), {"match": "prefix"}, "a."], [64, first.request(), {}, "a.procedure"])
@@ -72,7 +72,7 @@ def _waiting(company: Company, seat: Seat) -> None:
 
 
 def _resumed(company: Company, seat: Seat) -> None:
-    """It has come for its session."""
+    """Let the client resume its session."""
     _waiting(company, seat)
     back = {"resume-session": seat.known("session"), "resume-token": seat.texts["resume_token"]}
     _hello(resumable=True, **back)(company, seat)
@@ -81,13 +81,13 @@ def _resumed(company: Company, seat: Seat) -> None:
 
 
 def _listening(company: Company, seat: Seat) -> None:
-    """It gets what it publishes itself, and others do."""
+    """Subscribe the client to its own and others' events."""
     _joined(company, seat)
     seat.say([32, seat.request(), {"match": "prefix"}, "a."], [64, seat.request(), {}, "a.procedure"])
 
 
 def _sent_away(company: Company, seat: Seat) -> None:
-    """Its node has ended the session."""
+    """Let the node end the client's session."""
     _listening(company, seat)
     company.rest(1)
     session = seat.transport.protocol._client_handler
@@ -96,7 +96,7 @@ def _sent_away(company: Company, seat: Seat) -> None:
 
 
 def _deaf(company: Company, seat: Seat) -> None:
-    """It reads nothing while it speaks (`clients.py`), and then what has waited for it."""
+    """Prepare a slow client. It reads nothing while it sends (`clients.py`), and reads its backlog afterwards."""
     _listening(company, seat)
 
 

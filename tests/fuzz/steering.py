@@ -20,40 +20,40 @@ from tests.support.rawclients import raw_frame
 from wampha.messages.payload import Family
 
 _FAMILIES: Final = (Family.JSON, Family.MSGPACK, Family.CBOR)
-_MESSAGES_MAX: Final = 6  # of one input
+_MESSAGES_MAX: Final = 6  # per input
 Bytewise = Callable[[bytes], bytes]
 
 
 class Layout:
     """Inputs that are one message in one format."""
 
-    head = 0  # octets
+    head = 0  # bytes
 
     def __init__(self, family: Family = Family.JSON) -> None:
         self._family: Final = family
 
     def family(self, head: bytes) -> Family:
-        """In which the messages behind this head are."""
+        """Return the serializer family that this header selects."""
         return self._family
 
     def parts(self, head: bytes, body: bytes) -> list[bytes]:
-        """The messages, and what is none, in order."""
+        """Split the body into messages and unparsable parts, in order."""
         return [body]
 
     def joined(self, head: bytes, parts: Sequence[bytes], chance: Random) -> bytes:
-        """What stands behind the head."""
+        """Join the parts into a body."""
         return parts[0] if parts else b""
 
     def readable(self, part: bytes) -> bytes | None:
-        """The message in a part; None: it is none, and stays as it is."""
+        """Return the message in a part, or None if the part must stay unchanged."""
         return part
 
     def framed(self, head: bytes, body: bytes, chance: Random) -> bytes:
-        """A message as a part; sometimes as one that is none."""
+        """Frame a message as a part, sometimes incorrectly."""
         return body
 
     def mutated_head(self, head: bytes, chance: Random) -> bytes:
-        """Another head, now and then."""
+        """Return the header, occasionally mutated."""
         return head
 
 
@@ -69,7 +69,7 @@ class Records(Layout):
         return recorded([part for part in parts if len(part) < 65536])
 
     def mutated_head(self, head: bytes, chance: Random) -> bytes:
-        """The situation is another one in one input of eight, and the flags."""
+        """Change the situation and the flags, each in about one input of eight."""
         changed = bytearray(head)
         if chance.random() < 0.12:
             changed[0] = chance.choice((chance.randrange(len(NAMES)), 1, 2, 2, 3, 5, 6))
@@ -108,7 +108,7 @@ class RawFrames(Records):
 
 
 class WebSocketFrames(RawFrames):
-    """Inputs of `clients.websocket`; batches are parts of one message each, or stay as they are."""
+    """Inputs of `clients.websocket`. Each frame is a part. Only whole data frames with a zero mask are parsed."""
 
     def parts(self, head: bytes, body: bytes) -> list[bytes]:
         return [first + rest for first, rest in clients.websocket_frames(body)]
@@ -149,12 +149,12 @@ class Steering:
     """Mutates the inputs of one target."""
 
     def __init__(self, layout: Layout, seeds: Sequence[bytes]) -> None:
-        """Pieces of `seeds` get into other inputs."""
+        """Mutations splice pieces of `seeds` into other inputs."""
         self._layout: Final = layout
         self._others: Final = [talk for seed in seeds if (talk := self.read(seed)[2])]
 
     def read(self, data: bytes) -> tuple[bytes, Family, list[Any]]:
-        """Head, format, and the messages; what cannot be read is a part of octets."""
+        """Return the header, format and messages. Unparsable parts stay as bytes."""
         layout = self._layout
         head, body = data[: layout.head].ljust(layout.head, b"\0"), data[layout.head :]
         family = layout.family(head)
@@ -163,12 +163,12 @@ class Steering:
             message = layout.readable(part)
             try:
                 talk.append(Octets(part) if message is None else READ[family](message))
-            except Exception:  # whatever the libraries raise for nonsense
+            except Exception:  # the libraries raise many types for malformed input
                 talk.append(Octets(part))
         return head, family, talk
 
     def mutated(self, data: bytes, chance: Random, bytewise: Bytewise) -> bytes:
-        """Another input that is much like this one; `bytewise` changes octets that mean nothing to it."""
+        """Return a mutation of the input. `bytewise` mutates the bytes without regard to their structure."""
         if chance.random() < 0.2:
             return bytewise(data)
         layout = self._layout

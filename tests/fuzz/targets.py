@@ -24,16 +24,16 @@ Check = Callable[[bytes], bool]
 
 @dataclass(frozen=True, kw_only=True)
 class Target:
-    """`check` gives whether the input was taken for something; `seeds` are what mutations begin with."""
+    """A fuzz target. `check` returns True if it accepted the input. Mutations start from `seeds`."""
 
     about: str
     check: Check
     seeds: Callable[[], list[bytes]]
-    layout: Layout | None = None  # how the grammar mutates it; None: by its octets only
+    layout: Layout | None = None  # for grammar mutations; None means byte mutations only
     bytes_max: int = field(default=4096)  # longer inputs are not tried
 
     def steering(self) -> Steering | None:
-        """What mutates its inputs."""
+        """Return the structure-aware mutator, or None without a layout."""
         return Steering(self.layout, self.seeds()) if self.layout else None
 
 
@@ -168,18 +168,18 @@ class LoggedFailure(AssertionError):
 
 @dataclass
 class Watch:
-    """Runs inputs, and turns failures in the log into exceptions: what is caught and logged is wrong all the same."""
+    """Runs inputs and turns logged failures into exceptions, because a caught and logged error is still a bug."""
 
     failures: list[str] = field(default_factory=list)
 
     def __call__(self, event: dict[str, Any]) -> None:
-        """An observer of Twisted's log."""
+        """Observe Twisted's log."""
         failure = event.get("log_failure")
         if failure is not None:
             self.failures.append(failure.getTraceback())
 
     def run(self, target: Target, data: bytes) -> bool:
-        """Whether the input was taken for something; raises for what must not happen."""
+        """Run an input and return True if the target accepted it. Raise if a rule is broken."""
         taken = target.check(data)
         if self.failures:
             failures, self.failures[:] = "\n".join(self.failures), []

@@ -59,7 +59,8 @@ def test_a_leaked_session_is_noticed() -> None:
     stranger = company.stranger("cbor", websocket=True)
     stranger.say([1, "realm1", {"roles": ALL_ROLES}])
     del company.strangers[stranger]
-    stranger.transport.protocol.service.deadlines.discard(stranger.transport.protocol)  # else it is cut in time
+    # otherwise a timeout disconnects it
+    stranger.transport.protocol.service.deadlines.discard(stranger.transport.protocol)
     with pytest.raises(AssertionError, match="sessions are left"):
         company.nothing_is_left()
 

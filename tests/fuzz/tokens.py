@@ -15,13 +15,14 @@ from wampha.messages.payload import Family
 
 ID_FIRST: Final = 61000
 NAMES: Final = (
-    *("request", "session", "subscription", "registration", "invocation", "publication", "call"),  # own, the last ones
+    # the client's own latest ids
+    *("request", "session", "subscription", "registration", "invocation", "publication", "call"),
     *("bystander", "bystanders_subscription", "bystanders_registration", "elsewhere"),
     *("first_subscription", "first_registration", "first_invocation", "stranger"),
 )
 TOKENS: Final = tuple(range(ID_FIRST, ID_FIRST + len(NAMES)))
 SAME: Final = {"resume_token": "token:" * 11}
-"""Texts by name; what stands for each has as many octets, or nothing is replaced."""
+"""String placeholders by name. A value replaces its placeholder only if both have the same length."""
 
 _FIRST: Final = pack(">H", ID_FIRST)
 _LAST: Final = bytes((_FIRST[1] + len(NAMES) - 1,))
@@ -35,7 +36,7 @@ _FOUND: Final = {
 
 
 def with_ids(family: Family, data: bytes, known: Callable[[str], int]) -> bytes:
-    """The message with ids in the place of what stands for them."""
+    """Replace the id placeholders in a message with real ids."""
     if _MAYBE[family] not in data:
         return data
     return _FOUND[family].sub(lambda found: _written(family, found[0], known), data)

@@ -17,14 +17,14 @@ from wampha.messages.payload import Family
 
 @dataclass(frozen=True, slots=True)
 class Octets:
-    """Stand in the place of a value as they are."""
+    """Raw bytes that are written unchanged in place of a value."""
 
     octets: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Pairs:
-    """A map of which keys may be anything, and may come twice."""
+    """A map that allows keys of any type, and duplicate keys."""
 
     pairs: Sequence[tuple[Any, Any]]
 
@@ -36,7 +36,7 @@ class Pairs:
 
 
 class Writer:
-    """Writes values; `long`: as long as the format allows. What is of another type is written as null."""
+    """Encodes values, with the longest encoding if `long` is set. Unknown types become null."""
 
     def __init__(self, long: bool) -> None:
         self._long: Final = long
@@ -53,7 +53,7 @@ class Writer:
         }
 
     def write(self, value: Any) -> bytes:
-        """The value, whatever stands in it."""
+        """Encode a value and everything nested in it."""
         write = self._by_type.get(type(value))
         return self._literal(None) if write is None else write(value)
 
@@ -86,7 +86,7 @@ class Writer:
 
 
 class JsonValues(Writer):
-    """Long: with spaces, and with all characters escaped."""
+    """Writes JSON. The long form adds spaces and escapes all characters."""
 
     _ODD: Final = {float("inf"): b"1e999", float("-inf"): b"-Infinity"}
 
@@ -116,7 +116,7 @@ class JsonValues(Writer):
 
 
 class MsgpackValues(Writer):
-    """Long: with the longest heads."""
+    """Writes MessagePack. The long form uses the longest headers."""
 
     _LITERALS: Final = {True: b"\xc3", False: b"\xc2", None: b"\xc0"}
 
@@ -158,7 +158,7 @@ class MsgpackValues(Writer):
 
 
 class CborValues(Writer):
-    """Long: of indefinite length, or with the longest heads."""
+    """Writes CBOR. The long form uses indefinite lengths or the longest headers."""
 
     _LITERALS: Final = {True: b"\xf5", False: b"\xf4", None: b"\xf6"}
 
@@ -203,7 +203,7 @@ WRITE: Final[Mapping[tuple[Family, bool], Callable[[Any], bytes]]] = {
     for family, made in ((Family.JSON, JsonValues), (Family.MSGPACK, MsgpackValues), (Family.CBOR, CborValues))
     for long in (False, True)
 }
-"""By format, and whether it is to be long."""
+"""Encoders by (format, long)."""
 
 
 def _read_msgpack(data: bytes) -> Any:
@@ -215,4 +215,4 @@ READ: Final[Mapping[Family, Callable[[bytes], Any]]] = {
     Family.MSGPACK: _read_msgpack,
     Family.CBOR: cbor2.loads,
 }
-"""As a forgiving client reads; what they raise for nonsense is any exception."""
+"""Lenient decoders, as a client would use. They may raise any exception on malformed input."""

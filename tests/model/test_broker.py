@@ -57,7 +57,7 @@ class Client:
         self.got: dict[int, list[int]] = {}  # subscription -> numbers of publications received
 
     def read(self) -> None:
-        """Take what was sent, and check it against the model."""
+        """Check the received messages against the model."""
         for message in self.peer.take():
             {
                 Subscribed: self._subscribed,
@@ -204,7 +204,7 @@ class World:
         """Run until no message, proposal or timer is pending."""
         self.cluster.settle()
         for node in self.cluster.nodes.values():
-            node.tick()  # a name whose owner has left meanwhile is asked for again
+            node.tick()  # requests a name again if its owner has left
         self.cluster.settle()
         for client in self.clients:
             client.read()

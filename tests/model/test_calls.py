@@ -28,7 +28,7 @@ class Caller:
         self.name = name
         self.peer = node.join(features=EVERYTHING)
         self.open: dict[int, str] = {}  # request -> token
-        self.parts: dict[int, str] = {}  # calls that may go on -> procedure
+        self.parts: dict[int, str] = {}  # unfinished progressive calls -> procedure
         self.ended = 0
 
     def call(self, chance: random.Random, procedure: str) -> None:

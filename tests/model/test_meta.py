@@ -48,7 +48,7 @@ class Player:
         return self.peer.session
 
     def read(self, history: History) -> None:
-        """Take the answers that have come."""
+        """Process the received answers."""
         for message in self.peer.take():
             if isinstance(message, Subscribed):
                 _, pattern = self.asked.pop(message.request)
@@ -327,7 +327,7 @@ def check_members(history: History, node: str, kind: str, list_of: str, count_of
 def check_events(history: History) -> None:
     """Check that each event came once, and in the same order on every node."""
     first, second = history.told()
-    common = first[-len(second) :]  # the first one watched already when the second one came
+    common = first[-len(second) :]  # the first watcher started before the second
     assert common == second
     by_topic: dict[str, list[list[Any]]] = defaultdict(list)
     for topic, args in second:

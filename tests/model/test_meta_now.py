@@ -44,7 +44,7 @@ class Player:
         self.node: Final = node
         self.session: Final = Thing("session", peer.session)
         self.has: Final[dict[tuple[str, int], Thing]] = {}
-        self.wishes: Final[dict[int, tuple[str, str]]] = {}  # SUBSCRIBE or REGISTER that was not answered -> kind, URI
+        self.wishes: Final[dict[int, tuple[str, str]]] = {}  # unanswered SUBSCRIBE or REGISTER -> kind, URI
         self.removals: Final[dict[int, Thing]] = {}  # UNREGISTER.Request -> registration
 
 
@@ -56,7 +56,7 @@ class Question:
         self.asker: Final = asker
         self.there: Final = there
         self.gone: Final = gone
-        self.wished: Final[set[str]] = set()  # URIs that somebody wants meanwhile: what is gone may go on under its id
+        self.wished: Final[set[str]] = set()  # URIs requested during the call, which may revive a removed id
         asker.ask(f"wamp.{kind}.list")
 
 
@@ -69,7 +69,7 @@ class History:
         self.players: Final[list[Player]] = []
         self.things: Final[list[Thing]] = []
         self.questions: Final[list[Question]] = []
-        self.judged: Final[Counter[tuple[str, bool]]] = Counter()  # kind, whether answers had to have it -> how often
+        self.judged: Final[Counter[tuple[str, bool]]] = Counter()  # (kind, required in the answer) -> count
 
     # ---- time
 

@@ -16,7 +16,7 @@ from tests.support.wire import FAMILIES, Wire
 from wampha.messages.model import NO_OPTIONS, Event, Invocation, Result, Uncarried
 from wampha.messages.payload import Family
 
-# Text that begins with NUL is binary in JSON: it cannot be sent there, and refuses to be delivered there.
+# In JSON, a leading NUL marks binary data. Such text can be neither sent nor delivered as JSON.
 TEXT = st.text(max_size=8).filter(lambda text: not text.startswith("\0"))
 VALUES = st.recursive(
     st.none()
@@ -31,7 +31,7 @@ VALUES = st.recursive(
 ANY_FAMILY = st.sampled_from(FAMILIES)
 KWARGS = st.dictionaries(TEXT, VALUES, max_size=4)
 
-# Clients are Autobahn's: they encode and decode as the field does, binary in JSON included.
+# Use Autobahn's serializers, so that encoding matches real clients, including binary data in JSON.
 CLIENTS = {
     Family.JSON: autobahn_serializer.JsonObjectSerializer(),
     Family.MSGPACK: autobahn_serializer.MsgPackObjectSerializer(),
@@ -76,7 +76,8 @@ def test_a_value_survives_a_call_there_and_back(first: Family, second: Family, a
 
 SCALARS = st.none() | st.booleans() | st.floats() | st.binary(max_size=8)
 DATES = st.datetimes(timezones=st.just(datetime.UTC))
-HALVES = st.text(st.characters(categories=("Cs", "L")), max_size=8)  # JavaScript's and Python's strings may have them
+# lone surrogates, which JavaScript and Python allow
+HALVES = st.text(st.characters(categories=("Cs", "L")), max_size=8)
 OF_CBOR = (
     SCALARS
     | st.text(max_size=8)
@@ -102,7 +103,7 @@ OF_JSON = st.none() | st.booleans() | st.floats() | st.integers(-(2**200), 2**20
 
 
 def nested(scalars: st.SearchStrategy[Any], keys: st.SearchStrategy[Any], sets: bool = False) -> Any:
-    """Lists, maps and sets of these."""
+    """Return a strategy for nested lists, maps and sets of these values."""
     return st.recursive(
         scalars,
         lambda inner: (
@@ -139,7 +140,7 @@ def test_any_value_reaches_every_client_or_is_refused_for_its_request(data: st.D
         [seen] = CLIENTS[target].unserialize(WIRE[target].encode(Invocation(5, 6, NO_OPTIONS, message.payload)))
         assert len(seen[4]) == len(args)
         if target is source is Family.CBOR:
-            # In an order of its own: where NaN stands in a set depends on its address.
+            # Compare in canonical order, because the position of NaN in a set depends on its address.
             assert cbor2.dumps(seen[4], canonical=True) == cbor2.dumps(cbor2.loads(cbor2.dumps(args)), canonical=True)
 
 

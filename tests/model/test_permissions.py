@@ -66,7 +66,7 @@ class Model:
 
     def __init__(self, stated: list[Stated], universe: tuple[str, ...] = UNIVERSE) -> None:
         """`universe` must contain, for any two different patterns, a URI that only one of them matches."""
-        self.stated = {each.pattern: each for each in stated}  # the later statement of a pattern holds
+        self.stated = {each.pattern: each for each in stated}  # the last permission for a pattern wins
         self.matched = {pattern: matched(pattern, universe) for pattern in self.stated}
 
     def deciding(self, uri: str) -> list[Stated]:
@@ -81,7 +81,7 @@ class Model:
         return bool(deciding) and all(action in each.allow for each in deciding)
 
     def verdict(self, action: str, uri: str) -> Verdict | None:
-        """What is said of the session, if it may: the identity if nobody objects, and the lowest trustlevel."""
+        """Return None if denied. Otherwise disclose if all deciding permissions do, with the lowest trust level."""
         deciding = self.deciding(uri)
         if not self.may(action, uri):
             return None
@@ -96,7 +96,7 @@ def permissions(stated: list[Stated]) -> Permissions:
 
 
 def verdict(rules: Permissions, action: str, uri: str) -> Verdict | None:
-    """Return the verdict if the action is allowed: disclosure if all agree, and the lowest trust level."""
+    """Return the verdict of the real rules, or None if they deny the action."""
     try:
         return rules.require(action, uri)
     except NotAuthorized:
@@ -115,7 +115,7 @@ some_actions = st.sets(st.sampled_from(ACTIONS)).map(frozenset)
 roles = st.lists(
     st.builds(
         Stated,
-        # Half of them are not exact: else few cover anything.
+        # Half of the patterns are not exact. Otherwise few would cover another.
         st.sampled_from(PATTERNS) | st.sampled_from([each for each in PATTERNS if each.match != EXACT]),
         some_actions | st.just(frozenset(ACTIONS)),
         some_actions,

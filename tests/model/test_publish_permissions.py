@@ -33,7 +33,7 @@ PATTERNS: Final = tuple(
         *((WILDCARD, wildcard) for wildcard in ("", ".", "t.", "..", "t..", "t..x", "t.a.", ".a.x", ".x", ".b.")),
     )
 )
-# With names that only one of two patterns matches, by which the model sees that one covers the other.
+# Includes URIs that only one of two patterns matches, so that the model can tell which covers the other.
 UNIVERSE: Final = (
     *(
         ".".join(some)
@@ -44,7 +44,7 @@ UNIVERSE: Final = (
 )
 HOW: Final = ("live", "retained", "history", "resumed")
 GET_EVENTS: Final = "wamp.subscription.get_events"
-# All roles may ask for history, and hear of the router what the patterns let them hear.
+# All roles may request history. Their patterns decide which meta events they get.
 MAY_ASK: Final = (
     Stated(Pattern(PREFIX, "wamp."), frozenset({"subscribe"})),
     Stated(Pattern(EXACT, GET_EVENTS), frozenset({"call", "subscribe"})),
@@ -62,7 +62,7 @@ class Client:
         self.peer = world.cluster[node].join(role=role, resumable=True)
         self.attached = True
         self.attempt: Peer | None = None
-        self.asked = 0  # request of the last question for history
+        self.asked = 0  # request id of the latest history call
 
     def read(self) -> None:
         """Take the received messages and check them against the model."""

@@ -1,8 +1,8 @@
 """A node's rows on a ledger that loses, delays and repeats: protocol rules 22 and 30-33.
 
 The ledger decides each proposal in one of the ways that an engine can: applied; applied, but the outcome is unknown;
-not applied yet, outcome unknown, and it surfaces later (or never); a snapshot jumps over it. Whatever it does, once a
-row has been acknowledged it stays in the table as long as it is wanted, and at rest the table holds what is wanted.
+not applied yet, outcome unknown, and it surfaces later (or never); a snapshot jumps over it. In each case, an
+acknowledged row stays in the table while it is wanted. Once idle, the table holds exactly the wanted rows.
 """
 
 from __future__ import annotations

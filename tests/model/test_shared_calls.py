@@ -39,11 +39,11 @@ class Callee:
             self.options["force_reregister"] = True
         self.peer.register(procedure, **self.options)
         self.working: dict[int, Payload] = {}
-        self.declined: set[str] = set()  # tokens of calls that it has sent elsewhere
+        self.declined: set[str] = set()  # tokens of calls that it answered with "unavailable"
         self.told: set[int] = set()  # INVOCATIONs that were interrupted
         self.latest: dict[str, int] = {}  # caller -> its last call that came here
-        self.newest = 0  # INVOCATION
-        self.before = 0  # the last one of its former registration, if it was put out
+        self.newest = 0  # id of the latest INVOCATION
+        self.before = 0  # last INVOCATION of its previous registration, if that was revoked
         self.lost = False
 
     def hear(self) -> None:
@@ -54,7 +54,7 @@ class Callee:
                     self._take(message)
             elif isinstance(message, Interrupt):
                 self.told.add(message.request)
-            elif isinstance(message, Error):  # its procedure has another policy just now, or is single and taken
+            elif isinstance(message, Error):  # the procedure currently has another policy, or a single callee
                 self.peer.register(self.procedure, **self.options)
             elif isinstance(message, Revoked):
                 self.peer.register(self.procedure, **{**self.options, "force_reregister": False})
@@ -98,7 +98,7 @@ class Fire:
         self.named = 3
         self.made = 0
         self.joined = 0
-        self.nodes = list(self.cluster.nodes.values())  # the dead included
+        self.nodes = list(self.cluster.nodes.values())  # includes dead nodes
         self.delivered: dict[str, list[Callee]] = defaultdict(list)  # token -> who got an INVOCATION, in order
         self.callers: list[Caller] = []
         self.callees: list[Callee] = []

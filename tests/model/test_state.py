@@ -1,4 +1,4 @@
-"""The replicated state: codec and snapshot round trips, and logs of anything."""
+"""The replicated state: codec and snapshot round trips, and arbitrary logs."""
 
 from __future__ import annotations
 

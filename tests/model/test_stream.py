@@ -1,7 +1,7 @@
-"""Streams against a network that cuts, crosses and splits as it likes.
+"""Streams over a network that randomly drops connections, interleaves traffic and splits data.
 
-Whatever happens, each end hears the other's messages in order, each once, and whatever it does not hear was declared
-lost before it hears the next one.
+Each end receives the other's messages in order and at most once. A missing message is declared lost before the next one
+arrives.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _NAMES = itertools.count(1)
 
 
 class End:
-    """One node's end: its stream, the connection that counts for it, and what it heard and declared."""
+    """One end of a stream, with its current connection, received messages and declared losses."""
 
     def __init__(self, ring_bytes_max: int, *, batches: bool) -> None:
         self.batches = batches
@@ -38,10 +38,10 @@ class End:
         self.carrier: DataCarrier
         self.sent = 0
         self.heard: list[int] = []
-        self.missing = 0  # of the other's messages, declared here
-        self.declared = 0  # of our own messages, declared here
+        self.missing = 0  # the other end's messages that this end declared lost
+        self.declared = 0  # its own messages that this end declared lost
         self.gave_up = False
-        self.other_gave_up = False  # as far as this end was told
+        self.other_gave_up = False  # as reported to this end
         self.attached: set[Connection] = set()
 
     def send(self, size: int) -> None:
@@ -100,7 +100,7 @@ class End:
         if self.stream.state is not State.BROKEN:
             self.declare(self.stream.give_up())
             self.gave_up = True
-            self.cut()  # who gives up a stream that has a connection closes it
+            self.cut()  # abandoning a stream closes its connection
 
     def hear(self, number: int) -> None:
         assert number == len(self.heard) + self.missing + 1, "neither heard nor declared, or heard twice"
@@ -108,7 +108,7 @@ class End:
 
 
 class Connection:
-    """Bytes on their way between two ends, in order."""
+    """The bytes in flight between two ends, in order."""
 
     def __init__(self, ends: tuple[End, End]) -> None:
         self.ends = ends
@@ -116,13 +116,13 @@ class Connection:
         self.readers = (FrameReader(100_000), FrameReader(100_000))
 
     def pump(self, side: int, size: int) -> None:
-        """That end writes."""
+        """Let one end write to the connection."""
         if self.ends[side].connection is self:
             self.ends[side].stream.seal()
             self.pipes[side].extend(self.ends[side].carrier.take(size))
 
     def deliver(self, side: int, size: int, most: int | None = None) -> None:
-        """Bytes of that end arrive at the other, if it still listens to this connection; it takes so many messages."""
+        """Deliver one end's bytes if the other still uses this connection. The receiver takes up to `most` messages."""
         pipe, end = self.pipes[side], self.ends[1 - side]
         if end.connection is not self:
             return
@@ -133,7 +133,7 @@ class Connection:
             end.carrier.receive(content)
         end.carrier.chunk_ended()
         if next(contents, None) is not None:
-            end.cut()  # while the others waited for a later turn
+            end.cut()  # while other messages wait for a later iteration
 
 
 SIDES = st.integers(0, 1)
@@ -194,7 +194,7 @@ class Network:
                 connection.deliver(side, 500)
 
     def heal(self) -> None:
-        """A connection that stays, until nothing moves."""
+        """Keep one connection open until all data is delivered."""
         last = Connection(self.ends)
         for end in self.ends:
             end.attach(last)

@@ -35,12 +35,13 @@ class World:
         self.answers: dict[tuple[str, int], list[Any]] = {}
         self.got: list[tuple[str, int]] = []
         self.invoked: list[int] = []
-        self.session = joined(self.cluster["a"])  # as it was welcomed last
+        self.session = joined(self.cluster["a"])  # from the latest WELCOME
         self.attempt: Peer | None = None  # a connection that waits for WELCOME
         self.attached = True
         self.moves = 0
         self.own = 0  # events that the session has published
-        self.heard: dict[str, list[int]] = {name: [] for name in NAMES}  # of them, by the peer at each node
+        # the session's events, as received on each node
+        self.heard: dict[str, list[int]] = {name: [] for name in NAMES}
         for other in self.others.values():
             other.subscribe("own")
             run(self.cluster, 0.01)

@@ -39,7 +39,7 @@ SENT_BY_ROUTERS: dict[int, tuple[Any, ...]] = {
     69: (model.Interrupt,),
 }
 
-# expected attribute -> where our message, or Autobahn's, has it
+# expected attribute -> its name in our message class or Autobahn's
 ATTRIBUTES = {"request_id": "request", "subscription_id": "subscription", "registration_id": "registration"}
 
 
@@ -56,7 +56,7 @@ FROM_ROUTERS = [(code, sample) for code, sample in WITH_BYTES if code in SENT_BY
 
 
 def class_of(code: int, elements: list[Any]) -> Any:
-    """The class of such a message; where a revocation has one of its own, the one with so many elements."""
+    """Return the message class for a code. The element count distinguishes revocations that have their own class."""
     kinds = SENT_BY_ROUTERS[code]
     return next(kind for kind in kinds if len(kinds) == 1 or len(kind.__struct_fields__) == len(elements) - 1)
 

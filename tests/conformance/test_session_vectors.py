@@ -47,9 +47,9 @@ WAYS: Final = [
 
 
 class Player:
-    """Plays one vector: sends what its clients send, and compares what the router answers.
+    """Plays one vector: sends its clients' messages and compares the router's answers.
 
-    Ids of the router's own are those that a vector names, but for their value: equal ones stay equal.
+    Router-generated ids may differ from the vector's, but ids that are equal there must be equal here.
     """
 
     def __init__(self, sessions: dict[str, Session]) -> None:
@@ -86,14 +86,14 @@ class Player:
         assert seen.get("args") == expected.get("args")
 
     def drain(self) -> None:
-        """Whatever else comes to the sessions is counted."""
+        """Count the remaining events that the sessions receive."""
         for name, session in self._sessions.items():
             session.synchronize()
             self.events[name] += sum(message[0] == EVENT for message in session.inbox)
 
 
 def check(vector: dict[str, Any], ports: list[int], transport: str, serializer: str) -> None:
-    """Play it with its sessions on these ports in turn, and compare the outcome."""
+    """Play the vector with its sessions spread over these ports, and compare the outcome."""
     with ExitStack() as stack:
         sessions = {
             each["session_id"]: stack.enter_context(
@@ -119,7 +119,7 @@ def test_vector_on_one_node(router: Router, name: str, transport: str, serialize
 @pytest.mark.parametrize(("transport", "serializer"), WAYS)
 @pytest.mark.parametrize("nodes", ["abc", "bca", "cab"])
 def test_vector_in_a_cluster(cluster: Cluster, nodes: str, name: str, transport: str, serializer: str) -> None:
-    """Each session on another node; a vector of one session is played on every node."""
+    """Each session uses a different node. A vector with one session runs on every node."""
     check(VECTORS[name], [cluster[letter].port for letter in nodes], transport, serializer)
 
 

@@ -28,7 +28,7 @@ from wampha.state.commands import Down
 
 
 class Player:
-    """One script on its way."""
+    """Runs one script."""
 
     def __init__(self) -> None:
         self._cluster: Cluster
@@ -36,7 +36,7 @@ class Player:
         self._shown: dict[tuple[str, str], int] = {}
 
     def play(self, block: str) -> str:
-        """Carry out the commands of a block; returns the trace."""
+        """Run the commands of a block and return the trace."""
         for line in block.splitlines():
             words = line.partition("#")[0].split()
             if words:

@@ -1,6 +1,6 @@
-"""Golden scripts: what a cluster says, word for word.
+"""Golden scripts: compare a cluster's messages with a recorded trace.
 
-`REWRITE=1 pytest tests/scripts` writes the traces anew: read the difference before you keep it.
+`REWRITE=1 pytest tests/scripts` rewrites the traces. Review the diff before you commit it.
 """
 
 from __future__ import annotations

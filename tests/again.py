@@ -1,7 +1,7 @@
-"""Runs tests with processes once more that failed beside others: `python -m tests.again CACHE STATUS...`.
+"""Rerun process tests that failed in a parallel run: `python -m tests.again CACHE STATUS...`.
 
-A machine that is busy enough takes the lease from a node, which is right, and the test that needed it fails. Whether it
-was that is seen when the test runs by itself. What the first run said of it stays in the output.
+On a very busy machine a node correctly loses its lease, which fails the test that needed it. Running the test alone
+shows whether load was the cause. The first run's report stays in the output.
 """
 
 import json
@@ -9,18 +9,18 @@ import os
 import sys
 from pathlib import Path
 
-PASSED, FAILED = 0, 1  # pytest's exit statuses; others mean that it could not go on
-FILES_MAX = 6  # with failures: as many run at a time, and one moment may hit them all; more are no accident
+PASSED, FAILED = 0, 1  # pytest's exit statuses; any other means that the run could not complete
+FILES_MAX = 6  # most files with failures: this many run in parallel and can fail together; more indicate a real fault
 
 
 def failed(cache: Path) -> list[str]:
-    """The tests that pytest has noted as failed."""
+    """Return the failed tests from pytest's cache."""
     notes = cache / "v" / "cache" / "lastfailed"
     return sorted(json.loads(notes.read_text())) if notes.exists() else []
 
 
 def main(cache: str, *statuses: str) -> int:
-    """Exit status for all runs together."""
+    """Return the combined exit status. If only a few files failed, rerun their failed tests instead."""
     found = set(map(int, statuses))
     if found == {PASSED}:
         return PASSED

@@ -1,4 +1,4 @@
-"""What all tests share: Twisted as txaio's framework, settings of hypothesis, and no failure in the log unnoticed."""
+"""Shared test setup: select Twisted for txaio, configure hypothesis, and fail tests that log failures."""
 
 from __future__ import annotations
 
@@ -23,34 +23,34 @@ from twisted.logger import LogEvent, LogLevel, globalLogPublisher  # noqa: E402
 
 from tests.support.cpu_time import CpuTime  # noqa: E402
 
-# A shell that starts the tests in the background ignores SIGINT for them, and `nohup` SIGHUP. What they start would
-# inherit that.
+# A shell ignores SIGINT for background jobs, and `nohup` ignores SIGHUP. Processes that the tests start would inherit
+# that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
-# Else each test run would compile all tests, and every node and command that the tests start all of wampha.
+# Cache bytecode. Otherwise each run recompiles the tests, and each node and command recompiles wampha.
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 # Helm, podman and promtool are written in Go. They need less CPU time if they collect garbage less often.
 os.environ.setdefault("GOGC", "400")
 
-# Nodes keep their decoy key there, and tests must not touch that of the user.
+# Nodes keep their decoy key in this directory. Tests must not touch the user's own key.
 _STATE: Final = tempfile.TemporaryDirectory(prefix="wampha-state-")
 atexit.register(_STATE.cleanup)
 os.environ["XDG_STATE_HOME"] = _STATE.name
 
-# Two shared cores: how long an example takes says nothing. `make test` gives a seed, so that each run has the same
-# examples. In CI, hypothesis would choose them by itself, and warn of a seed that it did not need.
+# On two shared cores, the duration of an example is meaningless. `make test` passes a seed, so each run uses the same
+# examples. In CI, hypothesis would otherwise derandomize by itself and warn about the unused seed.
 settings.register_profile(
     "here", deadline=None, derandomize=False, print_blob=True, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("here")
 
 
-# They take a minute or more, and so begin first: else one of them runs on when all others have ended.
+# These files take a minute or more. They start first, so that none runs on alone at the end.
 LONGEST: Final = (
     "test_faults.py",
     "test_image.py",
@@ -70,7 +70,8 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.option.durations is not None:
         config.pluginmanager.register(CpuTime())
     if hasattr(config, "workerinput") and os.nice(0) > 0:
-        # Linux shares the cores among sessions first, and heeds `nice` only within each; nodes have one of their own.
+        # Linux divides CPU time among sessions first, and applies `nice` only within each. Nodes have their own
+        # session.
         os.setsid()
         with suppress(OSError):
             Path("/proc/self/autogroup").write_text(str(os.nice(0)))
@@ -83,7 +84,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def pytest_collection_finish() -> None:
-    """Let the garbage collector pass over what stays until the end: some 400,000 objects, at every full collection."""
+    """Exclude about 400,000 long-lived objects from every full garbage collection."""
     gc.collect()
     gc.freeze()
 

@@ -21,14 +21,14 @@ PROGRAMS: Final = ("chromium-headless-shell", "chromium")
 HOW: Final = "on Debian, as root: apt-get install chromium-headless-shell"
 START_S: Final = 30.0
 ANSWER_S: Final = 20.0
-# As root, in a container, without a graphics card: none of it is what is tested.
+# Let the browser run as root, in a container and without a GPU.
 _OPTIONS: Final = (
     *("--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars"),
-    # What it would ask its maker's servers for.
+    # Disable requests to the vendor's servers.
     *("--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"),
 )
 
-# Sources of entries in its log that are about what its next version may do, and not about what has gone wrong.
+# Log sources that give advice about future browser versions and do not report errors.
 _ADVICE: Final = ("deprecation", "intervention", "recommendation")
 
 
@@ -45,7 +45,7 @@ class Page:
         self._number = 0
         self.complaints: Final[list[str]] = []  # exceptions, messages of level error, violations of the policy
         self.requests: Final[list[str]] = []  # URLs
-        self.replace: Callable[[str], dict[str, Any] | None] | None = None  # what stands in for an answer, by URL
+        self.replace: Callable[[str], dict[str, Any] | None] | None = None  # returns a substitute response for a URL
         for domain in ("Page", "Runtime", "Log", "Network"):
             self.call(f"{domain}.enable")
 
@@ -86,7 +86,7 @@ class Page:
             body = base64.b64encode(json.dumps(found).encode()).decode()
             headers = [{"name": "Content-Type", "value": "application/json"}]
             method, parameters = "Fetch.fulfillRequest", {"responseCode": 200, "responseHeaders": headers, "body": body}
-        self._number += 1  # whose result nobody waits for
+        self._number += 1  # send the command without waiting for its result
         request = {"id": self._number, "method": method, "params": {"requestId": about["requestId"], **parameters}}
         self._connection.send(json.dumps(request))
 
@@ -118,7 +118,8 @@ class Page:
     def wait_for(self, expression: str, within_s: float = 15.0) -> Any:
         """Wait until an expression is true and return its value. On timeout, fail with the page's text."""
         deadline = time.monotonic() + within_s
-        guarded = f"(() => {{ try {{ return {expression}; }} catch {{ return false; }} }})()"  # not there yet
+        # the element may not exist yet
+        guarded = f"(() => {{ try {{ return {expression}; }} catch {{ return false; }} }})()"
         while not (found := self.value(guarded)):
             assert time.monotonic() < deadline, f"never: {expression}\n{self.value('document.body.innerText')}"
             time.sleep(0.05)

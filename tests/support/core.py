@@ -49,14 +49,14 @@ DEFAULT_CLIENT_ROLES = {
     "publisher": RolePublisherFeatures,
     "subscriber": RoleSubscriberFeatures,
 }
-# The features that peers announce by default, and all that they can announce.
+# The features that peers announce by default, and the full set of features.
 PASSTHRU = dict.fromkeys(DEFAULT_CLIENT_ROLES, ("payload_passthru_mode",))
 EVERYTHING = dict.fromkeys(
     DEFAULT_CLIENT_ROLES,
     ("payload_passthru_mode", "call_canceling", "progressive_call_results", "progressive_call_invocations"),
 )
 ALL = Permission(uri="", match="prefix", allow=frozenset(ACTIONS))
-# explicit, so it also allows changing meta procedures
+# Only an explicit permission like this one allows the meta procedures that change state.
 MEANT = Permission(uri="wamp.", match="prefix", allow=frozenset(("call", "subscribe")))
 
 
@@ -264,9 +264,9 @@ class RecorderClient:
         self.sent: list[Any] = []
         self.finished = False
         self.slow = False
-        self.group: Any = self  # None: as a connection that is closing
-        self.shown: Any = None  # its certificate
-        self.brought: Any = None  # its cookie
+        self.group: Any = self  # None simulates a closing connection
+        self.shown: Any = None  # the client's certificate
+        self.brought: Any = None  # the client's cookie
         self.kind = ("websocket", "json")
         self.examined: list[Callable[[bool], None]] | None = None  # pending probe callbacks, if a test collects them
         self.left = False  # the client has closed, but the router was not notified yet
@@ -618,7 +618,7 @@ class Cluster:
 
     def report_sessions(self, seconds: float = 0.05) -> None:
         """Let every node report its sessions, and settle."""
-        for _ in range(3):  # what follows from a report is reported by the next one
+        for _ in range(3):  # a report can cause changes that only the next one carries
             for node in self.nodes.values():
                 node.tick(seconds)
             self.settle()

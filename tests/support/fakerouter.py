@@ -15,7 +15,7 @@ from wampha.routing.sessions.slow_policy import SlowPolicy
 
 
 class UnwritableError(WamphaError):
-    """The payload that the stand-in serializer refuses to write."""
+    """Raised for the payload that the stand-in serializer refuses to write."""
 
 
 class JsonStandIn:

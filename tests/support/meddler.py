@@ -19,10 +19,10 @@ from tests.support.wampclient import NO_MASK
 
 T = TypeVar("T")
 CHALLENGE: Final = 4
-# What comes of a message: another one, or None if he keeps it; or one of the errors below.
+# Returns the message to forward or None to drop it, or raises an error to end the connection (see below).
 Deed = Callable[[list[Any]], list[Any] | None]
-Deeds = Mapping[int, Deed]  # by the message's code; all others are passed on
-_AT_ONCE: Final = struct.pack("ii", 1, 0)  # SO_LINGER: a reset, no orderly end
+Deeds = Mapping[int, Deed]  # by message code; other messages pass unchanged
+_AT_ONCE: Final = struct.pack("ii", 1, 0)  # SO_LINGER value that closes with a reset
 
 
 def kept(message: list[Any]) -> None:

@@ -24,16 +24,16 @@ from tests.support.wampclient import ConnectionEndedError, Session
 
 START_S: Final = 45.0  # a node needs about one second; two cores may be shared by several test runs
 STOP_S: Final = 10.0
-POLL_S: Final = 0.02  # where there is no event to wait for: a port that opens, a line in a log
+POLL_S: Final = 0.02  # for conditions without an event, such as an open port or a log line
 SECRET: Final = "loopback only, and long enough"
 REALM: Final = "realm1"
 RESUMABLE_REALM: Final = "resumable"  # its sessions may outlive their connections
-GRACE_S: Final = 3.0  # by so many seconds
-META_REALM: Final = "meta"  # for who may change things by the meta API
+GRACE_S: Final = 3.0  # seconds that such a session outlives its connection
+META_REALM: Final = "meta"  # its sessions may change state through the meta API
 QUEUED_REALM: Final = "queued"  # its calls may wait for callees
-TELLING_REALM: Final = "telling"  # its callees learn who calls
+TELLING_REALM: Final = "telling"  # it discloses callers to callees
 
-# What no log may contain: Python's and Twisted's marks of an unhandled error, and lines of level error or critical.
+# Forbidden in any log: Python's and Twisted's markers for unhandled errors, and lines of level error or critical.
 _BAD_LINE: Final = re.compile(
     r"Unhandled|Traceback|CRITICAL|\[[\w.-]+#(?:error|critical)\]|never retrieved|never awaited"
     r'|"level": "(?:error|critical)"'
@@ -50,14 +50,14 @@ ALL_RIGHTS: Final[dict[str, Any]] = {
     ],
 }
 HISTORY: Final = {"uri": "history.", "match": "prefix"}  # topics whose events are kept
-# The same, and callees learn who calls them.
+# All rights, and callers are disclosed to callees.
 TELLING: Final = {
     **ALL_RIGHTS,
     "permissions": [{**permission, "disclose": {"caller": True}} for permission in ALL_RIGHTS["permissions"]],
 }
 
 
-# The same, and the procedures of the router that change something.
+# All rights, including the meta procedures that change state.
 MEANT: Final = {
     **ALL_RIGHTS,
     "permissions": [
@@ -130,12 +130,12 @@ class NodeProcess:
         self.log_path: Final = folder / f"{name}.log"
         self.settings: Final = {"node": {"name": name}, "monitoring": None, **settings}
         self.settings["log"] = {"format": "text", **settings.get("log", {})}
-        self.environment: Final[dict[str, str]] = {}  # added to that of its process
-        self.prefix: Final[list[str]] = []  # what comes before `twistd` on the command line
+        self.environment: Final[dict[str, str]] = {}  # extra environment variables for the process
+        self.prefix: Final[list[str]] = []  # arguments before `twistd` on the command line
         self._folder: Final = folder
         self._expected: Final[list[re.Pattern[str]]] = []
-        self._checked = 0  # characters of the log that have been looked at
-        self._launched = 0  # those that were there when the process was started
+        self._checked = 0  # number of log characters already checked
+        self._launched = 0  # length of the log when the process started
         self._process: subprocess.Popen[bytes] | warm.Fork | None = None
 
     @property
@@ -188,7 +188,7 @@ class NodeProcess:
         """Send SIGTERM and wait for a clean exit."""
         assert self._process is not None
         self._process.terminate()
-        # twistd shuts down, and then ends itself by the signal that it got.
+        # twistd shuts down, and then kills itself with the signal that it received.
         assert self._process.wait(STOP_S) in (0, -signal.SIGTERM), self.log()
 
     def pause(self) -> None:
@@ -269,7 +269,7 @@ class NodeProcess:
 
     def _accepts_a_session(self) -> bool:
         assert self.running(), f"node {self.name} ended with status {self.exit_status()}; its log:\n{self.log()}"
-        return is_joined(self.session)  # and not `serves`: a subclass joins from another host
+        return is_joined(self.session)  # not `serves`, because a subclass joins from another host
 
 
 Kind = TypeVar("Kind", bound=NodeProcess)

@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import Final
 
 _FIRST: Final = 10_000
-_END: Final = 32_768  # where Linux begins with the ports of connections
-_BLOCK: Final = 250  # more than one test has in use
+_END: Final = 32_768  # start of Linux's ephemeral port range
+_BLOCK: Final = 250  # more ports than any single test uses
 _FOLDER: Final = Path(tempfile.gettempdir())
 _lock: Final = threading.Lock()
-_block = range(0)  # of this process, once it has taken one
-_next: Iterator[int] = iter(())  # its ports, round and round
+_block = range(0)  # this process's block, once reserved
+_next: Iterator[int] = iter(())  # cycles through that block
 _LISTENS: Final = "0A"  # a state in /proc/net/tcp
 
 
@@ -50,7 +50,7 @@ def holders() -> str:
             if port in _block:
                 command = link.parents[1].joinpath("cmdline").read_text(errors="replace").replace("\0", " ")
                 lines.append(f"port {port}: process {link.parents[1].name}, {command}")
-        except OSError:  # it has ended, or is another user's
+        except OSError:  # the process has exited or belongs to another user
             continue
     return "\n".join(sorted(lines))
 
@@ -84,7 +84,7 @@ def _own_block() -> range:
         try:
             file = os.open(_FOLDER / f"wampha-ports-{first}.lock", os.O_RDWR | os.O_CREAT, 0o600)
         except PermissionError:
-            continue  # another user's
+            continue  # the block belongs to another user
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -96,7 +96,7 @@ def _own_block() -> range:
 
 def _is_free(port: int) -> bool:
     with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as nodes do: TIME_WAIT is no obstacle
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # ignore TIME_WAIT, as nodes do
         try:
             probe.bind(("127.0.0.1", port))
         except OSError:

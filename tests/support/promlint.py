@@ -14,7 +14,7 @@ _NO_BASE_UNIT: Final = re.compile(
     r"_(ms|us|ns|milliseconds|microseconds|nanoseconds|minutes?|hours?|days?|kb|kib|mb|mib|gb|gib|kilobytes|megabytes"
     r"|bits|percent)(_|$)"
 )
-# Each has few values: those of the configuration, of the protocol, of the code, or the members of the cluster.
+# Each label has few values, which come from the configuration, the protocol, the code or the member list.
 LABELS: Final = frozenset(
     {
         "realm",

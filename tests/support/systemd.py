@@ -15,10 +15,11 @@ from pathlib import Path
 from typing import Final
 
 _GROUPS: Final = Path("/sys/fs/cgroup")
-_OF_SYSTEMD: Final = ("systemd", "unified")  # where control groups of version 1 have the groups that systemd needs
+_OF_SYSTEMD: Final = ("systemd", "unified")  # The cgroup v1 hierarchies that systemd needs.
 _PROGRAM: Final = Path("/lib/systemd/systemd")
 _TRIAL: Final = "trial.target"
-# What PID 1 needs. ROOT, SCRATCH, OUT and FILES are folders; GROUPS_VERSION is that of the control groups.
+# Prepares the environment for PID 1. ROOT, SCRATCH, OUT and FILES are directories. GROUPS_VERSION is the cgroup
+# version.
 _ENTER: Final = r"""
 set -e
 mount --make-rprivate /
@@ -121,7 +122,7 @@ def boot(folder: Path, files: Mapping[str, str], places: Mapping[Path, str], scr
             deadline = time.monotonic() + within_s
             while booted.poll() is None and time.monotonic() < deadline and not (out / "ended").exists():
                 time.sleep(0.05)
-            booted.kill()  # and with it all that runs in there
+            booted.kill()  # this also kills every process in the namespace
     finally:
         for group in groups:
             _remove(group)

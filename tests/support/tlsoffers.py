@@ -21,7 +21,7 @@ _MASTER_SECRET, _VERSIONS, _KEY_SHARE = 23, 43, 51
 _X25519, _P256, _P384 = 0x001D, 0x0017, 0x0018
 _ALGORITHMS: Final = (0x0403, 0x0503, 0x0603, 0x0804, 0x0805, 0x0806, 0x0401, 0x0501, 0x0601, 0x0203, 0x0201)
 
-# Cipher suites that have ever been given out, but for those of TLS 1.3: 0x00xx, 0xC0xx and 0xCCxx.
+# All cipher suites ever assigned, except those of TLS 1.3: 0x00xx, 0xC0xx and 0xCCxx.
 OLD_SUITES: Final = (*range(0x0001, 0x00C8), *range(0xC001, 0xC0B0), *range(0xCCA8, 0xCCAF))
 NEW_SUITES: Final = tuple(range(0x1301, 0x1306))
 # Ephemeral keys, and authenticated encryption: ECDHE and DHE with AES-GCM, AES-CCM or ChaCha20-Poly1305.

@@ -39,9 +39,9 @@ class System:
     def __init__(self) -> None:
         self.answers = True
         self.segments = 3
-        self.trip_s = 0.0  # of a segment and its answer
-        self.options: dict[int, int] = {}  # TCP's
-        self.asked = 0  # how often it was told to ask from here on
+        self.trip_s = 0.0  # round-trip time
+        self.options: dict[int, int] = {}  # TCP socket options
+        self.asked = 0  # how often keep-alive probes were requested
 
     def getsockopt(self, level: int, option: int, size: int) -> bytes:
         """Return TCP_INFO. While the peer answers, each call reports one more received segment."""
@@ -71,7 +71,7 @@ class RecordingTransport(StringTransport):
         self.aborted = False
         self.reading = True
         self.protocol: Any = None
-        self.system: System | None = None  # None: nothing is known of the other end's
+        self.system: System | None = None  # None: no information about the peer's TCP stack
 
     def getHandle(self) -> System | None:  # noqa: N802 - Twisted's name
         return self.system
@@ -204,7 +204,7 @@ class Bench:
         return transport
 
     def _let_answer(self, transport: RecordingTransport) -> None:
-        if not transport.writes:  # this turn has written enough
+        if not transport.writes:  # the answer waits for the next event-loop iteration
             self.turn()
 
     @property

@@ -17,7 +17,7 @@ from types import FunctionType, MethodType
 from typing import Any, Final
 
 START_S: Final = 20.0
-_SHARED: Final = "Provides"  # zope.interface makes them for the first connection after each collection, not for each
+_SHARED: Final = "Provides"  # zope.interface creates these once after each collection, not per connection
 
 
 class Uncollected:

@@ -57,7 +57,7 @@ FEATURES: Final = dict.fromkeys(
 ROLES: Final = {role: {"features": FEATURES} for role in ("publisher", "subscriber", "caller", "callee")}
 REPLIES: Final = frozenset(
     (PUBLISHED, SUBSCRIBED, UNSUBSCRIBED, RESULT, REGISTERED, UNREGISTERED)
-)  # codes whose second element is the request
+)  # codes whose second element is the request id
 
 _ENCODE: Final[dict[str, Callable[[Any], bytes]]] = {
     "json": msgspec.json.encode,
@@ -198,7 +198,7 @@ class WebSocketConnection(Connection):
     path = "/ws"
 
     def _open(self) -> None:
-        self._fragments: list[bytes] = []  # of a message that has not come whole
+        self._fragments: list[bytes] = []  # fragments of an incomplete message
         key = base64.b64encode(os.urandom(16)).decode()
         self.socket.sendall(
             f"GET {self.path} HTTP/1.1\r\nHost: 127.0.0.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
@@ -262,7 +262,7 @@ class BatchedConnection(WebSocketConnection):
     """Several messages in one WebSocket message (advanced profile, "Message Batching")."""
 
     def __init__(self, *arguments: Any) -> None:
-        self.batches: Final[list[int]] = []  # how many messages the received ones had
+        self.batches: Final[list[int]] = []  # number of messages in each received batch
         self._messages: Final[deque[bytes]] = deque()
         super().__init__(*arguments)
 
@@ -359,7 +359,7 @@ class Session:
         """
         self.connection: Final = connect(port, transport, serializer, connected)
         self.inbox: Final[deque[list[Any]]] = deque()
-        self.requests = after  # the id of the last one
+        self.requests = after  # the last request id
         try:
             self.connection.send([HELLO, realm, {"roles": roles, **details}])
             answer = self.connection.receive()

@@ -26,13 +26,13 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-NODES: Final = 3  # processes from which nodes come; so the nodes of a cluster have different hash seeds
+NODES: Final = 3  # number of fork servers, so that the nodes of a cluster have different hash seeds
 _TWISTD: Final = (
     "twisted.internet.epollreactor",
     "twisted.scripts._twistd_unix",
     "twisted.scripts.twistd",
     "twisted.plugins.wampha_plugin",
-    "twisted.plugins.autobahn_twistd",  # twistd looks at all plugins, whichever it runs
+    "twisted.plugins.autobahn_twistd",  # twistd imports all plugins, whichever one it runs
     "twisted.trial.itrial",
     "twisted.words.iwords",
     "wampha.tap",
@@ -45,11 +45,12 @@ _COMMANDS: Final = (
 )
 
 _REQUEST_BYTES_MAX: Final = 1 << 20
-_PR_SET_CHILD_SUBREAPER: Final = 36  # who has it set becomes the parent of grandchildren whose parent ends
+_PR_SET_CHILD_SUBREAPER: Final = 36  # makes a process adopt its orphaned descendants
 _CLONE_NEWNET: Final = 0x40000000
 _NETWORK: Final = "/proc/thread-self/ns/net"
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
-_HOME: Final = os.open(_NETWORK, os.O_RDONLY)  # servers that were on a host of a test would end with it
+# Servers run in this namespace. In a test's namespace they would end with that test.
+_HOME: Final = os.open(_NETWORK, os.O_RDONLY)
 _ONE_AT_A_TIME: Final = threading.Lock()
 
 
@@ -59,7 +60,7 @@ class Fork:
     def __init__(self, pid: int) -> None:
         self.pid: Final = pid
         self.returncode: int | None = None
-        self._end: Final = os.pidfd_open(pid)  # readable when it has ended
+        self._end: Final = os.pidfd_open(pid)  # becomes readable when the process exits
         self._lock: Final = threading.Lock()
 
     def poll(self) -> int | None:
@@ -87,18 +88,18 @@ class Fork:
             os.kill(self.pid, number)
 
     def terminate(self) -> None:
-        """SIGTERM, if it runs."""
+        """Send SIGTERM if the process is running."""
         self.send_signal(signal.SIGTERM)
 
     def kill(self) -> None:
-        """SIGKILL, if it runs."""
+        """Send SIGKILL if the process is running."""
         self.send_signal(signal.SIGKILL)
 
 
 def twistd(
     arguments: Sequence[str], folder: Path, log: int, environment: Mapping[str, str] | None = None, *, number: int = 0
 ) -> Fork:
-    """Run `twistd` in `folder`, writing to the descriptor `log`; nodes with different numbers have less in common."""
+    """Run `twistd` in `folder`, writing to the descriptor `log`. `number` selects the fork server."""
     command = [str(Path(sys.executable).with_name("twistd")), *arguments]
     path = (environment or os.environ).get("PYTHONPATH")
     is_ours = path == os.environ.get("PYTHONPATH")
@@ -186,7 +187,7 @@ def _server(
     return ours
 
 
-# ---- what follows runs in the servers and their forks
+# ---- code that runs in the servers and their forks
 
 
 def _import(modules: Sequence[str]) -> None:
@@ -195,7 +196,7 @@ def _import(modules: Sequence[str]) -> None:
 
     txaio.use_twisted()
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # those of libraries
+        warnings.simplefilter("ignore")  # ignore warnings from libraries
         for module in modules:
             importlib.import_module(module)
     assert "twisted.internet.reactor" not in sys.modules
@@ -218,7 +219,7 @@ def _serve(requests: socket.socket) -> list[str]:
                 return _become(json.loads(message), *descriptors)
             os.write(writing, str(child).encode())
             os._exit(0)
-        os.waitpid(between, 0)  # from now on the new one is a child of who asked
+        os.waitpid(between, 0)  # the new process is now a child of the requester
         requests.send(os.read(reading, 32))
         for descriptor in (reading, writing, *descriptors):
             os.close(descriptor)

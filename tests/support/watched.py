@@ -21,7 +21,7 @@ class Watched:
             node.settings["node"]["run_dir"] = str(run_dir)
             node.settings["node"]["drain"] = {"spread_s": 0.5, "answer_s": 1.0, "deadline_s": 10.0}
             node.settings["monitoring"] = {"endpoint": f"tcp:{self.ports[name]}:interface=127.0.0.1"}
-        cluster["a"].settings["monitoring"]["show_clients"] = True  # the others tell everybody less
+        cluster["a"].settings["monitoring"]["show_clients"] = True  # the other nodes hide client details
 
     def get(self, name: str, path: str, **values: Any) -> Answer:
         return ask(self.ports[name], path, **values)

@@ -1,8 +1,8 @@
-"""Loaded by each Python that has this folder in PYTHONPATH: whoever reads or writes a pickle from here on is caught.
+"""Catch any use of pickle in a Python process that has this directory in PYTHONPATH.
 
-Python itself reads its compiled modules with marshal, and twistd keeps its list of plugins as a pickle beside them:
-these two callers are let through, by the name of their module. Everybody else gets an exception, and as exceptions may
-be swallowed, a line on standard error that no healthy node writes.
+Two callers are exempt, by module name: Python reads compiled modules with marshal, and twistd caches its plugin list as
+a pickle. Any other caller gets an exception. Exceptions can be swallowed, so the use is also reported on standard
+error, in a line that no healthy node writes.
 """
 
 import _pickle
@@ -16,7 +16,7 @@ LET_THROUGH = frozenset(("importlib._bootstrap_external", "_frozen_importlib_ext
 
 
 class PoisonedError(BaseException):
-    """No `except Exception` swallows it."""
+    """Raised on a forbidden call. `except Exception` does not catch it."""
 
 
 def caught(name, caller):
@@ -38,7 +38,7 @@ def poisoned(module, name):
 
 
 def poisoned_class(module, name):
-    class Poisoned(getattr(module, name)):  # a class: others inherit from it, which does no harm
+    class Poisoned(getattr(module, name)):  # must stay a class, because subclassing it is harmless
         def __init__(self, *args, **kwargs):
             caught(f"{module.__name__}.{name}", sys._getframe(1).f_globals.get("__name__"))
 

@@ -26,7 +26,7 @@ from wampha.config.crossbar.variables import Variables
 from wampha.errors import ConfigError
 
 EXAMPLES: Final = "example"
-NO_CONFIGURATION: Final = ("template", "no valid JSON")  # by the column `remark`
+NO_CONFIGURATION: Final = ("template", "no valid JSON")  # values of the column `remark`
 
 
 class EveryVariable(dict[str, str]):

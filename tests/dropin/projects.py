@@ -74,7 +74,7 @@ class Project:
     name: str = "config.json"
 
     def text(self, port: int) -> str:
-        """The configuration for a free port."""
+        """Return the configuration text for this port."""
         text = self.config if isinstance(self.config, str) else json.dumps(self.config, indent="\t")
         return text.replace('"PORT"', str(port)).replace("PORT", str(port))
 

@@ -223,7 +223,7 @@ def cluster(application: Application, balanced: int) -> dict[str, tuple[subproce
 
 
 def home(monitor: int) -> str:
-    """The node that runs the component."""
+    """Return the name of the node that runs the component."""
     with urllib.request.urlopen(f"http://127.0.0.1:{monitor}/status", timeout=START_S) as answer:
         (report, *_) = json.load(answer)["nodes"]
     (component,) = report["components"].values()

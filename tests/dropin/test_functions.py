@@ -25,7 +25,7 @@ from wampha.config.crossbar.node import convert
 
 pytestmark = pytest.mark.integration
 
-# As people write them: each kind of function, and what one may answer.
+# Typical user code: each kind of function and each kind of return value.
 GATE: Final = '''
 import time
 from datetime import datetime
@@ -84,7 +84,7 @@ PRINCIPALS: Final = {
         "joe": {"pubkey": AUTH["cryptosign"]["principals"]["joe"]["authorized_keys"][0], "role": "anonymous"}
     },
 }
-REFUSED: Final = "wamp.error.not_authorized"  # as Crossbar calls it
+REFUSED: Final = "wamp.error.not_authorized"  # Crossbar's name for this error
 
 
 def function(create: str, **config: Any) -> dict[str, Any]:
@@ -105,7 +105,7 @@ def accepting(folder: Path, project: Project) -> Iterator[Node]:
 
 
 def case(node: Node, method: str, authid: str, secret: str) -> dict[str, Any]:
-    """A client of Autobahn|Python, see `tests/integration/clients/authentication.py`."""
+    """Return a login case for Autobahn|Python. See `tests/integration/clients/authentication.py`."""
     way = {"transport": "websocket", "serializer": "json", "port": node.port, "method": method}
     return {"name": [method, authid], **way, "authid": authid, "secret": secret}
 
@@ -119,7 +119,7 @@ def test_function_authenticators_work_for_each_method_from_the_start(tmp_path: P
     }
     ways = [("wampcra", "joe", "secret2"), ("wampcra", "peter", "password"), ("scram", "anna", "argon")]
     ways += [("cryptosign", "joe", KEYS[0]), *(("ticket", authid, ticket) for authid, ticket in tickets.items())]
-    # Autobahn tells a component of an exception by its text, where an event of the component might have such a name.
+    # Autobahn reports an exception to a component by its text, which can clash with the name of a component event.
     strangers = [("ticket", "onJoin", "flow"), ("wampcra", "nobody", "flow"), ("wampcra", "joe", "flow")]
     with accepting(tmp_path, project({"gate.py": GATE}, auth)) as node:
         told = ask("autobahn-python", [case(node, *way) for way in ways] + [case(node, "anonymous", "", "")])
@@ -174,7 +174,7 @@ def test_a_missing_function_does_not_block_other_logins(tmp_path: Path) -> None:
         joe = case(node, "ticket", "joe", TICKETS["joe"])
         with ThreadPoolExecutor() as pool, connect(node.port) as connection:
             told = pool.submit(ask, "autobahn-python", [joe])
-            hello(connection, "ticket", "joe", {})  # this client has the deadline, since it needs no time to start
+            hello(connection, "ticket", "joe", {})  # test the deadline with this client, because it has no startup time
             connection.send([AUTHENTICATE, TICKETS["joe"], {}])
             with pytest.raises(ConnectionEndedError):
                 connection.receive(TOLD_S)
@@ -276,5 +276,5 @@ def test_all_workers_share_one_function_authenticator(tmp_path: Path) -> None:
     settings = settings_of(tmp_path, port)
     node = NodeProcess(tmp_path, "a", port, {**settings, "node": {"name": "a", "workers": 2}})
     with node.serving():
-        assert [log_in(node) for _ in range(16)] == ["a"] * 16  # so many that both workers have some
+        assert [log_in(node) for _ in range(16)] == ["a"] * 16  # enough logins to reach both workers
         assert node.log().count("gate was started") == 1

@@ -39,7 +39,7 @@ STOP_S: Final = 15.0
 
 
 class Refused(Exception):
-    """An ABORT or ERROR: its URI, and the first text."""
+    """Raised for an ABORT or ERROR, with its URI and first message text."""
 
 
 class Client:
@@ -71,11 +71,11 @@ class Client:
         self._stack.close()
 
     def next(self) -> Any:
-        """The next message."""
+        """Return the next message."""
         return json.loads(self._socket.recv(timeout=START_S))
 
     def ask(self, kind: int, *rest: Any) -> Any:
-        """Send a request, and return its answer; Refused for an ERROR."""
+        """Send a request and return its answer. Raises Refused for an ERROR."""
         self._request += 1
         self._socket.send(json.dumps([kind, self._request, *rest]))
         answer = self.next()
@@ -145,7 +145,7 @@ class Node:
         return eventually(attempt, START_S, f"an answer of {procedure}", self.log)
 
     def http(self, path: str, data: Any = None) -> tuple[int, str]:
-        """Status and body of a GET, or of a POST with JSON; redirects are followed."""
+        """Send a GET, or a POST with JSON, and follow redirects. Return the status and body."""
         body = None if data is None else json.dumps(data).encode()
         request = urllib.request.Request(
             f"http://127.0.0.1:{self.port}{path}", body, {"Content-Type": "application/json"} if body else {}
@@ -271,7 +271,7 @@ def test_a_web_application_publishes_by_post(node: Node) -> None:
 
 
 def signature(event: Any) -> str:
-    """The query of a request that Crossbar's client would sign."""
+    """Return a query string, signed as Crossbar's client signs it."""
     now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
     signed = hmac.new(b"a deep secret", digestmod=hashlib.sha256)
     for part in ("buoy", now, "1", "7", json.dumps(event)):

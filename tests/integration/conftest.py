@@ -17,12 +17,12 @@ from tests.support.nodes import Cluster, NodeProcess, client_settings, free_port
 from tests.support.wampclient import Session
 from tests.support.watched import Watched
 
-RUNNING_ROUTER: Final = "WAMP_ROUTER_PORT"  # names a router that runs already, to hold the tests against another one
+RUNNING_ROUTER: Final = "WAMP_ROUTER_PORT"  # port of an already running router, to run the tests against it
 
 
 @dataclass(frozen=True)
 class Router:
-    """What most tests need of the router: where it listens."""
+    """The address of the router under test."""
 
     port: int
 
@@ -32,12 +32,12 @@ class Router:
         return f"ws://127.0.0.1:{self.port}/ws"
 
     def session(self, transport: str = "websocket", serializer: str = "json", realm: str = "realm1") -> Session:
-        """A new session."""
+        """Open a session."""
         return Session(self.port, transport, serializer, realm)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark what stands in this folder as what it is."""
+    """Mark all tests in this directory as integration tests."""
     for item in items:
         if Path(__file__).parent in item.path.parents:
             item.add_marker("integration")
@@ -56,7 +56,7 @@ def _single_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProce
 
 @pytest.fixture
 def node(_single_node: NodeProcess) -> Iterator[NodeProcess]:
-    """The single node that most tests of a file share; it must outlive each of them without an error in its log."""
+    """Yield the node that a file's tests share. It must survive each test without logging an error."""
     yield _single_node
     _single_node.check_log()
     assert _single_node.running(), "the node did not survive the test"
@@ -64,7 +64,7 @@ def node(_single_node: NodeProcess) -> Iterator[NodeProcess]:
 
 @pytest.fixture
 def router(request: pytest.FixtureRequest) -> Router:
-    """Where the router under test listens: the shared node, or one that runs already (see RUNNING_ROUTER)."""
+    """Return the router under test: the shared node, or an already running one (see RUNNING_ROUTER)."""
     if port := os.environ.get(RUNNING_ROUTER):
         return Router(int(port))
     shared: NodeProcess = request.getfixturevalue("node")
@@ -82,7 +82,7 @@ def _shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluste
 
 @pytest.fixture
 def cluster(_shared_cluster: Cluster) -> Iterator[Cluster]:
-    """Three nodes that the tests of a file share: use fresh topics, and break nothing."""
+    """Yield three nodes that a file's tests share. Tests must use fresh topics and leave the nodes intact."""
     yield _shared_cluster
     _shared_cluster.check_logs()
     assert all(node.running() for node in _shared_cluster), "a node did not survive the test"
@@ -111,7 +111,7 @@ def watched(_watched: Watched) -> Iterator[Watched]:
 
 @pytest.fixture
 def fresh_cluster(tmp_path: Path) -> Iterator[Callable[[], Cluster]]:
-    """Makes clusters (not started) that the test may break; they are ended, and their logs checked, after it."""
+    """Yield a factory for unstarted clusters that the test may break. Afterwards, stop them and check their logs."""
     made: list[Cluster] = []
 
     def make() -> Cluster:
@@ -129,7 +129,7 @@ def fresh_cluster(tmp_path: Path) -> Iterator[Callable[[], Cluster]]:
 
 @pytest.fixture
 def fresh_node(tmp_path: Path) -> Iterator[Callable[..., NodeProcess]]:
-    """Makes single nodes (not started) with settings of the test's own; they are ended and checked after it."""
+    """Yield a factory for unstarted nodes with custom settings. Afterwards, stop them and check their logs."""
     made: list[NodeProcess] = []
 
     def make(name: str = "node", **settings: object) -> NodeProcess:

@@ -40,7 +40,7 @@ from tests.support.wampclient import (
 )
 
 MEGABYTE: Final = 2**20
-OVERHEAD: Final = 4096  # of a message, so that 16 MB are just allowed
+OVERHEAD: Final = 4096  # bytes reserved per message, so that 16 MB just fit the limit
 PERIOD_S: Final = 0.01
 PATIENCE_S: Final = 60.0
 PROBED: Final = "test.probed.{port}"
@@ -62,7 +62,7 @@ PAYLOADS: Final[Mapping[str, Callable[[int], Any]]] = {"text": _text, "records":
 
 
 def _probe(port: int, asked: Any) -> None:
-    """Call a procedure of our own every 10 ms; tell the longest wait since it was last asked for."""
+    """Call our own procedure every 10 ms. On request, report the longest wait since the last request."""
     with Session(port, "rawsocket") as session:
         session.connection.send([REGISTER, 1, {}, PROBED.format(port=port)])
         session.next(REGISTERED)
@@ -84,7 +84,7 @@ def _probe(port: int, asked: Any) -> None:
 
 @contextmanager
 def probing(port: int) -> Iterator[Callable[[], float]]:
-    """A process that calls; what is given tells its longest wait since it was last called, in seconds."""
+    """Run the probe in a process. Yield a function that returns the longest wait since its last call, in seconds."""
     context = multiprocessing.get_context("spawn")
     ours, theirs = context.Pipe()
     process = context.Process(target=_probe, args=(port, theirs), daemon=True)
@@ -104,7 +104,7 @@ def probing(port: int) -> Iterator[Callable[[], float]]:
 
 
 class CompressingConnection(WebSocketConnection):
-    """One that compresses what it sends, as browsers do."""
+    """A connection that compresses its messages, as browsers do."""
 
     def headers(self) -> str:
         return "Sec-WebSocket-Extensions: permessage-deflate\r\n"
@@ -130,7 +130,7 @@ KINDS: Final[Mapping[str, type[Connection]]] = {
 
 
 def _joined(port: int, kind: str) -> Connection:
-    """A session; `kind` is like `websocket/json`."""
+    """Open a session. `kind` looks like `websocket/json`."""
     transport, serializer = kind.split("/")
     connection = KINDS[transport](port, transport, serializer)
     connection.send([HELLO, REALM, {"roles": ROLES}])
@@ -141,9 +141,9 @@ def _joined(port: int, kind: str) -> Connection:
 def waits(
     nodes: Sequence[NodeProcess], kinds: Sequence[str], value: Any, tries: int
 ) -> tuple[list[float], list[float]]:
-    """The longest waits of others, in seconds, while a large call and its large result pass, and without them.
+    """Return other clients' longest waits in seconds, with and without a large call and result in transit.
 
-    The caller is at the first node, the callee at the last one, and the longest wait is that at any.
+    The caller is on the first node and the callee on the last. Each wait is the maximum over all nodes.
     """
     with ExitStack() as stack:
         longest = [stack.enter_context(probing(node.port)) for node in nodes]
@@ -177,7 +177,7 @@ def _ask(longest: Sequence[Callable[[], float]]) -> float:
 
 @contextmanager
 def started(count: int) -> Iterator[list[NodeProcess]]:
-    """So many nodes."""
+    """Run `count` nodes."""
     with tempfile.TemporaryDirectory() as folder:
         if count > 1:
             nodes = list(Cluster(Path(folder), count))

@@ -25,22 +25,22 @@ TOPIC: Final = "test.traffic"
 BATCH: Final = 20
 PAUSE_S: Final = 0.01  # between batches: about 2,000 events per second
 BEFORE_S: Final = 0.5  # traffic before the kill
-AFTER_S: Final = 3.0  # and after it: longer than any lease, so that a suspension would show
+AFTER_S: Final = 3.0  # traffic after the kill; longer than any lease, so that a suspension would show
 LATE_S: Final = 10.0  # longest wait for the last event
 
 
 @dataclass
 class Loss:
-    """What one kill did."""
+    """The measurements for one kill."""
 
     role: str
     published: int
     heard: list[int]
-    subscribed_s: list[float] = field(default_factory=list)  # from the kill to each of the new SUBSCRIBED
+    subscribed_s: list[float] = field(default_factory=list)  # seconds from the kill to each new SUBSCRIBED
 
     @property
     def exact(self) -> bool:
-        """Whether every event came, once and in order."""
+        """Return True if every event arrived once and in order."""
         return self.heard == list(range(self.published))
 
 
@@ -57,12 +57,12 @@ class Traffic:
         self._threads: Final = [threading.Thread(target=self._publish), threading.Thread(target=self._hear)]
 
     def start(self) -> None:
-        """Begin to publish."""
+        """Start publishing."""
         for thread in self._threads:
             thread.start()
 
     def stop(self) -> None:
-        """Publish the last event and wait until it is heard, or for LATE_S."""
+        """Publish the last event and wait up to LATE_S for it to arrive."""
         self._stopping.set()
         for thread in self._threads:
             thread.join()
@@ -109,7 +109,7 @@ _topics: Final = count()
 
 
 def subscribe_and_check(subscriber: Session, publisher: Session, since: float) -> float:
-    """Subscribe to a fresh topic; gives the seconds until SUBSCRIBED, after which an event must arrive."""
+    """Subscribe to a fresh topic and check that an event arrives. Return the seconds until SUBSCRIBED."""
     topic = f"test.new{next(_topics)}"
     subscription = subscriber.subscribe(topic)
     seconds = time.monotonic() - since
@@ -130,7 +130,7 @@ def main() -> None:
 
 
 def measured(number: int) -> Loss:
-    """One kill of a fresh cluster, told in one line."""
+    """Kill a node of a fresh cluster and print one line."""
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder))
         try:

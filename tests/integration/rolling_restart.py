@@ -2,14 +2,15 @@
 
     python -m tests.integration.rolling_restart --rounds 3 --clients 60
 
-prints one line for each restart and a summary. A node is stopped by SIGTERM and started again, and the next one's turn
-comes when its status says `ready`. Each client subscribes to a topic that all share and has a procedure of its own,
-which another one calls; it publishes numbers, and reconnects to the next address when its session ends. The test uses
-`restart_all`.
+This prints one line per restart and a summary. Each node gets SIGTERM and starts again. The next node follows once the
+status says `ready`. The test uses `restart_all`.
+
+Each client subscribes to a shared topic, publishes numbers, and registers a procedure that another client calls. When
+its session ends, it reconnects to the next address.
 
     python -m tests.integration.rolling_restart --rounds 2 --earlier ../wampha-0.1
 
-begins with the code of another checkout: the first round upgrades each node, the second takes it back.
+This starts with the code of another checkout. The first round upgrades each node, and the second rolls it back.
 """
 
 from __future__ import annotations
@@ -48,16 +49,16 @@ TOPIC: Final = "test.shared"
 LOOK_S: Final = 0.01  # shortest wait for a message, and the pause between attempts to connect
 STOP_LOOK_S: Final = 0.05  # a client notices within this time that it must stop
 READY_S: Final = 30.0
-LONG_S: Final = 1.0  # an attempt that failed after more than this left its client waiting
-SETTLE_S: Final = 1.0  # load before the first restart and behind the last
+LONG_S: Final = 1.0  # a failed attempt that took longer than this counts as a stall
+SETTLE_S: Final = 1.0  # load before the first restart and after the last
 SHUTDOWN: Final = "wamp.close.system_shutdown"
 GOING: Final = (
     "wamp.error.canceled",
     "wamp.error.no_such_procedure",
     "wamp.error.unavailable",
-)  # of a callee on its way
+)  # errors while a callee fails over
 
-Number = tuple[int, int, int]  # client, its how many-th session, its how many-th publication there
+Number = tuple[int, int, int]  # client, session number, publication number within the session
 
 
 @dataclass
@@ -67,23 +68,23 @@ class Life:
     client: int
     ordinal: int
     node: str
-    began: float = 0.0  # SUBSCRIBED
+    began: float = 0.0  # time of SUBSCRIBED
     ended: float = 0.0
-    goodbye: str = ""  # SHUTDOWN: its node has sent it away; empty: it was cut off
+    goodbye: str = ""  # SHUTDOWN if the node drained it; empty if the connection just ended
     at_the_end: bool = False  # ended by the client
     heard: list[Number] = field(default_factory=list)
-    acknowledged: list[tuple[float, int]] = field(default_factory=list)  # publications, when PUBLISHED came
-    answers: Counter[str] = field(default_factory=Counter)  # of calls
+    acknowledged: list[tuple[float, int]] = field(default_factory=list)  # time of PUBLISHED, and publication number
+    answers: Counter[str] = field(default_factory=Counter)  # outcomes of calls
     problems: list[str] = field(default_factory=list)
 
 
 class Client:
-    """Connects, works, and does so again elsewhere when its session ends."""
+    """A client that fails over to another node when its session ends."""
 
     def __init__(self, number: int, nodes: list[NodeProcess], clients: int, period_s: float) -> None:
         self.lives: Final[list[Life]] = []
-        self.gaps_s: Final[list[float]] = []  # from the end of a session until the next one has all of its own again
-        self.failed_s: Final[list[float]] = []  # how long each attempt to connect took that failed
+        self.gaps_s: Final[list[float]] = []  # time from the end of a session until the next one is fully set up
+        self.failed_s: Final[list[float]] = []  # duration of each failed connection attempt
         self.problems: Final[list[str]] = []
         self._number: Final = number
         self._clients: Final = clients
@@ -92,22 +93,21 @@ class Client:
         self._stopping: Final = threading.Event()
         self._leaving: Final = threading.Event()
         self._thread: Final = threading.Thread(target=self._run)
-        self._ids: Final = itertools.count(1_000_000)  # apart from those of `Session`
+        self._ids: Final = itertools.count(1_000_000)  # distinct from the request ids of `Session`
 
     def start(self) -> None:
-        """Begin."""
         self._thread.start()
 
     def stop(self) -> None:
-        """End the session that there is."""
+        """End the current session and stop."""
         self._stopping.set()
 
     def leave(self) -> None:
-        """End the session that there is, and begin another one."""
+        """End the current session and start another."""
         self._leaving.set()
 
     def join(self) -> None:
-        """Wait for the end."""
+        """Wait for the thread to end."""
         self._thread.join(30)
         if self._thread.is_alive():
             self.problems.append("it hangs")
@@ -154,7 +154,7 @@ class Client:
         session.register(f"test.procedure{self._number}")
 
     def _messages(self, session: Session, life: Life) -> Iterator[list[Any]]:
-        """What arrives, with requests sent in between; ends with the session."""
+        """Yield incoming messages until the session ends, and send requests in between."""
         self._calls: dict[int, float] = {}
         self._publications: dict[int, int] = {}
         due, count = time.monotonic(), 0
@@ -168,7 +168,7 @@ class Client:
                 message = session.inbox.popleft() if session.inbox else session.connection.receive(wait_s)
             except TimeoutError:
                 continue
-            if message[0] == GOODBYE:  # of a node of an older release
+            if message[0] == GOODBYE:  # only nodes of an older release send it
                 life.goodbye = message[2]
                 return
             yield message
@@ -213,7 +213,7 @@ class Client:
 
 @dataclass
 class Stop:
-    """One restart of one node."""
+    """The record of one node restart."""
 
     node: str
     told: float
@@ -223,18 +223,18 @@ class Stop:
 
 @dataclass
 class Outcome:
-    """What all restarts did."""
+    """The results of all restarts."""
 
     clients: list[Client]
     stops: list[Stop]
 
     @property
     def lives(self) -> list[Life]:
-        """All sessions of all clients."""
+        """Return the sessions of all clients."""
         return [life for client in self.clients for life in client.lives]
 
     def problems(self) -> list[str]:
-        """What must not be: anything lost, doubled, refused, or interrupted by another node than its own."""
+        """List everything that was lost, duplicated, refused, or interrupted by a node other than the client's own."""
         found = [f"client {number}: {each}" for number, client in enumerate(self.clients) for each in client.problems]
         for life in self.lives:
             who = f"client {life.client}, session {life.ordinal} at {life.node}"
@@ -254,7 +254,7 @@ class Outcome:
             yield "it was interrupted although its node was not stopped"
 
     def _missed(self, life: Life) -> Iterator[str]:
-        """Acknowledged publications of others while this session lived, with a moment at both ends."""
+        """Report acknowledged publications that this session missed, except near its start and end."""
         heard = set(life.heard)
         for other in self.lives:
             owed = {
@@ -266,7 +266,7 @@ class Outcome:
                 yield f"it missed {len(owed - heard)} of {len(owed)} events of client {other.client}"
 
     def report(self) -> Iterator[str]:
-        """Lines for people."""
+        """Yield the lines of a readable report."""
         gaps = sorted(gap for client in self.clients for gap in client.gaps_s[1:]) or [0.0]
         failed = [seconds for client in self.clients for seconds in client.failed_s]
         answers: Counter[str] = Counter()
@@ -282,7 +282,7 @@ class Outcome:
 
 
 def out_of_order(life: Life) -> Iterator[str]:
-    """The numbers of each publisher's session come once each, in order, without a gap (P3, P4, P5)."""
+    """Report duplicates, gaps and reordering in each publisher session's numbers (P3, P4, P5)."""
     last: dict[tuple[int, int], int] = {}
     for client, ordinal, count in life.heard:
         before = last.get((client, ordinal))
@@ -313,9 +313,9 @@ def restart_all(
     earlier: Path | None = None,
     told: Any = None,
 ) -> Outcome:
-    """Restart every node of a running cluster `rounds` times under load; `told(stop)` hears of each restart.
+    """Restart every node of a running cluster `rounds` times under load. Call `told(stop)` after each restart.
 
-    With a folder of `earlier` code, which the nodes run now, every second round restarts them with that.
+    `earlier` is a directory with the code that the nodes run now. Every second round rolls them back to it.
     """
     crowd = [Client(number, list(cluster), clients, period_s) for number in range(clients)]
     stops: list[Stop] = []
@@ -332,7 +332,7 @@ def restart_all(
 
 
 def use_code(cluster: Cluster, folder: Path | None) -> None:
-    """From their next start on, the nodes run the package in this folder; None: the one that is installed."""
+    """Make the nodes run the package in `folder` from their next start on. None selects the installed package."""
     for node in cluster:
         node.environment.pop("PYTHONPATH", None)
         if folder is not None:
@@ -340,7 +340,7 @@ def use_code(cluster: Cluster, folder: Path | None) -> None:
 
 
 def restart(node: NodeProcess) -> Stop:
-    """SIGTERM, start again, wait until the node is ready."""
+    """Send SIGTERM, start the node again and wait until it is ready."""
     stop = Stop(node.name, time.monotonic())
     node.stop()
     stop.stopped = time.monotonic()
@@ -358,7 +358,7 @@ def _tell(stop: Stop) -> None:
 
 
 def main() -> int:
-    """Measure and print; the status is 1 if anything was lost."""
+    """Measure and print. Return 1 if anything was lost."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=3, help="how many times each node is restarted")
     parser.add_argument("--clients", type=int, default=60)

@@ -32,18 +32,18 @@ PADDING: Final = "x" * 1000
 QUICK: Final = 10  # subscribers that read
 RATE: Final = 200  # events per second on the hot topic
 WARM_UP: Final = 100  # events
-SLICES: Final = 4  # of the time, without and with slow clients each
+SLICES: Final = 4  # time slices with slow clients, and as many without
 BOUND_BYTES: Final = 64 * MIB
 LIMITS: Final[dict[str, Any]] = {
     "message_bytes_max": MIB,
     "client_queue_bytes_max": MIB,
     "clients_queue_bytes_max": BOUND_BYTES,
-    "ping_timeout_s": 600.0,  # else they are cut as silent after half a minute
+    "ping_timeout_s": 600.0,  # otherwise they are disconnected as unresponsive after 30 s
 }
 
 
 class SlowNode(NodeProcess):
-    """A node that also listens at a unix socket: the system buffers 0.2 MB there, and 4 MB of a TCP connection."""
+    """A node that also listens on a Unix socket, where the kernel buffers 0.2 MB instead of TCP's 4 MB."""
 
     def __init__(self, folder: Path, policy: str, limits: dict[str, Any]) -> None:
         (port,) = free_ports(1)
@@ -57,7 +57,7 @@ class SlowNode(NodeProcess):
 
 @contextmanager
 def a_node(policy: str, **limits: Any) -> Iterator[SlowNode]:
-    """A node whose realm has this policy."""
+    """Run a node whose realm has this slow-client policy."""
     with tempfile.TemporaryDirectory() as folder:
         node = SlowNode(Path(folder), policy, {**LIMITS, **limits})
         node.launch()
@@ -70,7 +70,7 @@ def a_node(policy: str, **limits: Any) -> Iterator[SlowNode]:
 
 
 def deaf(node: SlowNode, *topics: str) -> socket.socket:
-    """A session that subscribes to topics and never reads again."""
+    """Open a session that subscribes to topics and never reads again."""
     connection = socket.socket(socket.AF_UNIX)
     connection.connect(node.socket_path)
     subscribes = [[SUBSCRIBE, 1 + at, {}, topic] for at, topic in enumerate(topics)]
@@ -84,9 +84,9 @@ def deaf(node: SlowNode, *topics: str) -> socket.socket:
 
 @dataclass
 class Growth:
-    """What slow clients did to a node."""
+    """A node's memory use and counters with slow clients."""
 
-    resident_bytes: list[int] = field(default_factory=list)  # the first without them
+    resident_bytes: list[int] = field(default_factory=list)  # the first sample is without slow clients
     counters: dict[str, int] = field(default_factory=dict)
 
     @property
@@ -96,7 +96,7 @@ class Growth:
 
 
 def crowd_out(node: SlowNode, *, slow: int, rounds: int) -> Growth:
-    """Publish to clients that never read, on a hot topic and on one of each: 8 KiB for each client in each round."""
+    """Publish to clients that never read, on a hot topic and on one topic each. Each gets 8 KiB per round."""
     growth = Growth([node.status()["resident_bytes"]])
     clients = [deaf(node, HOT, f"{HOT}.{number}") for number in range(slow)]
     with node.session("rawsocket", "msgpack") as publisher:
@@ -117,11 +117,11 @@ def crowd_out(node: SlowNode, *, slow: int, rounds: int) -> Growth:
     return growth
 
 
-# ---- what the others notice
+# ---- effect on other clients
 
 
 class Others:
-    """Subscribers of the hot topic that read, each in a thread, and how long events take to them."""
+    """Subscribers that read the hot topic, each in a thread, and record their latencies."""
 
     def __init__(self, node: NodeProcess) -> None:
         self.latencies_s: Final[list[float]] = []
@@ -134,7 +134,7 @@ class Others:
             thread.start()
 
     def end(self) -> None:
-        """Read no more."""
+        """Stop reading."""
         self._ending.set()
         for thread in self._threads:
             thread.join()
@@ -149,7 +149,7 @@ class Others:
 
 
 def publish_steadily(publisher: Session, seconds: float) -> None:
-    """RATE events per second, each with the time at which it was sent."""
+    """Publish RATE events per second, each with its send time."""
     began = time.monotonic()
     for number in range(round(seconds * RATE)):
         publisher.connection.send([PUBLISH, 1 + number, {}, HOT, [time.monotonic(), PADDING * 4]])
@@ -157,7 +157,7 @@ def publish_steadily(publisher: Session, seconds: float) -> None:
 
 
 def latencies(node: NodeProcess, seconds: float) -> list[float]:
-    """The others' latencies while events are published for so long."""
+    """Publish for `seconds` and return the other clients' latencies."""
     others = Others(node)
     with node.session("rawsocket", "msgpack") as publisher:
         publish_steadily(publisher, seconds)
@@ -173,7 +173,7 @@ def p99(sorted_s: list[float]) -> float:
 
 @dataclass
 class Measured:
-    """What slow clients did to a node and to the others."""
+    """The effect of slow clients on a node and on its other clients."""
 
     policy: str
     growth: Growth
@@ -182,7 +182,7 @@ class Measured:
 
     @property
     def p99_ratio(self) -> float:
-        """p99 of the others with slow clients, to that without."""
+        """Return the ratio of the other clients' p99 latency with slow clients to that without."""
         return p99(self.with_s) / p99(self.without_s)
 
     def __str__(self) -> str:
@@ -197,11 +197,11 @@ class Measured:
 
 
 def measured(policy: str, slow: int, seconds: float) -> Measured:
-    """One policy: slices without slow clients and slices with them in turns, so that both see the same machine."""
+    """Measure one policy. Slices with and without slow clients alternate, so both see the same machine load."""
     without_s: list[float] = []
     with_s: list[float] = []
     with a_node(policy) as node:
-        latencies(node, 1.0)  # it has everything loaded
+        latencies(node, 1.0)  # warm up the node
         with watched(node) as growth:
             for _ in range(SLICES):
                 without_s += latencies(node, seconds / SLICES)
@@ -215,7 +215,7 @@ def measured(policy: str, slow: int, seconds: float) -> Measured:
 
 @contextmanager
 def watched(node: NodeProcess) -> Iterator[Growth]:
-    """The growth of the node's memory, looked at once a second."""
+    """Sample the node's memory once a second."""
     growth = Growth([node.status()["resident_bytes"]])
     stopping = threading.Event()
     watch = threading.Thread(target=_watch, args=(node, growth, stopping))

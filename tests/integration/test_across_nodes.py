@@ -30,7 +30,7 @@ from tests.support.wampclient import (
 )
 
 ROUNDS: Final = 400
-LOST_S: Final = 2.0  # after this long it will not come
+LOST_S: Final = 2.0  # a message counts as lost after this time
 LOST_MAX: Final = 5
 RACES: Final = 80
 EVENTS: Final = 8_000
@@ -40,7 +40,7 @@ _fresh: Final[Iterator[int]] = itertools.count()
 
 
 def fresh(kind: str) -> str:
-    """A URI that no other test uses."""
+    """Return a URI that no other test uses."""
     return f"test.{kind}{next(_fresh)}"
 
 
@@ -52,7 +52,7 @@ def sessions(cluster: Cluster) -> Iterator[dict[str, Session]]:
 
 
 def pairs(sessions: dict[str, Session]) -> Iterator[tuple[Session, Session]]:
-    """Two of them for each round, in all orders: what is missing at one node may be there at the leader."""
+    """Return a pair for each round, in all orders, because the leader may have state that another node lacks."""
     return itertools.islice(itertools.cycle(itertools.permutations(sessions.values(), 2)), ROUNDS)
 
 
@@ -88,7 +88,7 @@ def test_procedure_can_be_called_right_after_registered_on_another_node(sessions
 
 
 def check_call(caller: Session, callee: Session, procedure: str, args: list[Any]) -> None:
-    """The call reaches the callee, and its result the caller; raises AnsweredError if the router refuses it."""
+    """Check that the call and its result arrive. Raises AnsweredError if the router refuses the call."""
     request = caller.start(CALL, {}, procedure, args)
     waiting = select.select([callee.connection.socket, caller.connection.socket], [], [], LOST_S)[0]
     if callee.connection.socket in waiting:
@@ -107,7 +107,7 @@ def test_one_concurrent_registration_wins_and_all_callers_reach_it(sessions: dic
 
 
 def race_to_register(one: Session, two: Session, procedure: str) -> Session:
-    """Two REGISTERs at the same time; gives the session that won, and asserts that the other was refused."""
+    """Send two REGISTERs at once. Check that one is refused, and return the session that won."""
     requests = [(session, session.start(REGISTER, {}, procedure)) for session in (one, two)]
     winners = []
     for session, request in requests:
@@ -135,7 +135,7 @@ def test_ids_of_subscriptions_and_registrations_are_the_same_on_all_nodes(sessio
 @pytest.mark.parametrize("serializer", SERIALIZERS)
 def test_all_events_arrive_once_and_in_order_on_every_node(cluster: Cluster, transport: str, serializer: str) -> None:
     topics = [fresh("topic") for _ in range(TOPICS)]
-    families = dict(zip("abc", SERIALIZERS, strict=True))  # so that each publisher's family meets all three
+    families = dict(zip("abc", SERIALIZERS, strict=True))  # so that each publisher's serializer meets all three
     with ExitStack() as stack:
         publisher = stack.enter_context(cluster["a"].session(transport, serializer))
         subscribers = [stack.enter_context(node.session(transport, families[node.name])) for node in cluster]
@@ -151,7 +151,7 @@ def test_all_events_arrive_once_and_in_order_on_every_node(cluster: Cluster, tra
 
 
 def publish_all(publisher: Session, topics: list[str]) -> None:
-    """EVENTS publications without acknowledgement, in turn over the topics, in batches of 500."""
+    """Publish EVENTS unacknowledged events round-robin over the topics, in batches of 500."""
     for start in range(0, EVENTS, 500):
         publisher.connection.send_many(
             [PUBLISH, 1 + number, {}, topics[number % TOPICS], [number]] for number in range(start, start + 500)
@@ -159,12 +159,12 @@ def publish_all(publisher: Session, topics: list[str]) -> None:
 
 
 def read_events(subscriber: Session, wanted: int) -> list[tuple[int, int]]:
-    """(subscription, number) of the next events, as they come."""
+    """Return (subscription, number) for the next events, in arrival order."""
     return [(event[1], event[4][0]) for event in (subscriber.next(EVENT) for _ in range(wanted))]
 
 
 def check_events(future: Future[list[tuple[int, int]]], named: dict[int, str], topics: list[str]) -> None:
-    """All numbers, once, in order across topics, each under its own topic."""
+    """Check that each number arrives once, under its own topic, and in order across topics."""
     events = future.result()
     assert [number for _, number in events] == list(range(EVENTS))
     assert all(named[subscription] == topics[number % TOPICS] for subscription, number in events)
@@ -199,7 +199,7 @@ def test_payloads_arrive_unchanged_on_other_nodes_for_every_serializer(
 
 
 def check_round_trip(callee: Session, caller: Session, procedure: str, payload: list[Any]) -> None:
-    """A result and an application error bring back what the call took there."""
+    """Check that both a result and an application error return the call's payload unchanged."""
     callee.register(procedure)
     request = caller.start(CALL, {}, procedure, *payload)
     assert callee.answer_invocation()[4:] == payload

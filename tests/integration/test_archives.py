@@ -36,7 +36,7 @@ EVERYTHING: Final = {"call": True, "register": True, "publish": True, "subscribe
 
 
 def zipped(**files: bytes) -> bytes:
-    """An archive as GitHub makes it; `__` stands for a dot."""
+    """Return an archive in GitHub's layout. In a name, `__` stands for a dot."""
     content = io.BytesIO()
     with ZipFile(content, "w", ZIP_DEFLATED) as archive:
         archive.writestr("app-1.0/", b"")
@@ -56,7 +56,7 @@ def ask(port: int, path: str, **headers: str) -> tuple[int, bytes]:
 
 
 class Origin(ThreadingHTTPServer):
-    """Where the archive is fetched from, once the test lets it."""
+    """Serves the archive once the test allows it."""
 
     daemon_threads = True
 
@@ -93,7 +93,7 @@ def origin() -> Iterator[Origin]:
 
 
 def crossbar_node(folder: Path, port: int, origin: Origin) -> Path:
-    """The node directory of a project whose pages take Autobahn|JS from an archive."""
+    """Create the node directory of a project whose pages load Autobahn|JS from an archive."""
     archive = {
         **{"type": "archive", "archive": "autobahn.zip", "object_prefix": "app-1.0", "cache": True, "download": True},
         **{"default_object": "autobahn.min.js", "mime_types": {".min.js": "text/javascript"}},
@@ -150,7 +150,7 @@ def test_all_workers_serve_the_current_archive(tmp_path: Path) -> None:
     node = NodeProcess(tmp_path, "a", port, settings)
 
     def answers() -> set[tuple[int, bytes]]:
-        """Of so many connections that both workers have some, but for once in 30,000 runs."""
+        """Ask over enough connections to reach both workers, except once in 30,000 runs."""
         return {ask(port, "/") for _ in range(16)}
 
     with node.serving():

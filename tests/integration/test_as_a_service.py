@@ -46,7 +46,7 @@ def node(fresh_node: Callable[..., NodeProcess]) -> NodeProcess:
 
 @pytest.fixture
 def daemon(node: NodeProcess) -> Iterator[int]:
-    """The number of a node that went into the background, started without standard input, output and error."""
+    """Start a node in the background without standard input, output and error, and yield its pid."""
     node.prefix += ["sh", "-c", DAEMON, "sh"]
     assert node.launch().exit_status() == 0
     pid = int(node.log_path.with_name("node.pid").read_text())
@@ -86,7 +86,7 @@ def test_a_log_line_with_unencodable_characters_is_not_lost(node: NodeProcess) -
     node.wait_for_log(r"authenticated realm='\\u03a9'")
 
 
-# What takes most of a start: with `twistd` behind the moment at which the pid file is there.
+# These imports take most of the startup time. With `twistd`, the import runs after the pid file is written.
 @pytest.mark.parametrize(("module", "runner"), [("wampha.node.node", "twistd"), ("wampha.tap", "wampha")])
 def test_signals_during_startup_are_handled_once_the_node_runs(node: NodeProcess, module: str, runner: str) -> None:
     node.prefix += [sys.executable, "-c", SIGNALED_EARLY, module, runner]
@@ -106,7 +106,7 @@ def test_a_hanging_file_system_does_not_block_shutdown(node: NodeProcess, tmp_pa
     node.launch().wait_until_serving()
     file = tmp_path / "node.yaml"
     file.unlink()
-    os.mkfifo(file)  # who reads it waits for good
+    os.mkfifo(file)  # a reader blocks forever
     os.kill(node.pid, signal.SIGHUP)
     with node.session() as session:
         session.synchronize()

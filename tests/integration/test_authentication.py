@@ -41,8 +41,8 @@ STRANGE_KEY: Final = Ed25519PrivateKey.from_private_bytes(b"2" * 32)
 SALT: Final = base64.b64encode(b"0123456789abcdef").decode()
 SALTED: Final = derive_key("password", "salt123", 100, 32).decode()
 NONCE: Final = "abcdEFGH"
-HELLO_S: Final = 6.0  # for a client to prove who it is
-ANSWER_S: Final = 2.0  # for an authenticator
+HELLO_S: Final = 6.0  # time for a client to log in
+ANSWER_S: Final = 2.0  # time for an authenticator to answer
 AUTHENTICATE_URI: Final = "com.example.authenticate"
 
 
@@ -59,7 +59,7 @@ def keys_of(salted: bytes) -> tuple[bytes, bytes]:
 
 
 def argon_keys(password: str) -> tuple[bytes, bytes]:
-    """As Autobahn|Python derives them: it takes the hash's text in base64 for the key."""
+    """Derive the keys as Autobahn|Python does: it uses the hash's base64 text as the key."""
     function = Argon2id(salt=base64.b64decode(SALT), length=32, iterations=2, lanes=1, memory_cost=64)
     return keys_of(base64.b64encode(function.derive(password.encode())).rstrip(b"="))
 
@@ -77,7 +77,7 @@ AUTH: Final[dict[str, Any]] = {
         "users": {
             "joe": {"secret": "secret2", "role": "anonymous"},
             "peter": {"secret": SALTED, "salt": "salt123", "iterations": 100, "keylen": 32, "role": "anonymous"},
-            # As Crossbar has it since 25.12.
+            # Crossbar's format since 25.12.
             "paul": {"secret": "password", "salt": "salt123", "iterations": 100, "keylen": 32, "role": "anonymous"},
         }
     },
@@ -93,7 +93,7 @@ AUTH: Final[dict[str, Any]] = {
             },
             "anna": {
                 "kdf": "argon2id-13",
-                "salt": base64.b64decode(SALT).hex(),  # as Crossbar has it
+                "salt": base64.b64decode(SALT).hex(),  # Crossbar's format
                 "iterations": 2,
                 "memory": 64,
                 "stored-key": hashlib.sha256(ARGON_CLIENT_KEY).hexdigest(),
@@ -106,7 +106,7 @@ AUTH: Final[dict[str, Any]] = {
 }
 
 
-# These tests fail often on purpose, and wait for who never answers.
+# These tests often fail logins on purpose, and wait for peers that never answer.
 LIMITS: Final = {
     "identity_failures_max": 0,
     "address_failures_max": 0,
@@ -134,7 +134,7 @@ def _guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 @pytest.fixture
 def guarded(_guarded: NodeProcess) -> Iterator[NodeProcess]:
-    """A node that lets nobody in without a proof."""
+    """Yield a node that admits no client without credentials."""
     yield _guarded
     _guarded.check_log()
     assert _guarded.running()
@@ -174,7 +174,7 @@ def cryptosign(key: Ed25519PrivateKey) -> Signer:
 
 PUBKEY: Final = {"pubkey": public(KEY), "channel_binding": None}
 SCRAM: Final = {"nonce": NONCE, "channel_binding": None}
-Proof = tuple[str, str, Mapping[str, Any], Signer]  # method, authid, authextra, what signs the challenge
+Proof = tuple[str, str, Mapping[str, Any], Signer]  # method, authid, authextra, function that signs the challenge
 RIGHT: Final[list[Proof]] = [
     ("ticket", "joe", {}, ticket("secret!!!")),
     ("ticket", "eva", {}, ticket("geheim")),
@@ -199,19 +199,19 @@ WRONG: Final[list[Proof]] = [
 
 
 def names(proofs: list[Proof]) -> list[str]:
-    """What pytest calls them."""
+    """Return pytest ids for these credentials."""
     return [f"{number}-{method}-{authid}" for number, (method, authid, *_) in enumerate(proofs)]
 
 
 def hello(connection: Connection, method: str, authid: str, extra: Mapping[str, Any]) -> list[Any]:
-    """HELLO, and what comes back."""
+    """Send HELLO and return the answer."""
     details = {"roles": ROLES, "authmethods": [method], "authid": authid, "authextra": extra}
     connection.send([HELLO, "realm1", details])
     return connection.receive()
 
 
 def prove(connection: Connection, method: str, authid: str, extra: Mapping[str, Any], sign: Signer) -> list[Any]:
-    """HELLO, CHALLENGE, AUTHENTICATE, and what comes back."""
+    """Send HELLO, answer the CHALLENGE, and return the router's reply."""
     challenge = hello(connection, method, authid, extra)
     assert challenge[:2] == [CHALLENGE, method]
     signature, details = sign(challenge[2])
@@ -251,7 +251,7 @@ def test_replayed_credentials_are_refused(guarded: NodeProcess, transport: str, 
 
 
 def tampered(extra: Mapping[str, Any]) -> dict[str, Any]:
-    """The challenge as somebody in between would like to have it signed: for an admin, or with his own random bytes."""
+    """Alter the challenge as a man in the middle would: to name an admin, or to use other random bytes."""
     changed = dict(extra)
     if "challenge" not in extra:  # SCRAM
         changed["nonce"] = extra["nonce"][:-4] + "AAA="
@@ -290,7 +290,7 @@ def test_a_client_that_disconnects_before_answering_leaves_no_state(guarded: Nod
 
 
 def dynamic_cluster_settings(port: int, browsers: int | None = None) -> list[dict[str, Any]]:
-    """A listener where anyone is let in, or by the authenticator's word; and one where browsers are known again."""
+    """Return a listener with anonymous and dynamic login, and optionally one with cookie login."""
     dynamic = {"type": "dynamic", "authenticator": AUTHENTICATE_URI}
     auth = {"anonymous": {"role": "anonymous"}, **dict.fromkeys(AUTH, dynamic)}
     listeners = [{"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": auth}]
@@ -302,7 +302,7 @@ def dynamic_cluster_settings(port: int, browsers: int | None = None) -> list[dic
 
 @pytest.fixture(scope="module")
 def dynamic_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes that ask an authenticator."""
+    """Yield three nodes that use an authenticator."""
     cluster = Cluster(tmp_path_factory.mktemp("dynamic"))
     for node, browsers in zip(cluster, free_ports(3), strict=True):
         node.settings["listeners"] = dynamic_cluster_settings(node.port, browsers)
@@ -315,7 +315,7 @@ def dynamic_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluste
 
 
 def answer(authenticator: Session, value: Any) -> list[Any]:
-    """Take the authenticator's invocation, answer it (by an error, if that is None), and give its arguments."""
+    """Answer the authenticator's next invocation, with an error if `value` is None. Return its arguments."""
     invocation = authenticator.next(INVOCATION)
     reply(authenticator, invocation, value)
     args: list[Any] = invocation[4]
@@ -329,7 +329,7 @@ def reply(authenticator: Session, invocation: list[Any], value: Any) -> None:
         authenticator.connection.send([YIELD, invocation[1], {}, [value]])
 
 
-# What an authenticator says of whoever is right: the words of the configuration.
+# The authenticator's answers for valid principals, in the format of the configuration.
 SAID: Final = {
     "ticket": {"role": "anonymous"},
     "wampcra": AUTH["wampcra"]["users"]["peter"],
@@ -341,7 +341,7 @@ ASKED: Final[list[Proof]] = [RIGHT[0], *RIGHT[3:]]
 
 
 def ask(connection: Connection, authenticator: Session, proof: Proof, said: Any) -> list[Any]:
-    """Prove who one is to a node that asks an authenticator, which says this; gives what comes back."""
+    """Log in while the authenticator answers with `said`. Return the router's reply."""
     method, authid, extra, sign = proof
     details = {"roles": ROLES, "authmethods": [method], "authid": authid, "authextra": extra}
     connection.send([HELLO, "realm1", details])
@@ -373,7 +373,7 @@ def test_an_authenticator_on_another_node_admits_only_valid_clients_for_each_met
             code, _, details = ask(connection, authenticator, proof, SAID[method])
             assert (code, details["authid"], details["authprovider"]) == (WELCOME, authid, "dynamic")
         refusals = [(wrong, None if method == "ticket" else SAID[method]), (sign, None), (sign, {"role": 7})]
-        if method != "ticket":  # whose challenge is empty
+        if method != "ticket":  # a ticket's challenge is empty
             refusals.append((lambda challenge: sign(tampered(challenge)), SAID[method]))
         for signer, said in refusals:
             with connect(port, transport) as connection:
@@ -422,7 +422,7 @@ def test_a_slow_authenticator_does_not_delay_other_clients(dynamic_cluster: Clus
 
 
 def sent_away(connection: Connection, within_s: float) -> None:
-    """The connection ends without a word, so that client libraries try again by themselves."""
+    """Check that the connection ends without a message, so that client libraries reconnect."""
     with pytest.raises((ConnectionEndedError, ConnectionResetError)):
         connection.receive(within_s)
 
@@ -466,7 +466,7 @@ def test_a_login_during_an_authenticator_restart_succeeds(dynamic_cluster: Clust
 
 
 def test_an_unanswered_challenge_times_out_for_every_method(guarded: NodeProcess, dynamic_cluster: Cluster) -> None:
-    """All at once: they wait together. Who has to hash a password for SCRAM has longer, as a unit test shows."""
+    """All challenges wait in parallel. SCRAM clients get longer to hash the password; a unit test covers that."""
     waiting: list[Connection] = []
     with dynamic_cluster["b"].session() as authenticator, contextlib.ExitStack() as stack:
         authenticator.register(AUTHENTICATE_URI, force_reregister=True)
@@ -518,7 +518,8 @@ def test_a_login_waits_for_the_authenticator_after_its_node_dies(
         node.settings["listeners"] = dynamic_cluster_settings(node.port)
         node.settings["limits"] = {"hello_timeout_s": START_S}
     cluster.start()
-    follower = next(node for node in cluster if node is not cluster.leader())  # else all may stop serving for a moment
+    # losing the leader could briefly suspend all nodes
+    follower = next(node for node in cluster if node is not cluster.leader())
     first, second = (node for node in cluster if node is not follower)
     with follower.session() as authenticator, connect(first.port) as connection:
         authenticator.register(AUTHENTICATE_URI, force_reregister=True)
@@ -553,7 +554,7 @@ def test_brute_force_is_throttled_and_other_clients_still_log_in(fresh_node: Cal
     counters = node.status()["counters"]
     assert counters["authentications_failed"] + counters["authentications_throttled"] == 1000
     assert counters["authentications_throttled"] == unheard
-    assert counters["authentications_failed"] <= 10 + 60  # the burst, and what a slow machine is forgiven meanwhile
+    assert counters["authentications_failed"] <= 10 + 60  # the burst, plus failures that expire on a slow machine
     assert "guess" not in node.log()
 
 
@@ -579,7 +580,7 @@ class Browser(WebSocketConnection):
 
 
 class Door(NamedTuple):
-    """Where a node knows browsers again."""
+    """A listener with cookie login."""
 
     port: int
     log: Callable[[], str]

@@ -52,18 +52,18 @@ LIBRARIES: Final = {
     "autobahn-js": (*JAVASCRIPT, "autobahn"),
     "wampy": (*JAVASCRIPT, "wampy"),
 }
-KINDS: Final = ("static", "dynamic")  # who knows the principals: the configuration, or an authenticator
+KINDS: Final = ("static", "dynamic")  # source of the principals: the configuration or an authenticator
 LIMIT_S: Final = 120.0
 FAILED: Final = "wamp.error.authentication_failed"
-NOT_KNOWN: Final = "wamp.error.no_matching_auth_method"  # the cookie
+NOT_KNOWN: Final = "wamp.error.no_matching_auth_method"  # for an unknown cookie
 
-# What happens, and what the client is told of it; None: it is let in.
-LET_IN: Final = {"right": None, "msgpack": None, "cbor": None}  # where no serializer is named, it is JSON
+# Each scenario and the error that the client gets. None means that it is admitted.
+LET_IN: Final = {"right": None, "msgpack": None, "cbor": None}  # the other scenarios use JSON
 PROVED: Final = {
     **LET_IN,
     "wrong": FAILED,
     "unknown": FAILED,
-    "replayed": FAILED,  # the client signs a challenge of another time
+    "replayed": FAILED,  # the client signs an earlier challenge
     "tampered": FAILED,
     "unanswered": "wamp.error.timeout",
     "reset": "lost",  # before the challenge
@@ -72,14 +72,14 @@ PROVED: Final = {
 UNCHALLENGED: Final = {
     **LET_IN,
     "unheard": "wamp.error.timeout",  # its HELLO does not arrive
-    "reset": "lost",  # before WELCOME, as the next
+    "reset": "lost",  # before WELCOME, like "ended"
     "ended": "lost",
 }
-ASKED: Final = {"undecided": "lost"}  # so it may try again
+ASKED: Final = {"undecided": "lost"}  # so that the client may retry
 
 
 class Way(NamedTuple):
-    """A method, who is let in by it, what may happen, and what may happen beside if an authenticator is asked."""
+    """A method, a principal, its scenarios, and the extra scenarios with an authenticator."""
 
     method: str
     authid: str
@@ -95,7 +95,7 @@ def without(*never: str) -> dict[str, str | None]:
 
 KEYS: Final = ((b"1" * 32).hex(), (b"2" * 32).hex())
 TICKETS: Final = {"joe": "secret!!!", "eva": "geheim"}
-ANNA: Final = AUTH["scram"]["principals"]["anna"]  # strangers are shown a challenge like hers
+ANNA: Final = AUTH["scram"]["principals"]["anna"]  # unknown authids get a challenge like hers
 WAYS: Final = {
     "anonymous": Way("anonymous", "", told=UNCHALLENGED),
     "ticket": Way("ticket", "joe", TICKETS["joe"], told=without("replayed", "tampered")),  # the challenge is empty
@@ -103,14 +103,14 @@ WAYS: Final = {
     "wampcra-salted": Way("wampcra", "peter", "password"),
     "wampcra-plain": Way("wampcra", "paul", "password", told={"right": None, "wrong": FAILED}, told_if_asked={}),
     "scram-argon2id": Way("scram", "anna", "argon"),
-    # Autobahn|Python fails on the salt, and tells the router so instead of an answer.
+    # Autobahn|Python fails on the salt, and reports that to the router instead of answering.
     "scram-pbkdf2": Way("scram", "joe", "pencil", told={}, told_if_asked={"right": "wamp.error.cannot_authenticate"}),
     "cryptosign": Way("cryptosign", "joe", *KEYS),
-    # Who is in between is not let in even if he changes nothing, and so never sees a WELCOME.
+    # A man in the middle is refused even if it changes nothing, so it never sees a WELCOME.
     "cryptosign-bound": Way("cryptosign", "joe", *KEYS, told={**without("ended"), "relayed": FAILED}),
-    # The configuration goes by the certificate alone; an authenticator may compare names.
+    # Static login checks only the certificate. An authenticator may also compare names.
     "tls": Way("tls", "joe", told={**UNCHALLENGED, "wrong": FAILED}, told_if_asked={**ASKED, "unknown": FAILED}),
-    # Nobody else comes by her name here: of too many cookies of one user the oldest is forgotten.
+    # Only this case logs in as eva, because a user's oldest cookie is dropped when there are too many.
     "cookie": Way("cookie", "eva", told={**UNCHALLENGED, "wrong": NOT_KNOWN}),
 }
 HELLO_EXTRA: Final[dict[str, Any]] = {"scram": {"nonce": NONCE}, "cryptosign": PUBKEY}
@@ -124,7 +124,7 @@ DEEDS: Final[dict[str, Deeds]] = {
 }
 SECURE: Final = ("cryptosign-bound", "tls")
 
-# What a library cannot, and why: library/way/transport/what happens.
+# Cases that a library does not support, with the reason. Keys are library/way/transport/scenario.
 LACKING: Final = {
     "autobahn-js/*/rawsocket/ended": "it does not notice that the other side has ended the connection",
     "autobahn-js/*/rawsocket/cbor": "it has JSON only there",
@@ -143,12 +143,12 @@ LACKING: Final = {
 }
 
 
-# Whose `connect()` would never end without a word, and who comes back after it.
+# These libraries get an error. Without one, `connect()` would hang; after one, they reconnect.
 TOLD: Final = dict.fromkeys([("wampy", "undecided"), ("autobahn-python", "undecided")], "wamp.error.unavailable")
 
 
 def cases_of(library: str, way: str) -> dict[tuple[str, ...], str | None]:
-    """All that this library can live to see, by its name: way, transport, who decides, what happens."""
+    """Return the library's expected results, keyed by way, transport, source of principals and scenario."""
     return {
         (way, transport, kind, what): TOLD.get((library, what), told)
         for transport, kind in itertools.product(TRANSPORTS, KINDS)
@@ -158,10 +158,10 @@ def cases_of(library: str, way: str) -> dict[tuple[str, ...], str | None]:
 
 
 class Authenticator:
-    """Answers for the same principals as the configuration has, in a thread."""
+    """An authenticator in a thread, with the same principals as the configuration."""
 
     def __init__(self, session: Session, node: str) -> None:
-        """`node`: the one that asks, in vain if that is what shall happen there."""
+        """`node` is the node that asks. It gets no answer if it runs the "undecided" scenario."""
         self._is_silent: Final = node == WHERE["undecided"]
         self._uri: Final = f"{AUTHENTICATE_URI}.{node}"
         self._session: Final = session
@@ -195,23 +195,23 @@ class Authenticator:
             return "anonymous"
         if method == "tls":
             return "anonymous" if authid == details["transport"]["client_cert"]["subject"]["cn"] else None
-        if method == "ticket":  # of which nothing is left once there is a cookie
+        if method == "ticket":  # a login by cookie carries no ticket
             return "anonymous" if details.get("cookie") or details["ticket"] == TICKETS.get(authid) else None
         return next(iter(AUTH[method].values())).get(authid)
 
 
-# Node a is patient with clients and authenticators.
+# Node a has long timeouts for clients and authenticators.
 PATIENCE: Final = {
     **dict.fromkeys(("opening_timeout_s", "hello_timeout_s", "ping_interval_s"), 60.0),
     "authenticator_timeout_s": 30.0,
 }
-# A library that gets round to its HELLO only when that time is over has lost its connection, and reads no reason.
+# A library that sends HELLO after this timeout has already lost its connection, and sees no reason.
 HURRY: Final = {"b": {"hello_timeout_s": 8.0}, "c": {"authenticator_timeout_s": 1.0}}
 WHERE: Final = {"unheard": "b", "unanswered": "b", "undecided": "c"}
 
 
 class Listeners:
-    """Three nodes with four listeners each: by TLS or not, with principals in the configuration or an authenticator."""
+    """Three nodes with four listeners each: with or without TLS, and with static or dynamic principals."""
 
     def __init__(self, folder: Path) -> None:
         self.folder: Final = folder
@@ -220,7 +220,7 @@ class Listeners:
         for name in ("server", "joe", "eva"):
             write(folder, name, *authority.sign(name, ["127.0.0.1"], 1))
         self.cluster: Final = Cluster(folder)
-        self._ports: Final[dict[tuple[str, str, bool], int]] = {}  # (node, who decides, whether by TLS)
+        self._ports: Final[dict[tuple[str, str, bool], int]] = {}  # keyed by (node, source of principals, TLS)
         for node in self.cluster:
             listeners = [(node.name, kind, secure) for kind in KINDS for secure in (False, True)]
             self._ports.update(zip(listeners, free_ports(len(listeners)), strict=True))
@@ -228,7 +228,7 @@ class Listeners:
             node.settings["limits"] = {**LIMITS, **PATIENCE, **HURRY.get(node.name, {})}
 
     def port(self, kind: str, *, secure: bool = False, what: str = "right") -> int:
-        """Of the listener where this may happen."""
+        """Return the port of the listener for this scenario."""
         return self._ports[WHERE.get(what, "a"), kind, secure]
 
     def _listener(self, node: str, kind: str, secure: bool) -> dict[str, Any]:
@@ -259,7 +259,7 @@ def listeners(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Listeners]:
 
 
 class Cases:
-    """What a library's script is given, with somebody in between where that is needed."""
+    """Builds the input of a library's script, with a tampering proxy where needed."""
 
     def __init__(self, listeners: Listeners, meddler: Meddler) -> None:
         self._listeners: Final = listeners
@@ -268,7 +268,7 @@ class Cases:
         self._cookies = {each: self._cookie(*each) for each in itertools.product(KINDS, ("right", "undecided"))}
 
     def of(self, library: str) -> list[dict[str, Any]]:
-        """Those first that take longest: a node has to lose its patience."""
+        """Return the library's cases. Those that wait for a timeout come first, because they take longest."""
         names = [name for way in WAYS for name in cases_of(library, way)]
         return [self._case(*name) for name in sorted(names, key=lambda name: WHERE.get(name[-1]) != "b")]
 
@@ -294,7 +294,7 @@ class Cases:
         return case
 
     def _port(self, name: str, kind: str, what: str) -> int:
-        """Where the client connects."""
+        """Return the port that the client connects to."""
         secure = name in SECURE
         port = self._listeners.port(kind, secure=secure, what=what)
         deeds = self._replayed(name, kind) if what == "replayed" else DEEDS.get(what)
@@ -303,7 +303,7 @@ class Cases:
         return self._meddler.before(port, deeds, self._listeners.folder / "joe" if secure else None)
 
     def _replayed(self, name: str, kind: str) -> Deeds:
-        """Puts a challenge that was seen before in the place of each."""
+        """Return a tampering rule that replaces each challenge with an earlier one."""
         way = WAYS[name]
         with connect(self._listeners.port(kind)) as connection:
             seen = hello(connection, way.method, way.authid, HELLO_EXTRA.get(way.method, {}))
@@ -327,7 +327,7 @@ Told = dict[tuple[str, ...], Any]
 
 
 def ask(library: str, cases: list[dict[str, Any]]) -> Told:
-    """What the library's script tells of each case."""
+    """Run the library's script and return its result for each case."""
     done = subprocess.run(
         LIBRARIES[library],
         input=json.dumps(cases),
@@ -343,7 +343,7 @@ def ask(library: str, cases: list[dict[str, Any]]) -> Told:
 
 @pytest.fixture(scope="module")
 def told(listeners: Listeners) -> dict[str, Told]:
-    """What each library tells of all its cases."""
+    """Return each library's results for all its cases."""
     with ExitStack() as stack:
         for asks, answers in ("ab", "bc", "ca"):
             stack.enter_context(Authenticator(listeners.cluster[answers].session(), asks))

@@ -30,7 +30,7 @@ AUTHORIZE = "com.example.authorize"
 
 @pytest.fixture(scope="module")
 def guarded_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes; who says a ticket has a role that an authorizer decides about."""
+    """Yield three nodes where a ticket login gets a role with an authorizer."""
     cluster = Cluster(tmp_path_factory.mktemp("guarded"))
     role = {"name": "asked", "authorizer": AUTHORIZE}
     auth = {
@@ -48,7 +48,7 @@ def guarded_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluste
 
 
 def decide(authorizer: Session, answer: Any) -> list[Any]:
-    """Take what the authorizer is asked, answer it, and give uri, action and options."""
+    """Answer the authorizer's next invocation, and return its URI, action and options."""
     invocation = authorizer.next(INVOCATION)
     authorizer.connection.send([YIELD, invocation[1], {}, [answer]])
     subject, *asked = invocation[4]
@@ -87,7 +87,7 @@ def test_each_action_waits_for_the_decision_and_keeps_its_order(
 
 
 def joined(port: int, transport: str = "websocket") -> Connection:
-    """A client with the role that the authorizer decides about."""
+    """Open a session with the role that has an authorizer."""
     client = connect(port, transport)
     client.send([HELLO, "realm1", {"roles": ROLES, "authmethods": ["ticket"], "authid": "joe"}])
     client.receive()
@@ -144,7 +144,7 @@ def test_a_silent_authorizer_denies_access_and_delays_no_other_session(guarded_c
 
 
 def test_requests_fail_when_the_authorizers_node_dies_and_sessions_elsewhere_continue(guarded_cluster: Cluster) -> None:
-    """The last test of this cluster: node b is not started again."""
+    """This must be the cluster's last test, because node b is not restarted."""
     with guarded_cluster["b"].session() as authorizer, joined(guarded_cluster["a"].port) as client:
         authorizer.register(AUTHORIZE, force_reregister=True)
         client.send([CALL, 1, {}, "com.any"])

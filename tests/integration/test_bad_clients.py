@@ -42,7 +42,7 @@ VIOLATION: Final = "wamp.error.protocol_violation"
 
 @pytest.fixture(autouse=True)
 def bystander(router: Router) -> Iterator[Session]:
-    """A session that must not notice anything."""
+    """Yield a session that must stay unaffected."""
     with router.session() as session:
         session.subscribe(TOPIC)
         yield session
@@ -50,7 +50,7 @@ def bystander(router: Router) -> Iterator[Session]:
 
 
 def check_undisturbed(session: Session) -> None:
-    """The session works, and has heard nothing but itself."""
+    """Check that the session works and has received only its own messages."""
     session.publish(TOPIC, ["still here"], exclude_me=False)
     assert session.next(EVENT)[4] == ["still here"]
     assert not session.inbox
@@ -58,13 +58,13 @@ def check_undisturbed(session: Session) -> None:
 
 @pytest.fixture(params=[(one, other) for one in TRANSPORTS for other in SERIALIZERS], ids="-".join)
 def offender(router: Router, request: pytest.FixtureRequest) -> Iterator[Session]:
-    """A session that is going to misbehave, over each transport and serializer."""
+    """Yield a session for sending bad input, for each transport and serializer."""
     with router.session(*request.param) as session:
         yield session
 
 
 def check_aborted(connection: Connection, reason: str = VIOLATION) -> str:
-    """ABORT with the reason comes, then the end of the connection; gives the sentence for the client."""
+    """Check for ABORT with this reason, followed by a close. Return the message text."""
     answer = connection.receive()
     assert answer[0] == ABORT and answer[2] == reason, answer
     check_closed(connection)
@@ -74,7 +74,7 @@ def check_aborted(connection: Connection, reason: str = VIOLATION) -> str:
 
 
 def check_closed(connection: Connection, code: int | None = None) -> None:
-    """The router ends the connection and sends nothing before it."""
+    """Check that the router closes the connection without sending a message first."""
     with pytest.raises(ConnectionEndedError) as ended:
         pytest.fail(f"not the end but {connection.receive()}")
     if code is not None:
@@ -110,7 +110,7 @@ def test_malformed_message_aborts_the_session(offender: Session, message: list[A
 
 
 def test_answers_to_unknown_invocations_are_dropped(offender: Session) -> None:
-    """They may be for the client's last session."""
+    """They may belong to the client's previous session."""
     offender.connection.send([YIELD, 4711, {}])
     offender.connection.send([ERROR, 68, 4711, {}, "com.example.error"])
     offender.synchronize()
@@ -256,7 +256,7 @@ def test_reset_connections_do_not_affect_other_clients(router: Router) -> None:
         session.close()
 
 
-# ---- who waits for nothing, and who does not read
+# ---- clients that stay silent or do not read
 
 IMPATIENT: Final = {
     "opening_timeout_s": 0.5,
@@ -268,7 +268,7 @@ IMPATIENT: Final = {
 
 @pytest.fixture
 def impatient(fresh_node: Callable[..., NodeProcess]) -> NodeProcess:
-    """A node with short deadlines and small queues."""
+    """Return a node with short timeouts and small queues."""
     node = fresh_node(limits=IMPATIENT)
     node.launch().wait_until_serving()
     return node
@@ -286,7 +286,7 @@ def test_unresponsive_and_slow_clients_are_disconnected_with_a_reason(impatient:
 
 
 def check_silence_ends(node: NodeProcess) -> None:
-    """Connections that say nothing, or begin a handshake and stop, end by themselves."""
+    """Check that the node closes connections that send nothing or stall in the handshake."""
     beginnings = [b"", b"G", b"GET /ws HTTP/1.1\r\nHost: x\r\n", b"\x7f", b"\x7f\xf1\0"]
     clients = [RawClient(node.port) for _ in beginnings]
     for client, beginning in zip(clients, beginnings, strict=True):
@@ -302,7 +302,7 @@ def check_client_without_hello_is_aborted(node: NodeProcess, transport: str) -> 
 
 
 def check_client_that_does_not_read_is_cut(node: NodeProcess, transport: str, publisher: Session) -> None:
-    """It is cut once more waits for it than the bound, while the publisher's requests are answered as ever."""
+    """Check that the client is disconnected at its queue limit, while the publisher still gets answers."""
     deaf = connect(node.port, transport, "json")
     with deaf:
         deaf.send([HELLO, "realm1", {"roles": ROLES}])

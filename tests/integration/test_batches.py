@@ -31,7 +31,7 @@ COUNT: Final = 200
 
 @pytest.fixture(params=["one-node", "across-nodes"])
 def ports(request: pytest.FixtureRequest) -> tuple[int, int]:
-    """Where the two sides connect."""
+    """Return the ports for the two sides."""
     if request.param == "one-node":
         router: Router = request.getfixturevalue("router")
         return router.port, router.port
@@ -61,7 +61,7 @@ def test_batches_of_events_arrive_whole_and_in_order(ports: tuple[int, int], ser
             assert [subscriber.next(EVENT)[4] for _ in range(COUNT)] == [[number] for number in range(COUNT)]
         connection = subscribers[0].connection
         assert isinstance(connection, BatchedConnection)
-        assert max(connection.batches) > 1  # and what the router sends is in batches too
+        assert max(connection.batches) > 1  # the router sends batches too
 
 
 @pytest.mark.parametrize("serializer", BATCHED)

@@ -14,7 +14,7 @@ import pytest
 from tests.support.browser import HOW, Page, browser, program
 from tests.support.nodes import ALL_RIGHTS, START_S, NodeProcess, eventually, free_ports
 
-# Join by these methods and say what came of it; then go, with the reason that is given.
+# Join with these methods and report the result, then leave with the given reason.
 JOIN: Final = """new Promise((resolve) => {
   const socket = new WebSocket(URL, "wamp.2.json");
   const send = (message) => socket.send(JSON.stringify(message));
@@ -32,7 +32,7 @@ JOIN: Final = """new Promise((resolve) => {
 
 
 class Blank(BaseHTTPRequestHandler):
-    """An empty page."""
+    """Serves an empty page."""
 
     def do_GET(self) -> None:
         self.send_response(200)
@@ -64,8 +64,8 @@ def node(tmp_path: Path) -> Iterator[NodeProcess]:
 
 @pytest.fixture
 def pages() -> Iterator[int]:
-    """The port of a server of empty pages."""
-    # With a thread for each connection: browsers open spare ones, and say nothing on them.
+    """Yield the port of a server that serves empty pages."""
+    # Use one thread per connection, because browsers open spare connections and leave them idle.
     with ThreadingHTTPServer(("127.0.0.1", 0), Blank) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()

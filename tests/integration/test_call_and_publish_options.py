@@ -31,7 +31,7 @@ from tests.support.wampclient import (
 )
 
 _fresh: Final[Iterator[int]] = count()
-WAYS: Final = [("a", "a"), ("a", "b"), ("c", "a")]  # the homes of publisher or caller, and of the other side
+WAYS: Final = [("a", "a"), ("a", "b"), ("c", "a")]  # nodes of the publisher or caller, and of the other side
 KINDS: Final = [("websocket", "json"), ("rawsocket", "msgpack"), ("websocket", "cbor")]
 
 Pair = tuple[Session, Session]
@@ -39,7 +39,7 @@ Pair = tuple[Session, Session]
 
 @pytest.fixture(params=WAYS, ids="-to-".join)
 def pair(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Callable[[int], Pair]]:
-    """Makes an active session and a passive one, with transports and serializers that change with a number."""
+    """Yield a factory for an active and a passive session. Its argument selects transports and serializers."""
     first, second = request.param
     with ExitStack() as stack:
 
@@ -51,17 +51,17 @@ def pair(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Callable[
 
 
 def fresh() -> str:
-    """A URI that no other test uses."""
+    """Return a URI that no other test uses."""
     return f"options.n{next(_fresh)}"
 
 
 def answer_to(caller: Session, request: int) -> list[Any]:
-    """The next RESULT or ERROR for a call."""
+    """Return the next RESULT or ERROR for a call."""
     return caller._next(lambda message: message[1 if message[0] == RESULT else 2] == request, 5.0)
 
 
 def silent(session: Session) -> bool:
-    """Whether nothing but what is in the inbox has come."""
+    """Return True if the session has no unread messages."""
     session.synchronize()
     return not session.inbox
 
@@ -283,7 +283,7 @@ def test_a_timeout_fires_while_the_callees_node_is_paused(fresh_cluster: Callabl
             callee_home.resume()
 
 
-# ---- what the configuration discloses
+# ---- disclosure by configuration
 
 
 def test_a_role_can_disclose_identities_and_set_a_trust_level(fresh_node: Callable[..., NodeProcess]) -> None:

@@ -28,7 +28,7 @@ VERSIONS: Final = {"1.2": ssl.TLSVersion.TLSv1_2, "1.3": ssl.TLSVersion.TLSv1_3}
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    """Its first port speaks TLS, its second one does not."""
+    """Yield a node with TLS on its first port and plain TCP on its second."""
     folder = tmp_path_factory.mktemp("bound")
     authority = Authority.new(1)
     write(folder, CA, authority.key, authority.certificate)
@@ -59,7 +59,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 class _Exporting(SSL.Connection):
-    """OpenSSL on a blocking socket: it knows no time-outs but the system's."""
+    """OpenSSL on a blocking socket, where only the kernel's timeouts apply."""
 
     def settimeout(self, _: float) -> None: ...
 
@@ -85,7 +85,7 @@ class Channel:
         return hashlib.sha256(self.data("tls-unique")).digest()
 
     def data(self, binding: str) -> bytes:
-        """What belongs to this channel."""
+        """Return this channel's binding data."""
         if binding == "tls-unique":
             return bytes(self._secure.get_channel_binding(binding))
         if binding == "tls-exporter":
@@ -137,7 +137,7 @@ def test_tls_exporter_binds_to_a_channel_of_tls_1_3(node: NodeProcess, transport
 
 
 def test_a_signature_for_another_channel_or_no_channel_is_refused(node: NodeProcess) -> None:
-    """Between client and router sits somebody with a certificate that the client believes."""
+    """A man in the middle has a certificate that the client trusts."""
     with Channel(node, "1.2", "rawsocket") as to_him, Channel(node, "1.2", "rawsocket") as to_router:
         assert to_him.unique() != to_router.unique()
         assert to_router.prove(to_router.hello("tls-unique")[2], to_him.unique())[0] == ABORT
@@ -177,7 +177,7 @@ def test_binding_is_unavailable_without_tls_or_behind_a_tls_terminating_proxy(
 
 
 def prove_by_scram(channel: Channel, binding: str, data: bytes) -> list[Any]:
-    """What is answered to a proof that is bound to this data."""
+    """Log in with a SCRAM proof bound to `data`, and return the router's reply."""
     details = {"roles": ROLES, "authmethods": ["wamp-scram"], "authid": "joe"}
     channel.connection.send([HELLO, "realm1", {**details, "authextra": {"nonce": NONCE, "channel_binding": binding}}])
     code, _, extra = answer = channel.connection.receive()

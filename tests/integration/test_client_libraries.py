@@ -26,7 +26,7 @@ XCONN: Final = (sys.executable, str(HERE / "clients" / "xconn_python.py"))
 AUTOBAHN_JS: Final = ("node", str(HERE / "js" / "autobahn_client.js"))
 WAMPY: Final = ("node", str(HERE / "js" / "wampy_client.js"))
 
-# It has neither progressive results nor CANCEL.
+# xconn has neither progressive results nor CANCEL.
 XCONN_WAYS: Final = [
     pytest.param(XCONN, transport, serializer, id=f"xconn-{transport}-{serializer}")
     for transport in ("websocket", "rawsocket")
@@ -46,7 +46,7 @@ FULL_WAYS: Final = [
         pytest.param(AUTOBAHN_JS, "websocket", serializer, id=f"autobahn-js-websocket-{serializer}")
         for serializer in ("json", "msgpack", "cbor")
     ],
-    pytest.param(AUTOBAHN_JS, "rawsocket", "json", id="autobahn-js-rawsocket-json"),  # it knows no other there
+    pytest.param(AUTOBAHN_JS, "rawsocket", "json", id="autobahn-js-rawsocket-json"),  # its only RawSocket serializer
     *[
         pytest.param(WAMPY, "websocket", serializer, id=f"wampy-websocket-{serializer}")
         for serializer in ("json", "msgpack", "cbor")
@@ -65,12 +65,12 @@ EXPECTED: Final[dict[str, Any]] = {
     "error": ["com.example.refused", *PAYLOAD],
     "taken": "wamp.error.procedure_already_exists",
     "after_unregister": "wamp.error.no_such_procedure",
-    "left": ["wamp.close.normal"] * 2,  # of Autobahn's clients, whose programs wait for it
+    "left": ["wamp.close.normal"] * 2,  # Autobahn's programs wait for this reason
 }
 
 
 def converse(client: tuple[str, ...], *arguments: str | int) -> dict[str, Any]:
-    """What the two sessions of a library saw."""
+    """Run a library's script and return what its two sessions saw."""
     command = [*client, *map(str, arguments)]
     if client[0] == sys.executable:
         done = warm.run_client(command[1:], LIMIT_S)
@@ -82,7 +82,7 @@ def converse(client: tuple[str, ...], *arguments: str | int) -> dict[str, Any]:
     return seen
 
 
-# The scripts that look at options of PUBLISH and CALL.
+# Scripts that test PUBLISH and CALL options.
 OPTIONS: Final = {
     client: (client[0], str(HERE / name))
     for client, name in (
@@ -95,10 +95,10 @@ OPTIONS: Final = {
 
 
 def check_options(client: tuple[str, ...], transport: str, serializer: str, *ports: int) -> None:
-    """All that the library has of black and white lists, disclosure, progress, timeouts and CANCEL works."""
+    """Check black and white lists, disclosure, progress, timeouts and CANCEL, where the library supports them."""
     seen = {
         "heard": ["eligible"],
-        "publisher": None if client is AUTOBAHN_PYTHON else True,  # it cannot ask for that
+        "publisher": None if client is AUTOBAHN_PYTHON else True,  # it cannot request disclosure
         "progress": [0, 1, 2, "end"],
         "timeout": "wamp.error.timeout",
         "canceled": True,
@@ -109,7 +109,7 @@ def check_options(client: tuple[str, ...], transport: str, serializer: str, *por
     assert converse(OPTIONS[client], transport, serializer, *ports) == seen
 
 
-# The scripts that look at the meta API.
+# Scripts that test the meta API.
 META: Final = (
     (AUTOBAHN_PYTHON, (AUTOBAHN_PYTHON[0], str(HERE / "clients/autobahn_python_meta.py"))),
     (AUTOBAHN_JS, (AUTOBAHN_JS[0], str(HERE / "js/autobahn_meta.js"))),
@@ -133,7 +133,7 @@ META_SEEN: Final = {
 }
 
 
-# The scripts that look at the session meta API and at testaments.
+# Scripts that test the session meta API and testaments.
 SESSIONS: Final = {script: (script[0], script[1].replace("_meta.", "_sessions.")) for _, script in META}
 SESSIONS_SEEN: Final = {
     "details": [True, "anonymous", "anonymous"],
@@ -144,7 +144,7 @@ SESSIONS_SEEN: Final = {
 }
 
 
-# The scripts in which several callees offer one procedure.
+# Scripts that test shared procedures.
 SHARED: Final = {
     client: (client[0], str(HERE / name))
     for client, name in (
@@ -156,7 +156,7 @@ SHARING_WAYS: Final = [each for each in FULL_WAYS if each.values[0] in SHARED]
 
 
 def check_shared(client: tuple[str, ...], transport: str, serializer: str, *ports: int) -> None:
-    """Callees take turns, are refused, put out, and called no more often at once than they want."""
+    """Check that callees take turns, are refused or replaced, and get no more concurrent calls than they allow."""
     assert converse(SHARED[client], transport, serializer, *ports) == {
         "turns": ["one", "two", True],
         "conflict": "wamp.error.procedure_exists_with_different_invocation_policy",
@@ -167,7 +167,7 @@ def check_shared(client: tuple[str, ...], transport: str, serializer: str, *port
     }
 
 
-# The scripts that look at kept events, shared procedures, other sessions and testaments in one.
+# Scripts that test stored events, shared procedures, the session API and testaments together.
 ADVANCED: Final = {
     XCONN: (XCONN[0], str(HERE / "clients/xconn_python_advanced.py")),
     WAMPY: (WAMPY[0], str(HERE / "js/wampy_advanced.js")),
@@ -178,7 +178,7 @@ ADVANCED_WAYS: Final = [
 
 
 def check_advanced(client: tuple[str, ...], transport: str, serializer: str, *ports: int) -> None:
-    """The libraries that know least of the advanced profile use it all the same."""
+    """Check the advanced profile with the libraries that support the least of it."""
     seen: dict[str, Any] = {
         "kept": {"retained": [2, True], "live": [3, False], "history": [1, 2, 3]},
         "shared": {
@@ -190,25 +190,25 @@ def check_advanced(client: tuple[str, ...], transport: str, serializer: str, *po
     }
     if client is WAMPY:
         del seen["kept"]["retained"]  # it takes `retain`, but does not send it
-        del seen["shared"]["forced"]  # it sends no option of REGISTER that it does not know
+        del seen["shared"]["forced"]  # it drops REGISTER options that it does not know
     assert converse(ADVANCED[client], transport, serializer, *ports) == seen
 
 
 def expected(client: tuple[str, ...], serializer: str) -> dict[str, Any]:
-    """What every library must see, less what it cannot show."""
+    """Return the expected results, without those that the library cannot show."""
     seen = dict(EXPECTED)
     if serializer == "json" and client is not AUTOBAHN_PYTHON:
         seen["binary"] = None  # the JavaScript libraries and xconn do not send binary values over JSON
     if client is XCONN:
-        seen["error"] = seen["error"][:2]  # as a callee it does not send the named values of an error
-        del seen["left"]  # nor does it tell the reason of the router's GOODBYE
+        seen["error"] = seen["error"][:2]  # as a callee it does not send an error's keyword arguments
+        del seen["left"]  # it does not expose the reason of the router's GOODBYE
     if client is WAMPY:
         seen["own"] = None  # wampy cannot ask for its own events
-        del seen["left"]  # nor does it tell the reason of the router's GOODBYE
+        del seen["left"]  # it does not expose the reason of the router's GOODBYE
     return seen
 
 
-@pytest.mark.parametrize(("client", "transport", "serializer"), WAYS[1::2])  # the others: test_options_on_one_node
+@pytest.mark.parametrize(("client", "transport", "serializer"), WAYS[1::2])  # test_options_on_one_node has the rest
 def test_library_on_one_node(router: Router, client: tuple[str, ...], transport: str, serializer: str) -> None:
     seen = converse(client, transport, serializer, router.port, router.port)
     assert seen == expected(client, serializer)
@@ -224,7 +224,7 @@ def test_a_client_with_a_1_mib_frame_limit_receives_a_larger_event(router: Route
     assert converse(("node", str(HERE / "js" / "long_event.js")), router.port) == {"length": 3_000_000}
 
 
-# Each way is tried once with each of the following scripts: every other one on one node, the rest across nodes.
+# Each of the following scripts runs once per way. The ways alternate between one node and several nodes.
 
 
 @pytest.mark.parametrize(("client", "transport", "serializer"), FULL_WAYS[::2])

@@ -34,7 +34,7 @@ COMES_BACK_AFTER_A_KILL: Final = ("autobahn-python", "autobahn-python-rawsocket"
 
 
 class Program:
-    """A client program of some library, and what it tells."""
+    """A running client program and its output."""
 
     def __init__(self, library: str, port: int) -> None:
         self._process: Final = subprocess.Popen(
@@ -56,14 +56,14 @@ class Program:
         self._told.put(["ended"])
 
     def joined(self) -> int:
-        """Wait for the next session; gives its id."""
+        """Wait for the next session and return its id."""
         while (told := self._told.get(timeout=START_S))[0] != "joined":
             assert told != ["ended"], "the program has given up"
         session: int = told[1]
         return session
 
     def gives_up(self) -> None:
-        """Wait until it has nothing left to do."""
+        """Wait until the program stops reconnecting."""
         while (told := self._told.get(timeout=START_S)) != ["ended"]:
             assert told[0] == "left"
 
@@ -76,7 +76,7 @@ class Program:
 
 
 class Authenticator:
-    """Lets everybody in, as long as it is there."""
+    """An authenticator that admits every client."""
 
     def __init__(self, node: NodeProcess) -> None:
         self._session: Final[Session] = node.session()
@@ -93,7 +93,7 @@ class Authenticator:
             return
 
     def wait_for_end(self) -> None:
-        """Of its node."""
+        """Wait until the authenticator's node has stopped."""
         self._thread.join()
         self._session.close()
 

@@ -60,7 +60,7 @@ AUTH: Final[dict[str, Any]] = {
 
 
 class Door(NodeProcess):
-    """A node with three listeners: for anyone, for who proves who they are, and one with TLS."""
+    """A node with three listeners: anonymous, authenticated and TLS."""
 
     def __init__(self, folder: Path) -> None:
         port, self.guarded, self.encrypted = free_ports(3)
@@ -88,7 +88,7 @@ class Door(NodeProcess):
             },
         ]
         realms = [{"name": "realm1", "roles": [ALL_RIGHTS, NARROW]}]
-        limits = {"identity_failures_max": 0, "address_failures_max": 0}  # these tests fail on purpose
+        limits = {"identity_failures_max": 0, "address_failures_max": 0}  # these tests fail logins on purpose
         super().__init__(folder, "door", port, {"realms": realms, "listeners": listeners, "limits": limits})
 
 
@@ -104,7 +104,7 @@ def _door(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Door]:
 
 @pytest.fixture
 def door(_door: Door) -> Iterator[Door]:
-    """The node of this module."""
+    """Yield the node that this module's tests share."""
     yield _door
     _door.check_log()
     assert _door.running()
@@ -112,7 +112,7 @@ def door(_door: Door) -> Iterator[Door]:
 
 @pytest.fixture
 def wampha(door: Door, tmp_path: Path) -> Iterator[Commands]:
-    """Runs commands against that node, as anyone."""
+    """Yield a runner for anonymous commands against that node."""
     with commands(tmp_path, WAMPHA_URL=door.url) as made:
         yield made
 
@@ -233,7 +233,7 @@ def test_each_method_accepts_only_valid_credentials(door: Door, wampha: Commands
     right = {method: wampha.start("call", "wamp.session.count", *url, *proof) for method, proof in PROOFS.items()}
     for method, command in right.items():
         done = command.done()
-        # The role may not call what only the router does; that this is what it says proves that it let us in.
+        # The role may not call meta procedures, so "not_authorized" also proves that the login succeeded.
         assert (done.code == 0) or (done.code == Exit.REFUSED and "not_authorized" in done.err), (method, done.err)
     wrong = [wampha.start("call", "x.y", *url, *proof[:3], "0" * 64, *proof[4:]) for proof in PROOFS.values()]
     for command in wrong:
@@ -471,7 +471,7 @@ def test_events_are_printed_as_readable_text_on_a_terminal(door: Door) -> None:
         json.loads(shown)
 
 
-UNKNOWN: Final = f"{'r' * 64}.example"  # a name that is too long for name services: none is asked
+UNKNOWN: Final = f"{'r' * 64}.example"  # too long for DNS, so no query is sent
 
 
 def test_commands_use_the_proxy_from_the_environment(door: Door, wampha: Commands) -> None:
@@ -489,7 +489,7 @@ def test_commands_use_the_proxy_from_the_environment(door: Door, wampha: Command
 @pytest.mark.parametrize("scheme", ["http", "socks5"])
 def test_commands_connect_directly_if_the_proxy_fails(door: Door, wampha: Commands, scheme: str) -> None:
     with company_proxy(door.port, b"HTTP/1.1 403 Forbidden\r\n\r\n") as proxy:
-        near = f"ws://127.1:{door.port}/ws"  # as that of a host beside this one
+        near = f"ws://127.1:{door.port}/ws"  # stands in for a neighbouring host
         told = wampha("call", "--url", near, "wamp.session.count", ALL_PROXY=f"{scheme}://{proxy.address}")
     assert (told.code, told.err) == (0, "")
     assert len(proxy.asked) == (scheme == "http")

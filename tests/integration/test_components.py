@@ -18,7 +18,7 @@ from tests.support.nodes import ALL_RIGHTS, NodeProcess, client_settings, eventu
 from tests.support.wampclient import AnsweredError, Session
 
 HERE: Final = Path(__file__).parent
-WITHIN_S: Final = 30.0  # a Python with Autobahn and Twisted takes a second to start, and others want the processor too
+WITHIN_S: Final = 30.0  # Autobahn and Twisted take a second to import, and the CPU is shared
 
 CLASSES: Final = """
 import os
@@ -43,7 +43,7 @@ class Failing(ApplicationSession):
     def onJoin(self, details):
         raise RuntimeError("there is no database")
 """
-# As the documentation says.
+# The example from the documentation.
 PYTHON: Final = """
 import os
 from autobahn.asyncio.component import Component, run
@@ -105,7 +105,7 @@ def session(node: NodeProcess) -> Iterator[Session]:
 
 
 def answer(session: Session, procedure: str, *args: Any) -> Any:
-    """What a component answers, once it is there."""
+    """Call a component's procedure as soon as it is registered, and return the result."""
 
     def called() -> list[Any]:
         try:
@@ -118,7 +118,7 @@ def answer(session: Session, procedure: str, *args: Any) -> Any:
 
 
 def finish(session: Session) -> bool:
-    """Let it leave; it may be gone before it answers."""
+    """Tell the component to leave. It may exit before it answers."""
     try:
         session.call("app.finish")
     except AnsweredError as error:

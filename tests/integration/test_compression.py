@@ -33,7 +33,7 @@ JSON: Final = Subprotocol("wamp.2.json")
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    """A node that compresses, also at a path of its own."""
+    """Yield a node with compression, also on a separate path."""
     (port,) = free_ports(1)
     settings = client_settings(port)
     settings["listeners"][0] |= {
@@ -46,13 +46,13 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 def peak_bytes(node: NodeProcess) -> int:
-    """The most memory that the node has had so far."""
+    """Return the node's peak memory use."""
     (found,) = re.findall(r"^VmHWM:\s+(\d+) kB$", Path(f"/proc/{node.pid}/status").read_text(), re.MULTILINE)
     return int(found) * 1024
 
 
 def check_echo(send: Callable[[str], None], receive: Callable[[], str | bytes]) -> None:
-    """Join, subscribe, and hear all that one publishes."""
+    """Join, subscribe, and check that each published event comes back."""
 
     def ask(*message: Any) -> Any:
         send(json.dumps(message))
@@ -119,7 +119,7 @@ def test_autobahn_python(node: NodeProcess) -> None:
     done = warm.run_client([script, node.url, *map(str, SIZES)], LIMIT_S)
     assert done.returncode == 0, done.stdout + done.stderr
     seen = json.loads(done.stdout.splitlines()[-1])
-    assert seen == {"same": len(SIZES), "compressed": 9}  # eight of them, and WELCOME
+    assert seen == {"same": len(SIZES), "compressed": 9}  # eight events and WELCOME
 
 
 @pytest.mark.skipif(program() is None and "CI" not in os.environ, reason=HOW)
@@ -148,4 +148,4 @@ def test_a_compression_bomb_closes_only_its_own_connection(node: NodeProcess) ->
             assert code == 1009
             assert "too large" in reason
         bystander.publish("com.example.topic")
-        assert peak_bytes(node) - before < 48 * MIB  # what one message may have, as pieces and joined
+        assert peak_bytes(node) - before < 48 * MIB  # one largest message, both in pieces and joined

@@ -19,7 +19,7 @@ SCRIPT: Final = Path(__file__).parent / "clients" / "autobahn_python_authority.p
 
 @pytest.fixture(scope="module")
 def asking(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    """The port of a node that asks them."""
+    """Yield the port of a node that uses the authenticator and the authorizer."""
     inner, port = free_ports(2)
     asked = {"name": "asked", "authorizer": "com.example.authorize"}
     ticket = {"type": "dynamic", "authenticator": "com.example.authenticate", "authenticator-realm": "auth"}
@@ -58,7 +58,7 @@ class Browser(WebSocketConnection):
         return f"Cookie: sid={self._cookie}; cbtid={BROWSER}\r\n"
 
     def log_in(self) -> list[Any]:
-        """WELCOME or ABORT for who says neither a name nor a realm."""
+        """Log in without an authid or realm, and return WELCOME or ABORT."""
         self.send([HELLO, None, {"roles": ROLES, "authmethods": ["ticket"]}])
         self.receive()
         self.send([5, "", {}])

@@ -22,7 +22,7 @@ RECOVERED_S: Final = 5.0
 
 
 def refused(client: socket.socket) -> bool:
-    """Whether the other side has closed."""
+    """Return True if the node has closed the connection."""
     client.settimeout(REFUSED_S)
     try:
         return client.recv(1) == b""
@@ -34,14 +34,14 @@ def refused(client: socket.socket) -> bool:
 
 def test_existing_clients_are_served_while_many_new_ones_connect(node: NodeProcess) -> None:
     with node.session() as there, ExitStack() as stack:
-        for _ in range(3):  # opening handshake, HELLO and one more message: it is no newcomer any more
+        for _ in range(3):  # after the handshake, HELLO and one more message, it no longer counts as new
             there.call("wamp.session.count")
         crowd = [stack.enter_context(socket.create_connection(("127.0.0.1", node.port))) for _ in range(CROWD)]
         eventually(lambda: node.status()["connections"] > CROWD, RECOVERED_S, "all are accepted", node.log)
         node.pause()
         for client in crowd:
             client.sendall(OPENING)
-        asked = there.start(CALL, {}, "wamp.session.count")  # the system names who has waited longest first
+        asked = there.start(CALL, {}, "wamp.session.count")  # the kernel reports the longest-waiting socket first
         node.resume()
         ((sessions,),) = there.answer(asked)[3:]
         assert sessions < CROWD / 2
@@ -71,7 +71,7 @@ def test_running_out_of_descriptors_disturbs_neither_sessions_nor_links(
             assert status["counters"].get("link_losses", 0) == 0
             assert status["full"] == "files"
 
-            other.kill()  # its links to the full node are gone; it dials anew when it is back
+            other.kill()  # drop its links to the full node; it redials after the restart
             other.launch().wait_until_serving()
             with other.session() as back:
                 back.publish("test.topic", ["from the restarted node"])
@@ -85,7 +85,7 @@ def test_running_out_of_descriptors_disturbs_neither_sessions_nor_links(
 
 
 def accepts(node: NodeProcess) -> bool:
-    """Whether a session can be joined."""
+    """Return True if a client can join."""
     try:
         node.session().leave()
     except (OSError, ConnectionEndedError):

@@ -18,7 +18,7 @@ HISTORY = {"uri": "com.sea.", "match": "prefix"}
 
 
 def log_in(port: int, cookie: str | None) -> tuple[str, str]:
-    """By which method joe was let in, and the cookie that his browser has then."""
+    """Log in as joe. Return the method used and the browser's resulting cookie."""
     headers = {"Cookie": cookie} if cookie else None
     protocols: Any = ["wamp.2.json"]
     with connect(f"ws://127.0.0.1:{port}/ws", subprotocols=protocols, additional_headers=headers) as socket:

@@ -38,17 +38,17 @@ from wampha.certs import CA, Authority, write
 from wampha.cluster.handshake import Channel, Handshake, Membership, Refusal
 from wampha.limits import Limits
 
-HOSTS: Final = count(2)  # a line about the same host and reason comes once a minute: each stranger has its own
+HOSTS: Final = count(2)  # the log shows each host and reason once a minute, so each outsider uses its own host
 TLS: Final = {"certificate": "{}.pem", "key": "{}.key", "ca": f"{CA}.pem"}
 
 
 def tls_of(name: str) -> dict[str, str]:
-    """The section `cluster.tls` that shows the certificate of that name."""
+    """Return a `cluster.tls` section that uses the named certificate."""
     return {key: path.format(name) for key, path in TLS.items()}
 
 
 def encrypted(folder: Path) -> Cluster:
-    """A cluster with certificates, as an operator makes it; not started."""
+    """Return an unstarted cluster with certificates, set up as an operator would."""
     wampha = str(Path(sys.executable).with_name("wampha"))
     subprocess.run([wampha, "certs", str(folder), "a", "b", "c"], check=True, capture_output=True)
     made = Cluster(folder)
@@ -60,7 +60,7 @@ def encrypted(folder: Path) -> Cluster:
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """A cluster for all that is refused, with the certificates that it is refused with."""
+    """Yield a cluster for the refusal tests, with the certificates that it must refuse."""
     folder = tmp_path_factory.mktemp("encrypted")
     cluster = encrypted(folder)
     authority, stranger = Authority.load(folder), Authority.new(30, "another CA")
@@ -75,7 +75,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def cluster(shared: Cluster) -> Iterator[Cluster]:
-    """The cluster, which must go on as ever."""
+    """Yield the shared cluster, which must stay unaffected."""
     yield shared
     check_undisturbed(shared)
     shared.check_logs()
@@ -86,7 +86,7 @@ def folder_of(cluster: Cluster) -> Path:
 
 
 def check_undisturbed(cluster: Cluster) -> None:
-    """What is published on one node arrives on the others."""
+    """Check that an event published on one node arrives on the others."""
     with cluster["a"].session() as one, cluster["c"].session() as two, cluster["b"].session() as publisher:
         one.subscribe("test.undisturbed")
         two.subscribe("test.undisturbed")
@@ -95,7 +95,7 @@ def check_undisturbed(cluster: Cluster) -> None:
 
 
 def links_of(node: NodeProcess) -> tuple[int, int]:
-    """How many links of the node have come up, and been lost."""
+    """Return the node's numbers of established and lost links."""
     counters = node.status()["counters"]
     return counters.get("link_connects", 0), counters.get("link_losses", 0)
 
@@ -104,11 +104,11 @@ def test_nodes_serve_using_only_encrypted_links(cluster: Cluster) -> None:
     assert all(links_of(node)[0] >= 4 for node in cluster)
 
 
-# ---- who is refused
+# ---- refused peers
 
 
 class Stranger:
-    """A connection to the port for other nodes of `a`, from a host of its own."""
+    """A connection to the peer port of node `a`, from its own address."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.host = f"127.0.0.{next(HOSTS)}"
@@ -121,7 +121,7 @@ class Stranger:
         self.socket = how.wrap_socket(self.socket)
 
     def until_closed(self) -> bytes:
-        """What the node says until it closes."""
+        """Return everything that the node sends before it closes."""
         heard = b""
         with suppress(ConnectionResetError, ssl.SSLError):
             while chunk := self.socket.recv(4096):
@@ -157,7 +157,7 @@ def shows(cluster: Cluster, name: str | None) -> ssl.SSLContext:
 def test_a_peer_without_a_good_certificate_is_refused(
     cluster: Cluster, stranger: Stranger, shown: str | None, why: str
 ) -> None:
-    stranger.encrypt(shows(cluster, shown))  # by TLS 1.3, who dials is done before the other side has judged
+    stranger.encrypt(shows(cluster, shown))  # in TLS 1.3, the client finishes before the server verifies it
     assert stranger.until_closed() == b""
     stranger.is_refused(why)
 
@@ -191,7 +191,7 @@ def test_a_node_with_another_nodes_certificate_is_refused_with_a_reason(
 
 
 def hello(name: str, channel: Channel) -> bytes:
-    """The first words of node `name` to node a."""
+    """Return the first handshake message from node `name` to node a."""
     membership = Membership(
         cluster="test",
         name=name,
@@ -273,7 +273,7 @@ def test_a_node_reports_a_certificate_that_does_not_match_the_dialled_peer(clust
         del cluster.nodes["d"]
 
 
-# ---- another side of the handshake, and the life of certificates
+# ---- the other side of the handshake, and certificate renewal
 
 
 def test_an_observer_with_a_certificate_joins(cluster: Cluster) -> None:
@@ -289,7 +289,7 @@ def test_an_observer_with_a_certificate_joins(cluster: Cluster) -> None:
 
 @pytest.fixture
 def fresh(tmp_path: Path) -> Iterator[Callable[[], Cluster]]:
-    """Makes an encrypted cluster that the test may change; not started."""
+    """Yield a factory for an unstarted encrypted cluster that the test may change."""
     made: list[Cluster] = []
 
     def make() -> Cluster:
@@ -303,7 +303,7 @@ def fresh(tmp_path: Path) -> Iterator[Callable[[], Cluster]]:
 
 
 def certificate_at(cluster: Cluster, name: str) -> bytes | None:
-    """What the node shows now to who dials it."""
+    """Return the certificate that the node now presents on its peer port."""
     plain = socket.create_connection(("127.0.0.1", cluster.peer_ports[name]), timeout=10)
     with shows(cluster, "a").wrap_socket(plain) as secure:
         shown: bytes | None = secure.getpeercert(binary_form=True)
@@ -326,7 +326,7 @@ def test_sighup_replaces_certificates_and_ca_without_losing_a_link(fresh: Callab
     write(folder, CA, authority.key, authority.certificate)
     both = (folder / "old.pem").read_bytes() + (folder / "ca.pem").read_bytes()
     (folder / "ca.pem").write_bytes(both)
-    for node in cluster:  # first everybody believes both
+    for node in cluster:  # first, every node trusts both CAs
         reload(node)
     for node in cluster:
         (folder / f"{node.name}.key").unlink()

@@ -23,13 +23,13 @@ from tests.clients.ways import LIBRARIES, MODULES
 from tests.support.rawclients import raw_frame
 
 START_S: Final = 120.0  # nine programs start at once, on two cores that a whole test run may share
-BACK_S: Final = 6.0  # both libraries try again within some two seconds: who has not by then does not
-AT_ONCE: Final = struct.pack("ii", 1, 0)  # SO_LINGER: close by a reset
+BACK_S: Final = 6.0  # both libraries retry within about two seconds, or never
+AT_ONCE: Final = struct.pack("ii", 1, 0)  # SO_LINGER value that closes with a reset
 WELCOME: Final = [2, 7, {"roles": {"broker": {}, "dealer": {}}, "authid": "", "authrole": "", "authmethod": ""}]
 GOODBYE: Final = [6, {}, "wamp.close.system_shutdown"]
 ABORT: Final = [3, {"message": "Try again."}, "wamp.error.unavailable"]
 
-# library, whether it gets WELCOME first, how the connection ends, whether it comes back
+# library, whether it gets WELCOME first, how the connection ends, whether it reconnects
 WAYS: Final = [
     ("autobahn_js", True, "goodbye", False),
     ("autobahn_js", True, "end", False),
@@ -52,10 +52,10 @@ def hello(client: socket.socket) -> bool:
 
 
 def end(client: socket.socket, welcomed: bool, how: str) -> None:
-    """End the connection of a client that has said HELLO."""
+    """End the connection of a client that has sent HELLO."""
     if welcomed:
         client.sendall(raw_frame(json.dumps(WELCOME).encode()))
-        client.recv(1)  # it has joined: its program asks for something
+        client.recv(1)  # its first request shows that it has joined
     if how in ("goodbye", "abort"):
         client.sendall(raw_frame(json.dumps(GOODBYE if how == "goodbye" else ABORT).encode()))
     if how == "reset":
@@ -66,7 +66,7 @@ def end(client: socket.socket, welcomed: bool, how: str) -> None:
 
 
 def drain(client: socket.socket) -> None:
-    """Read what still comes until it closes: a reset would tell it more than the end."""
+    """Read until the client closes. Unread data would turn our clean close into a reset."""
     with client, suppress(OSError):
         client.settimeout(BACK_S)
         while client.recv(65536):
@@ -75,7 +75,7 @@ def drain(client: socket.socket) -> None:
 
 @contextmanager
 def program(name: str, port: int) -> Iterator[None]:
-    """A program that uses the library; it ends with its standard input."""
+    """Run a program that uses the library. It exits when its standard input ends."""
     (library,) = (each for each in LIBRARIES if each.name == name)
     command = [*library.command, "rawsocket", "json", f"rs://127.0.0.1:{port}", "ends"]
     environment = {**os.environ, "NODE_PATH": str(MODULES)}
@@ -88,7 +88,7 @@ def program(name: str, port: int) -> Iterator[None]:
 
 
 def comes_back(name: str, welcomed: bool, how: str, expected: bool) -> bool:
-    """Whether there is a second connection, with HELLO; who is expected gets more time than it should need."""
+    """Return True if the client reconnects and sends HELLO. Wait extra long if that is `expected`."""
     with closing(socket.create_server(("127.0.0.1", 0))) as server, program(name, server.getsockname()[1]):
         server.settimeout(START_S)
         first, _ = server.accept()

@@ -27,19 +27,19 @@ MIXTURES: Final = [("python", "js"), ("js", "python")]
 
 
 def command(language: str, name: str, *arguments: str) -> list[str]:
-    """How one of the example clients is run."""
+    """Return the command that runs an example client."""
     interpreter, suffix = LANGUAGES[language]
     return [interpreter, str(ROOT / "examples" / language / (name + suffix)), *arguments]
 
 
 def environment() -> dict[str, str]:
-    """With the JavaScript packages of the tests, and with the checkout for `python -m examples...`."""
+    """Return an environment with the tests' JavaScript packages, and the checkout for `python -m examples...`."""
     return {**os.environ, "NODE_PATH": str(ROOT / "tests" / "integration" / "js" / "node_modules")}
 
 
 @contextmanager
 def running(arguments: list[str], output: Path, **variables: str) -> Iterator[subprocess.Popen[bytes]]:
-    """A process that writes to `output`; ended at the end."""
+    """Run a process that writes to `output` during the `with` block."""
     with output.open("wb") as file:
         process = subprocess.Popen(
             arguments, cwd=ROOT, stdout=file, stderr=subprocess.STDOUT, env={**environment(), **variables}
@@ -52,7 +52,7 @@ def running(arguments: list[str], output: Path, **variables: str) -> Iterator[su
 
 
 def run_to_end(arguments: list[str]) -> str:
-    """What a process prints until it ends by itself with status 0."""
+    """Run a process, check that it exits with status 0, and return its output."""
     done = subprocess.run(
         arguments, cwd=ROOT, env=environment(), capture_output=True, text=True, timeout=LIMIT_S, check=False
     )
@@ -61,7 +61,7 @@ def run_to_end(arguments: list[str]) -> str:
 
 
 def wait_for(output: Path, pattern: str) -> str:
-    """Wait until the output of a process has the pattern, and give all of it."""
+    """Wait until the output matches the pattern, and return all of it."""
     eventually(lambda: re.search(pattern, output.read_text()), LIMIT_S, f"{pattern!r} in the output of an example")
     return output.read_text()
 
@@ -87,7 +87,7 @@ def test_caller_and_callee(cluster: Cluster, tmp_path: Path, offers: str, calls:
 
 @pytest.fixture
 def module(tmp_path: Path) -> Iterator[Callable[..., tuple[subprocess.Popen[bytes], Path]]]:
-    """Runs one of the modules of `examples`, which use fixed ports, ends it, and looks into the logs of its nodes."""
+    """Yield a runner for the modules in `examples`, which use fixed ports. Afterwards, check their nodes' logs."""
     with ExitStack() as stack:
 
         def start(name: str, *arguments: str) -> tuple[subprocess.Popen[bytes], Path]:
@@ -104,12 +104,12 @@ def module(tmp_path: Path) -> Iterator[Callable[..., tuple[subprocess.Popen[byte
 
 
 def processes_of(output: str) -> list[int]:
-    """The process ids that the examples print."""
+    """Return the process ids that the examples print."""
     return [int(pid) for pid in re.findall(r"\bpid (\d+)", output)]
 
 
 def gone(pid: int) -> bool:
-    """Whether no process has this id."""
+    """Return True if no process has this id."""
     try:
         os.kill(pid, 0)
     except ProcessLookupError:

@@ -47,7 +47,7 @@ from tests.support.wampclient import (
 from wampha.certs import CA, Authority, write
 
 SHORT_S: Final = 0.3
-TIMES: Final = 3  # each, behind a first time, of which something may stay
+TIMES: Final = 3  # repetitions after a warm-up run, which may leave objects behind
 CHALLENGE, AUTHENTICATE = 4, 5
 AUTHENTICATOR: Final = "garbage.authenticate"
 
@@ -55,7 +55,7 @@ Join = Callable[..., Session]
 
 
 class Collected:
-    """A node, and what it leaves for the collector."""
+    """A node and its cyclic garbage."""
 
     def __init__(self, folder: Path) -> None:
         port, self.encrypted, self.asking = free_ports(3)
@@ -87,7 +87,7 @@ class Collected:
         self._uncollected: Final = Uncollected(self.node)
 
     def check(self, do: Callable[[], object], *, staying: int = 0) -> None:
-        """Do something a few times, and look what is left; `staying`: clients that stay meanwhile."""
+        """Run `do` several times and check that no cycles remain. `staying` clients stay connected meanwhile."""
         do()
         self._uncollected.garbage(staying)
         for _ in range(TIMES):
@@ -97,7 +97,7 @@ class Collected:
 
 @pytest.fixture(scope="module")
 def collected(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Collected]:
-    """The same for all tests."""
+    """Yield the node that all tests share."""
     collected = Collected(tmp_path_factory.mktemp("garbage"))
     with collected.node.serving():
         yield collected
@@ -296,7 +296,7 @@ def test_a_closed_encrypted_link_leaves_no_cyclic_garbage(tmp_path: Path) -> Non
         write(tmp_path, node.name, *authority.sign(node.name, [], 30))
         files = {"certificate": f"{node.name}.pem", "key": f"{node.name}.key", "ca": "ca.pem"}
         node.settings["cluster"]["tls"] = files
-    staying, restarted = cluster["b"], [cluster["a"], cluster["c"]]  # one has dialled it, and was dialled by it
+    staying, restarted = cluster["b"], [cluster["a"], cluster["c"]]  # b accepts one link and dials the other
     uncollected = Uncollected(staying)
     try:
         cluster.start()

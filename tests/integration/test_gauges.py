@@ -14,7 +14,7 @@ from tests.support.wampclient import PUBLISH, SUBSCRIBE, Session
 from tests.support.watched import Watched
 
 BULK = "x" * 65536
-SERVING = (  # gauges of a node that serves, each above zero in any case
+SERVING = (  # These gauges are always above zero on a serving node.
     *("wampha_ready", "wampha_serving", "wampha_uptime_seconds", "wampha_raft_has_leader", "wampha_raft_term"),
     *("wampha_raft_applied_index", "wampha_raft_log_entries", "wampha_lease_left_seconds"),
     *("process_resident_memory_bytes", "process_open_fds", "process_max_fds", "process_start_time_seconds"),
@@ -54,7 +54,7 @@ def test_connections_routes_and_registrations_are_counted_while_they_exist(watch
         session.subscribe("test.gauges.one")
         elsewhere.subscribe("test.gauges.two")
         elsewhere.register("test.gauges.procedure")
-        for name, more in zip(gauges, (1, 2, 1), strict=True):  # rows are the whole cluster's, connections a's
+        for name, more in zip(gauges, (1, 2, 1), strict=True):  # routes count cluster-wide, connections only on a
             becomes(watched, "a", name, (value(before, name) + more).__eq__)
     for name in gauges:
         becomes(watched, "a", name, value(before, name).__eq__)
@@ -70,7 +70,7 @@ def test_detached_sessions_and_their_queues_are_counted(watched: Watched) -> Non
     with Session(node.port, "rawsocket", "msgpack", RESUMABLE_REALM) as publisher:
         publisher.publish("test.gauges.detached", [BULK])
     becomes(watched, "a", "wampha_detached_bytes", lambda waits: waits > len(BULK))
-    becomes(watched, "a", "wampha_detached_sessions", (0.0).__eq__)  # it expires
+    becomes(watched, "a", "wampha_detached_sessions", (0.0).__eq__)  # the detached session expires
     becomes(watched, "a", "wampha_detached_bytes", (0.0).__eq__)
 
 

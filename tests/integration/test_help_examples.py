@@ -44,14 +44,15 @@ NOT_RUN: Final = {
     "wampha call com.example.add 2 3": "is what that one answers",
     "wampha convert crossbar-config .crossbar/config.yaml | less": "waits for keys",
 }
-CLIENT: Final = re.compile(r"wampha (?!run|start)[^|&;<>$`*?~\\\n]*")  # nothing in it is for a shell but quotes
+# an example without shell syntax other than quotes
+CLIENT: Final = re.compile(r"wampha (?!run|start)[^|&;<>$`*?~\\\n]*")
 STAYS: Final = re.compile(r"wampha (sub|register|run)\b")
 ALL: Final = [line for path in commands() for line in examples(path) if "wampha " in line]
 RUN: Final = [line for line in dict.fromkeys(ALL) if line not in NOT_RUN and "com.example.search" not in line]
 
 
 class Guarded(NodeProcess):
-    """A node that lets in anyone, and joe by his key."""
+    """A node that admits anonymous clients, and joe by his key."""
 
     def __init__(self, folder: Path) -> None:
         port, monitoring = free_ports(2)
@@ -79,7 +80,7 @@ def _guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
 
 @pytest.fixture
 def guarded(_guarded: Guarded) -> Iterator[Guarded]:
-    """The node of this module."""
+    """Yield the node that this module's tests share."""
     yield _guarded
     _guarded.check_log()
 
@@ -109,7 +110,7 @@ def prepare(folder: Path, example: str, node: Guarded) -> None:
 
 @contextmanager
 def started(folder: Path, example: str, node: Guarded) -> Iterator[subprocess.Popen[bytes] | warm.Fork]:
-    """An example that runs in a folder of its own: in a shell, if it is more than the words of a client's command."""
+    """Run an example in its own directory. Use a shell unless it is a plain client command."""
     prepare(folder, example, node)
     line = re.sub(r"ws://127\.0\.0\.1:808\d/ws", node.url, example)
     line = line.replace("http://127.0.0.1:9180", node.monitoring)
@@ -140,7 +141,7 @@ def started(folder: Path, example: str, node: Guarded) -> Iterator[subprocess.Po
 
 
 def check(folder: Path, example: str, node: Guarded) -> None:
-    """Run an example to its end, or until it is there and interrupted."""
+    """Run an example to completion, or interrupt it once it is ready."""
     said = folder / "said"
     with started(folder, example, node) as process:
         if STAYS.match(example) and "--count" not in example:
@@ -169,12 +170,12 @@ def test_a_call_example_from_the_help_is_answered(guarded: Guarded, tmp_path: Pa
 
 @pytest.fixture(scope="module")
 def outcomes(_guarded: Guarded, tmp_path_factory: pytest.TempPathFactory) -> dict[str, BaseException | None]:
-    """What was wrong with each of the other examples; several run at once."""
+    """Run the other examples in parallel, and return the problems of each."""
     with _guarded.session() as session:
         session.publish("com.example.state", ["on"], retain=True)
 
     def outcome(example: str) -> BaseException | None:
-        # The router's own procedures are for those to whom they are granted.
+        # Meta procedures need an explicit permission.
         more = " --realm meta" if example == "wampha call wamp.session.count" else ""
         try:
             check(tmp_path_factory.mktemp("example") / "x", example + more, _guarded)

@@ -42,7 +42,7 @@ def test_each_node_accepts_requests_or_reports_that_it_is_unavailable(fresh_clus
             assert (status, answer, args) == (200, {"id": publication}, [number])
         assert post(other, "/call", procedure="wamp.session.count")[2]["args"][0] >= 1
 
-        leader.kill()  # the others elect one, and nobody who asks meanwhile notices
+        leader.kill()  # the others elect a new leader, and requests meanwhile succeed
         assert post(other, "/publish", topic="news", args=["after"])[0] == 200
         assert session.next(EVENT)[4] == ["after"]
     one.kill()
@@ -51,7 +51,7 @@ def test_each_node_accepts_requests_or_reports_that_it_is_unavailable(fresh_clus
         status, headers, answer = post(other, "/publish", topic="news")
         return status != 200 and (status, headers["Retry-After"], answer["error"])
 
-    # It serves until its lease is over, and the first request behind that waits for another leader before it is told.
+    # The node serves until its lease expires. The next request waits for a new leader before it is refused.
     assert eventually(refused, WITHIN_S, "a refusal") == (
         503,
         "1",

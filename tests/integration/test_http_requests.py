@@ -19,7 +19,7 @@ LONG: Final = 9 * 1024 * 1024
 
 
 class Server(ThreadingHTTPServer):
-    """Answers each request by what it was; /slow waits until `go_on` is set."""
+    """Answers each request with a description of it. /slow waits until `go_on` is set."""
 
     daemon_threads = True
 
@@ -101,7 +101,7 @@ def session(node: NodeProcess) -> Iterator[Session]:
 
 
 def ask(session: Session, **request: Any) -> Any:
-    """What a call is answered, once the procedure is there."""
+    """Call the procedure as soon as it is registered, and return the result."""
 
     def asked() -> list[Any]:
         try:
@@ -152,6 +152,6 @@ def test_an_unanswered_request_gives_an_error_with_a_reason(session: Session) ->
 
 def test_events_for_a_server_that_is_too_slow_are_dropped(node: NodeProcess, session: Session) -> None:
     eventually(lambda: session.call("wamp.subscription.match", ["app.slow"])[0][0], WITHIN_S, "a subscription")
-    for number in range(1_011):  # ten are under way, and a thousand may wait
+    for number in range(1_011):  # ten are in flight, and a thousand may queue
         session.publish("app.slow", [number])
     node.wait_for_log("forwarder: dropped an event of app.slow, because .*/slow is too slow", WITHIN_S)

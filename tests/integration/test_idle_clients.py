@@ -18,7 +18,7 @@ from tests.support.wampclient import CALL, PUBLISH, AnsweredError, Session
 
 HERE: Final = Path(__file__).parent
 PINGS: Final = {"ping_interval_s": 0.5, "ping_timeout_s": 1.0}
-SILENCE_S: Final = 5.0  # more than three times what a lost client has
+SILENCE_S: Final = 5.0  # more than three times the timeout for a lost client
 JOIN_S: Final = 60.0  # eight interpreters start at once
 CLIENTS: Final = tuple(
     (library, transport)
@@ -28,7 +28,7 @@ CLIENTS: Final = tuple(
 
 
 def launch(library: str, transport: str, port: int) -> subprocess.Popen[bytes]:
-    """The client's process; what it has to say goes to our own output."""
+    """Start the client's process. It writes to the test's output."""
     if library == "js":
         command = ["node", str(HERE / "js" / "idle.js"), transport, str(port)]
     else:
@@ -46,7 +46,7 @@ def has_joined(caller: Session, name: str) -> bool:
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    """A node with short deadlines, and all clients, which have joined and heard nothing for a while."""
+    """Yield a node with short timeouts, after all clients have joined and been idle for a while."""
     (port,) = free_ports(1)
     node = NodeProcess(tmp_path_factory.mktemp("idle"), "idle", port, {**client_settings(port), "limits": PINGS})
     clients: list[subprocess.Popen[bytes]] = []

@@ -18,7 +18,7 @@ from tests.support.nodes import Cluster, NodeProcess, eventually
 from tests.support.wampclient import EVENT, PUBLISH, SUBSCRIBE, SUBSCRIBED, AnsweredError, ConnectionEndedError, Session
 
 _fresh: Final[Iterator[int]] = count()
-WAYS: Final = [("a", "a"), ("a", "b"), ("c", "a")]  # the homes of the publisher and of the other side
+WAYS: Final = [("a", "a"), ("a", "b"), ("c", "a")]  # nodes of the publisher and of the other side
 KINDS: Final = [("websocket", "json"), ("rawsocket", "msgpack"), ("websocket", "cbor")]
 GET_EVENTS: Final = "wamp.subscription.get_events"
 DEAD_S: Final = 8.0
@@ -28,7 +28,7 @@ Pair = tuple[Session, Session]
 
 @pytest.fixture(params=WAYS, ids="-to-".join)
 def pair(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Callable[[int], Pair]]:
-    """Makes a publisher and another session, with transports and serializers that change with a number."""
+    """Yield a factory for a publisher and another session. Its argument selects transports and serializers."""
     first, second = request.param
     with ExitStack() as stack:
 
@@ -40,18 +40,18 @@ def pair(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Callable[
 
 
 def fresh(prefix: str = "kept") -> str:
-    """A topic that no other test uses."""
+    """Return a topic that no other test uses."""
     return f"{prefix}.n{next(_fresh)}"
 
 
 def publish(publisher: Session, topic: str, *payload: Any, **options: Any) -> int:
-    """PUBLISH and take the id from PUBLISHED: it is kept now."""
+    """Publish and return the publication id. The event is stored once PUBLISHED arrives."""
     publication: int = publisher.ask(PUBLISH, {"acknowledge": True, **options}, topic, *payload)[2]
     return publication
 
 
 def retained(session: Session, topic: str, **options: Any) -> list[Any]:
-    """Subscribe, and take the event that must follow."""
+    """Subscribe and return the retained event."""
     subscription = session.subscribe(topic, get_retained=True, **options)
     event = session.next(EVENT)
     assert event[1] == subscription
@@ -114,7 +114,7 @@ def test_every_subscriber_sees_each_event_once_under_fast_publishing(cluster: Cl
 
 
 def check(subscriber: Session, publishers: list[int]) -> None:
-    """From the retained event on, if there was one, all of every publisher, in its order."""
+    """Check that each publisher's events arrive in order and without gaps, starting with the retained event, if any."""
     assert subscriber.connection.receive()[0] == SUBSCRIBED
     events: list[list[Any]] = []
     while sum(event[4][1] == "end" for event in events) < len(publishers):
@@ -191,7 +191,7 @@ def test_stored_events_survive_their_node_and_reach_late_joiners(fresh_cluster: 
 
 
 def joined(node: NodeProcess, *kind: str) -> Session:
-    """A session, tried again while the node is suspended since the leader died."""
+    """Open a session, retrying while the node is suspended after the leader's death."""
 
     def attempt() -> Session | None:
         try:
@@ -204,7 +204,7 @@ def joined(node: NodeProcess, *kind: str) -> Session:
 
 
 def answer_of(node: NodeProcess, topic: str) -> list[dict[str, Any]]:
-    """What a node tells of a topic's history, but for the subscription's id."""
+    """Return a topic's history from this node, without the subscription id."""
     with joined(node) as asker:
         subscription = asker.subscribe(topic)
         events: list[dict[str, Any]] = asker.call(GET_EVENTS, [subscription])[0]
@@ -237,7 +237,7 @@ LIBRARIES: Final = [
 
 
 def check_library(client: tuple[str, ...], script: str, *ports: int) -> None:
-    """The library's words for it work."""
+    """Check retained events and history through the library's own API."""
     seen = converse((client[0], str(HERE / script)), "websocket", "json", *ports)
     assert seen == {"retained": [2, True], "live": [3, False], "history": [1, 2, 3], "last": [3]}
 

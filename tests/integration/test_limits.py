@@ -29,17 +29,17 @@ from tests.support.wampclient import (
 
 pytestmark = pytest.mark.alone
 MIB: Final = 1 << 20
-SLOW: Final = "slow"  # a realm whose sessions may send 100 messages per second, and 50 at once
-SMALL: Final = "small"  # one whose sessions may have few subscriptions
+SLOW: Final = "slow"  # a realm whose sessions may send 100 messages per second, with a burst of 50
+SMALL: Final = "small"  # a realm with a low subscription limit per session
 SUBSCRIPTIONS: Final = 1000
-TOPICS: Final = 2500  # of a realm
+TOPICS: Final = 2500  # limit per realm
 HALF_OPEN: Final = 2000
 FAST: Final = {"session_messages_per_s": 100, "session_messages_burst": 50}
 
 
 @pytest.fixture(scope="module")
 def limited(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    """A node with patience for silent clients, and with realms that have bounds of their own."""
+    """Yield a node with long timeouts for silent clients, and with per-realm limits."""
     (port,) = free_ports(1)
     settings = client_settings(port)
     settings["realms"] += [
@@ -57,7 +57,7 @@ def limited(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 @pytest.fixture(autouse=True)
 def bystander(limited: NodeProcess) -> Iterator[Session]:
-    """A session that must not notice anything."""
+    """Yield a session that must stay unaffected."""
     with limited.session() as session:
         session.subscribe(TOPIC)
         yield session
@@ -66,11 +66,11 @@ def bystander(limited: NodeProcess) -> Iterator[Session]:
 
 
 def resident_bytes(node: NodeProcess) -> int:
-    """The memory of the process."""
+    """Return the node's resident memory."""
     return int(node.status()["resident_bytes"])
 
 
-# ---- how fast a session may send
+# ---- message rate limit
 
 
 def test_a_fast_sender_is_throttled_and_loses_nothing(limited: NodeProcess, bystander: Session) -> None:
@@ -86,7 +86,7 @@ def test_a_fast_sender_is_throttled_and_loses_nothing(limited: NodeProcess, byst
                 [PUBLISH, request, {"acknowledge": True}, "too.fast", [number, request]]
                 for request in range(1, count + 1)
             )
-        for _ in range(20):  # nobody else waits
+        for _ in range(20):  # other clients are not delayed
             bystander.publish("somebody.else")
         assert time.monotonic() - began < (count - 50) / 100
         for session in hurried:
@@ -109,7 +109,7 @@ def test_a_throttled_session_is_removed_when_it_disconnects(limited: NodeProcess
 
 
 def login_s(node: NodeProcess) -> float:
-    """The median time of a login."""
+    """Return the median login time."""
     times = []
     for number in range(30):
         began = time.perf_counter()
@@ -153,7 +153,7 @@ def test_a_flood_of_subscriptions_stops_at_the_session_and_realm_limits(limited:
 
 
 def flood(session: Session, first: int, count: int) -> None:
-    """Use so many URIs of 500 characters, each once."""
+    """Publish once to each of `count` distinct URIs of about 500 characters."""
     for begin in range(first, first + count, 500):
         session.connection.send_many(
             [PUBLISH, n + 1, {}, f"flood.{n}.{'x' * 500}"] for n in range(begin, min(begin + 500, first + count))
@@ -163,7 +163,7 @@ def flood(session: Session, first: int, count: int) -> None:
 
 
 def test_a_flood_of_uris_takes_no_more_memory_than_its_first_wave(limited: NodeProcess) -> None:
-    wave = 12_000  # more than any memory of URIs holds
+    wave = 12_000  # more than any URI cache holds
     with limited.session("rawsocket", "msgpack") as flooder:
         flood(flooder, 0, 2 * wave)
         before = resident_bytes(limited)
@@ -191,7 +191,7 @@ def test_compression_is_not_offered_and_a_compressed_bomb_is_refused(limited: No
 
 
 def pairs() -> Iterator[tuple[int, int]]:
-    """Pairs of integers that have equal hashes as tuples in Python: its hash of tuples can be calculated backwards."""
+    """Yield integer pairs with equal tuple hashes. Python's tuple hash can be inverted."""
     first, second, fifth, ring = 11400714785074694791, 14029467366897019727, 2870177450012600261, 1 << 64
     inverse = pow(second, -1, ring)
     found = number = 0
@@ -206,19 +206,19 @@ def pairs() -> Iterator[tuple[int, int]]:
             yield number, signed
 
 
-COLLIDING: Final = 100_000  # to find each among those before it would take minutes
-PRIME: Final = 2**61 - 1  # integers that differ by it have the same hash
+COLLIDING: Final = 100_000  # inserting this many colliding keys would take minutes
+PRIME: Final = 2**61 - 1  # integers that differ by this have the same hash
 
 
 def colliding(serializer: str) -> bytes:
-    """A list with a map whose keys have equal hashes wherever a stranger can choose that."""
+    """Return a list with a map whose keys collide, if the serializer lets a client choose such keys."""
     if serializer == "cbor":  # integers of any size
         keys = b"".join(b"\xc2\x4a" + (n * PRIME).to_bytes(10, "big") + b"\0" for n in range(1, COLLIDING + 1))
         return b"\x81\xba" + struct.pack(">L", COLLIDING) + keys
     if serializer == "msgpack":  # lists of two integers
         keys = b"".join(b"\x92\xd3%b\xd3%b\0" % (struct.pack(">q", a), struct.pack(">q", b)) for a, b in pairs())
         return b"\x91\xdf" + struct.pack(">L", COLLIDING) + keys
-    return b"[{" + b",".join(b'"k%d":0' % n for n in range(COLLIDING)) + b"}]"  # strings have secret hashes
+    return b"[{" + b",".join(b'"k%d":0' % n for n in range(COLLIDING)) + b"}]"  # string hashes are randomized
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)

@@ -31,12 +31,12 @@ pytestmark = pytest.mark.alone
 MIB: Final = 1024 * 1024
 FLOOD: Final = 1500
 FEEDERS: Final = 6
-LARGE: Final = 4  # messages of each
-PAYLOAD: Final = "x" * 32_768  # in all 48 MiB: more than the sockets' buffers and the link's mark take
+LARGE: Final = 4  # messages per feeder
+PAYLOAD: Final = "x" * 32_768  # 48 MiB in total: more than the socket buffers and the link's high-water mark
 
 
 def started(fresh_cluster: Callable[[], Cluster], **limits: int) -> tuple[NodeProcess, NodeProcess, NodeProcess]:
-    """A cluster with these limits: the leader, and two others."""
+    """Start a cluster with these limits. Return the leader, followed by the two other nodes."""
     cluster = fresh_cluster()
     for node in cluster:
         node.settings["limits"] = limits
@@ -46,7 +46,7 @@ def started(fresh_cluster: Callable[[], Cluster], **limits: int) -> tuple[NodePr
 
 @contextmanager
 def flooding(publisher: Session, topic: str) -> Any:
-    """A thread that publishes as fast as it may."""
+    """Publish as fast as possible in a thread."""
 
     def publish() -> None:
         for number in range(FLOOD):
@@ -58,7 +58,7 @@ def flooding(publisher: Session, topic: str) -> Any:
 
 @contextmanager
 def sending(senders: list[Callable[[], None]]) -> Any:
-    """A thread for each of them."""
+    """Run each sender in a thread."""
     threads = [threading.Thread(target=send) for send in senders]
     for thread in threads:
         thread.start()
@@ -135,7 +135,7 @@ def test_many_publishers_of_large_messages_to_a_slow_node_lose_nothing(
                     publisher.publish("test.cool", [count], acknowledge=True)
                     assert bystander.next(EVENT, timeout_s=1.0)[4] == [count]
                     count += 1
-                # Each client's message may be there twice: as it comes in, in pieces, and whole. All of them: 360 MiB.
+                # Each client's message may be in memory twice: in pieces and whole. All messages would take 360 MiB.
                 assert resident_bytes(here) - before < (2 * FEEDERS + 6) * 16 * MIB
                 there.resume()
                 heard = [taken(target, kind) for _ in range(FEEDERS * LARGE)]
@@ -154,7 +154,7 @@ def send_some(feeder: Session, code: int, sender: int, filler: str) -> None:
 
 
 def taken(target: Session, kind: str) -> list[int]:
-    """The sender and the number of the next message that arrives."""
+    """Return the sender and number of the next message."""
     if kind == "events":
         return target.next(EVENT)[4][:2]  # type: ignore[no-any-return]
     invocation = target.next(INVOCATION)
@@ -172,7 +172,7 @@ def test_a_publisher_continues_once_the_paused_node_is_declared_dead(fresh_clust
                 eventually(lambda: here.status()["counters"].get("clients_paused"), 1.4, "the feeder is paused")
                 thread.join(12)
                 assert not thread.is_alive()
-            # What waits for it may be given up a moment earlier: then it could still come back with its sessions.
+            # Its queued data may be dropped slightly earlier, while it could still return with its sessions.
             eventually(lambda: not is_member(there, here), 10, "the node is declared dead")
         finally:
             there.resume()
@@ -199,12 +199,12 @@ def test_a_node_paused_during_a_dial_blocks_no_other_node_and_is_dialled_again(
 
 
 def is_member(node: NodeProcess, asked: NodeProcess) -> bool:
-    """Whether the node is up, by the table of another."""
+    """Return True if `asked` lists `node` as a live member."""
     return any(member.startswith(f"{node.name}/") for member in asked.status()["members"])
 
 
 def serves_again(node: NodeProcess, publisher: Session) -> bool:
-    """Whether an event reaches a subscriber there."""
+    """Return True if an event reaches a subscriber on the node."""
     try:
         with node.session() as subscriber:
             subscriber.subscribe("test.again")

@@ -99,13 +99,13 @@ def test_a_node_keeps_serving_while_its_log_reader_hangs(tmp_path: Path, workers
     with ExitStack() as stack:
         log = stack.enter_context(os.fdopen(read))
         process = stack.enter_context(subprocess.Popen(command, stdout=write, stderr=subprocess.STDOUT))
-        stack.callback(process.kill)  # if something fails
+        stack.callback(process.kill)  # clean up on failure
         os.close(write)
         eventually(lambda: serves(port), 2 * START_S, "a session")  # workers start one by one
         for _ in range(100):
             Session(port).leave()
         process.terminate()
-        logged = log.read()  # at last
+        logged = log.read()  # only now read the log
         assert process.wait(STOP_S) == -signal.SIGTERM
     assert len(logged) > 2 * 4096
     assert logged.count("authenticated") >= 20

@@ -27,7 +27,7 @@ MANUAL: Final = (Path(__file__).parents[2] / "docs/guide/web.md").read_text()
 PAGE: Final = "<!doctype html><link rel=icon href=data:,><title>blank</title><script src=autobahn.min.js></script>"
 PRINCIPALS: Final = {"joe": "secret", "ann": "password"}
 
-# Join, and let `USE` resolve to something; then leave. What the connection says at its end stands behind that.
+# Join, wait for the result of `USE`, then leave. The connection's close status follows that result.
 JOIN: Final = """new Promise((resolve) => {
   const connection = new autobahn.Connection({
     transports: [{ type: "longpoll", url: URL }], realm: "realm1", max_retries: 0, ...OPTIONS,
@@ -78,17 +78,17 @@ PATHS: Final = [
 
 
 class Here:
-    """The network of this process, as a `Balancer` wants it."""
+    """This process's network, in the form that `Balancer` needs."""
 
     inside = staticmethod(nullcontext)
 
 
 class Site(NamedTuple):
-    """Where clients connect: each connection may come to another process."""
+    """The address that clients connect to. Each connection may reach a different process."""
 
     port: int
     session: Callable[[], Session]
-    is_over: Callable[[int], bool] = lambda _: True  # whether a connection from that port is closed at the node, too
+    is_over: Callable[[int], bool] = lambda _: True  # True once the node's side of that port's connection is closed too
 
 
 @pytest.fixture(scope="module", params=["one-node", "two-workers", "across-nodes"])
@@ -150,13 +150,13 @@ def test_an_abandoned_request_loses_no_message_and_a_vanished_client_is_detected
     with socket.create_connection(("127.0.0.1", site.port)) as connection:
         connection.sendall(f"POST /lp/{client.id}/receive HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n".encode())
         port = connection.getsockname()[1]
-    # Else a balancer may take the answer that nobody waits for any more, and no node could know.
+    # Otherwise the load balancer may accept an answer for the closed connection, and no node could detect the loss.
     eventually(lambda: site.is_over(port), START_S, "the balancer closes its connection, too")
     other.publish("com.example.cut", [1])
     assert client.receive()[4] == [1]
 
     def there() -> list[int]:
-        client.post("receive")  # to show that it is there, unlike the other one
+        client.post("receive")  # keep this session alive while the other one expires
         ((sessions,),) = other.call("wamp.session.list")
         return list(sessions)
 
@@ -232,7 +232,7 @@ def test_autobahn_js_publishes_calls_and_logs_in(page: Page, site: Site) -> None
             assert joined(page, site, WHO, "/members", **options)[0] == expected
     options = {**by_ticket, "authmethods": '["cookie", "ticket"]', "onchallenge": f"() => '{PRINCIPALS['joe']}'"}
     assert joined(page, site, WHO, "/members", **options)[0] == "joe ticket"
-    # Another node may take a moment to know the cookie.
+    # Another node may need a moment to learn the cookie.
     eventually(lambda: joined(page, site, WHO, "/members", **options)[0] == "joe cookie", START_S, "it is known again")
     assert page.complaints == []
 
@@ -247,7 +247,7 @@ def test_the_documented_example_picks_the_available_transport(page: Page, path: 
 
 
 def test_a_page_from_an_allowed_origin_is_accepted(page: Page, site: Site) -> None:
-    other = "other.localhost"  # browsers find it without a name service
+    other = "other.localhost"  # browsers resolve it without DNS
     assert joined(page, site, WHO, "/public", other)[0].endswith(" anonymous")
     assert page.complaints == []
     assert joined(page, site, WHO, "/lp", other)[:2] == [None, "unreachable"]

@@ -18,7 +18,7 @@ from tests.support.nodes import META_REALM, Cluster, eventually
 from tests.support.wampclient import EVENT, UNREGISTERED, UNSUBSCRIBED, AnsweredError, Session
 
 _fresh: Final[Iterator[int]] = count()
-WAYS: Final = [("a", "a"), ("a", "b"), ("c", "a")]  # the homes of the one who asks, and of those whom it is about
+WAYS: Final = [("a", "a"), ("a", "b"), ("c", "a")]  # nodes of the querying session and of the queried sessions
 KINDS: Final = [("websocket", "json"), ("rawsocket", "msgpack"), ("websocket", "cbor")]
 DATE: Final = re.compile(r"20\d\d-\d\d-\d\dT\d\d:\d\d:\d\d\.\d\d\dZ")
 
@@ -27,7 +27,7 @@ Pair = tuple[Session, Session]
 
 @pytest.fixture(params=WAYS, ids="-to-".join)
 def pair(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Callable[..., Pair]]:
-    """Makes one who asks and one whom it is about, with transports and serializers that change with a number."""
+    """Yield a factory for a querying and a queried session. Its argument selects transports and serializers."""
     first, second = request.param
     with ExitStack() as stack:
 
@@ -39,19 +39,19 @@ def pair(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Callable[
 
 
 def fresh() -> str:
-    """A URI that no other test uses."""
+    """Return a URI that no other test uses."""
     return f"meta.n{next(_fresh)}"
 
 
 def refused(asker: Session, procedure: str, *args: Any) -> str:
-    """The URI of the ERROR."""
+    """Call the procedure and return the URI of the ERROR."""
     with pytest.raises(AnsweredError) as answer:
         asker.call(procedure, list(args))
     return answer.value.uri
 
 
 def told(watcher: Session, number: int) -> list[list[Any]]:
-    """The next events: topic's last component and arguments, in the order in which they came."""
+    """Return the arguments of the next events, in arrival order."""
     return [watcher.next(EVENT)[4] for _ in range(number)]
 
 

@@ -190,7 +190,7 @@ def test_a_node_that_drains_is_alive_and_not_ready_until_it_ends(watched: Watche
     seen: set[tuple[Any, ...]] = set()
     with node.session() as callee, watched.cluster["a"].session() as caller:
         callee.register("test.slow")
-        caller.start(CALL, {}, "test.slow")  # in progress, so that the node cannot go at once
+        caller.start(CALL, {}, "test.slow")  # a pending call keeps the node from stopping at once
         assert ask(watched.socket("c"), "/drain", "POST").status == 202
         deadline = time.monotonic() + 10
         while time.monotonic() < deadline:

@@ -14,8 +14,8 @@ from tests.support.nodes import Cluster, NodeProcess, eventually
 from tests.support.wampclient import CALL, EVENT, INVOCATION, AnsweredError
 
 SUBSCRIBED_AGAIN_S: Final = 3.0
-OPENED_S: Final = 6.0  # a restarted voter votes again after 1.1 s, once it has all that was decided
-FOUNDED_S: Final = 20.0  # a majority that was restarted waits 5 s for the return of what it was
+OPENED_S: Final = 6.0  # a restarted voter votes again after 1.1 s, once it has caught up
+FOUNDED_S: Final = 20.0  # a restarted majority waits 5 s for its previous cluster to return
 
 
 @pytest.mark.alone

@@ -22,7 +22,7 @@ from tests.support.ports import free_ports
 from tests.support.wampclient import WAIT_S, Session
 from wampha.certs import Authority, write
 
-MODULES: Final = Path("/usr/lib/apache2/modules")  # Debian's
+MODULES: Final = Path("/usr/lib/apache2/modules")  # Debian's path
 APACHE: Final = (
     *("mpm_event", "authz_core", "ssl", "headers", "proxy", "proxy_http", "proxy_balancer", "proxy_hcheck"),
     *("slotmem_shm", "lbmethod_bybusyness"),
@@ -31,11 +31,11 @@ APACHE: Final = (
 
 @dataclass
 class Nodes:
-    """Three nodes, and the ports at which proxies find them."""
+    """Three nodes and their ports for proxies."""
 
     cluster: Cluster
-    forwarded: dict[str, int]  # for those that send X-Forwarded-For
-    told: dict[str, int]  # for those that speak the PROXY protocol
+    forwarded: dict[str, int]  # for proxies that send X-Forwarded-For
+    told: dict[str, int]  # for proxies that use the PROXY protocol
 
 
 @pytest.fixture(scope="module")
@@ -70,7 +70,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
 
 
 def keys(folder: Path) -> dict[str, str]:
-    """What to write for the page's certificate."""
+    """Return replacements for the certificate paths in the guide."""
     return {"/etc/ssl/app.pem": f"{folder}/proxy.pem", "/etc/ssl/app.key": f"{folder}/proxy.key"}
 
 
@@ -146,12 +146,12 @@ def test_the_documented_example_keeps_client_addresses_and_skips_a_dead_node(
 
 
 def peer_of(session: dict[str, Any]) -> str:
-    """The address that the router knows of a client."""
+    """Return the client's address as the router sees it."""
     return str(session["transport"]["peer"].split(":")[1])
 
 
 def dial(port: int, tls: bool) -> HTTPConnection:
-    """A connection from an address of its own."""
+    """Return a connection from a distinct source address."""
     source = ("127.0.0.54", 0)
     if not tls:
         return HTTPConnection("127.0.0.1", port, timeout=WAIT_S, source_address=source)

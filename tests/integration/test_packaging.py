@@ -1,4 +1,4 @@
-"""The wheel: what is in it, and that it alone makes `twistd wampha` and `wampha` work from any folder."""
+"""Check the wheel's contents, and that it alone makes `twistd wampha` and `wampha` work from any directory."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ import pytest
 ROOT = Path(__file__).parents[2]
 SOURCES = ("setup.cfg", "pyproject.toml", "MANIFEST.in", "README.md", "LICENSE", "wampha", "twisted")
 
-TWISTD = "import sys; from twisted.scripts.twistd import run; sys.argv[0] = 'twistd'; run()"  # what its script does
+# equivalent to the `twistd` script
+TWISTD = "import sys; from twisted.scripts.twistd import run; sys.argv[0] = 'twistd'; run()"
 
 
 def run(*command: str | Path, folder: Path) -> str:
-    """Run a command in a folder, and with no PYTHONPATH that could help it; return what it prints."""
+    """Run a command in a directory without PYTHONPATH, and return its output."""
     ran = subprocess.run(
         list(map(str, command)), cwd=folder, env={"PATH": "/usr/bin:/bin"}, capture_output=True, text=True, check=False
     )
@@ -72,7 +73,7 @@ def test_twistd_lists_wampha_in_an_empty_folder(installed: Path, tmp_path: Path)
 
 
 def test_the_plugin_comes_from_the_wheel(installed: Path, tmp_path: Path) -> None:
-    """Else the test above would be about the checkout."""
+    """Otherwise the test above would test the checkout."""
     program = "import wampha, twisted.plugins.wampha_plugin as plugin; print(wampha.__file__); print(plugin.__file__)"
     for file in run(installed / "python", "-c", program, folder=tmp_path).splitlines():
         assert Path(file).is_relative_to(installed.parent)

@@ -49,7 +49,7 @@ MANY: Final = {
 
 
 def with_arguments(connection: Connection, head: list[Any], arguments: bytes) -> bytes:
-    """The message with these bytes as its last element."""
+    """Return the message with these bytes as its last element."""
     data = connection.encode(head)
     if connection.serializer == "json":
         return data.rstrip()[:-1] + b"," + arguments + b"]"

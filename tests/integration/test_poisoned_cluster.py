@@ -25,8 +25,8 @@ from wampha.cluster.frames import framed
 from wampha.cluster.handshake import HANDSHAKE_FRAME_BYTES_MAX, Channel, Handshake, Membership
 
 POISON: Final = Path(__file__).parents[1] / "support/poison"
-KEPT: Final = bytes(60 * 1024)  # of an event that every node keeps
-LOG_BYTES_MAX: Final = 32 << 20  # then the older half of the log goes
+KEPT: Final = bytes(60 * 1024)  # payload of an event that every node retains
+LOG_BYTES_MAX: Final = 32 << 20  # at this size the older half of the log is dropped
 
 
 def poisoned(node: NodeProcess) -> None:
@@ -46,7 +46,7 @@ def _cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def cluster(_cluster: Cluster) -> Iterator[Cluster]:
-    """All three nodes, each of which may vote."""
+    """Yield the cluster once all three nodes may vote."""
     eventually(lambda: all(node.status()["ready"] for node in _cluster), START_S, "all nodes are ready")
     yield _cluster
     _cluster.check_logs()
@@ -92,7 +92,7 @@ def test_a_poisoned_cluster_serves_elects_restarts_and_takes_snapshots(cluster: 
 
 
 def fill_the_log(node: NodeProcess) -> None:
-    """Until its older half goes: who is away gets a snapshot, with the last event of each topic."""
+    """Publish until the log drops its older half. An absent node then needs a snapshot with the retained events."""
     with node.session("rawsocket", "msgpack") as publisher:
         requests = [
             publisher.start(PUBLISH, {"acknowledge": True, "retain": True}, f"kept.t{number % 10}", [KEPT])
@@ -103,7 +103,7 @@ def fill_the_log(node: NodeProcess) -> None:
 
 
 def works(callee: Session, caller: Session, number: int) -> None:
-    """An event goes one way, a call and its result both."""
+    """Check that an event, a call and its result arrive."""
     caller.subscribe(f"poisoned.topic{number}")
     callee.publish(f"poisoned.topic{number}", [number])
     assert caller.next(EVENT)[4] == [number]
@@ -112,11 +112,11 @@ def works(callee: Session, caller: Session, number: int) -> None:
     assert caller.answer(request)[3] == [number]
 
 
-# ---- strangers on the port for other nodes
+# ---- outsiders on the peer port
 
 
 class Hostile:
-    """Makes a file when it is unpickled."""
+    """Creates a file when it is unpickled."""
 
     def __init__(self, mark: Path) -> None:
         self.mark = mark
@@ -126,7 +126,7 @@ class Hostile:
 
 
 def hello() -> bytes:
-    """The first words of a node that nobody knows."""
+    """Return the first handshake message of an unknown node."""
     membership = Membership(
         cluster="test", name="d", voters=frozenset("abc"), configuration=bytes(32), address="", secret=b"guessed"
     )
@@ -136,7 +136,7 @@ def hello() -> bytes:
 
 
 def garbage(mark: Path) -> dict[str, list[bytes]]:
-    """What strangers say, each in the pieces in which it comes."""
+    """Return invalid inputs for the peer port by name, each as a list of chunks."""
     chance = random.Random(5)
     hostile = [pickle.dumps(Hostile(mark), protocol) for protocol in range(pickle.HIGHEST_PROTOCOL + 1)]
     framed_ones = {f"framed pickle {protocol}": [framed(each)] for protocol, each in enumerate(hostile)}
@@ -169,13 +169,13 @@ def test_garbage_on_the_peer_port_does_not_affect_clients(cluster: Cluster, tmp_
                     with suppress(ConnectionError):
                         for piece in said:
                             stranger.sendall(piece)
-                    works(callee, caller, number * 10 + nodes.index(name))  # while the stranger is there
+                    works(callee, caller, number * 10 + nodes.index(name))  # while the outsider is connected
             assert not mark.exists(), what
         assert {node.name: links_of(node) for node in cluster} == links, "no link was lost"
     assert all(node.status()["counters"]["links_refused"] >= 8 for node in cluster)
 
 
 def links_of(node: NodeProcess) -> int:
-    """How many links of the node have been lost."""
+    """Return the node's number of lost links."""
     losses: int = node.status()["counters"].get("link_losses", 0)
     return losses

@@ -16,14 +16,14 @@ import yaml
 from tests.support.nodes import START_S, client_settings, eventually
 from tests.support.ports import free_ports
 
-ALONE: Final = ("unshare", "--pid", "--fork", "--kill-child")  # for Linux this is what makes a process number 1
+ALONE: Final = ("unshare", "--pid", "--fork", "--kill-child")  # runs a process as PID 1 of a new namespace
 BIN: Final = Path(sys.executable).parent
 AGAIN_S: Final = 0.02
-ENDED_BY_SIGTERM: Final = 128 + signal.SIGTERM  # a node that had started would end with 0
+ENDED_BY_SIGTERM: Final = 128 + signal.SIGTERM  # a fully started node would exit with 0
 
 
 def why_impossible() -> str:
-    """What keeps this user from it; empty if nothing does."""
+    """Return the reason why this user cannot create a PID namespace, or an empty string."""
     try:
         tried = subprocess.run([*ALONE, "true"], capture_output=True, text=True, check=False)
     except OSError as error:
@@ -32,7 +32,7 @@ def why_impossible() -> str:
 
 
 def child_of(process: int) -> int | None:
-    """The first process that it has started."""
+    """Return the pid of the process's first child."""
     return next(iter(map(int, Path(f"/proc/{process}/task/{process}/children").read_text().split())), None)
 
 
@@ -49,7 +49,7 @@ def test_sigterm_stops_the_node_during_startup(tmp_path: Path, command: list[str
         node = eventually(lambda: child_of(outside.pid), START_S, "process 1")
         ends_at = time.monotonic() + START_S
         while outside.poll() is None and time.monotonic() < ends_at:
-            os.kill(node, signal.SIGTERM)  # in vain until it has a handler
+            os.kill(node, signal.SIGTERM)  # PID 1 ignores it until it installs a handler
             time.sleep(AGAIN_S)
         outside.kill()
     assert outside.returncode == ENDED_BY_SIGTERM

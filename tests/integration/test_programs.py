@@ -17,7 +17,7 @@ from websockets.sync.client import connect
 
 from tests.support.nodes import NodeProcess, client_settings, eventually, free_ports
 
-WITHIN_S = 30.0  # of a machine that does something else
+WITHIN_S = 30.0  # allows for a busy machine
 
 WSGI = """
 import os, signal
@@ -101,7 +101,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 def ask(node: NodeProcess, path: str, body: bytes | None = None) -> tuple[int, list[str], bytes | None]:
-    """Status, cookies and body of the answer; None for a body that breaks off."""
+    """Return the response's status, cookies and body. The body is None if it is truncated."""
     connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=WITHIN_S)
     try:
         headers = {"Host": "app.example", "X-Wampha-Connection": "https 1 1 1 1"}
@@ -139,7 +139,8 @@ def test_a_crashed_application_affects_only_its_path_and_restarts(node: NodeProc
     with node.session() as session:
         assert ask(node, "/die")[0] == 502
         assert ask(node, "/pages")[0] == 200
-        eventually(lambda: ask(node, "/")[0] == 201, WITHIN_S, "it was started again", node.log)  # each waits for that
+        # requests wait for the restart
+        eventually(lambda: ask(node, "/")[0] == 201, WITHIN_S, "it was started again", node.log)
         assert ask(node, "/half") == (200, [], None)
         session.call("wamp.session.count")
 

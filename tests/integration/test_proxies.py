@@ -53,14 +53,14 @@ listen requests
     http-reuse always
     server a 127.0.0.1:{} maxconn 1
 """
-NEAR: Final = "127.0.0.41"  # from which requests may publish
+NEAR: Final = "127.0.0.41"  # the address that may publish over HTTP
 AUTHENTICATOR: Final = "com.example.authenticate"
 CHALLENGE, AUTHENTICATE = 4, 5
-FAILURES_MAX: Final = 10  # from one address; fewer than there are devices at each node
+FAILURES_MAX: Final = 10  # per address; lower than the number of devices on each node
 
 
 def program(name: str) -> str:
-    """Debian's."""
+    """Return the path of the program from Debian's package."""
     found = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin")
     if found is None and os.environ.get("CI"):
         pytest.fail(f"CI must run {name}, but it is missing")
@@ -70,7 +70,7 @@ def program(name: str) -> str:
 
 
 def shown(title: str, changes: dict[str, str]) -> str:
-    """The example in a section of the page, at other addresses."""
+    """Return the example from a section of the guide, with replaced addresses."""
     found = re.search(rf"^## {title}\n.*?^```\w*\n(.*?)^```$", PAGE, flags=re.MULTILINE | re.DOTALL)
     assert found is not None
     text = found[1]
@@ -82,24 +82,24 @@ def shown(title: str, changes: dict[str, str]) -> str:
 
 @dataclass
 class Place:
-    """Three nodes, each with three listeners behind proxies, and the ports of these."""
+    """Three nodes, each with three listeners behind proxies, and the proxies' ports."""
 
     cluster: Cluster
-    nginx: int  # port of HTTPS
+    nginx: int  # HTTPS port
     haproxy: int
     haproxy_tls: int  # passes TLS through to the nodes
-    haproxy_http: int  # sends all requests to node a by one connection
-    forwarded: dict[str, int]  # port of node a, b and c for nginx
-    told: dict[str, int]  # for HAProxy
+    haproxy_http: int  # sends all requests to node a over one connection
+    forwarded: dict[str, int]  # ports of nodes a, b and c for nginx
+    told: dict[str, int]  # their ports for HAProxy
 
 
 def to_loopback(nodes: dict[str, int]) -> dict[str, str]:
-    """What to write for the page's addresses of nodes."""
+    """Return replacements for the node addresses in the guide."""
     return {f"10.1.0.1{number}:8080": f"127.0.0.1:{port}" for number, port in enumerate(nodes.values())}
 
 
 def listeners(port: int, forwarded: int, told: int, encrypted: int) -> list[dict[str, Any]]:
-    """Of one node: for tests, for nginx, and two for HAProxy."""
+    """Return a node's listeners: one for tests, one for nginx and two for HAProxy."""
     ticket = {"principals": {"joe": {"ticket": "right", "role": ALL_RIGHTS["name"]}}}
     proxies = {"addresses": ["127.0.0.1"], "header": "proxy-protocol"}
     anonymous = {"anonymous": {"role": ALL_RIGHTS["name"]}}
@@ -133,7 +133,7 @@ def listeners(port: int, forwarded: int, told: int, encrypted: int) -> list[dict
 
 
 def of_nginx(place: Place, folder: Path) -> str:
-    """Its whole configuration."""
+    """Return the complete nginx configuration."""
     own = {"listen 443": f"listen 127.0.0.1:{place.nginx}", "/srv/app": str(folder)}
     keys = {"/etc/ssl/app.pem": f"{folder}/proxy.pem", "/etc/ssl/app.key": f"{folder}/proxy.key"}
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
@@ -146,7 +146,7 @@ def of_nginx(place: Place, folder: Path) -> str:
 
 
 def of_haproxy(port: int, nodes: dict[str, int]) -> str:
-    """The example for these ports of nodes, which have no monitoring port here: that they serve is known."""
+    """Return the HAProxy example for these node ports. Omit health checks: the nodes have no monitoring port."""
     own = {"listen wampha": f"listen at-{port}", "bind :8080": f"bind 127.0.0.1:{port}"}
     return shown(
         "HAProxy", {**own, "option httpchk GET /readyz": "", "check port 9180 inter 1s": "", **to_loopback(nodes)}
@@ -189,7 +189,7 @@ def answers(port: int) -> bool:
 
 
 def line(port: int, address: str, *, tls: bool = False) -> socket.socket:
-    """A connection from this address."""
+    """Return a connection from this address."""
     made = socket.create_connection(("127.0.0.1", port), WAIT_S, (address, 0))
     if not tls:
         return made
@@ -199,7 +199,7 @@ def line(port: int, address: str, *, tls: bool = False) -> socket.socket:
 
 
 def log_in(connection: Connection, authid: str, ticket: str, meanwhile: Callable[[], None] = lambda: None) -> list[Any]:
-    """The last message of a login by ticket."""
+    """Log in with a ticket and return the router's last message."""
     connection.send([HELLO, "realm1", {"roles": ROLES, "authmethods": ["ticket"], "authid": authid}])
     assert connection.receive()[0] == CHALLENGE
     connection.send([AUTHENTICATE, ticket, {}])
@@ -230,7 +230,7 @@ def test_behind_haproxy_each_client_has_its_own_address(place: Place) -> None:
 
 
 class Page(WebSocketConnection):
-    """A browser's, with headers that it forges."""
+    """A browser connection with forged headers."""
 
     head = ""
 
@@ -310,6 +310,7 @@ def test_only_trusted_proxies_may_send_client_details_and_they_must(place: Place
 def test_a_hundred_failing_devices_lock_out_no_other_client(place: Place) -> None:
     for device in range(1, 101):
         with connect(0, "rawsocket", connected=line(place.haproxy, f"127.0.1.{device}")) as connection:
-            assert log_in(connection, f"device{device}", "old")[0] == ABORT  # heard: not sent away to try later
+            # the ticket was checked, so the login was not throttled
+            assert log_in(connection, f"device{device}", "old")[0] == ABORT
         with connect(0, "rawsocket", connected=line(place.haproxy, "127.0.0.5")) as connection:
             assert log_in(connection, "joe", "right")[0] == WELCOME

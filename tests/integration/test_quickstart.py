@@ -132,7 +132,7 @@ def test_the_clients_of_the_quickstart_fail_over(fresh_cluster, tmp_path: Path) 
             outputs = backend.read_text(), javascript.read_text(), page.value("document.body.innerText")
             return all("event: after the kill" in output for output in outputs)
 
-        next_total = caller.read_text().count("total:") + 2  # one result may have been on its way
+        next_total = caller.read_text().count("total:") + 2  # one result may have been in flight
         eventually(all_clients_get_an_event, LIMIT_S, "all clients fail over", backend.read_text)
         says(caller, f"total: {next_total}")
 

@@ -40,7 +40,7 @@ from wampha import __version__
 ROAMING: Final = Path(__file__).parent / "clients" / "autobahn_python_roaming.py"
 CLIENTS: Final = 4
 SETTLE_S: Final = 1.0  # load between two steps
-TOLD_S: Final = 2.0  # nodes of the first release know a session of another one after 50 ms; later ones ask
+TOLD_S: Final = 2.0  # first-release nodes learn of remote sessions after 50 ms; later ones ask
 PRINCIPALS: Final[dict[str, Any]] = {
     "ticket": {"principals": {"joe": {"ticket": "joe's ticket", "role": "anonymous"}}},
     "wampcra": {"users": {"eva": {"secret": "eva's secret", "role": "anonymous"}}},
@@ -49,7 +49,7 @@ PRINCIPALS: Final[dict[str, Any]] = {
 
 @dataclass
 class Roaming:
-    """What a client of the other process has seen, in the form of `rolling_restart.py`."""
+    """The observations of a client in the other process, in the format of `rolling_restart.py`."""
 
     lives: list[Life] = field(default_factory=list)
     gaps_s: list[float] = field(default_factory=list)
@@ -57,13 +57,13 @@ class Roaming:
     failed_s: tuple[float, ...] = ()
 
     def add(self, life: Life) -> None:
-        """One more session."""
+        """Record a session."""
         self.gaps_s.append(life.began - self.lives[-1].ended if self.lives else 0.0)
         self.lives.append(life)
 
 
 class Mixed(Outcome):
-    """The first release says GOODBYE when it stops, later ones need not."""
+    """The outcome for mixed releases. The first release sends GOODBYE when it stops; later ones need not."""
 
     def _interrupted(self, life: Life) -> Iterator[str]:
         stops = (stop for stop in self.stops if stop.node == life.node)
@@ -73,7 +73,7 @@ class Mixed(Outcome):
 
 @contextmanager
 def roaming(cluster: Cluster) -> Iterator[list[Roaming]]:
-    """Clients that work until the end of the block; then what they saw is there."""
+    """Run clients during the `with` block. Their observations are available afterwards."""
     crowd, names = [Roaming() for _ in range(CLIENTS)], {str(node.port): node.name for node in cluster}
     command = [sys.executable, str(ROAMING), str(CLIENTS), *names]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
@@ -92,15 +92,15 @@ def roaming(cluster: Cluster) -> Iterator[list[Roaming]]:
 
 
 class Watch:
-    """Looks after each restart whether nodes still give one another what they owe."""
+    """Checks the guarantees between nodes after each restart."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self.versions: Final = dict.fromkeys("abc", FIRST)  # that each node should run
+        self.versions: Final = dict.fromkeys("abc", FIRST)  # the version that each node should run
         self._cluster: Final = cluster
         self._stage = 0
 
     def look(self) -> None:
-        """A session at each node, and everything from each to each."""
+        """Open a session on each node, and check all interactions between each pair."""
         self._stage += 1
         with ExitStack() as stack:
             sessions = {
@@ -139,7 +139,7 @@ class Watch:
                     assert session.answer(call)[3:] == [[other]]
 
     def _payloads(self, sessions: dict[str, Session]) -> None:
-        """Maps with integer keys: the first release takes them from nobody, and cannot translate them."""
+        """Check maps with integer keys, which the first release neither accepts nor translates."""
         with ExitStack() as stack:
             browsers = {node.name: stack.enter_context(node.session(realm=META_REALM)) for node in self._cluster}
             for session in (*sessions.values(), *browsers.values()):
@@ -172,7 +172,7 @@ class Watch:
             assert guest.next(GOODBYE)[2] == "test.enough"
 
     def _kept(self, sessions: dict[str, Session]) -> None:
-        """What was acknowledged under an earlier mixture is there."""
+        """Check that events acknowledged under an earlier mix of releases are still stored."""
         sessions["abc"[self._stage % 3]].publish("history.stages", [self._stage], retain=True, exclude_me=False)
         for name, session in sessions.items():
             subscription = session.subscribe("history.stages", get_retained=True)
@@ -182,9 +182,9 @@ class Watch:
 
 
 def converse_between(older: NodeProcess, newer: NodeProcess) -> None:
-    """What Autobahn|Python's users do, by a session at each of two nodes; half of it when there are two older ones."""
+    """Run the Autobahn|Python exchanges between two nodes. Run only half of them while two nodes are older."""
     script = META[0][1]
-    farewells = ["wamp.close.normal", "wamp.close.goodbye_and_out"]  # the first release answered each by the latter
+    farewells = ["wamp.close.normal", "wamp.close.goodbye_and_out"]  # the first release always answered with the latter
     if newer.name == "a":
         expected = {**EXPECTED, "left": farewells}
         assert converse(AUTOBAHN_PYTHON, "websocket", "cbor", newer.port, older.port) == expected
@@ -208,7 +208,7 @@ def test_a_cluster_of_the_first_release_is_upgraded_and_rolled_back(
     watch.look()
     with roaming(cluster) as crowd:
         for version, folder in ((__version__, None), (FIRST, code)):
-            use_code(cluster, folder)  # from the next start on
+            use_code(cluster, folder)  # takes effect at the next start
             for node in cluster:
                 time.sleep(SETTLE_S)
                 stops.append(restart(node))

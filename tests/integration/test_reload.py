@@ -47,7 +47,7 @@ Edit = Callable[[dict[str, Any]], None]
 
 
 class Nodes:
-    """A cluster whose listeners let guests in at a second port, and joe by a ticket."""
+    """A cluster whose nodes have a second listener that admits guests, and joe with a ticket."""
 
     def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder)
@@ -68,7 +68,7 @@ class Nodes:
         return Session(self.guests[name])
 
     def ticket(self, name: str, ticket: str) -> list[Any]:
-        """What joe is answered who says this ticket."""
+        """Log in as joe with this ticket, and return the router's reply."""
         with connect(self.guests[name]) as connection:
             connection.send([HELLO, "realm1", {"roles": ROLES, "authmethods": ["ticket"], "authid": "joe"}])
             assert connection.receive()[0] == CHALLENGE
@@ -76,7 +76,7 @@ class Nodes:
             return connection.receive()
 
     def proved(self, connection: Connection, authid: str, ticket: str, **details: Any) -> dict[str, Any]:
-        """WELCOME.Details of who comes by this ticket."""
+        """Log in with this ticket, and return the session id and WELCOME details."""
         details = {"roles": ROLES, "authmethods": ["ticket"], "authid": authid, **details}
         connection.send([HELLO, "realm1", details])
         assert connection.receive()[0] == CHALLENGE
@@ -86,7 +86,7 @@ class Nodes:
         return {"session": session, **welcome}
 
     def edit(self, edit: Edit, names: str = "abc") -> None:
-        """Change the files of these nodes and have them read."""
+        """Change the configuration files of these nodes and reload them."""
         for name in names:
             node = self.cluster[name]
             edit(node.settings)
@@ -107,7 +107,7 @@ def ticket_of(ticket: str) -> dict[str, str]:
 
 
 def heard(node: NodeProcess) -> int:
-    """How often the node has said that it has read its file."""
+    """Return the number of reloads in the node's log, including failed ones."""
     return node.log().count("reloaded the configuration") + node.log().count(
         "reload failed, keeping the old configuration"
     )
@@ -130,7 +130,7 @@ def nodes(shared: Nodes) -> Iterator[Nodes]:
 
 
 class Traffic:
-    """Bystanders on every node: one calls without a pause, one publishes, the others answer and listen."""
+    """Bystanders on every node: one calls continuously, one publishes, and the others answer and listen."""
 
     def __init__(self, cluster: Cluster, stack: ExitStack) -> None:
         self.callee = stack.enter_context(cluster["c"].session())
@@ -171,7 +171,7 @@ class Traffic:
             self.sent += 1
 
     def check(self) -> None:
-        """Nobody has missed anything, and everybody is still there."""
+        """Check that no client has missed a message or lost its session."""
         assert self.answered > 50 and self.sent > 50
         for listener in self.listeners:
             assert [listener.next(EVENT)[4] for _ in range(self.sent)] == [[number] for number in range(self.sent)]
@@ -181,7 +181,7 @@ class Traffic:
 
 
 def change(settings: dict[str, Any]) -> None:
-    """The guests may do less, joe has another ticket, one realm goes, another comes."""
+    """Restrict the guests, change joe's ticket, remove one realm and add another."""
     realms = settings["realms"]
     realms[0]["roles"][1]["permissions"] = PLAIN
     realms[:] = [realm for realm in realms if realm["name"] != "short"] + [{"name": "fresh", "roles": [ALL_RIGHTS]}]
@@ -237,7 +237,7 @@ def test_realms_roles_principals_and_limits_reload_without_disturbing_traffic(no
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
 def test_a_removed_principal_is_disconnected_on_every_node_and_cannot_rejoin(nodes: Nodes, transport: str) -> None:
-    """Whether the ticket is another one or the principal has gone; by its session, its token or its cookie."""
+    """Covers a changed ticket and a removed principal, each for a session, a resume token and a cookie."""
     cluster, ticket = nodes.cluster, "second" if transport == TRANSPORTS[0] else "third"
     with ExitStack() as stack:
         guests = [stack.enter_context(nodes.guest(name)) for name in "abc"]
@@ -266,7 +266,7 @@ def test_a_removed_principal_is_disconnected_on_every_node_and_cannot_rejoin(nod
             code, details, reason = connection.receive()
             assert (code, reason) == (GOODBYE, "wamp.error.no_such_principal")
             assert "the configuration has changed" in details["message"]
-        for name, count in {"a": 3, "b": 1, "c": 1}.items():  # nobody is sent away who still is somebody
+        for name, count in {"a": 3, "b": 1, "c": 1}.items():  # principals that remain valid stay connected
             assert cluster[name].log().count("expelled") == expelled[name] + count
             assert re.search(r"audit.*expelled .*authid='joe'.*no_such_principal", cluster[name].log())
             assert nodes.ticket(name, ticket)[2] == "wamp.error.authentication_failed"
@@ -282,7 +282,7 @@ def test_a_removed_principal_is_disconnected_on_every_node_and_cannot_rejoin(nod
 
 
 def by_cookie(port: int, cookie: str | None, methods: list[str]) -> str:
-    """The method by which a browser with this cookie is let in."""
+    """Return the method that admits a browser with this cookie."""
     with Browser(port, cookie) as browser:
         browser.send([HELLO, "realm1", {"roles": ROLES, "authmethods": methods}])
         method: str = browser.receive()[2]["authmethod"]
@@ -389,7 +389,7 @@ def test_all_nodes_report_a_differing_configuration_until_they_agree(nodes: Node
 
 
 def test_a_voter_restarted_at_a_new_address_is_found_and_nothing_is_lost(nodes: Nodes) -> None:
-    """Its machine was replaced. The others have to dial it, since its name is the smallest."""
+    """The voter's machine was replaced. The others must dial it, because its name sorts first."""
     cluster = nodes.cluster
     with cluster["b"].session() as publisher:
         publisher.publish("com.kept", ["still there"], retain=True)

@@ -10,10 +10,9 @@ from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
 from tests.support.wampclient import EVENT
 
 
-@pytest.mark.alone  # a node stands still for nearly as long as it may
+@pytest.mark.alone  # a node is paused for nearly the longest tolerated time
 def test_a_node_accepts_clients_once_it_reaches_every_member(fresh_cluster: Callable[[], Cluster]) -> None:
-    # P2: an acknowledged subscriber, here of a node that stands still for a moment, misses nothing from the first
-    # client of a node that has just been restarted.
+    # P2: an acknowledged subscriber on a briefly paused node misses no event from the first client of a restarted node.
     cluster = fresh_cluster()
     slow = cluster.observer("observer")
     cluster.start()
@@ -35,8 +34,9 @@ def test_a_node_accepts_clients_once_it_reaches_every_member(fresh_cluster: Call
 
 @pytest.mark.parametrize("more", [{}, {"data_dir": "data"}], ids=["forgets", "remembers"])
 def test_a_standalone_node_never_reuses_an_id(fresh_node: Callable[..., NodeProcess], more: dict[str, str]) -> None:
-    # Autobahn's session objects outlive connections, as those that ApplicationRunner gets instead of a class. They end
-    # over the id of a registration that they have already, and give events to the handlers of the id's former topic.
+    # Autobahn's session objects can outlive connections, for example when ApplicationRunner gets an object instead of a
+    # class. A reused registration id ends such a session. A reused subscription id sends events to the old topic's
+    # handlers.
     node = fresh_node(node={"name": "node", **more})
     ids: list[int] = []
     for _ in range(2):

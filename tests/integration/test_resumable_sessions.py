@@ -37,17 +37,17 @@ EVENTS: Final = 300
 
 
 def fresh(kind: str) -> str:
-    """A URI that no other test uses."""
+    """Return a URI that no other test uses."""
     return f"test.{kind}.n{uuid.uuid4().hex}"
 
 
 def joined(port: int, transport: str = "websocket", serializer: str = "json") -> Session:
-    """A session that can be resumed."""
+    """Open a resumable session."""
     return Session(port, transport, serializer, RESUMABLE_REALM, details={"resumable": True})
 
 
 def back(port: int, session: Session, transport: str = "websocket", serializer: str = "json") -> Session:
-    """The same session over a new connection."""
+    """Resume the session over a new connection."""
     details = {"resumable": True, "resume-session": session.id, "resume-token": session.welcome["resume_token"]}
     resumed = Session(port, transport, serializer, RESUMABLE_REALM, details=details, after=session.requests)
     assert (resumed.id, resumed.welcome["resumed"]) == (session.id, True)
@@ -55,7 +55,7 @@ def back(port: int, session: Session, transport: str = "websocket", serializer: 
 
 
 def plain(port: int) -> Session:
-    """A session in the same realm that cannot be resumed."""
+    """Open a non-resumable session in the same realm."""
     return Session(port, "rawsocket", "msgpack", RESUMABLE_REALM)
 
 
@@ -66,7 +66,7 @@ def publish_many(publisher: Session, topic: str, first: int, count: int) -> None
 
 
 def events(session: Session, count: int) -> list[int]:
-    """The numbers of the next events."""
+    """Return the numbers of the next events."""
     return [session.next(EVENT)[4][0] for _ in range(count)]
 
 
@@ -80,7 +80,7 @@ def test_resumed_on_one_node_with_nothing_lost_twice_or_out_of_order(
         publish_many(publisher, topic, 0, EVENTS)
         assert events(session, EVENTS) == list(range(EVENTS))
         session.close()
-        publish_many(publisher, topic, EVENTS, EVENTS)  # some may go to the connection that is gone
+        publish_many(publisher, topic, EVENTS, EVENTS)  # some may go to the dead connection
         publisher.synchronize()
         publish_many(publisher, topic, 2 * EVENTS, EVENTS)
         with back(router.port, session, transport, serializer) as again:
@@ -125,7 +125,7 @@ def test_calls_and_registrations_continue_on_one_node(router: Router) -> None:
             callee.synchronize()
             with back(router.port, caller) as caller:  # noqa: PLW2901
                 seen = caller.welcome["x_gap"]
-                if seen["replayed"]:  # else the result went to the connection that was gone
+                if seen["replayed"]:  # otherwise the result went to the dead connection
                     assert caller.answer(first)[3:] == [[10]]
                 second = caller.start(CALL, {}, procedure, [2])
                 assert callee.answer_invocation()[4] == [2]
@@ -157,7 +157,7 @@ def test_tokens_are_refused_on_one_node_when_wrong_used_or_late(router: Router) 
 
 
 def refused(port: int, session: int, token: str) -> None:
-    """The router sends ABORT."""
+    """Check that the router answers an attempt to resume with ABORT."""
     details = {"resume-session": session, "resume-token": token}
     with pytest.raises(ConnectionEndedError, match=r"wamp\.error\.no_such_session"):
         Session(port, "websocket", "json", RESUMABLE_REALM, details=details)
@@ -194,7 +194,7 @@ def test_autobahn_resumes_across_nodes(cluster: Cluster, transport: str, seriali
 def test_resumed_across_nodes_under_load_with_nothing_lost_twice_or_out_of_order(
     cluster: Cluster, publisher_at: str
 ) -> None:
-    """Events come all the time while the session goes round the nodes."""
+    """Events keep arriving while the session moves from node to node."""
     topic = fresh("topic")
     session = joined(cluster["a"].port)
     subscription = session.subscribe(topic)
@@ -211,7 +211,7 @@ def test_resumed_across_nodes_under_load_with_nothing_lost_twice_or_out_of_order
     assert len(set(got)) == len(got)
     assert got == sorted(got)
     assert got[-1] == publishing.published - 1
-    # What is missing was sent to a connection that was closed: a few at each change.
+    # Missing events went to a closed connection: a few at each move.
     assert len(got) > publishing.published * 0.8
     session.unsubscribe(subscription)
     session.leave()
@@ -251,7 +251,7 @@ def test_tokens_are_refused_across_nodes_when_wrong_used_or_late(cluster: Cluste
 
 
 def test_a_session_loses_nothing_when_its_node_stops(fresh_cluster: Callable[[], Cluster]) -> None:
-    """Rolling restart: the client reads to the end of its connection, and goes on at another node."""
+    """In a rolling restart, the client reads its connection to the end and resumes on another node."""
     cluster = fresh_cluster().start()
     topic, procedure = fresh("topic"), fresh("procedure")
     session = joined(cluster["a"].port)
@@ -285,7 +285,7 @@ def test_a_session_resumes_after_its_node_died_and_learns_what_was_lost(
     session.subscribe(topic)
     session.register(procedure)
     with plain(cluster["a"].port) as witness:
-        time.sleep(0.2)  # the cluster knows of the session and its token
+        time.sleep(0.2)  # let the cluster learn the session and its token
         left, came = witness.subscribe("wamp.session.on_leave"), witness.subscribe("wamp.session.on_join")
         cluster["c"].kill()
         session.close()
@@ -332,7 +332,7 @@ def test_migration_publishes_no_meta_event_and_a_detached_session_can_be_killed(
 
 
 def meta_events(session: Session) -> list[list[Any]]:
-    """All events that come within half a second."""
+    """Return all events that arrive within half a second."""
     got = []
     with contextlib.suppress(TimeoutError):
         while True:
@@ -341,7 +341,7 @@ def meta_events(session: Session) -> list[list[Any]]:
 
 
 def flat(args: list[Any]) -> list[Any]:
-    """What stands in the arguments of a meta event."""
+    """Return the values in a meta event's arguments as a flat list."""
     return [value for arg in args for value in (arg.values() if isinstance(arg, dict) else [arg]) if value != {}]
 
 
@@ -360,16 +360,16 @@ def test_of_many_that_resume_at_once_across_nodes_exactly_one_wins(cluster: Clus
 
 
 def attempt(port: int, session: Session) -> Session | None:
-    """A try to resume the session."""
+    """Try to resume the session. Return None if the node refuses."""
     try:
         return back(port, session)
-    except ConnectionEndedError as ended:  # a node that does not serve at this moment says nothing
+    except ConnectionEndedError as ended:  # a node that is not serving closes without a reason
         assert re.search(r"wamp\.error\.(no_such_session|unavailable)|reason ''", str(ended)), ended
         return None
 
 
 class Publishing:
-    """Publishes numbers all the time."""
+    """Publishes numbers continuously."""
 
     def __init__(self, port: int, topic: str) -> None:
         self.published = 0
@@ -387,7 +387,7 @@ class Publishing:
         self._session.close()
 
     def stop(self) -> None:
-        """Publish no more; what was published has been accepted."""
+        """Stop publishing. The router has accepted all events when this returns."""
         self._going = False
         self._thread.join()
 
@@ -399,7 +399,7 @@ class Publishing:
 
 
 def inbox(session: Session, seconds: float) -> list[int]:
-    """The numbers of the events that come within that time."""
+    """Return the numbers of the events that arrive within `seconds`."""
     got: list[int] = []
     deadline = time.monotonic() + seconds
     with contextlib.suppress(TimeoutError):
@@ -409,7 +409,7 @@ def inbox(session: Session, seconds: float) -> list[int]:
 
 
 def rest(session: Session) -> list[int]:
-    """The numbers of all events that still come, until none has come for half a second."""
+    """Return the numbers of all remaining events, until none arrives for half a second."""
     got: list[int] = []
     with contextlib.suppress(TimeoutError):
         while True:
@@ -418,7 +418,7 @@ def rest(session: Session) -> list[int]:
 
 
 def serve(callee: Session, caller: Session, requests: list[int]) -> list[int]:
-    """Answer what was called; what came of each request, less those that were refused as not sent."""
+    """Answer the invocations and return the results, except for calls that were refused as unsent."""
     results = []
     pending = list(requests)
     while pending:
@@ -454,7 +454,7 @@ def test_a_procedure_is_released_if_its_callee_does_not_resume(router: Router) -
 
 
 def registered(session: Session, procedure: str) -> bool:
-    """Whether the procedure was free."""
+    """Try to register the procedure. Return True on success."""
     try:
         session.register(procedure)
     except AnsweredError as error:

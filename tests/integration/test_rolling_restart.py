@@ -13,7 +13,7 @@ from wampha import __version__
 from wampha.cluster.handshake import VERSIONS, Refusal
 
 ROOT = Path(__file__).parents[2]
-COMPILED = shutil.ignore_patterns("__pycache__", "dropin.cache*")  # others may write it meanwhile
+COMPILED = shutil.ignore_patterns("__pycache__", "dropin.cache*")  # other processes may be writing these
 
 
 def test_all_nodes_are_restarted_in_turn_and_nothing_acknowledged_is_lost(
@@ -41,7 +41,7 @@ def agents(cluster: Cluster) -> set[str]:
 
 
 def another_release(folder: Path, version: str, speaks: tuple[int, int]) -> Path:
-    """The code that is here, as a release of that number whose nodes speak these versions of the protocol of links."""
+    """Copy the current code as a release with this version, which speaks these versions of the link protocol."""
     for package in ("wampha", "twisted"):
         shutil.copytree(ROOT / package, folder / package, ignore=COMPILED)
     for module, name, value in (("__init__", "__version__", repr(version)), ("cluster/handshake", "VERSIONS", speaks)):

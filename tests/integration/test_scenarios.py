@@ -57,7 +57,7 @@ def test_ctrl_c_stops_everything_and_keeps_the_results(tmp_path: Path) -> None:
 def test_a_router_crash_during_a_run_gives_no_result(tmp_path: Path) -> None:
     setup = Setup(SHORT, 1, tmp_path, Wampha(Path(sys.executable)), [])
     with setup.started(setup.wampha.launch(setup.folder("wampha"))) as node:
-        assert setup.program.exists()  # or it would be built meanwhile
+        assert setup.program.exists()  # otherwise it would be built during the test
         killer = threading.Timer(0.5, node.signal, [signal.SIGKILL])
         killer.start()
         with pytest.raises(BenchError, match=r"closed a connection|has ended|cannot connect"):
@@ -75,4 +75,4 @@ def test_the_load_generator_works_with_other_brokers(tmp_path: Path, broker: Rou
         for size in (16, 70_000):
             reading = setup.drive("pubsub", [node], {"receivers": 3, "payload": size, "seconds": 0.2, "window": 8})
             assert reading.operations >= 3
-        assert setup.drive("join", [node], {"sessions": 50}).sessions == 100  # with 50 before them
+        assert setup.drive("join", [node], {"sessions": 50}).sessions == 100  # includes 50 earlier sessions

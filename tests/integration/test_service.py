@@ -18,7 +18,7 @@ WATCHDOG_S: Final = 0.6
 
 
 class Manager:
-    """What systemd would hear."""
+    """Receives notifications in place of systemd."""
 
     def __init__(self, address: Path) -> None:
         self.socket: Final = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -26,7 +26,7 @@ class Manager:
         self.socket.settimeout(20)
 
     def next(self, key: str) -> str:
-        """Wait for a message with this line; give the whole message."""
+        """Wait for a message with this line, and return the whole message."""
         deadline = time.monotonic() + 20
         while time.monotonic() < deadline:
             message = self.socket.recv(4096).decode()
@@ -37,7 +37,7 @@ class Manager:
 
 @pytest.fixture
 def watched(tmp_path: Path) -> Iterator[tuple[NodeProcess, Manager]]:
-    """A node that a manager has started."""
+    """Yield a node that was started as if by a service manager."""
     manager = Manager(tmp_path / "notify")
     (port,) = free_ports(1)
     node = NodeProcess(tmp_path, "node", port, client_settings(port))
@@ -54,7 +54,7 @@ def watched(tmp_path: Path) -> Iterator[tuple[NodeProcess, Manager]]:
 def test_the_service_manager_is_notified_of_each_state_change(watched: tuple[NodeProcess, Manager]) -> None:
     node, manager = watched
     assert "READY=1" in manager.next("READY")
-    node.session().leave()  # at once: ready means that clients are served
+    node.session().leave()  # no wait: ready means that clients are served
     for _ in range(3):
         began = time.monotonic()
         manager.next("WATCHDOG")
@@ -75,7 +75,7 @@ def test_a_blocked_node_does_not_feed_the_watchdog(watched: tuple[NodeProcess, M
     node.pause()
     manager.socket.settimeout(2 * WATCHDOG_S)
     with pytest.raises(TimeoutError):
-        while True:  # what was on its way
+        while True:  # discard messages that were in flight
             manager.socket.recv(4096)
     node.resume()
     manager.next("WATCHDOG")

@@ -24,7 +24,7 @@ Trio = tuple[Session, Session, Session]
 
 @pytest.fixture(params=WAYS, ids="-to-".join)
 def trio(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Callable[..., Trio]]:
-    """Makes one who asks, one whom it is about, and another one at the home of that one."""
+    """Yield a factory for a querying session, a queried session, and a third one on the queried session's node."""
     first, second = request.param
     with ExitStack() as stack:
 
@@ -40,13 +40,13 @@ def trio(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Callable[
 
 
 def known(asker: Session, session: Session) -> dict[str, Any]:
-    """What is told of a session, though its node may not have reported it."""
+    """Return a session's details, even if its node has not reported it yet."""
     ((details,),) = asker.call("wamp.session.get", [session.id])
     return dict(details)
 
 
 def events_of(watcher: Session, session: Session, number: int) -> list[list[Any]]:
-    """The next events about a session: the last component of their topic, and their other arguments."""
+    """Return the arguments of the next events about a session."""
     found: list[list[Any]] = []
     while len(found) < number:
         args = watcher.next(EVENT)[4]
@@ -57,7 +57,7 @@ def events_of(watcher: Session, session: Session, number: int) -> list[list[Any]
 
 
 def silence(watcher: Session, session: Session) -> None:
-    """Nothing more is told of a session."""
+    """Check that no more events about the session arrive."""
     watcher.synchronize()
     assert not [each for each in watcher.inbox if session.id in each[4] or session.id == each[4][0]]
 
@@ -137,7 +137,7 @@ def test_a_killed_session_gets_goodbye_and_answers_no_calls(trio: Callable[..., 
     assert refused(other, procedure) == "wamp.error.no_such_procedure"
     assert subject.next(GOODBYE) == [GOODBYE, {"message": "Enough."}, "test.reason"]
     with pytest.raises(TimeoutError):
-        subject.next(EVENT, 0.5)  # it is its turn to close
+        subject.next(EVENT, 0.5)  # the router waits for the client to close
     assert events_of(asker, subject, 1) == [[subject.id, subject.welcome["authid"], "anonymous"]]
     asker.unsubscribe(watched)
     assert refused(asker, "wamp.session.kill", subject.id) == "wamp.error.no_such_session"
@@ -160,7 +160,7 @@ def test_sessions_are_killed_by_authid_and_a_reason_must_be_a_uri(trio: Callable
 
 
 def test_a_killed_client_that_stays_connected_is_disconnected(trio: Callable[..., Trio]) -> None:
-    asker, subject, _ = trio(1)  # over WebSocket, whose close it never answers
+    asker, subject, _ = trio(1)  # a WebSocket client that never answers the close frame
     assert subject.connection.transport == "websocket"
     known(asker, subject)
     asker.call("wamp.session.kill", [subject.id])

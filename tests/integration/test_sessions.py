@@ -53,7 +53,7 @@ def test_goodbye_is_answered_and_hello_may_follow(router: Router, transport: str
         session.connection.send_many([[GOODBYE, {}, "wamp.close.close_realm"], [UNSUBSCRIBE, 2, subscription]])
         assert session.next(GOODBYE)[2] == "wamp.close.goodbye_and_out"
         session.connection.send([HELLO, "realm1", {"roles": ROLES}])
-        code, again, _ = session.connection.receive()  # and no answer to what came in between
+        code, again, _ = session.connection.receive()  # the messages in between get no answer
         assert code == WELCOME and again != session.id
         session.requests = 0
         session.subscribe("test.topic")

@@ -33,19 +33,20 @@ from tests.support.wampclient import (
 _fresh: Final[Iterator[int]] = count()
 KINDS: Final = [("websocket", "json"), ("rawsocket", "msgpack"), ("websocket", "cbor")]
 ROLES: Final = {role: {"features": {**FEATURES, "call_reroute": True}} for role in ("caller", "callee")}
-WAYS: Final = {"one-node": ("a", "a"), "a-to-b": ("a", "bc"), "c-to-a": ("c", "ab")}  # caller's home, callees' homes
+# node of the caller, nodes of the callees
+WAYS: Final = {"one-node": ("a", "a"), "a-to-b": ("a", "bc"), "c-to-a": ("c", "ab")}
 
 Make = Callable[..., list[Session]]
 
 
 def fresh() -> str:
-    """A URI that no other test uses."""
+    """Return a URI that no other test uses."""
     return f"shared.n{next(_fresh)}"
 
 
 @pytest.fixture(params=WAYS)
 def make(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Make]:
-    """Makes a caller and so many callees, with transports and serializers that change."""
+    """Yield a factory for a caller and several callees, with varying transports and serializers."""
     home, homes = WAYS[request.param]
     with ExitStack() as stack:
 
@@ -251,7 +252,7 @@ def test_calls_to_a_callee_on_a_killed_node(fresh_cluster: Callable[[], Cluster]
             with pytest.raises(AnsweredError) as ended:
                 caller.answer(request)
             assert (ended.value.uri, ended.value.message[6]) == ("wamp.error.canceled", {"outcome": "unknown"})
-        request = caller.start(CALL, {}, "p", ["next"])  # though the dead one may still stand in the table
+        request = caller.start(CALL, {}, "p", ["next"])  # the dead callee may still be in the table
         assert second.answer_invocation()[4] == ["next"]
         assert caller.answer(request)[3] == ["next"]
 
@@ -259,7 +260,7 @@ def test_calls_to_a_callee_on_a_killed_node(fresh_cluster: Callable[[], Cluster]
 # ---- fairness, with real processes
 
 CALLS: Final = 10_000
-WINDOW: Final = 25  # calls of one caller at once
+WINDOW: Final = 25  # concurrent calls per caller
 
 
 def test_round_robin_of_10000_calls_from_all_nodes_gives_each_of_five_callees_2000(cluster: Cluster) -> None:

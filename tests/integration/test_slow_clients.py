@@ -17,8 +17,8 @@ from tests.support.wampclient import CALL, EVENT, TRANSPORTS, AnsweredError, Ses
 
 pytestmark = pytest.mark.alone
 SLOW: Final = 200
-ROUNDS: Final = 120  # of 8 KiB for each slow client: 190 MiB in all
-SLACK_BYTES: Final = 24 * MIB  # what the allocator does not give back, and the sessions themselves
+ROUNDS: Final = 120  # 8 KiB per round for each slow client: 190 MiB in total
+SLACK_BYTES: Final = 24 * MIB  # memory that the allocator keeps, plus the sessions themselves
 
 
 @pytest.mark.parametrize("policy", POLICIES)
@@ -70,21 +70,21 @@ def test_subscribers_are_notified_of_a_slow_session() -> None:
 # ---- clients that vanish
 
 
-# Their systems answer here, as for who is busy; how a real loss is noticed: `tests/chaos/test_faults.py`.
+# Here the clients' TCP stacks still answer, as for busy clients. `tests/chaos/test_faults.py` tests a real loss.
 SILENT: Final[dict[str, Any]] = {"ping_interval_s": 1.0, "ping_timeout_s": 1.0, "busy_timeout_s": 0.0}
 
 
 @pytest.fixture
 def impatient() -> Iterator[NodeProcess]:
-    """A node that pings after a second, and cuts after another one."""
+    """Yield a node that pings after one second and disconnects after another."""
     with a_node("drop_oldest", **SILENT) as node:
         yield node
 
 
 def vanish(session: Session) -> socket.socket:
-    """Stop reading and answering, and keep the connection: no FIN and no RST tell the node of it."""
+    """Stop reading and answering, but keep the connection open, so the node gets no FIN or RST."""
     if session.connection.transport == "rawsocket":
-        session.connection.send_bytes(raw_frame(b"", RAW_PING))  # else it would not be asked
+        session.connection.send_bytes(raw_frame(b"", RAW_PING))  # the node pings only clients that have sent a ping
     return session.connection.socket
 
 
@@ -142,7 +142,7 @@ def test_a_slow_client_that_keeps_reading_is_not_treated_as_unresponsive(transpo
     with a_node("drop_oldest", **limits) as node, node.session(transport) as slow, node.session() as publisher:
         slow.subscribe(HOT)
         deadline = time.monotonic() + 7.0
-        for number in range(2, 1000):  # a silent one would be cut after three seconds
+        for number in range(2, 1000):  # a silent client would be disconnected after three seconds
             publisher.publish(HOT, [number, "x" * 100_000])
             if number > 100:
                 time.sleep(0.05)

@@ -17,7 +17,7 @@ from wampha.node.cluster import _shared_times
 
 
 def dial(cluster: Cluster, name: str, target: str, identity: tuple[int, int], channel: Channel) -> None:
-    """Shake hands as an incarnation that a test knows; raises RefusedByPeer."""
+    """Perform the peer handshake as the given incarnation. Raises RefusedByPeer."""
     settings = ClusterSettings.model_validate(cluster.cluster_settings(name))
     handshake = Handshake(
         membership=Membership(
@@ -45,7 +45,7 @@ def dial(cluster: Cluster, name: str, target: str, identity: tuple[int, int], ch
 
 
 def incarnation_of(name: str, asked: NodeProcess) -> int | None:
-    """The living incarnation of that name, by the table of another node."""
+    """Return the named node's live incarnation, according to `asked`."""
     found = [re.fullmatch(rf"{name}/([0-9a-f]+)", member) for member in asked.status()["members"]]
     return next((int(each[1], 16) for each in found if each), None)
 

@@ -26,13 +26,13 @@ from tests.support.ports import fixed_ports
 from tests.support.rawclients import WebSocketClient
 from tests.support.wampclient import EVENT, AnsweredError, Session
 
-DEVELOPMENT_PORT: Final = 8080  # what `twistd wampha` without a configuration promises
+DEVELOPMENT_PORT: Final = 8080  # the documented port of `twistd wampha` without a configuration
 MONITORING_PORT: Final = 9180
 
 
 @contextmanager
 def somebody_on(port: int) -> Iterator[None]:
-    """Somebody else listens there."""
+    """Occupy the port with another listener."""
     with socket.socket() as other:
         other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         other.bind(("127.0.0.1", port))
@@ -50,7 +50,7 @@ def test_without_configuration_it_is_a_development_node_on_8080(tmp_path: Path) 
                 session.subscribe("test.topic")
                 session.publish("test.topic", ["hello"], exclude_me=False)
                 assert session.next(EVENT)[4] == ["hello"]
-    said = [line for line in log.read_text().splitlines() if line[:1] != "{"]  # less the log's own lines
+    said = [line for line in log.read_text().splitlines() if line[:1] != "{"]  # skip the JSON log lines
     assert len(said) == 4, said
     assert "DEVELOPMENT" in said[0]
     assert "http://127.0.0.1:9180/" in said[3]
@@ -60,15 +60,15 @@ def test_without_configuration_it_is_a_development_node_on_8080(tmp_path: Path) 
 
 @contextmanager
 def development_node(log: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """`twistd wampha` alone, ended at the end."""
+    """Run `twistd wampha` without a configuration during the `with` block."""
     with fixed_ports():
         for port in (DEVELOPMENT_PORT, MONITORING_PORT):
             with suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", port)):
                 raise AssertionError(
                     f"this test needs port {port} of 127.0.0.1, which is in use; end what listens there"
                 )
-        # When its cache of plugins is old, twistd imports all of them before there is a log, and with Autobahn's
-        # passlib, whose warning would stand beside what the node says.
+        # With a stale plugin cache, twistd imports all plugins before logging starts. Autobahn then imports passlib,
+        # whose warning would mix with the node's output.
         quiet = {"PYTHONWARNINGS": "default,ignore:'crypt' is deprecated:DeprecationWarning"}
         with log.open("wb") as file:
             process = spawn([twistd(), "-n", "--pidfile=", "wampha"], log.parent, file, quiet)
@@ -236,7 +236,7 @@ def test_a_voter_with_a_different_voter_list_is_refused_and_the_others_log_the_d
 
 
 def check_undisturbed(cluster: Cluster, one: str, other: str) -> None:
-    """What is published on one node arrives on the other."""
+    """Check that an event published on one node arrives on the other."""
     with cluster[one].session() as subscriber, cluster[other].session() as publisher:
         subscriber.subscribe("test.undisturbed")
         publisher.publish("test.undisturbed", ["as ever"])

@@ -20,7 +20,7 @@ from wampha.cli.exit_status import Exit
 
 @pytest.fixture
 def watched(tmp_path: Path) -> Iterator[Cluster]:
-    """Three nodes with monitoring, and a socket for their operator."""
+    """Yield three nodes with monitoring and admin sockets."""
     cluster = Cluster(tmp_path)
     for node, port in zip(cluster, free_ports(3), strict=True):
         folder = tmp_path / f"run-{node.name}"
@@ -39,7 +39,7 @@ def watched(tmp_path: Path) -> Iterator[Cluster]:
 
 @pytest.fixture
 def wampha(tmp_path: Path) -> Iterator[Commands]:
-    """Runs commands."""
+    """Yield a command runner."""
     with commands(tmp_path) as made:
         yield made
 
@@ -53,7 +53,7 @@ def test_any_node_shows_the_cluster_and_its_failures(watched: Cluster, wampha: C
     urls = {name: url_of(watched, name) for name in "abc"}
     with watched["b"].session() as session:
         session.subscribe("com.example.topic")
-        for url in urls.values():  # where the machine is busy, a node may be late at first
+        for url in urls.values():  # on a busy machine, a node may be late at first
             done = eventually(
                 lambda url=url: (done := wampha("status", "--url", url)).code == Exit.DONE and done,
                 START_S,
@@ -66,7 +66,7 @@ def test_any_node_shows_the_cluster_and_its_failures(watched: Cluster, wampha: C
     watching = wampha.start("status", "--watch", "--json", "--interval", "0.5", "--url", urls["a"])
     watching.wait_for(r"\n")
 
-    # What changes a node: for who may open its socket.
+    # Commands that change a node need access to its admin socket.
     folder = tmp_path / "run-b"
     assert "debug" in wampha("log-level", "debug", "--socket", str(folder / "admin.sock")).err
     reloaded = wampha("reload", "-c", str(tmp_path / "b.yaml"))
@@ -124,7 +124,7 @@ def test_on_a_terminal_each_refresh_replaces_the_previous_one(
 
 
 def read_until(terminal: int, mark: bytes, times: int) -> bytes:
-    """What a terminal shows until it has shown the mark so often, and what follows it."""
+    """Read the terminal's output until `mark` has appeared `times` times, and return all that was read."""
     shown = b""
     while shown.count(mark) < times or not shown.endswith(b"\n"):
         assert select.select([terminal], [], [], LIMIT_S)[0], shown

@@ -152,7 +152,7 @@ def test_a_client_that_does_not_read_is_shown(watched: Watched, page: Page) -> N
         slow.subscribe("test.page.slow")
         for _ in range(12):  # more than the system's buffers hold, less than the queue limit
             publisher.publish("test.page.slow", ["x" * 2**20])
-        page.wait_for("document.querySelector('#slow table').innerText.includes('MiB')")  # they come one by one
+        page.wait_for("document.querySelector('#slow table').innerText.includes('MiB')")  # the events arrive one by one
         node, clients, waits, _ = page.value(
             "[...document.querySelectorAll('#slow tbody tr > *')].map(cell => cell.innerText)"
         )
@@ -211,7 +211,7 @@ def test_plots_include_data_from_before_the_page_was_opened(watched: Watched, pa
     page.show(url(watched))
     since = f"plotted since ${{new Date({began_ms}).toLocaleTimeString('en-GB')}}"
     page.wait_for(f"[...document.querySelectorAll('.plot')].every(plot => plot.ariaLabel.endsWith(`{since}`))")
-    page.wait_for(f"{EVENTS} !== '\u2013'")  # it goes on from there
+    page.wait_for(f"{EVENTS} !== '\u2013'")  # the plot continues from there
     assert watched.get("a", "/history").json["nodes"].keys() == set("abc")
 
 

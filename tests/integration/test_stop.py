@@ -33,17 +33,17 @@ _, number, *sys.argv = sys.argv
 number = int(number)
 twistd.run()
 """
-INTERRUPT: Final = 69  # the callee of the one who was sent away hears of it
+INTERRUPT: Final = 69  # sent to the callee when its caller is disconnected
 
 
 def draining(node: NodeProcess, **drain: float) -> NodeProcess:
-    """The node, with these settings for its stop."""
+    """Apply these drain settings to the node and return it."""
     node.settings["node"]["drain"] = drain
     return node
 
 
 def stopped_after(node: NodeProcess) -> float:
-    """Wait for the end; gives the seconds."""
+    """Wait for the node to exit, and return the seconds that it took."""
     began = time.monotonic()
     node.exit_status()
     return time.monotonic() - began
@@ -51,7 +51,7 @@ def stopped_after(node: NodeProcess) -> float:
 
 @contextmanager
 def many(node: NodeProcess, count: int) -> Iterator[list[Session]]:
-    """So many sessions at one node, dropped at the end."""
+    """Open `count` sessions on the node during the `with` block."""
     with ExitStack() as stack:
         yield [stack.enter_context(node.session("rawsocket", "msgpack")) for _ in range(count)]
 
@@ -166,9 +166,9 @@ def test_without_a_quorum_it_stops_within_its_deadline(fresh_cluster: Callable[[
     with node.session() as session:
         session.register("test.procedure")
         for other in ("a", "b"):
-            cluster[other].pause()  # their connections stay, and hang
+            cluster[other].pause()  # their connections stay open but hang
         try:
-            time.sleep(2.0)  # beyond the lease
+            time.sleep(2.0)  # longer than the lease
             terminate(node)
             assert session.is_sent_away()
             session.close()
@@ -225,7 +225,7 @@ def test_p6_calls_to_and_from_a_node_that_stops_end_once(fresh_cluster: Callable
 
 
 def end_of(session: Session, request: int) -> Any:
-    """The args of the RESULT, or the URI of the ERROR."""
+    """Return the arguments of the RESULT, or the URI of the ERROR."""
     try:
         return session.answer(request)[3]
     except AnsweredError as error:

@@ -26,15 +26,15 @@ from tests.support.wampclient import (
 )
 
 SUSPENDED_S: Final = 4.0  # a lease lasts 1.5 s
-TURNED_AWAY_S: Final = 4.0  # 1.5 s later
-FENCED_S: Final = 10.0  # and the comfort time 3.5 s more
-PAUSE_S: Final = 1.0  # after half a second a leader has no lease
-REFUSED_S: Final = 0.5  # "at once": it is about 1 ms; two cores may be shared by a whole test run
+TURNED_AWAY_S: Final = 4.0  # refusals start 1.5 s later
+FENCED_S: Final = 10.0  # the node fences itself after another 3.5 s
+PAUSE_S: Final = 1.0  # a leader loses its lease after half a second
+REFUSED_S: Final = 0.5  # a refusal takes about 1 ms, but a whole test run may share two cores
 
 
 @contextmanager
 def alone(cluster: Cluster, node: NodeProcess) -> Iterator[None]:
-    """All other nodes stand still."""
+    """Pause all other nodes during the `with` block."""
     others = [other for other in cluster if other is not node]
     for other in others:
         other.pause()
@@ -51,7 +51,7 @@ def suspended(node: NodeProcess) -> None:
 
 
 def at_end(client: socket.socket, within_s: float = REFUSED_S) -> bool:
-    """Whether the other side closed in time, by an end or a reset."""
+    """Return True if the node closed or reset the connection in time."""
     client.settimeout(within_s)
     try:
         return client.recv(100) == b""
@@ -131,7 +131,7 @@ def test_a_fenced_node_disconnects_its_clients_and_stops_listening_until_it_serv
 
 
 def refuses(node: NodeProcess) -> bool:
-    """Whether nobody listens at the node's port."""
+    """Return True if the node's port refuses connections."""
     try:
         socket.create_connection(("127.0.0.1", node.port)).close()
     except ConnectionRefusedError:

@@ -12,7 +12,7 @@ from typing import Final
 
 from tests.support.nodes import NodeProcess, eventually
 
-WINDOW: Final = "import pty, sys; pty.spawn(sys.argv[1:])"  # what a terminal's window is to the programs in it
+WINDOW: Final = "import pty, sys; pty.spawn(sys.argv[1:])"  # stands in for a terminal window
 
 
 def test_a_node_stops_with_its_terminal_unless_started_with_nohup(fresh_node: Callable[..., NodeProcess]) -> None:
@@ -26,10 +26,10 @@ def test_a_node_stops_with_its_terminal_unless_started_with_nohup(fresh_node: Ca
         node.wait_until_serving()
     pids = {name: int((node.log_path.parent / f"{name}.pid").read_text()) for name, node in nodes.items()}
     try:
-        os.kill(pids["plain"], signal.SIGHUP)  # with the terminal there this is a reload
+        os.kill(pids["plain"], signal.SIGHUP)  # while the terminal is open, this triggers a reload
         eventually(lambda: "reloaded the configuration" in nodes["plain"].log(), 10, "a reload", nodes["plain"].log)
         for node in nodes.values():
-            node.kill()  # the window alone
+            node.kill()  # kill only the window
         eventually(lambda: not Path(f"/proc/{pids['plain']}").exists(), 10, "the end of the node without a terminal")
         nodes["kept"].session().leave()
     finally:

@@ -50,14 +50,14 @@ from tests.support.wampclient import (
 )
 from wampha.certs import CA, Authority, write
 
-ECDHE_CBC: Final = {0xC009, 0xC00A, 0xC023, 0xC024}  # of Twisted's own choice: forward secrecy, older ciphers
+ECDHE_CBC: Final = {0xC009, 0xC00A, 0xC023, 0xC024}  # among Twisted's defaults: older ciphers with forward secrecy
 WELCOME, ABORT, CHALLENGE, AUTHENTICATE = 2, 3, 4, 5
 KINDS: Final = {"websocket": WebSocketConnection, "rawsocket": RawSocketConnection}
 
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Certificates: of the server, of clients that are known, unknown, expired, and of another authority."""
+    """Create a server certificate, and client certificates that are known, unknown, expired or from another CA."""
     folder = tmp_path_factory.mktemp("tls")
     authority, stranger = Authority.new(30), Authority.new(30, "another CA")
     write(folder, CA, authority.key, authority.certificate)
@@ -72,7 +72,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def with_rsa_key(authority: Authority) -> tuple[Any, x509.Certificate]:
-    """A server's certificate for which all the old key exchanges would do."""
+    """Return an RSA key and a server certificate, which would allow all old key exchanges."""
     key, model = rsa.generate_private_key(65537, 2048), authority.sign("localhost", [], 30)[1]
     builder = x509.CertificateBuilder(model.issuer, model.subject, key.public_key(), model.serial_number)
     builder = builder.not_valid_before(model.not_valid_before_utc).not_valid_after(model.not_valid_after_utc)
@@ -80,13 +80,13 @@ def with_rsa_key(authority: Authority) -> tuple[Any, x509.Certificate]:
 
 
 def fingerprint(path: Path) -> str:
-    """As authenticators are told it."""
+    """Return the certificate's fingerprint in the format that authenticators receive."""
     return x509.load_pem_x509_certificate(path.read_bytes()).fingerprint(hashes.SHA256()).hex(":").upper()
 
 
 @pytest.fixture
 def node(tmp_path: Path, folder: Path) -> Iterator[Callable[..., NodeProcess]]:
-    """Makes a node with TLS; its files are copies that the test may change."""
+    """Yield a factory for a TLS node. Its files are copies that the test may change."""
     made: list[NodeProcess] = []
 
     def make(auth: dict[str, Any] | None = None, **tls: Any) -> NodeProcess:
@@ -148,7 +148,7 @@ class Encrypted:
 
 
 def refused(node: NodeProcess, how: ssl.SSLContext, why: str, name: str = "localhost") -> None:
-    """The client is refused, and a line of the log says why."""
+    """Check that the client is refused and that the log gives the reason."""
     before = node.log().count("TLS handshake")
     with pytest.raises((OSError, ConnectionEndedError)), Encrypted(node, how, name=name) as client:
         client.join()
@@ -159,14 +159,14 @@ def refused(node: NodeProcess, how: ssl.SSLContext, why: str, name: str = "local
 @pytest.mark.parametrize("transport", TRANSPORTS)
 def test_clients_join_over_tls(node: Callable[..., NodeProcess], folder: Path, transport: str) -> None:
     how = context(folder)
-    how.set_alpn_protocols(["h2", "http/1.1"])  # as browsers do; nothing is chosen, and nobody is refused
+    how.set_alpn_protocols(["h2", "http/1.1"])  # as browsers do; the node picks none and still accepts
     with Encrypted(node(), how, transport) as client:
         assert (client.version, client.chosen) == ("TLSv1.3", None)
         assert client.join()[0] == WELCOME
 
 
 def offered(port: int, version: ssl.TLSVersion, ciphers: str | None = None) -> str | None:
-    """The cipher that a client of this version alone gets, or None."""
+    """Return the cipher negotiated with a client that offers only this version, or None."""
     how = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     how.check_hostname, how.verify_mode = False, ssl.CERT_NONE
     how.minimum_version = how.maximum_version = version

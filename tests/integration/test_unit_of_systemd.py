@@ -21,7 +21,7 @@ UNIT: Final = ROOT / "packaging" / "systemd" / "wampha.service"
 
 
 def settings() -> list[tuple[str, str]]:
-    """The lines of section [Service]."""
+    """Return the keys and values of the [Service] section."""
     section = UNIT.read_text().split("[Service]\n")[1].split("\n[")[0]
     pairs = (line.partition("=")[::2] for line in section.splitlines() if line and not line.startswith("#"))
     return [(key, value) for key, value in pairs]
@@ -48,19 +48,19 @@ def test_systemd_finds_no_fault_in_the_unit(tmp_path: Path) -> None:
     text = UNIT.read_text().replace("/opt/wampha/bin/wampha", "/bin/true").replace("User=wampha", "User=daemon")
     unit = tmp_path / "wampha.service"
     unit.write_text(text.replace("Group=wampha", "Group=daemon"))
-    # It also reads the units that ours names, and may have something to say about those of this machine.
+    # systemd-analyze also reads the units that ours refers to, and may complain about this machine's units.
     verified = analyze("verify", "--recursive-errors=no", str(unit))
     assert verified.returncode == 0, verified.stderr
     assert [line for line in verified.stderr.splitlines() if unit.name in line] == []
-    # Each version looks at more than the one before: so no more is asked than that it calls the unit "OK" (below 5.0).
+    # Each systemd version checks more than the last, so require only the rating "OK" (below 5.0).
     judged = analyze("security", "--offline=true", "--threshold=49", str(unit))
     assert judged.returncode == 0, judged.stdout
 
 
-# ---- the unit in force: a voter, and an observer that reaches it by TLS
+# ---- the running unit: a voter, and an observer that connects to it over TLS
 
 PYTHON: Final = f"python{sys.version_info.major}.{sys.version_info.minor}"
-# What `pip install` would make in /opt/wampha, out of the interpreter and the packages that run this test.
+# Imitates `pip install` in /opt/wampha, using the interpreter and packages that run this test.
 INSTALLED: Final = {
     "/opt/wampha/pyvenv.cfg": "home = /opt/python/bin\n",
     f"/opt/wampha/lib/{PYTHON}/site-packages/all.pth": "/opt/packages\n/opt/checkout\n",
@@ -92,7 +92,7 @@ systemctl show --property=Result wampha
 
 
 def node(name: str, port: int) -> str:
-    """A configuration with TLS on both sides."""
+    """Return a configuration with TLS for clients and peers."""
     tls = {"certificate": f"{name}.pem", "key": f"{name}.key"}
     settings = {
         "node": {"name": name, "run_dir": "/run/wampha"},
@@ -120,7 +120,7 @@ def node(name: str, port: int) -> str:
 
 
 def test_a_node_with_tls_runs_under_the_restrictions_of_the_unit(tmp_path: Path) -> None:
-    """The observer has one more, as units of earlier releases do: memory is never made executable."""
+    """The observer also forbids executable memory, as the units of earlier releases do."""
     if (reason := why_impossible()) is not None:
         assert not os.environ.get("CI"), f"CI must try the unit: {reason}"
         pytest.skip(reason)

@@ -17,7 +17,7 @@ AGAIN: Final = "reloaded the configuration; changed: "
 
 
 class Volume:
-    """A folder as Kubernetes fills it: all its files change in one moment, by a link."""
+    """A directory that is updated like a Kubernetes volume: one symlink switches all files at once."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder

@@ -33,10 +33,10 @@ socket.onmessage = (event) => { document.title = JSON.parse(event.data)[2].authr
 
 
 class Backend(BaseHTTPRequestHandler):
-    """Says what it was asked, sends as much as it is told to, and counts what it gets."""
+    """A backend that describes each request, sends a requested amount of data and counts the bytes it receives."""
 
     protocol_version = "HTTP/1.1"
-    _answered = False  # on this connection
+    _answered = False  # True once this connection has had an answer
 
     def do_GET(self) -> None:
         if self.path.startswith("/app/moved"):
@@ -104,7 +104,7 @@ def node(tmp_path_factory: pytest.TempPathFactory, backend: int) -> Iterator[Nod
     paths = [
         {"path": "/", "type": "static", "directory": "www"},
         {"path": "/api", "type": "proxy", "url": f"http://127.0.0.1:{backend}/app"},
-        {"path": "/far", "type": "proxy", "url": f"http://127.0.0.1:{port}"},  # this node, as another server
+        {"path": "/far", "type": "proxy", "url": f"http://127.0.0.1:{port}"},  # this node acts as the upstream server
         {"path": "/gone", "type": "proxy", "url": f"http://127.0.0.1:{nobody}"},
         {"path": "/ws", "type": "websocket"},
         {"path": "/closed", "type": "websocket", "origins": ["https://example.com"]},
@@ -160,7 +160,7 @@ def test_pages_ranges_and_a_websocket_share_one_connection(connect: Connect) -> 
 
 
 def join(client: socket.socket, path: str) -> None:
-    """Open a WebSocket on a connection, and a session, and publish much."""
+    """Open a WebSocket and a session on the connection, and publish a large payload."""
     client.sendall(websocket_request("wamp.2.json", path))
     said = b""
     while not said.endswith(b"\r\n\r\n"):

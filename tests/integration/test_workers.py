@@ -21,12 +21,12 @@ from tests.support.wampclient import EVENT, WAIT_S, ConnectionEndedError, Sessio
 from wampha.cli.status import lines
 
 TOPIC = "com.example.news"
-SESSIONS = 16  # so many that both workers have some, but for once in 30,000 runs
+SESSIONS = 16  # enough to reach both workers, except once in 30,000 runs
 
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[NodeProcess]:
-    """A node on its own with two workers, that serves."""
+    """Yield a serving standalone node with two workers."""
     port, monitoring = free_ports(2)
     settings = {
         **client_settings(port),
@@ -57,13 +57,13 @@ def status(node: NodeProcess) -> dict[str, Any]:
 
 
 def pid_of(node: NodeProcess, worker: int) -> int:
-    """Of the youngest process of that number."""
+    """Return the pid of this worker's newest process."""
     return int(re.findall(rf"worker {worker} was started, pid (\d+)", node.log())[-1])
 
 
 @pytest.fixture
 def sessions(node: NodeProcess) -> Iterator[list[Session]]:
-    """Subscribers, some at each worker."""
+    """Yield subscribers, some on each worker."""
     with ExitStack() as stack:
         made = [stack.enter_context(node.session()) for _ in range(SESSIONS)]
         for session in made:
@@ -79,11 +79,11 @@ def reaches(sender: Session, receivers: list[Session], number: int) -> None:
 
 def test_two_workers_are_one_node_and_each_can_die(node: NodeProcess, sessions: list[Session], tmp_path: Path) -> None:
     node.expect_log(r"worker \d was ended by SIGKILL|worker 1 ended with status 1|monitoring.endpoint: cannot listen")
-    os.kill(pid_of(node, 3), signal.SIGTERM)  # as systemd does; it goes on, since the others need its vote
+    os.kill(pid_of(node, 3), signal.SIGTERM)  # as systemd does; it keeps running, because the others need its vote
     for number, sender in enumerate((sessions[0], sessions[-1])):
         reaches(sender, sessions, number)
 
-    # One node to its operator.
+    # The operator sees a single node.
     found = eventually(lambda: (s := status(node))["nodes"][0]["sessions"] == SESSIONS and s, 10, "all are counted")
     assert [each["name"] for each in found["nodes"]] == ["a"]
     eventually(lambda: lines(status(node), None)[-1] == "All is well.", 30, "no worker is late")
@@ -91,18 +91,18 @@ def test_two_workers_are_one_node_and_each_can_die(node: NodeProcess, sessions: 
     assert f"\nwampha_connections {SESSIONS}.0\n" in metrics
     assert f'wampha_messages_received_total{{type="SUBSCRIBE"}} {SESSIONS}.0\n' in metrics
 
-    # A limit that holds for both together.
+    # The limit applies to both workers together.
     with node.session(), pytest.raises(ConnectionEndedError):
         node.session()
 
-    # The first worker has the page and, as any, clients: those of the other notice nothing.
+    # The first worker serves the dashboard as well as clients. Its death does not affect the other worker's clients.
     first = pid_of(node, 1)
     os.kill(first, signal.SIGKILL)
     eventually(lambda: not Path(f"/proc/{first}/fd").exists(), 5, "it is dead")
     left = [session for session in sessions if not ended(session)]
     assert 0 < len(left) < SESSIONS
     reaches(left[0], left, 2)
-    # It cannot begin anew while somebody else has its page's port: it tries again, and the other goes on.
+    # It cannot restart while its monitoring port is taken. It keeps retrying, and the other worker continues.
     with socket.create_server(("127.0.0.1", monitoring_port(node))):
         node.wait_for_log("worker 1 ended with status 1 .* restarts in")
         reaches(left[0], left, 3)
@@ -116,20 +116,20 @@ def test_two_workers_are_one_node_and_each_can_die(node: NodeProcess, sessions: 
 
     assert node.log().count("worker 3 was started") == 1
 
-    (tmp_path / "it").unlink()  # somebody tidies up; the node stops in good order all the same
+    (tmp_path / "it").unlink()  # the node must still stop cleanly without this file
     node.stop()
     assert not any(Path(f"/proc/{pid_of(node, worker)}").exists() for worker in (1, 2, 3))
 
 
 def given(node: NodeProcess, topic: str) -> set[int]:
-    """The ids that a registration, and subscriptions at all workers, get."""
+    """Return the ids of one registration and of subscriptions on all workers."""
     with ExitStack() as stack:
         clients = [stack.enter_context(node.session()) for _ in range(SESSIONS)]
         return {clients[0].register(topic), *(client.subscribe(topic) for client in clients)}
 
 
 def test_workers_agree_on_ids_and_reuse_none_after_a_restart(node: NodeProcess) -> None:
-    # What knows them is told in test_restart.py.
+    # test_restart.py explains why reused ids break clients.
     node.expect_log(r"worker \d was ended by SIGKILL")
     begun = given(node, TOPIC)
     assert len(begun) == 2, "all workers give the same"
@@ -147,7 +147,7 @@ def test_workers_agree_on_ids_and_reuse_none_after_a_restart(node: NodeProcess) 
     replaced = given(node, TOPIC)
     assert len(replaced) == 2, "one that was started again gives the same as the others"
 
-    kill(2, 3, then="is a founding member of a new cluster")  # the log is lost with most votes
+    kill(2, 3, then="is a founding member of a new cluster")  # killing a majority loses the log
     founded = given(node, TOPIC)
 
     node.stop()
@@ -158,7 +158,7 @@ def test_workers_agree_on_ids_and_reuse_none_after_a_restart(node: NodeProcess) 
 
 
 def ended(session: Session) -> bool:
-    """Whether the system has closed the connection at the other end; nothing else is on its way."""
+    """Return True if the kernel has closed the other end. No other data may be in flight."""
     connection = session.connection.socket
     connection.setblocking(False)
     try:
@@ -187,7 +187,7 @@ def test_an_error_in_all_workers_stops_the_node_with_a_message(tmp_path: Path) -
         assert node.exit_status() == 1
         assert f"cannot listen on `tcp:{taken}:interface=127.0.0.1`: Address already in use" in node.log()
 
-        # What only the workers find.
+        # Only the workers can detect this error.
         settings["listeners"][0]["endpoint"] = f"tcp:{port}:interface=127.0.0.1"
         settings["monitoring"] = {"endpoint": f"tcp:{taken}:interface=127.0.0.1"}
         node = NodeProcess(tmp_path, "b", port, settings).launch()

@@ -18,14 +18,14 @@ from tests.support.nodes import REALM, START_S, NodeProcess, client_settings, ev
 from tests.support.ports import free_ports
 from tests.support.wampclient import HELLO, ROLES, connect
 
-TRIES: Final = 16  # so many that each worker answers one of them, but for once in 30,000 runs
+TRIES: Final = 16  # enough to reach both workers, except once in 30,000 runs
 CHALLENGE: Final = 4
 HARDLY_MEANT: Final = 'warning: role "idle" grants nothing'
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    """A node on its own with two workers."""
+    """Yield a standalone node with two workers."""
     (port,) = free_ports(1)
     settings: dict[str, Any] = {**client_settings(port), "node": {"name": "a", "workers": 2}}
     settings["realms"][0]["roles"] = [*settings["realms"][0]["roles"], {"name": "idle"}]
@@ -101,7 +101,7 @@ def test_the_reason_for_a_refused_configuration_is_logged_once(node: NodeProcess
 
 
 def test_no_worker_listens_before_it_serves(node: NodeProcess) -> None:
-    """Clients that came to it would be cut off when it stops to listen, though another one serves."""
+    """Its clients would be disconnected when it stops listening, although another worker is serving."""
     assert node.log().count(f"the port for clients is starting on {node.port}\n") == 2
 
 
@@ -119,7 +119,7 @@ def test_a_restarted_worker_keeps_the_current_log_level(node: NodeProcess) -> No
 
     accepts = starts()
     toggle("debug")
-    time.sleep(1.5)  # the parent is told once a second
+    time.sleep(1.5)  # workers report to the parent once a second
     (process,) = re.findall(r"worker 2 was started, pid (\d+)", node.log())
     os.kill(int(process), signal.SIGKILL)
     eventually(lambda: starts() > accepts, START_S, "it serves again", node.log)

@@ -22,17 +22,17 @@ from tests.support.rawclients import RAW_PING, raw_frame
 from tests.support.wampclient import HELLO, PUBLISH, ROLES, SUBSCRIBE, SUBSCRIBED
 
 TOPIC: Final = "test.turns"
-CONNECTED_AT_ONCE: Final = 40  # what Twisted lets wait to be accepted is 50
+CONNECTED_AT_ONCE: Final = 40  # Twisted's listen backlog is 50
 PATIENCE_S: Final = 120.0
 SETTLE_S: Final = 4.0
 
 
 def message(*elements: Any) -> bytes:
-    """One message as a RawSocket frame with JSON."""
+    """Return a message as a RawSocket frame with JSON."""
     return raw_frame(json.dumps(elements).encode())
 
 
-# With a PING, since who never sends one is not asked.
+# Includes a PING, because the node pings only clients that have sent one.
 OPENING: Final = bytes((0x7F, 0xF1, 0, 0)) + message(HELLO, "realm1", {"roles": ROLES}) + raw_frame(b"", RAW_PING)
 
 
@@ -50,7 +50,7 @@ class Crowd:
             self.sockets += fresh
 
     def close(self) -> None:
-        """Close all of them."""
+        """Close all sessions."""
         for each in self.sockets:
             each.close()
 
@@ -64,7 +64,7 @@ def _read_until(connection: socket.socket, mark: bytes) -> None:
 
 
 def fan_out(nodes: Sequence[NodeProcess], sessions: int) -> None:
-    """20 events at once to all sessions."""
+    """Publish a burst of 20 events to all sessions."""
     (node,) = nodes
     crowd = Crowd(node, sessions)
     with node.session("rawsocket") as publisher:
@@ -75,7 +75,7 @@ def fan_out(nodes: Sequence[NodeProcess], sessions: int) -> None:
 
 
 def mass_leave(nodes: Sequence[NodeProcess], sessions: int) -> None:
-    """All sessions end while the node stands still for a moment."""
+    """End all sessions while the node is briefly paused."""
     (node,) = nodes
     crowd = Crowd(node, sessions)
     node.pause()
@@ -85,7 +85,7 @@ def mass_leave(nodes: Sequence[NodeProcess], sessions: int) -> None:
 
 
 def many_subscriptions(nodes: Sequence[NodeProcess], sessions: int) -> None:
-    """One session with as many subscriptions as there are sessions otherwise ends."""
+    """End a single session that has `sessions` subscriptions."""
     (node,) = nodes
     with node.session("rawsocket") as one:
         for first in range(1, sessions, 500):
@@ -99,7 +99,7 @@ def many_subscriptions(nodes: Sequence[NodeProcess], sessions: int) -> None:
 
 
 def silence(nodes: Sequence[NodeProcess], sessions: int) -> None:
-    """No session answers its ping, and all are cut."""
+    """Leave all pings unanswered, so that the node disconnects every session."""
     (node,) = nodes
     crowd = Crowd(node, sessions)
     eventually(lambda: node.status()["sessions"] == 0, PATIENCE_S, "the end of all sessions")
@@ -107,7 +107,7 @@ def silence(nodes: Sequence[NodeProcess], sessions: int) -> None:
 
 
 def forwarded(nodes: Sequence[NodeProcess], sessions: int) -> None:
-    """100 events at once from a publisher on another node to all sessions."""
+    """Publish a burst of 100 events from another node to all sessions."""
     node, other = nodes
     crowd = Crowd(node, sessions)
     with other.session("rawsocket") as publisher:
@@ -126,7 +126,7 @@ LIMITS: Final[dict[str, dict[str, float]]] = {
 
 
 def _nodes(case: Case, folder: Path) -> list[NodeProcess]:
-    """One node alone, or a voter and an observer; not started."""
+    """Return a standalone node, or a voter and an observer. They are not started."""
     if case in IN_CLUSTER:
         cluster = Cluster(folder, 1)
         cluster.observer("other")
@@ -136,7 +136,7 @@ def _nodes(case: Case, folder: Path) -> list[NodeProcess]:
 
 
 def measure(case: Case, sessions: int) -> str:
-    """One line about the turns of the first node of a case, which has nodes of its own."""
+    """Run a case on fresh nodes, and return a line about the first node's event-loop iterations."""
     with tempfile.TemporaryDirectory() as folder:
         nodes = _nodes(case, Path(folder))
         try:

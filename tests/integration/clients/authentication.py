@@ -3,13 +3,11 @@
     python authentication.py LIBRARY < CASES
 
 LIBRARY is `autobahn` or `xconn`. CASES is a JSON array of objects with `name`, `transport`, `serializer`, `port`,
-`method`, `authid` and `secret`; and, where they are wanted:
+`method`, `authid` and `secret`. Other keys are optional. `binding` is the channel binding, over TLS 1.2. `certificate`
+is the path of the client's certificate without extension, and `authority` that of the router's CA. `cookie` is a Cookie
+header.
 
-    binding      of the proof to the channel, by TLS 1.2
-    certificate  the path, without endings, of the client's; `authority` is that of who signed the router's
-    cookie       a header
-
-A line is [name, what]: [authid, authmethod], the reason for which the client was not let in, or "lost".
+Each output line is [name, result]. The result is [authid, authmethod], the reason for the refusal, or "lost".
 """
 
 from __future__ import annotations
@@ -26,10 +24,10 @@ from wampproto.exception import ApplicationError
 from xconn.async_client import AsyncClient
 
 UNPROVED = ("tls", "cookie")
-PATIENCE_S = 60  # on a busy machine, with so much at once
+PATIENCE_S = 60  # many logins run at once on a busy machine
 PATIENT = {"openHandshakeTimeout": PATIENCE_S}
 SECRETS = {"ticket": "ticket", "wampcra": "secret", "scram": "password", "cryptosign": "privkey"}
-SERIALIZERS = {  # of xconn
+SERIALIZERS = {  # xconn's serializers
     "json": serializers.JSONSerializer,
     "msgpack": serializers.MsgPackSerializer,
     "cbor": serializers.CBORSerializer,
@@ -97,7 +95,7 @@ def by_component(case: dict[str, Any], reactor: Any) -> Any:
 
 
 def by_runner(case: dict[str, Any]) -> Any:
-    """What a component cannot: to send a cookie, or to name a method that asks for nothing."""
+    """Log in with ApplicationRunner. A Component cannot send a cookie or name a method without a challenge."""
     from autobahn.twisted.wamp import ApplicationRunner, ApplicationSession
     from autobahn.wamp.serializer import create_transport_serializer
     from twisted.internet.defer import Deferred
@@ -133,7 +131,7 @@ def by_runner(case: dict[str, Any]) -> Any:
 
 
 def tls_1_2() -> Any:
-    """Whom it talks to is of no interest here, and tls-unique is not defined for TLS 1.3."""
+    """Return TLS 1.2 options without peer verification. tls-unique is not defined for TLS 1.3."""
     from twisted.internet.ssl import CertificateOptions, TLSVersion
 
     return CertificateOptions(lowerMaximumSecurityTo=TLSVersion.TLSv1_2)
@@ -170,12 +168,12 @@ async def join(case: dict[str, Any]) -> None:
         tell(case, "lost")
     else:
         details = session._base_session.session_details
-        tell(case, [details.authid, case["method"]])  # the library does not tell the method
+        tell(case, [details.authid, case["method"]])  # the library does not expose the method
         await session.leave()
 
 
 if __name__ == "__main__":
-    sys.stdout = sys.stderr  # for what the libraries print
+    sys.stdout = sys.stderr  # keep the libraries' output out of the results
     given = json.load(sys.stdin)
     if sys.argv[1] == "autobahn":
         by_autobahn(given)

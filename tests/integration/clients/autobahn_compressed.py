@@ -22,7 +22,7 @@ COMPRESSION: Final = {
 
 
 async def main(reactor: Any, url: str, *sizes: str) -> None:
-    """Publish and hear them all."""
+    """Publish an event of each size and receive it."""
     unpacked: list[int] = []
     end = PerMessageDeflate.end_decompress_message
     PerMessageDeflate.end_decompress_message = lambda self: unpacked.append(1) or end(self)

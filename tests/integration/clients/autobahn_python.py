@@ -25,9 +25,9 @@ BINARY: Final = bytes(range(256))
 
 
 def component(transport: str, serializer: str, port: str, realm: str) -> Component:
-    """A client for one node; it does not try again."""
+    """Return a client for one node, without retries."""
     endpoint = {"type": "tcp", "host": "127.0.0.1", "port": int(port)}
-    if serializer.endswith(".batched"):  # a Component can make it, but asks here whether there is such a thing
+    if serializer.endswith(".batched"):  # a Component supports batching, but rejects names missing from this table
         SERID_TO_SER[serializer] = SERID_TO_SER[serializer.removesuffix(".batched")]
     if transport == "websocket":
         place = {"type": transport, "url": f"ws://127.0.0.1:{port}/ws", "serializers": [serializer]}
@@ -49,7 +49,7 @@ class Client:
 
 
 async def conversation(reactor: Any, transport: str, serializer: str, first_port: str, second_port: str) -> None:
-    """Everything that the tests of foreign clients compare, once."""
+    """Run the exchange once and print the results."""
     one = Client(reactor, transport, serializer, first_port)
     two = Client(reactor, transport, serializer, second_port)
     first, second = await one.joined, await two.joined
@@ -65,7 +65,7 @@ async def conversation(reactor: Any, transport: str, serializer: str, first_port
 
 
 async def events(first: Any, second: Any, prefix: str) -> dict[str, Any]:
-    """Exact, pattern, binary and own events."""
+    """Test exact and pattern subscriptions, binary payloads and the publisher's own events."""
     heard: defer.DeferredQueue[Any] = defer.DeferredQueue()
     patterned: defer.DeferredQueue[Any] = defer.DeferredQueue()
     acknowledged = PublishOptions(acknowledge=True)
@@ -99,7 +99,7 @@ async def events(first: Any, second: Any, prefix: str) -> dict[str, Any]:
 
 
 async def calls(first: Any, second: Any, prefix: str) -> dict[str, Any]:
-    """Results, application errors and the router's own errors."""
+    """Test results, application errors and router errors."""
 
     def refuse(*args: Any, **kwargs: Any) -> None:
         raise ApplicationError("com.example.refused", *args, **kwargs)
@@ -120,7 +120,7 @@ async def calls(first: Any, second: Any, prefix: str) -> dict[str, Any]:
 
 
 async def failure_of(call: Any) -> ApplicationError:
-    """The error that a request ends with."""
+    """Return the error that a request fails with."""
     try:
         unexpected = await call
     except ApplicationError as error:

@@ -18,7 +18,7 @@ authenticator, authorizer = Component(transports=URL, realm="auth"), Component(t
 
 
 def authenticate(realm: str | None, authid: str | None, details: dict[str, Any]) -> dict[str, Any]:
-    """Whoever has a session of the web application is let in as its user."""
+    """Admit a client with a web application session as that session's user."""
     web_session = SimpleCookie(details["transport"]["http_headers_received"]["cookie"])["sid"].value
     if web_session == "expired":
         raise ApplicationError("com.example.expired", "Please log in again.", since=details["session"])
@@ -26,7 +26,7 @@ def authenticate(realm: str | None, authid: str | None, details: dict[str, Any])
 
 
 def authorize(session: dict[str, Any], uri: str, action: str, options: dict[str, Any]) -> dict[str, Any]:
-    """Only acknowledged publications in the language of the user, from where its cookie is."""
+    """Allow only acknowledged publications to topics in the user's language, and only with the expected cookie."""
     own = uri.endswith("." + session["authextra"]["language"])
     cookie = session["transport"]["http_headers_received"]["cookie"]
     return {"allow": own and options.get("acknowledge", False) and "sid=s1" in cookie, "disclose": False}
@@ -45,7 +45,7 @@ async def authorizer_joined(session: Any, _: Any) -> None:
 
 
 def tell(registered: str) -> None:
-    print(registered, file=sys.__stdout__, flush=True)  # the log has taken sys.stdout
+    print(registered, file=sys.__stdout__, flush=True)  # the log has captured sys.stdout
 
 
 if __name__ == "__main__":

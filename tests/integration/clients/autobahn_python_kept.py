@@ -18,7 +18,7 @@ from twisted.internet import defer, task
 
 
 async def conversation(reactor: Any, transport: str, serializer: str, first_port: str, second_port: str) -> None:
-    """Everything that the tests compare, once."""
+    """Run the exchange once and print the results."""
     one = Client(reactor, transport, serializer, first_port)
     two = Client(reactor, transport, serializer, second_port)
     first, second = await one.joined, await two.joined

@@ -23,7 +23,7 @@ LIFE = {
 
 
 async def conversation(reactor: Any, transport: str, serializer: str, first_port: str, second_port: str) -> None:
-    """Everything that the tests compare, once."""
+    """Run the exchange once and print the results."""
     one = Client(reactor, transport, serializer, first_port, "meta")
     two = Client(reactor, transport, serializer, second_port, "meta")
     first, second = await one.joined, await two.joined
@@ -38,7 +38,7 @@ async def conversation(reactor: Any, transport: str, serializer: str, first_port
 
 
 async def watch(session: Any, kind: str) -> defer.DeferredQueue[str]:
-    """The names of the events that tell of a kind."""
+    """Collect the names of the meta events for this kind of object."""
     heard: defer.DeferredQueue[str] = defer.DeferredQueue()
     for name in LIFE[kind]:
         await session.subscribe(lambda *_, name=name: heard.put(name), f"wamp.{kind}.{name}")
@@ -46,7 +46,7 @@ async def watch(session: Any, kind: str) -> defer.DeferredQueue[str]:
 
 
 async def subscription(first: Any, second: Any, topic: str) -> dict[str, Any]:
-    """The life of a subscription that is taken away. The library is not told: it would give its session up."""
+    """Follow a subscription until it is removed. The library is not notified, because it would end its session."""
     heard = await watch(first, "subscription")
     made = await second.subscribe(lambda: None, topic)
     found = await first.call("wamp.subscription.lookup", topic)
@@ -68,7 +68,7 @@ async def subscription(first: Any, second: Any, topic: str) -> dict[str, Any]:
 
 
 async def registration(first: Any, second: Any, procedure: str) -> dict[str, Any]:
-    """The life of a registration that ends by revocation."""
+    """Follow a registration until it is revoked."""
     heard = await watch(first, "registration")
     made = await second.register(lambda: None, procedure)
     found = await first.call("wamp.registration.match", procedure)
@@ -77,7 +77,7 @@ async def registration(first: Any, second: Any, procedure: str) -> dict[str, Any
     counted = await first.call("wamp.registration.count_callees", found)
     await first.call("wamp.registration.remove_callee", found, second._session_id, "enough")
     events = [await heard.get() for _ in range(4)]
-    gone = await failure_of(second.call(procedure))  # the library takes no notice but in its log
+    gone = await failure_of(second.call(procedure))  # the library only logs the revocation
     refused = await failure_of(first.call("wamp.registration.get", 2**40))
     return {
         "found": found == made.id,

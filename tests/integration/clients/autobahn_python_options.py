@@ -20,7 +20,7 @@ from twisted.internet import defer, task
 
 
 async def conversation(reactor: Any, transport: str, serializer: str, first_port: str, second_port: str) -> None:
-    """Everything that the tests compare, once."""
+    """Run the exchange once and print the results."""
     one = Client(reactor, transport, serializer, first_port, "telling")
     two = Client(reactor, transport, serializer, second_port, "telling")
     first, second = await one.joined, await two.joined
@@ -34,7 +34,7 @@ async def conversation(reactor: Any, transport: str, serializer: str, first_port
 
 
 async def events(first: Any, second: Any, prefix: str) -> dict[str, Any]:
-    """Black and white lists; this library cannot ask for its disclosure."""
+    """Test black and white lists. This library cannot request publisher disclosure."""
     heard: defer.DeferredQueue[Any] = defer.DeferredQueue()
     await first.subscribe(
         lambda word, details: heard.put(word), f"{prefix}.topic", SubscribeOptions(details_arg="details")
@@ -49,7 +49,7 @@ async def events(first: Any, second: Any, prefix: str) -> dict[str, Any]:
 
 
 async def calls(reactor: Any, first: Any, second: Any, prefix: str) -> dict[str, Any]:
-    """Progressive results, a timeout, CANCEL, and who called."""
+    """Test progressive results, a timeout, CANCEL and caller disclosure."""
     interrupted: list[str] = []
 
     async def count(until: int, details: Any) -> str:
@@ -64,7 +64,7 @@ async def calls(reactor: Any, first: Any, second: Any, prefix: str) -> dict[str,
     await first.register(hang, f"{prefix}.hang")
     progress: list[int] = []
     options = CallOptions(on_progress=progress.append)
-    # Autobahn says who calls only where the router does so by itself; see the realm of the test.
+    # Autobahn cannot request caller disclosure, so the test uses a realm that always discloses callers.
     end = await second.call(f"{prefix}.count", 3, options=options)
     late = await failure_of(second.call(f"{prefix}.hang", options=CallOptions(timeout=1)))
     canceled = second.call(f"{prefix}.hang")

@@ -36,7 +36,7 @@ class Resuming(ApplicationSession):
         self.cut_off: defer.Deferred[None] = defer.Deferred()
 
     def onConnect(self) -> None:  # noqa: N802 - Autobahn's names
-        """Ask for the session, or for a new one."""
+        """Resume the session, or open a new one."""
         if self.welcome is None:
             self.join(REALM, resumable=True)
         else:
@@ -45,7 +45,7 @@ class Resuming(ApplicationSession):
             )
 
     def onWelcome(self, welcome: Welcome) -> None:  # noqa: N802
-        """The only place where Autobahn shows the token."""
+        """Keep WELCOME, the only place where Autobahn exposes the token."""
         self.welcome = welcome
 
     def onJoin(self, details: Any) -> None:  # noqa: N802
@@ -53,7 +53,7 @@ class Resuming(ApplicationSession):
         joined.callback(self.welcome)
 
     def onLeave(self, details: Any) -> None:  # noqa: N802
-        """Autobahn's own version would fail every open request."""
+        """Do nothing. Autobahn's own version would fail every open request."""
 
     def onDisconnect(self) -> None:  # noqa: N802
         cut_off, self.cut_off = self.cut_off, defer.Deferred()
@@ -72,14 +72,14 @@ class Resuming(ApplicationSession):
         return await joined
 
     async def cut(self) -> None:
-        """Lose the connection without a word."""
+        """Drop the connection without GOODBYE."""
         cut_off = self.cut_off
         self._transport.transport.abortConnection()
         await cut_off
 
 
 async def conversation(reactor: Any, transport: str, serializer: str, first: str, second: str, *after: str) -> None:
-    """Events and calls before, during and after the time without a connection."""
+    """Exchange events and calls before, during and after the disconnect."""
     prefix = f"test.n{uuid.uuid4().hex}"
     heard: defer.DeferredQueue[int] = defer.DeferredQueue()
     acknowledged = PublishOptions(acknowledge=True)
@@ -102,7 +102,7 @@ async def conversation(reactor: Any, transport: str, serializer: str, first: str
     answer = await asked.get()
 
     await session.cut()
-    await task.deferLater(reactor, 0.2)  # until the router has noticed it
+    await task.deferLater(reactor, 0.2)  # wait until the router has noticed
     await other.publish(f"{prefix}.topic", 2, options=acknowledged)
     called = other.call(f"{prefix}.plus_one", 41)
     answer.callback("in the end")

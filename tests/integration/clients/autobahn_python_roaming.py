@@ -30,12 +30,12 @@ PROOFS: Final[tuple[dict[str, Any], ...]] = (
     {"anonymous": {}},
     {"wampcra": {"authid": "eva", "secret": "eva's secret"}},
 )
-# Of a callee that is on its way to another node.
+# Errors that a callee causes while it fails over to another node.
 GOING: Final = ("wamp.error.canceled", "wamp.error.no_such_procedure", "wamp.error.unavailable")
 
 
 def place(port: int, transport: str, serializer: str) -> dict[str, Any]:
-    """A node, as Autobahn is told of it; it tries again and again, and soon."""
+    """Return Autobahn's transport settings for a node, with fast, repeated retries."""
     scheme, which = ("ws", {"serializers": [serializer]}) if transport == "websocket" else ("rs", {})
     return {
         "type": transport,
@@ -49,7 +49,7 @@ def place(port: int, transport: str, serializer: str) -> dict[str, Any]:
 
 
 class Client:
-    """One Component, and the lives of its sessions."""
+    """A Component and the records of its sessions."""
 
     def __init__(self, number: int, clients: int, ports: list[int]) -> None:
         first = number % len(ports)
@@ -58,7 +58,7 @@ class Client:
         self.ready: Final[defer.Deferred[None]] = defer.Deferred()
         self.component: Final = Component(transports=places, authentication=PROOFS[number % len(PROOFS)])
         self.component.on("join", lambda session, _: defer.ensureDeferred(self._live(session)))
-        # The next session may have begun when the connection of the former one ends.
+        # The next session may start before the previous connection ends.
         self._of: Final[dict[Any, dict[str, Any]]] = {}
         self.component.on("leave", lambda session, details: self._ended(self._of.get(session), details.reason))
         self.component.on("disconnect", lambda session, *_, **__: self._ended(self._of.get(session), "lost"))
@@ -67,7 +67,7 @@ class Client:
         self._stopping = False
 
     def stop(self) -> Any:
-        """End the session that there is, and come no more."""
+        """End the current session and stop reconnecting."""
         self._stopping = True
         self._ended(self.lives[-1] if self.lives else None, "stopped")
         return self.component.stop()
@@ -113,7 +113,7 @@ class Client:
     async def _guarded(self, ask: Any, session: Any, life: dict[str, Any], number: list[int]) -> None:
         try:
             await ask(session, life, number)
-        except (TransportLost, Disconnected):  # the end has come, but is not told yet
+        except (TransportLost, Disconnected):  # the session has ended, but was not notified yet
             return
         except Exception as error:
             self._wrong(life, f"{ask.__name__[1:]} {number} failed: {error!r}")
@@ -139,7 +139,7 @@ class Client:
         life["answers"]["wamp.session.get"] += 1
 
     def _wrong(self, life: dict[str, Any], what: str) -> None:
-        """Requests that the end of the session has cut off are no problem: nobody has answered them."""
+        """Record a problem, unless the session has ended: its pending requests then fail without an answer."""
         if not life["ended"]:
             life["problems"].append(what)
 
@@ -149,7 +149,7 @@ class Client:
 
 
 async def roam(reactor: Any, clients: str, *ports: str) -> None:
-    """All of it."""
+    """Run the clients until standard input ends, then print their sessions."""
     crowd = [Client(number, int(clients), list(map(int, ports))) for number in range(int(clients))]
     done = [client.component.start(reactor) for client in crowd]
     await defer.gatherResults([client.ready for client in crowd])

@@ -19,7 +19,7 @@ from twisted.internet import defer, task
 
 
 async def conversation(reactor: Any, transport: str, serializer: str, first_port: str, second_port: str) -> None:
-    """Everything that the tests compare, once."""
+    """Run the exchange once and print the results."""
     one = Client(reactor, transport, serializer, first_port, "meta")
     two = Client(reactor, transport, serializer, second_port, "meta")
     first, second = await one.joined, await two.joined
@@ -42,7 +42,7 @@ async def conversation(reactor: Any, transport: str, serializer: str, first_port
 
 
 async def known(reactor: Any, first: Any, second: Any) -> dict[str, Any]:
-    """Of the second session; its node reports it a moment after WELCOME."""
+    """Query the second session's details. Its node reports them shortly after WELCOME."""
     while True:
         try:
             details = await first.call("wamp.session.get", second._session_id)

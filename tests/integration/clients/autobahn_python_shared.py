@@ -19,7 +19,7 @@ from twisted.internet import defer, task
 
 
 async def conversation(reactor: Any, transport: str, serializer: str, first_port: str, second_port: str) -> None:
-    """Everything that the tests compare, once."""
+    """Run the exchange once and print the results."""
     ports = (first_port, second_port, first_port, second_port)
     clients = [Client(reactor, transport, serializer, port) for port in ports]
     one, two, three, caller = [await client.joined for client in clients]

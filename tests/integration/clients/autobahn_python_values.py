@@ -22,7 +22,7 @@ VALUES: Final = ({1: "a", None: "b"}, {7}, math.nan, datetime.date(2026, 12, 20)
 
 
 async def conversation(reactor: Any, first_port: str, second_port: str) -> None:
-    """What the second session gets of the first one's values, and that both go on."""
+    """Print the values that the second session receives, and check that both sessions continue."""
     joined: defer.Deferred[Any] = defer.Deferred()
     component = Component(transports=f"ws://127.0.0.1:{first_port}/ws", realm="realm1")
     component.on("join", lambda session, details: joined.callback(session))

@@ -24,18 +24,18 @@ joins: Final[list[int]] = []
 
 
 def heard() -> list[Any]:
-    """What came, and how often the client has joined."""
+    """Return the received events and the number of joins."""
     return [events, len(joins)]
 
 
 def busy(seconds: float) -> str:
-    """Nothing else happens in this program meanwhile."""
+    """Block the whole program."""
     time.sleep(seconds)
     return "done"
 
 
 def autobahn() -> None:
-    """Autobahn's component joins again whenever its session is lost."""
+    """Run an Autobahn component, which rejoins whenever it loses its session."""
     if LIBRARY == "twisted":
         from autobahn.twisted.component import Component, run
     else:
@@ -55,7 +55,7 @@ def autobahn() -> None:
 
 
 async def xconn() -> None:
-    """xconn does not join again."""
+    """Run an xconn client, which does not rejoin."""
     from xconn.async_client import AsyncClient
     from xconn.types import Event, Invocation, Result
 

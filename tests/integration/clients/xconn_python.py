@@ -31,13 +31,13 @@ SERIALIZERS: Final[dict[str, Any]] = {
 
 
 async def connect(transport: str, serializer: str, port: str, realm: str = "realm1") -> Any:
-    """A joined session."""
+    """Open a session."""
     url = f"ws://127.0.0.1:{port}/ws" if transport == "websocket" else f"rs://127.0.0.1:{port}"
     return await AsyncClient(serializer=SERIALIZERS[serializer]()).connect(url, realm)
 
 
 async def conversation(transport: str, serializer: str, first_port: str, second_port: str) -> None:
-    """Everything that the tests of foreign clients compare, once."""
+    """Run the exchange once and print the results."""
     first = await connect(transport, serializer, first_port)
     second = await connect(transport, serializer, second_port)
     prefix = f"test.n{uuid.uuid4().hex}"
@@ -51,7 +51,7 @@ async def conversation(transport: str, serializer: str, first_port: str, second_
 
 
 async def events(first: Any, second: Any, prefix: str, serializer: str) -> dict[str, Any]:
-    """Exact, pattern, binary and own events."""
+    """Test exact and pattern subscriptions, binary payloads and the publisher's own events."""
     heard: asyncio.Queue[Any] = asyncio.Queue()
     patterned: asyncio.Queue[Any] = asyncio.Queue()
 
@@ -68,7 +68,7 @@ async def events(first: Any, second: Any, prefix: str, serializer: str) -> dict[
     event = await heard.get()
     pattern_topic = await patterned.get()
     binary = None
-    if serializer != "json":  # it cannot send binary values over JSON
+    if serializer != "json":  # xconn cannot send binary values over JSON
         await second.publish(topic, [BINARY], None, ACKNOWLEDGE)
         binary = (await heard.get())[0][0].hex()
     await first.publish(topic, ["own"], None, {**ACKNOWLEDGE, "exclude_me": False})
@@ -88,7 +88,7 @@ async def events(first: Any, second: Any, prefix: str, serializer: str) -> dict[
 
 
 async def calls(first: Any, second: Any, prefix: str) -> dict[str, Any]:
-    """Results, application errors and the router's own errors."""
+    """Test results, application errors and router errors."""
 
     async def give_back(invocation: Invocation) -> Result:
         return Result(invocation.args, invocation.kwargs)
@@ -112,7 +112,7 @@ async def calls(first: Any, second: Any, prefix: str) -> dict[str, Any]:
 
 
 async def failure_of(call: Awaitable[Any]) -> ApplicationError:
-    """The error that a request ends with."""
+    """Return the error that a request fails with."""
     try:
         unexpected = await call
     except ApplicationError as error:

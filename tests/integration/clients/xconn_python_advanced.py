@@ -19,7 +19,7 @@ from xconn_python import ACKNOWLEDGE, connect, failure_of
 
 
 async def conversation(transport: str, serializer: str, first_port: str, second_port: str) -> None:
-    """Everything that the tests compare, once."""
+    """Run the exchange once and print the results."""
     ports = (first_port, second_port, first_port, second_port)
     one, two, three, four = [await connect(transport, serializer, port, "meta") for port in ports]
     name = f"n{uuid.uuid4().hex}"
@@ -34,7 +34,7 @@ async def conversation(transport: str, serializer: str, first_port: str, second_
 
 
 async def kept(first: Any, second: Any, topic: str) -> dict[str, Any]:
-    """The last event at once, and all of them when asked for."""
+    """Test the retained event and the event history."""
     heard: asyncio.Queue[Any] = asyncio.Queue()
 
     async def hear(event: Event) -> None:
@@ -52,7 +52,7 @@ async def kept(first: Any, second: Any, topic: str) -> dict[str, Any]:
 
 
 async def shared(one: Any, two: Any, three: Any, caller: Any, procedure: str) -> dict[str, Any]:
-    """Callees take turns, are refused, and put out."""
+    """Test that callees take turns, and that conflicting ones are refused or replaced."""
 
     async def offer(session: Any, word: str, options: dict[str, Any]) -> Any:
         async def answer(_: Invocation) -> Result:
@@ -74,7 +74,7 @@ async def shared(one: Any, two: Any, three: Any, caller: Any, procedure: str) ->
 
 
 async def sessions(first: Any, second: Any, topic: str) -> dict[str, Any]:
-    """What others learn of a session, and what it leaves when it is killed."""
+    """Test session details, and the testament of a killed session."""
     told: asyncio.Queue[Any] = asyncio.Queue()
     subject = second._base_session.id
 
@@ -95,7 +95,7 @@ async def sessions(first: Any, second: Any, topic: str) -> dict[str, Any]:
 
 
 async def known(session: Any, subject: int) -> dict[str, Any]:
-    """The details of a session; its node reports it a moment after WELCOME."""
+    """Return a session's details. Its node reports them shortly after WELCOME."""
     while True:
         try:
             details: dict[str, Any] = (await session.call("wamp.session.get", [subject])).args[0]

@@ -18,7 +18,7 @@ from xconn_python import ACKNOWLEDGE, connect, failure_of
 
 
 async def conversation(transport: str, serializer: str, first_port: str, second_port: str) -> None:
-    """Everything that the tests compare, once."""
+    """Run the exchange once and print the results."""
     first = await connect(transport, serializer, first_port, "telling")
     second = await connect(transport, serializer, second_port, "telling")
     prefix = f"test.n{uuid.uuid4().hex}"
@@ -29,7 +29,7 @@ async def conversation(transport: str, serializer: str, first_port: str, second_
 
 
 async def events(first: Any, second: Any, prefix: str) -> dict[str, Any]:
-    """Black and white lists, and who published."""
+    """Test black and white lists and publisher disclosure."""
     heard: asyncio.Queue[Any] = asyncio.Queue()
     own, other = (session._base_session.id for session in (first, second))
 
@@ -49,7 +49,7 @@ async def events(first: Any, second: Any, prefix: str) -> dict[str, Any]:
 
 
 async def calls(first: Any, second: Any, prefix: str) -> dict[str, Any]:
-    """A timeout, and who called."""
+    """Test a timeout and caller disclosure."""
     other = second._base_session.id
 
     async def tell(invocation: Invocation) -> Result:

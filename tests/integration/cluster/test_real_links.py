@@ -88,7 +88,7 @@ def eventually(condition: Callable[[], Any], timeout_s: float = 30.0) -> None:
 
 @pytest.fixture(scope="module")
 def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with an authority and the certificates of three nodes."""
+    """Return a directory with a CA and certificates for three nodes."""
     folder = tmp_path_factory.mktemp("certificates")
     authority = Authority.new(1)
     write(folder, CA, authority.key, authority.certificate)
@@ -99,7 +99,7 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(params=["plain", "tls"])
 def started(request: pytest.FixtureRequest, certificates: Path) -> Iterator[Callable[..., RealPeer]]:
-    """Starts peers one after the other, each with the addresses of those before it; stops them all at the end."""
+    """Yield a function that starts a peer with the addresses of all earlier ones. Stop all peers after the test."""
     peers: list[RealPeer] = []
     voters: dict[str, str] = {"n1": "", "n2": "", "n3": ""}
 
@@ -119,12 +119,12 @@ def started(request: pytest.FixtureRequest, certificates: Path) -> Iterator[Call
 
 
 def files(folder: Path, name: str) -> ClusterTls:
-    """The section `cluster.tls` of that node."""
+    """Return the node's `cluster.tls` section."""
     return ClusterTls(certificate=f"{folder}/{name}.pem", key=f"{folder}/{name}.key", ca=f"{folder}/{CA}.pem")
 
 
 def below_tls(link: Link) -> Any:
-    """The socket's own transport."""
+    """Return the TCP transport beneath TLS."""
     transport: Any = link.transport
     return transport.transport if isinstance(transport, EncryptedTransport) else transport
 
@@ -191,7 +191,7 @@ def test_a_name_is_resolved_at_every_dial(started):
 
 @implementer(IHostnameResolver)
 class LateResolver:
-    """Knows no name until `known`."""
+    """A resolver that fails until `known` is set."""
 
     def __init__(self, host: str) -> None:
         self.host = host
@@ -220,7 +220,7 @@ def test_a_restarted_node_is_found_again_at_its_address(started):
 
 @pytest.mark.parametrize("started", ["tls"], indirect=True)
 def test_a_node_is_dialled_at_its_new_address_despite_stale_dns(started):
-    """As where a name service remembers addresses: `n1` has moved, and it is for the others to dial it."""
+    """DNS still returns the old address. `n1` has moved, and the others must dial it."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     stale = {"n1": f"127.0.0.9:{port}", "n2": "", "n3": ""}
@@ -266,7 +266,7 @@ def unsent_bytes(transport: Any) -> int:
 def test_a_frozen_peer_is_noticed_within_three_seconds(started):
     one, two = started("n1"), started("n2")
     eventually(lambda: one.reaches(two))
-    in_reactor(two.links._ticker.cancel)  # sends nothing more, closes nothing
+    in_reactor(two.links._ticker.cancel)  # the peer goes silent without closing
     began = time.monotonic()
     eventually(lambda: ("down", "n2") in one.told and one.counters["link_losses"] >= 2)
     assert 1.5 < time.monotonic() - began < 3.5
@@ -285,7 +285,7 @@ def test_a_reset_during_a_flood_loses_no_message(started):
         if link is not None:
             in_reactor(link.transport.abortConnection)
         time.sleep(0.15)
-        if turn % 2:  # each other batch may be queued while there is no link
+        if turn % 2:  # every second batch may be queued while there is no link
             eventually(lambda: one.reaches(two) and two.reaches(one))
     eventually(lambda: len(two.data()) >= sent and len(one.data()) >= sent)
     for peer in (one, two):

@@ -114,7 +114,7 @@ class Server:
         return self.router.conversations[number]
 
     def publish(self, data: bytes, publication: int = 1) -> None:
-        """An event to every client, as from a handler."""
+        """Send an event to every client, as a handler would."""
 
         def deliver() -> None:
             receivers: list[Any] = [Subscriber(each.client) for each in self.router.conversations if not each.losses]
@@ -124,7 +124,7 @@ class Server:
 
 
 def wait_for(condition: Callable[[], object], timeout_s: float = 10.0) -> None:
-    """Wait until the other thread has got so far."""
+    """Wait until the other thread makes the condition true."""
     deadline = time.monotonic() + timeout_s
     while not condition():
         assert time.monotonic() < deadline, "it did not happen in time"
@@ -136,7 +136,7 @@ Serve = Callable[..., Server]
 
 @pytest.fixture
 def serve() -> Iterator[Serve]:
-    """Starts listeners; at the end they are stopped and their clients closed."""
+    """Yield a function that starts listeners. Afterwards, stop them and close their clients."""
     servers: list[Server] = []
 
     def start(
@@ -207,9 +207,9 @@ def test_a_unix_socket(serve: Serve, tmp_path: Path) -> None:
         assert received == b"\x7f\xf1\x00\x00" + raw_frame(b"[1]")
 
 
-@pytest.mark.filterwarnings("ignore:Passing pyOpenSSL")  # Twisted does
+@pytest.mark.filterwarnings("ignore:Passing pyOpenSSL")  # Twisted triggers this warning
 def test_tls_by_the_endpoint_string(serve: Serve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # Twisted's TLS gathers small writes by the global reactor's clock, and that reactor is not the one that runs here.
+    # Twisted's TLS batches small writes on the global reactor's clock, but this test runs a different reactor.
     monkeypatch.setattr("twisted.protocols.tls._get_default_clock", lambda: reactor)
     pem = tmp_path / "server.pem"
     pem.write_bytes(self_signed())
@@ -232,7 +232,7 @@ def test_tls_by_the_endpoint_string(serve: Serve, tmp_path: Path, monkeypatch: p
 
 
 def self_signed() -> bytes:
-    """A private key and a certificate for it, in one PEM file."""
+    """Return a private key and its self-signed certificate as one PEM file."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "localhost")])
     now = datetime.datetime.now(datetime.UTC)
@@ -284,7 +284,7 @@ def test_an_unknown_protocol_is_disconnected_at_once(serve: Serve, first: bytes)
 
 
 def test_tls_on_a_plain_port_is_reported_at_both_ends(serve: Serve) -> None:
-    """`wss://` in the place of `ws://`: a connection that is reset says nothing to anybody."""
+    """A client uses `wss://` instead of `ws://`. A bare reset would explain nothing to either side."""
     server = serve()
     lines: list[str] = []
     observe = lambda event: lines.append(formatEvent(event))  # noqa: E731 - an observer is known by its identity
@@ -309,7 +309,7 @@ def test_tls_on_a_plain_port_is_reported_at_both_ends(serve: Serve) -> None:
     [
         ((WEBSOCKET,), b"\x7f\xf1\x00\x00", ["This listener does not accept rawsocket"]),
         ((RAWSOCKET,), b"GET / HTTP/1.1\r\nUpgrade: WebSocket\r\n", ["This listener does not accept websocket"]),
-        ((RAWSOCKET,), b"GET / HTTP/1.1\r\n", []),  # no client of WAMP
+        ((RAWSOCKET,), b"GET / HTTP/1.1\r\n", []),  # not a WAMP client
     ],
 )
 def test_a_transport_that_is_not_enabled_is_refused(
@@ -343,7 +343,7 @@ def test_a_silent_connection_times_out(serve: Serve) -> None:
     assert server.counters["opening_timeouts"] == 3
 
 
-@pytest.mark.filterwarnings("ignore:Passing pyOpenSSL")  # Twisted does
+@pytest.mark.filterwarnings("ignore:Passing pyOpenSSL")  # Twisted triggers this warning
 def test_an_incomplete_tls_handshake_times_out(serve: Serve, tmp_path: Path) -> None:
     pem = tmp_path / "server.pem"
     pem.write_bytes(self_signed())
@@ -378,7 +378,7 @@ def test_new_connections_wait_until_the_node_serves_or_rejects_them(serve: Serve
 
 
 def test_a_client_over_the_limit_is_refused_at_once_and_accepted_later(serve: Serve) -> None:
-    server = serve(descriptors=60, descriptors_reserved=58)  # but half are for clients in any case
+    server = serve(descriptors=60, descriptors_reserved=58)  # clients always get at least half
     clients = [RawClient(server.port) for _ in range(30)]
     wait_for(lambda: in_reactor(lambda: len(server.listener._service.deadlines)) == 30)
     with RawClient(server.port) as late:
@@ -394,13 +394,13 @@ def test_a_client_over_the_limit_is_refused_at_once_and_accepted_later(serve: Se
     assert server.counters["connections_refused_full"] == 1
 
 
-@pytest.mark.filterwarnings("ignore:Passing pyOpenSSL")  # Twisted does
+@pytest.mark.filterwarnings("ignore:Passing pyOpenSSL")  # Twisted triggers this warning
 def test_refusing_a_tls_client_at_once_logs_no_error(serve: Serve, tmp_path: Path) -> None:
     pem = tmp_path / "server.pem"
     pem.write_bytes(self_signed())
     server = serve(f"ssl:0:interface=127.0.0.1:privateKey={pem}:certKey={pem}")
     server.lease_gate.rejecting = True
-    with contextlib.suppress(ConnectionError), RawClient(server.port) as client:  # it may be closed that fast
+    with contextlib.suppress(ConnectionError), RawClient(server.port) as client:  # the server may close it immediately
         client.send(b"\x16\x03\x01")
         assert client.at_end()
     wait_for(lambda: server.counters["connections_refused_suspended"] == 1)
@@ -410,7 +410,7 @@ def test_a_client_over_the_limit_gets_an_error_in_its_own_protocol(serve: Serve)
     server = serve(connections_max=3, address_connections_max=2)
     first, second = RawSocketClient(server.port), RawClient(server.port)
     first.shake_hands()
-    for _ in range(2):  # who was refused takes no place
+    for _ in range(2):  # refused clients do not count towards the limit
         with RawSocketClient(server.port) as raw, WebSocketClient(server.port) as web:
             assert raw.shake_hands() == b"\x7f\x40\0\0" and raw.at_end()
             assert web.shake_hands().startswith(b"HTTP/1.1 503 Service Unavailable\r\n")
@@ -479,7 +479,7 @@ def test_an_invalid_endpoint_is_a_start_error(serve: Serve, endpoint: str) -> No
         serve(endpoint)
 
 
-# ---- bounds
+# ---- limits
 
 
 def test_a_message_of_17_mib_is_refused_by_its_header_and_the_node_goes_on(serve: Serve) -> None:
@@ -563,7 +563,7 @@ def test_idle_clients_are_pinged_and_only_unresponsive_ones_are_disconnected(ser
         web.shake_hands()
         raw.shake_hands()
         silent.shake_hands()
-        for each in (raw, silent):  # who has never sent one might not know pings
+        for each in (raw, silent):  # a client that never sent a ping might not support pings
             each.send(raw_frame(b"", RAW_PING))
             assert each.read_frame() == (RAW_PONG, b"")
         for _ in range(4):
@@ -576,7 +576,7 @@ def test_idle_clients_are_pinged_and_only_unresponsive_ones_are_disconnected(ser
     assert server.counters["clients_cut_silent"] == 1
 
 
-# ---- the end
+# ---- shutdown
 
 
 @pytest.mark.parametrize("make", [WebSocketClient, RawSocketClient])

@@ -63,7 +63,7 @@ Number = tuple[int, int, int]  # client, session number, publication number with
 
 @dataclass
 class Life:
-    """One session of one client, as that client saw it."""
+    """A client's record of one of its sessions."""
 
     client: int
     ordinal: int

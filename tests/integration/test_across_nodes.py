@@ -46,7 +46,7 @@ def fresh(kind: str) -> str:
 
 @pytest.fixture
 def sessions(cluster: Cluster) -> Iterator[dict[str, Session]]:
-    """One session on each node."""
+    """Yield a session on each node."""
     with ExitStack() as stack:
         yield {node.name: stack.enter_context(node.session("rawsocket", "msgpack")) for node in cluster}
 

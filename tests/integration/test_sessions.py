@@ -1,4 +1,4 @@
-"""How a session opens and ends, on the wire: HELLO, WELCOME, ABORT, GOODBYE (basic profile, "Sessions")."""
+"""Session opening and closing on the wire: HELLO, WELCOME, ABORT, GOODBYE (basic profile, "Sessions")."""
 
 from __future__ import annotations
 

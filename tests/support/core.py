@@ -132,7 +132,7 @@ class FakeClock:
 
 
 class Log:
-    """One replicated log; nodes apply it at their own pace."""
+    """A replicated log that each node applies at its own pace."""
 
     def __init__(self) -> None:
         self.entries: list[bytes] = []

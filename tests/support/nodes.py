@@ -117,7 +117,7 @@ def client_settings(port: int) -> dict[str, Any]:
 
 
 class NodeProcess:
-    """One `twistd -n wampha` with its configuration and log in `folder`."""
+    """A `twistd -n wampha` process with its configuration and log in `folder`."""
 
     def __init__(self, folder: Path, name: str, port: int, settings: dict[str, Any]) -> None:
         """`port` is the client port. `settings` is the whole configuration except the node's name.

@@ -26,7 +26,7 @@ REALM: Final = "resumable"
 
 
 class Resuming(ApplicationSession):
-    """One session over several connections."""
+    """A session that continues over several connections."""
 
     welcome: Welcome | None = None
 

@@ -1,1 +1,1 @@
-"""Measures wampha against Crossbar.io in one run: see `bench/README.md`."""
+"""Benchmarks that compare wampha with Crossbar.io in one run. See `bench/README.md`."""

@@ -1,4 +1,4 @@
-"""The command: `python -m bench`."""
+"""Run the benchmark: `python -m bench`."""
 
 import argparse
 import json
@@ -28,13 +28,18 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--routers", default="crossbar,wampha", help="comma-separated, in this order (default: %(default)s)")
     add("--rounds", type=int, default=3, help="default: %(default)s")
     add("--seconds", type=float, default=2.0, help="measured time per case (default: %(default)s)")
-    add("--warmup", type=float, default=0.7, help="time before that, in seconds (default: %(default)s)")
-    add("--sessions", type=int, default=2000, help="sessions of the case join (default: %(default)s)")
-    add("--quick", action="store_true", help="one short round of everything, about two minutes")
-    add("--list", action="store_true", help="name the cases and end")
+    add("--warmup", type=float, default=0.7, help="warm-up time per case, in seconds (default: %(default)s)")
+    add("--sessions", type=int, default=2000, help="sessions to open in the case join (default: %(default)s)")
+    add("--quick", action="store_true", help="run one short round of all cases, in about two minutes")
+    add("--list", action="store_true", help="list the cases and exit")
     add("--json", type=Path, metavar="FILE", help="write every sample to FILE")
     add("--write-readme", action="store_true", help="replace the results in bench/README.md")
-    add("--crossbar-venv", type=Path, default=HERE / ".crossbar-venv", help="where Crossbar is, or is to be installed")
+    add(
+        "--crossbar-venv",
+        type=Path,
+        default=HERE / ".crossbar-venv",
+        help="Crossbar's virtual environment; created if missing",
+    )
     add("--wampha-python", type=Path, default=Path(sys.executable), help="interpreter with wampha's dependencies")
     options = parser.parse_args(argv)
     if options.quick:
@@ -102,7 +107,7 @@ def _interrupt(number: int, frame: FrameType | None) -> None:
 
 
 def run(argv: Sequence[str]) -> int:
-    """Do what the arguments say; return the exit status: 1 if any case had a fault, 2 or 130 if it ended early."""
+    """Run the benchmark. Return 1 if any case had a fault, and 2 or 130 if the run ended early."""
     options = _arguments(argv)
     if options.list:
         print("\n".join(f"{case.name:10} {case.title}" for case in ALL))
@@ -125,7 +130,7 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _carry_out(bench: Bench) -> int:
-    """Measure, and return an exit status: not 0 if it ended early. What was measured until then stays."""
+    """Measure, and return a non-zero exit status if the run ended early. Partial results are kept."""
     try:
         bench.run()
     except KeyboardInterrupt:
@@ -138,7 +143,7 @@ def _carry_out(bench: Bench) -> int:
 
 
 def main() -> int:
-    """Run with the arguments of the command line, ending like Ctrl-C when told to terminate."""
+    """Run the command, and treat SIGTERM like Ctrl-C."""
     signal.signal(signal.SIGTERM, _interrupt)
     try:
         return run(sys.argv[1:])

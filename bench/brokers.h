@@ -38,7 +38,7 @@ static void subscribe_at_broker(Client *client) {
     append(client, &quality, 1);
 }
 
-/* It has done what it was asked for last. */
+/* Handles the broker's acknowledgement of the last request. */
 static void on_broker_answer(Client *client) {
     if (client->state == NEGOTIATING && client->role == SUBSCRIBER) subscribe_at_broker(client);
     else if (client->state == NEGOTIATING || client->state == ATTACHING) become_ready(client);

@@ -1,8 +1,7 @@
-"""Bytecodes that Python executes for each operation, by who executes them: `python -m bench.bytecodes`.
+"""Count the bytecodes that each part of a node executes per operation: `python -m bench.bytecodes`.
 
-The figures are the same whatever else the machine does. They say nothing of what C code does, that of libraries and of
-the system: `--times` prints the least CPU time of each operation instead, over many rounds, and that of the system
-calls which a single message cannot do without.
+The counts do not depend on machine load, but they exclude C code in libraries and the kernel. `--times` prints each
+operation's lowest CPU time over many rounds instead, and the time of the system calls that one message needs.
 """
 
 import argparse
@@ -19,8 +18,8 @@ from typing import Any
 from bench.errors import run_program
 from bench.operations import Operation, TurnedNode, operations
 
-PART_MIN = 0.04  # smaller parts are not named
-ROUNDS = 100  # of which the quickest counts
+PART_MIN = 0.04  # smaller shares are not listed
+ROUNDS = 100  # the fastest round counts
 PARTS = {
     "transport": "transport",
     "sockets.py": "transport",
@@ -39,7 +38,7 @@ PARTS = {
 
 @cache
 def part_of(file: str) -> str:
-    """Which part of a node a file belongs to."""
+    """Return the part of a node that a source file belongs to."""
     _, ours, place = file.rpartition("/wampha/")
     if not ours:
         return "libraries"
@@ -47,7 +46,7 @@ def part_of(file: str) -> str:
 
 
 class Bytecodes:
-    """Counts what a node executes, by part."""
+    """A counter of executed bytecodes, by part of the node."""
 
     heading = "| | bytecodes | most of them |\n| --- | --- | --- |"
 
@@ -55,7 +54,7 @@ class Bytecodes:
         self._counts: Counter[str] = Counter()
 
     def measure(self, do: Callable[[], object]) -> None:
-        """Add what it executes."""
+        """Run `do` and add its bytecodes."""
         sys.settrace(self._step)
         try:
             do()
@@ -70,7 +69,7 @@ class Bytecodes:
         return self._step
 
     def row(self, operation: Operation) -> str:
-        """Carry the operation out once."""
+        """Run the operation once."""
         operation.prepare()
         self._counts.clear()
         operation.do()
@@ -80,7 +79,7 @@ class Bytecodes:
 
 
 class Times:
-    """Takes the CPU time that a node needs."""
+    """A meter for a node's CPU time."""
 
     heading = "| | CPU time, us |\n| --- | --- |"
 
@@ -89,13 +88,13 @@ class Times:
         self._spent_s = 0.0
 
     def measure(self, do: Callable[[], object]) -> None:
-        """Add what it needs."""
+        """Run `do` and add its CPU time."""
         before = time.thread_time()
         do()
         self._spent_s += time.thread_time() - before
 
     def row(self, operation: Operation) -> str:
-        """Carry the operation out many times; what disturbs a round makes it slower, never quicker."""
+        """Run the operation many times and keep the fastest round, because noise only slows a round down."""
         least_s = min(self._once(operation) for _ in range(self._rounds))
         return f"| {operation.name} | {least_s / operation.times * 1e6:.1f} |"
 
@@ -107,7 +106,7 @@ class Times:
 
 
 def system_calls(times: Times) -> Operation:
-    """What the system needs to wake a process for a message, to hand it over, and to send another one."""
+    """Measure the system calls that wake a process, read one message and send another."""
     pairs = []
     for _ in range(2):
         with socket.create_server(("127.0.0.1", 0)) as server:
@@ -134,7 +133,7 @@ def system_calls(times: Times) -> Operation:
 def run(argv: Sequence[str]) -> int:
     """Print the table."""
     parser = argparse.ArgumentParser(prog="python -m bench.bytecodes", description="Tell what operations cost a node.")
-    parser.add_argument("--times", action="store_true", help="CPU time, not bytecodes")
+    parser.add_argument("--times", action="store_true", help="measure CPU time instead of bytecodes")
     parser.add_argument("--rounds", type=int, default=ROUNDS, help="rounds for --times (default: %(default)s)")
     options = parser.parse_args(argv)
     meter = Times(options.rounds) if options.times else Bytecodes()

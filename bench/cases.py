@@ -1,4 +1,4 @@
-"""What is measured, and what wampha is to reach: a table, and nothing else."""
+"""The benchmark cases and wampha's goals for them."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -15,8 +15,8 @@ JOIN = "join"
 class Case:
     """One kind of load.
 
-    `options` are those of `load.c`. `goals` has, per transport, the part of Crossbar's CPU time that wampha is to stay
-    below. `receivers_on` is the node of a cluster that has the receivers; None means a single node.
+    `options` go to `load.c`. `goals` gives wampha's maximum CPU time per transport, as a fraction of Crossbar's.
+    `receivers_on` is the cluster node that the receivers connect to; None means a standalone node.
     """
 
     name: str
@@ -40,7 +40,7 @@ def _pubsub(
     return Case(name=name, title=title, mode="pubsub", options=options, goals=goals or {})
 
 
-# One router process, used by all of these in turn.
+# These cases share one router process.
 SHARED = (
     _pubsub(
         "p16",
@@ -100,7 +100,7 @@ SHARED = (
     ),
 )
 
-# A router of its own for each measurement: the memory of the sessions is measured too.
+# Each measurement gets a fresh router, because it also measures the sessions' memory.
 FRESH = (
     Case(
         name=JOIN,
@@ -111,7 +111,7 @@ FRESH = (
     ),
 )
 
-# A cluster of three wampha nodes; Crossbar has nothing like it.
+# These cases need a cluster of three wampha nodes. Crossbar has no equivalent.
 CLUSTER = (
     Case(
         name="local",

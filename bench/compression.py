@@ -1,8 +1,8 @@
-"""What compressed events cost: `python -m bench.compression`.
+"""Measure the cost of compressed events: `python -m bench.compression`.
 
-Each router has permessage-deflate on, with its defaults, and off. One client publishes readings of sensors, no two
-events the same, and all subscribers offer compression as browsers do. Counted are the octets that a subscriber is sent
-for an event, and the router's CPU time for each event delivered; the first subscriber unpacks and compares all of them.
+Each router runs with permessage-deflate off, and on with its defaults. One client publishes distinct sensor readings,
+and all subscribers offer compression as browsers do. The benchmark reports bytes and router CPU time per delivered
+event. The first subscriber decompresses and verifies every event.
 """
 
 import argparse
@@ -36,7 +36,7 @@ _BLOCK_END: Final = b"\0\0\xff\xff"
 
 
 def readings(count: int, size: int) -> list[str]:
-    """So many events of about `size` octets, as JSON."""
+    """Return `count` JSON events of about `size` bytes."""
     draw = random.Random(1)
     rows = max(1, size // 65)
     return [
@@ -52,32 +52,32 @@ def readings(count: int, size: int) -> list[str]:
 
 
 class Subscriber(WebSocketClient):
-    """Counts frames and octets; keeps them only if it is to look at them."""
+    """A subscriber that counts frames and bytes. It keeps the frames only if it must verify them."""
 
     def __init__(self, port: int, *, looks: bool) -> None:
         super().__init__(port)
         self.events = 0
         self.octets = 0
-        self.compresses = False  # whether that was agreed
+        self.compresses = False  # True if compression was negotiated
         self.heard: list[Any] = []
         self._inflating: Final = zlib.decompressobj(-15)
         self._looks: Final = looks
         self._data = b""
 
     def join(self) -> None:
-        """Shake hands and join the realm; the answer to HELLO is the first thing that is received."""
+        """Perform the handshake and join the realm. The reply to HELLO is the first message received."""
         self.send(self.request(headers=(OFFER,)))
         self.compresses = b"permessage-deflate" in self.read_until(b"\r\n\r\n")
         self.send(ws_frame(json.dumps([1, "realm1", {"roles": {"publisher": {}, "subscriber": {}}}]).encode()))
         self.expect(1)
 
     def expect(self, events: int) -> None:
-        """Wait until so many messages have come in all."""
+        """Wait until `events` messages have arrived in total."""
         while self.events < events:
             self.receive()
 
     def receive(self) -> None:
-        """Take what is there."""
+        """Read the available data."""
         data = self.socket.recv(1 << 20)
         if not data:
             raise BenchError("a router has closed a connection")
@@ -103,7 +103,7 @@ class Subscriber(WebSocketClient):
 
 
 def deliver(port: int, pid: int, events: list[str], receivers: int, window: int) -> tuple[float, float]:
-    """Octets for an event, and the router's microseconds for one that is delivered."""
+    """Return the bytes and the router's CPU microseconds per delivered event."""
     with ExitStack() as stack:
         publisher = stack.enter_context(Subscriber(port, looks=False))
         publisher.join()
@@ -117,7 +117,7 @@ def deliver(port: int, pid: int, events: list[str], receivers: int, window: int)
             subscriber.expect(2)
             reading.register(subscriber.socket, selectors.EVENT_READ, subscriber)
         messages = list(_publications(events, compressed=publisher.compresses))
-        _exchange(publisher, subscribers, reading, messages[:window], 2)  # so that all is warm
+        _exchange(publisher, subscribers, reading, messages[:window], 2)  # warm-up
         octets, cpu = subscribers[0].octets, processor_s(pid)
         for at in range(window, len(messages), window):
             _exchange(publisher, subscribers, reading, messages[at : at + window], 2 + at)
@@ -129,7 +129,7 @@ def deliver(port: int, pid: int, events: list[str], receivers: int, window: int)
 
 
 def _publications(events: list[str], *, compressed: bool) -> Iterator[bytes]:
-    """Frames as a browser sends them, but that each is compressed for itself."""
+    """Yield PUBLISH frames like a browser's, but compress each one independently."""
     for number, event in enumerate(events):
         text = f'[16,{number + 1},{{}},"{TOPIC}",[{event}]]'.encode()
         yield ws_frame(packed(text), TEXT | COMPRESSED) if compressed else ws_frame(text)
@@ -157,7 +157,7 @@ def run(argv: Sequence[str]) -> int:
     """Measure, and print a table."""
     parser = argparse.ArgumentParser(prog="python -m bench.compression", description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--bytes", type=int, default=1024, help="of an event (default: %(default)s)")
+    parser.add_argument("--bytes", type=int, default=1024, help="event size (default: %(default)s)")
     parser.add_argument("--crossbar-venv", type=Path, default=Path(__file__).with_name(".crossbar-venv"))
     options = parser.parse_args(argv)
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -180,7 +180,7 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _measure(router: Router, size: int) -> list[tuple[float, float]]:
-    """What `deliver` finds for each load."""
+    """Return the result of `deliver` for each load."""
     with tempfile.TemporaryDirectory() as folder, RouterProcess(router.launch(Path(folder)), None) as process:
         process.wait_until_ready()
         return [

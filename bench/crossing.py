@@ -1,7 +1,7 @@
-"""What a message costs that goes from node to node, without what processes cost each other: `python -m bench.crossing`.
+"""Measure the CPU cost of a message between nodes: `python -m bench.crossing`.
 
-Three nodes in one process, so that none of them finds the processor's caches filled by another; RawSocket and JSON. The
-CPU time is that of all nodes.
+Three nodes run in one process, so that separate processes do not evict each other's CPU caches. Clients use RawSocket
+and JSON. The CPU time covers all nodes.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from bench.paths import Client, numbers, reactor, rest, run_and_exit, start
 
 ROUNDS: Final = 200
 CROWD: Final = 100
-EVENTS, EVENTS_TO_CROWD, CALLS = 256, 16, 64  # at once, as in `bench.workers`
+EVENTS, EVENTS_TO_CROWD, CALLS = 256, 16, 64  # batch sizes, as in `bench.workers`
 PUBLISH, SUBSCRIBE, EVENT = 16, 32, 36
 CALL, RESULT, REGISTER, INVOCATION, YIELD = 48, 50, 64, 68, 70
 
 
 class Load:
-    """One client that publishes and calls, and the others by the node that they are connected to."""
+    """One client that publishes and calls, and its receivers, grouped by node."""
 
     def __init__(self, ports: Sequence[int]) -> None:
         self._ports: Final = ports
         self._source: Final = self._client(ports[0])
-        self.spent_s = 0.0  # by the nodes
+        self.spent_s = 0.0  # CPU time of the nodes
 
     def _client(self, port: int) -> Client:
         client = Client(port)
@@ -38,7 +38,7 @@ class Load:
         return client
 
     def offer(self, kind: int, name: str, nodes: Iterable[int]) -> list[Client]:
-        """Clients at these nodes, each with a subscription or registration of that name."""
+        """Connect clients to these nodes. Each subscribes to `name` or registers it."""
         clients = [self._client(self._ports[node]) for node in nodes]
         for client in clients:
             client.send(kind, next(numbers), {}, name)
@@ -46,7 +46,7 @@ class Load:
         return clients
 
     def _answers(self, client: Client, kind: int, count: int) -> list[bytes]:
-        """The ids in so many messages of that kind, as the nodes send them."""
+        """Return the ids in the next `count` messages of this kind."""
         said = b""
         while len(found := re.findall(rb"\[%d,(\d+)," % kind, said)) < count:
             while not client.answered():
@@ -58,13 +58,13 @@ class Load:
         return found
 
     def publish(self, name: str, subscribers: Sequence[Client], count: int) -> None:
-        """So many events at once."""
+        """Publish `count` events at once."""
         self._source.send_all([(PUBLISH, next(numbers), {}, name, ["x"])] * count)
         for subscriber in subscribers:
             self._answers(subscriber, EVENT, count)
 
     def call(self, name: str, callees: Sequence[Client], count: int) -> None:
-        """So many calls at once."""
+        """Make `count` calls at once."""
         self._source.send_all([(CALL, next(numbers), {}, name, ["x"]) for _ in range(count)])
         invocations = self._answers(callees[0], INVOCATION, count)
         callees[0].send_all([(YIELD, int(each), {}, ["x"]) for each in invocations])
@@ -72,7 +72,7 @@ class Load:
 
 
 def run() -> None:
-    """Measure by turns where all is at one node, and where it goes to another."""
+    """Measure local and cross-node traffic alternately."""
     with tempfile.TemporaryDirectory() as folder:
         load = Load(start(Path(folder)))
         print("| | at one node, us | to another, to that |\n| --- | --- | --- |")
@@ -89,7 +89,7 @@ def run() -> None:
 
 
 def measure(what: str, count: int, *, load: Load, go: Callable[..., None], kind: int, nodes: Sequence[int]) -> None:
-    """Print a row: clients at these nodes against as many at the first."""
+    """Print a row that compares clients on these nodes with as many clients on the first node."""
     both = []
     for place in ([0] * len(nodes), nodes):
         uri = f"com.{next(numbers)}"

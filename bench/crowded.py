@@ -1,7 +1,7 @@
-"""What other clients' subscriptions cost: `python -m bench.crowded`.
+"""Measure the cost of other clients' subscriptions: `python -m bench.crowded`.
 
-In one process of wampha a client has 10,000 topics and 1,000 wildcard patterns, none of which the load touches; the
-other one has nothing but the load. They are measured as `bench.pair` does it.
+On one node, a client subscribes to 10,000 topics and 1,000 wildcard patterns that the load does not match. The other
+node has only the load. The method is that of `bench.pair`.
 """
 
 import argparse
@@ -18,7 +18,7 @@ TOPICS, PATTERNS = 10_000, 1_000
 
 
 def subscriptions() -> Iterator[tuple[str, str]]:
-    """(match, topic or pattern) of each; some patterns begin like the topics of the load."""
+    """Return (match policy, URI) for each subscription. Some patterns share a prefix with the load's topics."""
     for number in range(TOPICS):
         yield "exact", f"com.example.area{number % 100}.thing{number}"
     for number in range(PATTERNS):
@@ -26,7 +26,7 @@ def subscriptions() -> Iterator[tuple[str, str]]:
 
 
 def crowd(port: int) -> Session:
-    """A client that has them all."""
+    """Connect a client that holds all these subscriptions."""
     session = Session(port, "rawsocket")
     for match, topic in subscriptions():
         session.subscribe(topic, match=match)
@@ -34,7 +34,7 @@ def crowd(port: int) -> Session:
 
 
 def run(argv: Sequence[str]) -> int:
-    """A crowded node against an empty one."""
+    """Compare a crowded node with an empty one."""
     parser = argparse.ArgumentParser(prog="python -m bench.crowded", description=__doc__)
     add_options(parser)
     parser.set_defaults(cases="p16,light,sub64")

@@ -1,4 +1,4 @@
-"""What can go wrong while measuring, told to the person who runs it."""
+"""Error reporting for the benchmarks."""
 
 import sys
 from collections.abc import Callable, Sequence
@@ -6,11 +6,11 @@ from typing import NoReturn
 
 
 class BenchError(Exception):
-    """The bench cannot go on; the text says what to do about it."""
+    """The benchmark cannot continue. The message says what to do."""
 
 
 def run_program(run: Callable[[Sequence[str]], int]) -> NoReturn:
-    """Run a program of the bench with the arguments of the command line, and end with its status."""
+    """Call `run` with the command-line arguments, and exit with its status."""
     try:
         sys.exit(run(sys.argv[1:]))
     except BenchError as error:

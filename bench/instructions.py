@@ -1,8 +1,7 @@
-"""Instructions per operation of two versions of wampha: `python -m bench.instructions OTHER-CHECKOUT`.
+"""Compare the instructions per operation of two versions: `python -m bench.instructions OTHER-CHECKOUT`.
 
-Each node runs under Valgrind, which counts what the processor is told to do, and so does not notice what else the
-machine does: differences of one percent show on a busy one. It says nothing of caches, system calls or waiting;
-`bench.pair` measures time.
+Each node runs under Valgrind. Its counts do not depend on machine load, so a difference of one percent is visible on a
+busy machine. The counts ignore caches, system calls and waiting; use `bench.pair` to measure time.
 """
 
 import argparse
@@ -23,7 +22,7 @@ from bench.process import RouterProcess
 from bench.routers import REPOSITORY, Wampha
 
 HERE = Path(__file__).resolve().parent
-SHORT_S, LONG_S = 1.0, 8.0  # two runs: their difference is without what a run costs that is not an operation
+SHORT_S, LONG_S = 1.0, 8.0  # the difference between the two runs excludes a run's fixed costs
 _TOTALS = re.compile(r"^(?:totals|summary): (\d+)", re.MULTILINE)
 
 
@@ -43,7 +42,7 @@ class CountedNode:
         self._node.wait_until_ready()
 
     def per_operation(self, program: Path, case: Case, transport: str) -> float:
-        """Instructions for each operation."""
+        """Return the instructions per operation."""
         (short, few), (long, many) = (self._run(program, case, transport, each) for each in (SHORT_S, LONG_S))
         return (long - short) / (many - few)
 
@@ -82,7 +81,7 @@ def run(argv: Sequence[str]) -> int:
     """Print a row per case and transport."""
     parser = argparse.ArgumentParser(prog="python -m bench.instructions", description="Count instructions.")
     parser.add_argument("other", type=Path, help="a checkout of the other version")
-    parser.add_argument("--cases", default="p16,rpc64", help="comma-separated, of one node (default: %(default)s)")
+    parser.add_argument("--cases", default="p16,rpc64", help="comma-separated single-node cases (default: %(default)s)")
     parser.add_argument("--transports", default=",".join(TRANSPORTS[:2]), help="default: %(default)s")
     options = parser.parse_args(argv)
     if shutil.which("callgrind_control") is None:

@@ -1,6 +1,6 @@
-"""What it costs to have events kept: retained ones against plain ones, on three nodes. `python -m bench.kept`
+"""Compare the cost of retained and plain events on three nodes: `python -m bench.kept`.
 
-The publisher and the subscriber are at two nodes that do not lead. Only the ratios of one run mean something.
+The publisher and the subscriber connect to two followers. Only ratios within one run are meaningful.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def main() -> None:
 
 
 def measure(publisher: Session, subscriber: Session, options: dict[str, bool]) -> None:
-    """Acknowledged ones one by one, then bursts until the subscriber has the last."""
+    """Time acknowledged publications one by one, then time bursts until their last event arrives."""
     name, acknowledged = "retained" if options else "plain", {"acknowledge": True, **options}
     taken = []
     for number in range(ROUNDS):

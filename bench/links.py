@@ -1,8 +1,8 @@
-"""What a message costs on its way through a data link, without sockets. `python -m bench.links`
+"""Measure the CPU cost of a message on a data link, without sockets: `python -m bench.links`.
 
-One message per write, the dearest way: processor time to queue and take it, and to read and hand it over. To compare
-two versions, run it in a checkout of each, in turns. With `--tls` the writes go through mutual TLS as on a link, in
-rounds that take turns with those without it.
+Each write carries one message, which is the most expensive case. The time covers queueing, sending, reading and
+delivery. To compare two versions, run it alternately in a checkout of each. `--tls` alternates plain rounds with rounds
+over mutual TLS, as on a real link.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _EVENT = Forward(
 
 
 class End:
-    """One node's end of a data link, and how many messages it heard."""
+    """One node's end of a data link. It counts the messages received."""
 
     def __init__(self, name: int) -> None:
         limits = Limits()
@@ -62,14 +62,14 @@ class End:
         self.heard += 1
 
     def taken(self) -> list[bytes]:
-        """All that this end has to send, as it would be written."""
+        """Take the bytes that this end would write."""
         pieces = []
         while piece := self.carrier.take(_PIECE_BYTES):
             pieces.append(piece)
         return pieces
 
     def receive(self, chunk: bytes) -> None:
-        """As a link does with what it reads."""
+        """Process received bytes as a link does."""
         for body in self.reader.frames(chunk):
             if body:
                 self.carrier.receive(body)
@@ -77,7 +77,7 @@ class End:
 
 
 class Wire:
-    """A transport that keeps what is written."""
+    """A transport that stores the written bytes."""
 
     def __init__(self) -> None:
         self.written: list[bytes] = []
@@ -90,7 +90,7 @@ class Wire:
 
 
 class Tls:
-    """An encrypted connection: what the one end writes can be read at the other."""
+    """An in-memory TLS connection between two ends."""
 
     def __init__(self) -> None:
         self.wires = Wire(), Wire()
@@ -117,7 +117,7 @@ class Tls:
 
 
 def measure(sender: End, receiver: End, messages: int, tls: Tls | None = None) -> tuple[float, float]:
-    """Seconds to send and to receive so many messages, each in a write of its own."""
+    """Return the seconds to send and to receive the messages, with one write per message."""
     chunks: list[bytes] = []
     receive = receiver.receive
     began = time.process_time()
@@ -141,7 +141,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.links", description=__doc__)
     parser.add_argument("--messages", type=int, default=20_000)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--tls", action="store_true", help="with and without TLS, in turns")
+    parser.add_argument("--tls", action="store_true", help="alternate rounds with and without TLS")
     options = parser.parse_args()
     ends = End(1), End(2)
     for from_end, to_end in (ends, ends[::-1]):

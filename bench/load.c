@@ -36,7 +36,7 @@ enum { PAYLOAD_MIN = 16, PAYLOAD_MAX = 1 << 20, WINDOW_MAX = 4096, CLIENTS_MAX =
 enum { SETUP_LIMIT_S = 180, SETTLE_MS = 500, UNSENT_MAX = 1 << 20 };
 
 typedef enum { PUBSUB, RPC, SUBSCRIBING, CHURN, JOIN } Mode;
-typedef enum { NONE, NATS, MQTT } Broker;      /* no WAMP router, but one of these */
+typedef enum { NONE, NATS, MQTT } Broker;      /* the kind of non-WAMP broker, if any */
 typedef enum { PUBLISHER, SUBSCRIBER, CALLER, CALLEE, ASKER, IDLER } Role;
 typedef enum { UNCONNECTED, CONNECTING, NEGOTIATING, JOINING, ATTACHING, READY } State;
 
@@ -47,7 +47,7 @@ typedef struct {
     Role role;
     State state;
     Buffer in, out;
-    bool queued;            /* stands in the list of clients to flush */
+    bool queued;            /* is in the list of clients to flush */
     bool wants_write;       /* registered for EPOLLOUT */
     uint64_t request;       /* last request id used */
     uint64_t attached;      /* id of the subscription or registration */
@@ -89,7 +89,7 @@ static uint64_t sent, completed, operations;  /* publications or calls: sent, co
 static uint16_t arrivals[WINDOW_MAX];         /* sequence number modulo WINDOW_MAX -> deliveries so far */
 static uint64_t acknowledged;                 /* PUBLISHED received */
 static struct { uint64_t lost, duplicated, reordered, damaged; } fault;
-static char failure[400];                     /* first thing that makes going on pointless */
+static char failure[400];                     /* the first fatal error */
 static const char *cpu_source = "schedstat";
 
 /* ---- failures and clock ---- */
@@ -119,7 +119,7 @@ static double now_s(void) {
     return t.tv_sec + t.tv_nsec * 1e-9;
 }
 
-/* ---- the open loop: with --rate, each number has its time, and is late from then on ---- */
+/* ---- the open loop: with --rate, latency counts from each message's scheduled time ---- */
 
 enum { BUCKETS = 64 * 40 };
 typedef struct { uint64_t counts[BUCKETS], total; } Durations;   /* microseconds, in buckets that are 1/64 wide */
@@ -127,7 +127,7 @@ typedef struct { uint64_t counts[BUCKETS], total; } Durations;   /* microseconds
 static Durations latency, lateness;     /* scheduled to received; scheduled to sent, where the router was not the cause */
 static double schedule_began_s;
 static uint64_t schedule_first;         /* the number that was due then */
-static bool held_up;                    /* the router has not read what was sent: that we are behind is its doing */
+static bool held_up;                    /* the router has not read our data, so it caused our lag */
 
 static void note_duration(Durations *durations, double seconds) {
     uint64_t us = seconds > 0 ? seconds * 1e6 : 0;
@@ -562,7 +562,7 @@ static bool note_irregular_number(Client *client, uint32_t number) {
     return false;
 }
 
-/* Returns whether it is a new, undamaged number, and which. No text is a damaged one. */
+/* Returns true for a new, undamaged payload, and stores its number. A missing text counts as damaged. */
 static bool verify_text(Client *client, const uint8_t *text, size_t length, uint32_t *number) {
     number_payload(client->expected);
     *number = client->expected;
@@ -579,7 +579,7 @@ static bool verify_text(Client *client, const uint8_t *text, size_t length, uint
     return note_irregular_number(client, *number);
 }
 
-/* The same for args, where the reader stands. */
+/* Verifies the payload in the args at the reader's position. */
 static bool verify_payload(Client *client, Reader *r, uint32_t *number) {
     size_t length;
     enter_array(r);
@@ -587,7 +587,7 @@ static bool verify_payload(Client *client, Reader *r, uint32_t *number) {
     return verify_text(client, r->bad ? NULL : text, length, number);
 }
 
-/* ---- what the clients say ---- */
+/* ---- messages from the clients ---- */
 
 static void send_hello(Client *client) {
     static const char *const roles[] = { "publisher", "subscriber", "caller", "callee" };
@@ -659,7 +659,7 @@ static void send_unsubscribe(Client *client, uint64_t subscription) {
 
 static bool connection_has_room(const Client *client) { return client->out.end - client->out.start < UNSENT_MAX; }
 
-/* Sends what is due by now. */
+/* Sends the messages that are due. */
 static void send_what_is_due(Client *client) {
     for (double now = now_s(); due_s(sent) <= now; ) {
         if (!connection_has_room(client)) { held_up = true; return; }
@@ -669,7 +669,7 @@ static void send_what_is_due(Client *client) {
     held_up = false;
 }
 
-/* Keeps to the schedule, or the window full. The sending client is always the first one. */
+/* Follows the schedule, or keeps the window full. The sending client is always the first one. */
 static void send_more(void) {
     Client *first = &clients[0];
     if (option.rate > 0) { send_what_is_due(first); return; }
@@ -682,14 +682,14 @@ static void send_more(void) {
         while (clients[i].outstanding < option.window / client_count) send_new_subscription(&clients[i]);
 }
 
-/* ---- what the router says ---- */
+/* ---- messages from the router ---- */
 
 static void become_ready(Client *client) {
     client->state = READY;
     ready_count++;
 }
 
-/* A session is ready when it has its own topics, too (--subscriptions). */
+/* A session is ready once it has also subscribed to its own topics (--subscriptions). */
 static void subscribe_to_its_own(Client *client) {
     char topic[128];
     client->state = ATTACHING;
@@ -712,7 +712,7 @@ static void on_attached(Client *client, Reader *r) {
     become_ready(client);
 }
 
-/* Whether this was the first answer to a request that was sent. */
+/* Returns true if this is the first answer to a request that was sent. */
 static bool settle_request(Client *client, Reader *r) {
     uint64_t request = next_integer(r);
     uint8_t *pending = &client->pending[request % WINDOW_MAX];
@@ -754,7 +754,7 @@ static void on_invocation(Client *client, Reader *r) {
     if (verify_payload(client, r, &number)) send_yield(client, invocation, number);
 }
 
-/* The payload must be the one of that very call: its request id is one more than its number. */
+/* The payload must belong to this call: its request id is one more than its number. */
 static void on_result(Client *client, Reader *r) {
     uint32_t number;
     uint64_t request = next_integer(r);
@@ -876,7 +876,7 @@ static bool take_frame(Client *client) {
 
 static void on_readable(Client *client) {
     Buffer *in = &client->in;
-    /* Doubles what fits into one read when a read has filled it, up to large payloads. */
+    /* Doubles the read size after a full read, until large payloads fit. */
     reserve(in, in->size < 2048 ? 2048 : 1);
     size_t room = in->size - in->end;
     ssize_t n = recv(client->fd, in->data + in->end, room, 0);
@@ -918,7 +918,7 @@ static void connect_client(Client *client) {
     watch(client, EPOLL_CTL_ADD, true);
 }
 
-/* Waits at most until the given time, handles what has come, sends what is due. */
+/* Waits at most until the given time, handles received messages, and sends those that are due. */
 static void turn(double until_s, bool sending) {
     struct epoll_event events[512];
     bool next_is_due = sending && option.rate > 0 && !held_up && due_s(sent) < until_s;

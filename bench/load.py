@@ -1,4 +1,4 @@
-"""Compiles the load source and runs it, one case at a time."""
+"""Compile the load generator and run it, one case at a time."""
 
 import json
 import os
@@ -14,7 +14,7 @@ from bench.errors import BenchError
 
 SOURCE = Path(__file__).with_name("load.c")
 SOURCES = (SOURCE, SOURCE.with_name("brokers.h"))
-# load.c ends by itself (sessions 60 s, warm-up and load at most 60 s each, drain 5 s); this is the net below it.
+# A fallback: load.c has its own timeouts (sessions 60 s, warm-up and load at most 60 s each, drain 5 s).
 TIMEOUT_S = 200
 
 FAULT_KINDS = ("lost", "duplicated", "reordered", "damaged")
@@ -24,7 +24,7 @@ _runs = count(1)
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """What the load source reports of one run; lists have one figure per router process."""
+    """The load generator's report of one run. Lists have one figure per router process."""
 
     operations: int
     seconds: float
@@ -40,18 +40,18 @@ class Reading:
     damaged: int
     failure: str
     latency_ms: Sequence[float] = ()  # p50, p99, p99.9, from the scheduled time; only with `rate`
-    late_ms: float = 0.0  # p99 from the scheduled time until it was sent, where that was not the router's doing
+    late_ms: float = 0.0  # p99 of the send delay that the router did not cause
 
     def faults(self) -> str:
-        """Name what was wrong with the deliveries; empty if nothing was."""
+        """Describe the delivery faults. The result is empty if there were none."""
         named = [f"{getattr(self, kind)} {kind}" for kind in FAULT_KINDS if getattr(self, kind)]
         return ", ".join(named + [self.failure] * bool(self.failure))
 
 
 def build(directory: Path) -> Path:
-    """Compile `load.c` into `directory` unless it is newer there, and return the program.
+    """Compile `load.c` into `directory` unless it is up to date, and return the program's path.
 
-    `CC` and `CFLAGS` of the environment are obeyed. Raises BenchError when there is no compiler or it fails.
+    Uses the environment variables `CC` and `CFLAGS`. Raises BenchError if the compiler is missing or fails.
     """
     program = directory / "load"
     if program.exists() and program.stat().st_mtime > max(file.stat().st_mtime for file in SOURCES):
@@ -72,7 +72,7 @@ def build(directory: Path) -> Path:
 
 
 def parse(line: str) -> Reading:
-    """Turn the load source's line of JSON into a Reading."""
+    """Parse the load generator's JSON line."""
     return Reading(**json.loads(line))
 
 
@@ -89,10 +89,10 @@ def run(
 ) -> Reading:
     """Run one case and return its reading, faults included.
 
-    Raises BenchError when the load source could not run at all.
+    Raises BenchError when the load generator could not run at all.
     """
     arguments = {"mode": mode, "transport": transport, "to": f"127.0.0.1:{port}", **options}
-    # A name of its own: what the router still holds of the run before must not matter.
+    # Use a new name, so that state left by the previous run has no effect.
     arguments["topic"] = f"bench.run{next(_runs)}"
     if receivers_port is not None:
         arguments["to-receivers"] = f"127.0.0.1:{receivers_port}"

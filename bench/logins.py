@@ -1,8 +1,10 @@
-"""What it takes to log in, and what the time of a refusal tells: `python -m bench.logins`.
+"""Measure login times, and check if a refusal's timing reveals valid authids: `python -m bench.logins`.
 
-First table: from connecting to WELCOME, by each method, alone and beside 2,000 connections that never log in.
-Second table: from HELLO to ABORT, for a wrong proof by somebody known and by somebody unknown. Nobody shall learn from
-it who exists. The two are tried in turns, who begins alternates, and what counts is the difference within a pair.
+The first table shows the time from connecting to WELCOME for each method, with and without 2,000 connections that never
+log in.
+
+The second table shows the time from HELLO to ABORT for wrong credentials, with a known and an unknown authid. The times
+must not reveal which authids exist. The two are tried in pairs, in alternating order, and compared within each pair.
 """
 
 import argparse
@@ -31,14 +33,14 @@ from wampha.cli.target import Credentials
 
 CHALLENGE, AUTHENTICATE = 4, 5
 IDLE = 2000
-BEGINNINGS = (b"", b"GET /ws HTTP/1.1\r\nHost: x\r\n", b"\x7f\xf1\0", b"\x7f\xf1\0\0")  # of those who never log in
+BEGINNINGS = (b"", b"GET /ws HTTP/1.1\r\nHost: x\r\n", b"\x7f\xf1\0", b"\x7f\xf1\0\0")  # sent by idle connections
 JOE, NOBODY = "joe", "eva"
 RIGHT, WRONG = b"1" * 32, b"2" * 32
 METHODS = ("ticket", "wampcra", "wamp-scram", "cryptosign")
 
 
 def auth() -> dict[str, Any]:
-    """A listener that knows joe, by each method."""
+    """Return authentication settings that accept the user joe by each method."""
     password, salt, role = RIGHT.decode(), b"s" * 16, {"role": "anonymous"}
     key = Ed25519PrivateKey.from_private_bytes(RIGHT).public_key().public_bytes_raw().hex()
     return {
@@ -46,18 +48,18 @@ def auth() -> dict[str, Any]:
         "wampcra": {"users": {JOE: {**hash_cra_password(password, salt), **role}}},
         "scram": {"principals": {JOE: {**hash_scram_password(password, salt), **role}}},
         "cryptosign": {"principals": {JOE: {"authorized_keys": [key], **role}}},
-        "anonymous": {"role": "anonymous"},  # the bench looks so whether the router is there
+        "anonymous": {"role": "anonymous"},  # for the readiness check
     }
 
 
 class Candidate:
-    """Somebody who tries to log in by one method. What the proof costs the client is done before, or does not count."""
+    """A client that logs in by one method. Its own computation of credentials is excluded from the times."""
 
     def __init__(self, method: str, authid: str, secret: bytes) -> None:
         self._credentials = Credentials(method, authid, ticket=secret.decode(), secret=secret.decode(), key=secret)
 
     def log_in(self, connection: Connection) -> tuple[int, float]:
-        """The router's last word, and the seconds that it took for its answers."""
+        """Return the router's final reply, and the seconds that its replies took."""
         proof = Login(self._credentials)
         began = time.perf_counter()
         connection.send([HELLO, REALM, {"roles": ROLES, **proof.offer()}])
@@ -72,7 +74,7 @@ class Candidate:
 
 
 def logins(port: int, method: str, times: int) -> float:
-    """The median of the seconds from connecting to WELCOME, without the client's own calculations."""
+    """Return the median seconds from connecting to WELCOME, without the client's own computation."""
     took = []
     for _ in range(times):
         began = time.perf_counter()
@@ -86,7 +88,7 @@ def logins(port: int, method: str, times: int) -> float:
 
 
 def refusal(port: int, method: str, authid: str) -> float:
-    """The seconds until somebody with a wrong proof was refused."""
+    """Return the seconds until the router rejects wrong credentials."""
     with connect(port, "rawsocket") as connection:
         code, took = Candidate(method, authid, WRONG).log_in(connection)
     if code != ABORT:
@@ -95,7 +97,7 @@ def refusal(port: int, method: str, authid: str) -> float:
 
 
 def differences(port: int, method: str, pairs: int) -> tuple[float, list[float]]:
-    """The median time of a refusal, and by how much that of somebody known was longer, in each pair."""
+    """Return the median refusal time, and for each pair the extra time that the known authid took."""
     known, longer = [], []
     for number in range(pairs):
         order = (JOE, NOBODY) if number % 2 else (NOBODY, JOE)
@@ -107,7 +109,7 @@ def differences(port: int, method: str, pairs: int) -> tuple[float, list[float]]
 
 @contextmanager
 def crowd(port: int) -> Iterator[None]:
-    """So many connections that never log in."""
+    """Open connections that never log in."""
     with ExitStack() as stack:
         for number in range(IDLE):
             stack.enter_context(RawClient(port)).send(BEGINNINGS[number % len(BEGINNINGS)])
@@ -131,8 +133,8 @@ def measure(port: int, times: int, pairs: int) -> None:
 def main(argv: Sequence[str]) -> int:
     """Start a node, and measure."""
     parser = argparse.ArgumentParser(prog="python -m bench.logins", description="What it takes to log in.")
-    parser.add_argument("--times", type=int, default=300, help="logins by each method (default: %(default)s)")
-    parser.add_argument("--pairs", type=int, default=2000, help="refusals by each method (default: %(default)s)")
+    parser.add_argument("--times", type=int, default=300, help="logins per method (default: %(default)s)")
+    parser.add_argument("--pairs", type=int, default=2000, help="pairs of refusals per method (default: %(default)s)")
     wanted = parser.parse_args(argv)
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))

@@ -1,4 +1,4 @@
-"""What the figures were measured on."""
+"""Describe the machine that ran the benchmark."""
 
 import os
 import platform
@@ -18,7 +18,7 @@ def _value_of(file: str, key: str) -> str:
 
 
 def describe(versions: Sequence[str], router_cpu: int | None, load_cpu: int | None) -> list[str]:
-    """Lines on machine, routers, date and command."""
+    """Return lines that describe the machine, routers, date and command."""
     memory_gib = int(_value_of("/proc/meminfo", "MemTotal").split()[0]) / 2**20
     processor = f"{len(os.sched_getaffinity(0))} x {_value_of('/proc/cpuinfo', 'model name')}"
     system = platform.freedesktop_os_release().get("PRETTY_NAME", "unknown system")

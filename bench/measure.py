@@ -1,4 +1,4 @@
-"""The rounds: which router runs which case when, and what comes of it."""
+"""Run the cases on each router in rounds, and collect the results."""
 
 import os
 import sys
@@ -16,13 +16,13 @@ from bench.process import Launch, RouterProcess
 from bench.routers import Router, Wampha
 
 CLUSTER_NODES = 3
-# What a router still does after its first session (late imports, log lines) is not idle.
+# Wait for the work that follows a router's first session (late imports, log lines) before measuring it idle.
 SETTLE_S = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """What to measure and how long. Times are in seconds."""
+    """The cases to measure and their durations, in seconds."""
 
     cases: Sequence[Case]
     transports: Sequence[str]
@@ -37,13 +37,13 @@ class Plan:
     load_cpu: int | None
 
     def among(self, group: Sequence[Case]) -> list[Case]:
-        """Return the cases of a group that are to be measured."""
+        """Return the selected cases of a group."""
         return [case for case in group if case in self.cases]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sample:
-    """One reading and what it belongs to."""
+    """One reading, with its router, case and round."""
 
     round: int
     router: str
@@ -54,7 +54,7 @@ class Sample:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSample:
-    """A single node that was started: time to its first session, and memory with none, of all its processes."""
+    """A standalone node's time to its first session, and the idle memory of all its processes."""
 
     round: int
     router: str
@@ -64,20 +64,20 @@ class NodeSample:
 
 @dataclass(slots=True)
 class Results:
-    """All that was measured."""
+    """All samples of a run."""
 
     samples: list[Sample] = field(default_factory=list)
     nodes: list[NodeSample] = field(default_factory=list)
 
 
 def pinning() -> tuple[int | None, int | None]:
-    """Choose the processors of router and load: the first two we may use; no pinning when there is only one."""
+    """Choose the first two available CPUs for the router and the load. With only one CPU, do not pin."""
     usable = sorted(os.sched_getaffinity(0))
     return (usable[0], usable[1]) if len(usable) > 1 else (None, None)
 
 
 class Bench:
-    """Carries out a plan; `results` fills while it runs, so that an interrupted run has something to show."""
+    """The runner of a plan. It fills `results` as it goes, so an interrupted run has partial results."""
 
     def __init__(self, plan: Plan) -> None:
         self.results = Results()
@@ -88,7 +88,7 @@ class Bench:
     def run(self) -> None:
         """Measure everything, round after round.
 
-        Raises BenchError when a router does not start. A case that fails is a result like any other, with its faults.
+        Raises BenchError when a router does not start. A failed case is recorded with its faults.
         """
         for number in range(1, self._plan.rounds + 1):
             self._round = number

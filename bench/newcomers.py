@@ -1,7 +1,7 @@
-"""How long clients wait that have a session when a crowd comes: `python -m bench.newcomers`.
+"""Measure how a burst of new connections delays existing clients: `python -m bench.newcomers`.
 
-One calls a procedure of another one every 10 ms, and one publishes as often to a subscriber. Meanwhile the crowd
-connects, joins and subscribes. Of three nodes one is killed when it comes, and the pairs are at different ones.
+Every 10 ms, one client calls another, and a third publishes to a subscriber. Meanwhile the new clients connect, join
+and subscribe. With three nodes, one is killed when the burst starts, and each pair spans two nodes.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from bench.routers import Wampha
 from tests.support.wampclient import CALL, EVENT, PUBLISH, RESULT, Session
 
 INTERVAL_S: Final = 0.01
-SETTLE_S: Final = 0.5  # that a load source waits behind its last session
+SETTLE_S: Final = 0.5  # time that a load generator waits after its last session
 PATIENCE_S: Final = 60.0
 NAME: Final = "com.example.there"
 
 
 class Regulars:
-    """Clients that were there before, and what they have waited: (when it was due, how long)."""
+    """The existing clients, and their delays as (scheduled time, duration)."""
 
     def __init__(self, stack: ExitStack, near: int, far: int) -> None:
         self.calls: Final[list[tuple[float, float]]] = []
@@ -45,7 +45,7 @@ class Regulars:
 
     @contextmanager
     def at_work(self) -> Iterator[None]:
-        """They call and publish until the block ends."""
+        """Call and publish until the block ends."""
         over = Event()
         threads = [
             Thread(target=self._send, args=(over,)),
@@ -83,7 +83,7 @@ class Regulars:
 
 
 def crowd(program: Path, nodes: Sequence[RouterProcess], sessions: int, cpu: int | None) -> tuple[float, float]:
-    """Let so many come, all at once; from when to when they did."""
+    """Open all new sessions at once. Return the start and end time."""
     each = sessions // len(nodes)
     options = {"sessions": each, "handshakes": each, "warm-sessions": 1, "subscriptions": 1}
 
@@ -102,19 +102,19 @@ def crowd(program: Path, nodes: Sequence[RouterProcess], sessions: int, cpu: int
 
 
 def told(name: str, waits: Sequence[tuple[float, float]], began: float, ended: float) -> str:
-    """The median, the 99th percentile and the longest of the waits in that time."""
+    """Format the median, the 99th percentile and the maximum of the delays between `began` and `ended`."""
     during = sorted(1000 * wait for due, wait in waits if began <= due <= ended)
     median, most = during[len(during) // 2], during[len(during) * 99 // 100]
     return f"{name} {median:.1f}, {most:.1f} and {during[-1]:.1f}"
 
 
 def run(argv: Sequence[str]) -> int:
-    """Start the nodes, let the crowd come, and tell how long the others waited."""
+    """Start the nodes, open the new sessions, and print the existing clients' delays."""
     parser = argparse.ArgumentParser(prog="python -m bench.newcomers", description=__doc__)
-    parser.add_argument("--sessions", type=int, default=2000, help="that come (default: %(default)s)")
+    parser.add_argument("--sessions", type=int, default=2000, help="new sessions (default: %(default)s)")
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=1, help="default: %(default)s")
-    parser.add_argument("--rounds", type=int, default=5, help="each with fresh nodes (default: %(default)s)")
-    parser.add_argument("--checkout", type=Path, default=Path(), help="the one to measure (default: this one)")
+    parser.add_argument("--rounds", type=int, default=5, help="rounds, each with fresh nodes (default: %(default)s)")
+    parser.add_argument("--checkout", type=Path, default=Path(), help="the checkout to measure (default: this one)")
     options = parser.parse_args(argv)
     program = load.build(Path(__file__).parent / ".build")
     print("median, 99th percentile and longest wait in ms:")
@@ -124,7 +124,7 @@ def run(argv: Sequence[str]) -> int:
 
 
 def measure(program: Path, wampha: Wampha, options: argparse.Namespace) -> str:
-    """One crowd, with nodes of its own."""
+    """Measure one burst on fresh nodes."""
     router_cpu, load_cpu = pinning() if options.nodes == 1 else (None, None)
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         launches = [wampha.launch(Path(folder))] if options.nodes == 1 else wampha.launch_cluster(Path(folder), 3)

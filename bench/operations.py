@@ -1,4 +1,4 @@
-"""What clients ask of a node, one kind after the other: the node is in this process, its reactor turned by hand."""
+"""Client operations on an in-process node, whose reactor the benchmark steps manually."""
 
 import json
 import re
@@ -20,19 +20,19 @@ from tests.support.transports import websocket_request
 from wampha.config.load import load
 from wampha.twisted_internals import use_boottime, use_fast_polling
 
-MANY = 64  # messages of a burst
-AT_ONCE = 8  # clients that join at a time: as many as the router reads of in one turn
+MANY = 64  # messages per burst
+AT_ONCE = 8  # clients that join at once: as many as the router reads in one event-loop iteration
 HELLO = [1, REALM, {"roles": {role: {} for role in ("publisher", "subscriber", "caller", "callee")}}]
 TEXT = ["0123456789abcdef"]
 
 
 class Operation(NamedTuple):
-    """One row: what is done `times` at once, as often as one likes."""
+    """A table row: a repeatable step that performs an operation `times` times."""
 
     name: str
     times: int
     do: Callable[[], object]
-    prepare: Callable[[], object] = lambda: None  # what is no part of it, before each `do`
+    prepare: Callable[[], object] = lambda: None  # unmeasured setup before each `do`
 
 
 class Client:
@@ -47,7 +47,7 @@ class Client:
         self.socket.sendall(b"".join(ws_frame(json.dumps(message).encode()) for message in messages))
 
     def received(self) -> bytes:
-        """All that has come."""
+        """Return all data received."""
         parts = []
         while select.select([self.socket], [], [], 0)[0]:
             parts.append(self.socket.recv(2**20))
@@ -55,7 +55,7 @@ class Client:
 
 
 class TurnedNode:
-    """A node that does something only when it is told to; `iterate` is called with what one turn does for clients."""
+    """A node that runs only when stepped. `iterate` gets a function that runs one iteration's client I/O."""
 
     def __init__(self, iterate: Callable[[Callable[[], object]], object]) -> None:
         txaio.use_twisted()
@@ -77,13 +77,13 @@ class TurnedNode:
         self.turn(2)
 
     def turn(self, times: int = 1) -> None:
-        """Let the reactor do what there is to do."""
+        """Run `times` event-loop iterations."""
         for _ in range(times):
             self._reactor.runUntilCurrent()
             self._iterate(lambda: self._reactor.doIteration(0))
 
     def join(self, number: int) -> list[Client]:
-        """So many clients with a session."""
+        """Return `number` clients with open sessions."""
         clients = [Client(self._port) for _ in range(number)]
         self.turn()
         for say in (lambda client: client.socket.sendall(websocket_request()), lambda client: client.send(HELLO)):
@@ -96,7 +96,7 @@ class TurnedNode:
 
 
 def operations(node: TurnedNode) -> Iterator[Operation]:
-    """One row after the other."""
+    """Yield the operations, one per table row."""
     one, other = node.join(2)
     other.send([32, 1, {}, "com.topic"], [64, 2, {}, "com.procedure"])
     node.turn()
@@ -148,5 +148,5 @@ def operations(node: TurnedNode) -> Iterator[Operation]:
     yield Operation("a call by itself", MANY, lambda: [call(1) for _ in range(MANY)], read)
     yield Operation("SUBSCRIBE to a new topic", MANY, subscribe, read)
     yield Operation("UNSUBSCRIBE by its last subscriber", MANY, unsubscribe, remember)
-    crowd.extend(node.join(3 * AT_ONCE))  # more than the audit log tells in a second
+    crowd.extend(node.join(3 * AT_ONCE))  # exceed the audit log's rate limit
     yield Operation("a client that joins", AT_ONCE, lambda: crowd.extend(node.join(AT_ONCE)))

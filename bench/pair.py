@@ -1,7 +1,7 @@
-"""Two versions of wampha against each other: `python -m bench.pair OTHER-CHECKOUT`.
+"""Compare two versions of wampha: `python -m bench.pair OTHER-CHECKOUT`.
 
-One process of each runs the whole time, on the same processor; they are measured in turns, who begins alternates, and
-the ratio is that of neighbouring turns. So what else the machine does falls on both alike.
+One process of each version runs throughout, on the same CPU. They are measured in pairs, in alternating order, and each
+pair gives a ratio. Machine noise therefore affects both equally.
 """
 
 import argparse
@@ -23,7 +23,7 @@ from bench.routers import REPOSITORY, Router, Wampha
 
 HERE = Path(__file__).resolve().parent
 NORMAL_95 = 1.96
-# Sessions that join are measured without their memory here, and so in small numbers at nodes that go on.
+# The join cases do not measure memory here, so they use few sessions and reuse the running nodes.
 CASES = (
     *SHARED,
     *(replace(case, options={**case.options, "sessions": 400, "warm-sessions": 30}) for case in FRESH),
@@ -33,29 +33,29 @@ CASES = (
 def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m bench.pair", description="Compare this version with another one.")
     parser.add_argument(
-        "other", type=Path, help="a checkout of the other version; its dependencies are those of this environment"
+        "other", type=Path, help="a checkout of the other version; it uses this environment's dependencies"
     )
     parser.add_argument(
         "--other-python",
         type=Path,
         default=Path(sys.executable),
-        help="of an environment that has the dependencies, for the other version (default: this one)",
+        help="interpreter with the other version's dependencies (default: this one)",
     )
     add_options(parser)
     return parser.parse_args(argv)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """What to measure, and how long."""
+    """Add the options that select cases and durations."""
     add = parser.add_argument
-    add("--cases", default="p16,rpc64", help="comma-separated, of one node (default: %(default)s)")
+    add("--cases", default="p16,rpc64", help="comma-separated single-node cases (default: %(default)s)")
     add("--transports", default="ws/json,rawsocket/msgpack", help="comma-separated (default: %(default)s)")
     add("--pairs", type=int, default=30, help="default: %(default)s")
-    add("--seconds", type=float, default=1.0, help="of each turn (default: %(default)s)")
+    add("--seconds", type=float, default=1.0, help="duration of each measurement (default: %(default)s)")
 
 
 class Pair:
-    """Both routers, and how one turn of each is measured."""
+    """The two routers and their measurement settings."""
 
     def __init__(self, stack: ExitStack, other: Router, this: Router, seconds: float) -> None:
         router_cpu, self._load_cpu = pinning()
@@ -73,11 +73,11 @@ class Pair:
 
     @property
     def port(self) -> int:
-        """Where `this` listens."""
+        """Return the port of `this`."""
         return self._nodes[1].port
 
     def ratios(self, case: Case, transport: str, pairs: int) -> list[float]:
-        """CPU per operation of `this` to that of `other`, pair by pair; the first pair is a warm-up."""
+        """Return the ratio of `this` to `other` in CPU per operation, for each pair. The first pair is a warm-up."""
         ratios = []
         for number in range(pairs + 1):
             order = (0, 1) if number % 2 else (1, 0)
@@ -103,7 +103,7 @@ class Pair:
 
 
 def interval(ratios: Sequence[float]) -> tuple[float, float, float]:
-    """The median, and the bounds between which it lies with 95 % probability, by the order of the ratios."""
+    """Return the median and its 95 % confidence interval, from order statistics."""
     ordered = sorted(ratios)
     count = len(ordered)
     half = NORMAL_95 * count**0.5 / 2
@@ -120,7 +120,7 @@ def compare(
 ) -> None:
     """Measure both, and print a row per case and transport.
 
-    `prepare` gets the port of `this`, and holds meanwhile what is to be there.
+    `prepare` gets the port of `this`, and returns a context manager that stays open during the measurement.
     """
     cases = [case for case in CASES if case.name in options.cases.split(",")]
     transports = options.transports.split(",")
@@ -136,7 +136,7 @@ def compare(
 
 
 def run(argv: Sequence[str]) -> int:
-    """This version against the other one."""
+    """Compare this version with the other one."""
     options = _arguments(argv)
     other = Wampha(options.other_python.absolute(), options.other.resolve())
     compare(other, Wampha(Path(sys.executable), REPOSITORY), options, "this / other")

@@ -1,7 +1,7 @@
-"""Through how many files and functions each message goes until its answer: `python -m bench.paths`.
+"""Count the files and functions that each request passes through until its reply: `python -m bench.paths`.
 
-Three nodes in one process, whose reactor is turned by hand; RawSocket and JSON, the other end at another node. What
-runs anyway, such as heartbeats, is not counted.
+Three nodes run in one process, with a manually stepped reactor. Clients use RawSocket and JSON, and connect to
+different nodes. Background work, such as heartbeats, is not counted.
 """
 
 from __future__ import annotations
@@ -36,19 +36,19 @@ TIMES: Final = 7
 EVERYTHING: Final = {"uri": "*", "allow": {"publish": True, "subscribe": True, "call": True, "register": True}}
 
 reactor: Final[Any] = installed
-ran: Final[list[tuple[str, str, int]]] = []  # file, name and line of each function of the package, in order
+ran: Final[list[tuple[str, str, int]]] = []  # file, name and line of each wampha function called, in order
 numbers: Final = count(1)
 
 
 def note(frame: FrameType, event: str, _: object) -> None:
-    """For `sys.setprofile`."""
+    """Record a call. This is the callback for `sys.setprofile`."""
     code = frame.f_code
     if event == "call" and code.co_filename.startswith(PACKAGE):
         ran.append((code.co_filename, code.co_name, code.co_firstlineno))
 
 
 def turn(*, until: Callable[[], object]) -> None:
-    """Let the nodes work; what runs in the same turn behind what was awaited does not count."""
+    """Run the nodes, and record their calls until `until` returns True."""
 
     def note_until(frame: FrameType, event: str, _: object) -> None:
         if not until():
@@ -62,7 +62,7 @@ def turn(*, until: Callable[[], object]) -> None:
 
 
 def rest(seconds: float) -> None:
-    """Let so much time pass."""
+    """Run the nodes for `seconds`."""
     end = time.monotonic() + seconds
     turn(until=lambda: time.monotonic() > end)
 
@@ -78,30 +78,30 @@ class Client:
         self.connection.recv(4)
 
     def send(self, *message: object) -> None:
-        """One message."""
+        """Send one message."""
         self.send_all([message])
 
     def send_all(self, messages: Iterable[object]) -> None:
-        """Messages, at once."""
+        """Send several messages at once."""
         bodies = [json.dumps(message).encode() for message in messages]
         self.connection.sendall(b"".join([struct.pack(">I", len(body)) + body for body in bodies]))
 
     def hello(self) -> None:
-        """Ask for a session."""
+        """Send HELLO."""
         self.send(1, "realm1", {"roles": {role: {} for role in ("publisher", "subscriber", "caller", "callee")}})
 
     def answered(self) -> bool:
-        """Whether something has come."""
+        """Return True if data has arrived."""
         return bool(select.select([self.connection], [], [], 0)[0])
 
     def take(self) -> bytes:
-        """Wait for what comes, and read it."""
+        """Wait for data and read it."""
         turn(until=self.answered)
         return self.connection.recv(65536)
 
 
 def start(folder: Path) -> list[int]:
-    """Start the nodes; returns the ports for clients."""
+    """Start the nodes and return their client ports."""
     taken = [socket.create_server(("127.0.0.1", 0)) for _ in range(2 * len(NODES))]
     ports = [each.getsockname()[1] for each in taken]
     for each in taken:
@@ -132,7 +132,7 @@ def start(folder: Path) -> list[int]:
 
 
 def count_path(name: str, go: Callable[[], None]) -> None:
-    """Print the files and the functions that `go` needs: the least of some times, as more ran by chance."""
+    """Print the files and functions that `go` runs. Use the smallest of several runs, to exclude unrelated work."""
     found = []
     for _ in range(TIMES):
         ran.clear()
@@ -188,7 +188,7 @@ def run() -> None:
 
 
 def run_and_exit(program: Callable[[], None]) -> NoReturn:
-    """Run it, and end with its status: the nodes have threads, and nobody waits for them."""
+    """Run `program` and exit with its status, without waiting for the nodes' threads."""
     try:
         program()
     except BaseException:

@@ -1,8 +1,7 @@
-"""What static permissions cost: `python -m bench.permissions`.
+"""Measure the cost of static permissions: `python -m bench.permissions`.
 
-One process of wampha has a role with a single permission that allows everything, the other one a role with 200
-permissions of all kinds, few of which have anything to do with what is published and called. They are measured as
-`bench.pair` does it.
+One node has a role with a single permission that allows everything. The other has a role with 200 permissions of all
+kinds, few of which match the load. The method is that of `bench.pair`.
 """
 
 import argparse
@@ -19,7 +18,7 @@ COUNT = 200
 
 
 def permissions() -> list[dict[str, Any]]:
-    """The role with many; its clients may do what the load does by one that is neither the first nor the shortest."""
+    """Return the large role's permissions. The one that allows the load is neither the first nor the shortest."""
     return list(_permissions())
 
 
@@ -39,7 +38,7 @@ def _permissions() -> Iterator[dict[str, Any]]:
 
 
 def run(argv: Sequence[str]) -> int:
-    """Many permissions against one."""
+    """Compare many permissions with one."""
     parser = argparse.ArgumentParser(prog="python -m bench.permissions", description=__doc__)
     add_options(parser)
     options = parser.parse_args(argv)

@@ -1,4 +1,4 @@
-"""Router processes: start, find, weigh and stop them."""
+"""Start, find and stop router processes, and read their memory use."""
 
 import json
 import os
@@ -26,7 +26,7 @@ _LISTENING = "0A"
 
 
 def accepts_session(port: int) -> bool:
-    """Say whether a router on 127.0.0.1:`port` welcomes a session now (RawSocket, JSON, realm1)."""
+    """Return True if a router on 127.0.0.1:`port` accepts a session (RawSocket, JSON, realm1)."""
     hello = json.dumps([1, "realm1", {"roles": {"publisher": {}}}]).encode()
     try:
         with socket.create_connection(("127.0.0.1", port), timeout=2) as connection:
@@ -52,7 +52,7 @@ def _receive(connection: socket.socket, length: int) -> bytes:
 
 
 def _members(leader: int) -> Iterator[int]:
-    """The processes of the session that `leader` opened, and what these have started: so also a router's workers."""
+    """Return the processes in the Unix session of `leader` and their descendants, including a router's workers."""
     found = {}
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
@@ -76,7 +76,7 @@ def _holds_socket(pid: int, inodes: set[str]) -> bool:
 
 
 def listening_process(leader: int, port: int) -> int:
-    """Return the process of the session of `leader` that listens on TCP `port`: the one that does the work."""
+    """Return the process in the Unix session of `leader` that listens on TCP `port`. It does the routing."""
     lines = Path("/proc/net/tcp").read_text().splitlines()[1:]
     rows = [line.split() for line in lines]
     inodes = {f"socket:[{row[9]}]" for row in rows if row[3] == _LISTENING and row[1].endswith(f":{port:04X}")}
@@ -87,7 +87,7 @@ def listening_process(leader: int, port: int) -> int:
 
 
 def rss_kib(leader: int) -> int:
-    """Resident memory of all processes of the session of `leader`."""
+    """Return the resident memory of all processes in the Unix session of `leader`."""
     total = 0
     for pid in _members(leader):
         try:
@@ -98,15 +98,15 @@ def rss_kib(leader: int) -> int:
 
 
 def listening_rss_kib(pid: int) -> int:
-    """Resident memory of one process."""
+    """Return the resident memory of one process."""
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * PAGE_KIB
 
 
 @dataclass(frozen=True, slots=True)
 class Launch:
-    """How to start one router: the command, where it runs, what it adds to the environment, where it listens.
+    """A router's command, working directory, extra environment variables and port.
 
-    `accepts` says whether it serves at its port.
+    `accepts` is the readiness check for that port.
     """
 
     name: str
@@ -118,7 +118,7 @@ class Launch:
 
 
 class RouterProcess:
-    """A router that runs from entering to leaving a `with` block, whatever happens inside.
+    """A router process, as a context manager that always stops it.
 
     `pid` is the process that listens, `start_s` the time from its launch to its first session.
     """
@@ -135,7 +135,7 @@ class RouterProcess:
             self._process = subprocess.Popen(
                 launch.command,
                 cwd=launch.directory,
-                # Routers of users keep what Python has compiled: it would cost each start time and memory anew.
+                # Cache bytecode, as a user's router does. Otherwise each start costs extra time and memory.
                 env={**os.environ, "PYTHONDONTWRITEBYTECODE": "", **launch.environment},
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -154,7 +154,7 @@ class RouterProcess:
         self.stop()
 
     def wait_until_ready(self) -> None:
-        """Return when a session was welcomed. Raises BenchError with the end of the log when that does not come."""
+        """Wait until the router accepts a session. Raises BenchError with the end of the log if it does not."""
         while not self._launch.accepts(self.port):
             ended = self._process.poll() is not None
             if ended or time.monotonic() - self._launched_at > READY_TIMEOUT_S:
@@ -165,19 +165,19 @@ class RouterProcess:
         self.pid = listening_process(self._process.pid, self.port)
 
     def rss_kib(self) -> int:
-        """Resident memory of all its processes."""
+        """Return the resident memory of all the router's processes."""
         return rss_kib(self._process.pid)
 
     def pids(self) -> list[int]:
-        """All its processes."""
+        """Return the pids of all the router's processes."""
         return sorted(_members(self._process.pid))
 
     def log_tail(self) -> str:
-        """Return the last lines it wrote."""
+        """Return the last lines of the log."""
         return "\n".join(self._log.read_text(errors="replace").splitlines()[-15:])
 
     def stop(self) -> None:
-        """End all its processes: politely, then by force, at once when we are interrupted again meanwhile."""
+        """Stop all processes gracefully, then kill the rest. A second interrupt kills them at once."""
         try:
             self.signal(signal.SIGTERM)
             if self._ended_within(STOP_TIMEOUT_S):

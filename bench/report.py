@@ -1,4 +1,4 @@
-"""From samples to medians, ratios and tables."""
+"""Turn samples into medians, ratios and tables."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -29,7 +29,7 @@ class Spread:
 
 
 def _number(value: float) -> str:
-    """Three digits that count, thousands in groups."""
+    """Format with three significant digits and thousands separators."""
     return f"{value:,.0f}" if value >= 99.95 else f"{value:#.3g}"
 
 
@@ -40,7 +40,7 @@ def spread(values: Iterable[float]) -> Spread | None:
 
 
 def cpu_per_100k(reading: Reading) -> float:
-    """CPU seconds of all measured router processes per 100,000 operations."""
+    """Return the CPU seconds of all measured router processes per 100,000 operations."""
     return sum(reading.router_cpu_s) / reading.operations * 1e5
 
 
@@ -57,7 +57,7 @@ def _short(value: float) -> str:
 
 
 def as_fraction(ratio: float) -> str:
-    """Write a ratio the way the goals are: 1/15.2, or 0.61 when it is above a half."""
+    """Format a ratio like the goals: 1/15.2, or 0.61 if it is above a half."""
     return f"1/{_short(1 / ratio)}" if 0 < ratio <= 0.5 else _short(ratio)
 
 
@@ -100,7 +100,7 @@ def _load_cores(reading: Reading) -> float:
 
 
 def _of(results: Results, case: Case, transport: str) -> tuple[list[Sample], list[Sample]]:
-    """All samples of a case, and those that measured something."""
+    """Return all samples of a case, and those that have a measurement."""
     samples = [sample for sample in results.samples if (sample.case, sample.transport) == (case.name, transport)]
     return samples, [sample for sample in samples if sample.reading.operations]
 
@@ -132,7 +132,7 @@ def _traffic_rows(results: Results) -> Iterable[list[str]]:
 
 
 def traffic_table(results: Results) -> str:
-    """CPU per operation and throughput of both routers, with the ratio and the goal."""
+    """Format the CPU per operation and throughput of both routers, with the ratio and the goal."""
     head = [
         "case", "transport", "Crossbar CPU s per 100k", "wampha CPU s per 100k", "wampha / Crossbar", "goal",
         "Crossbar ops/s", "wampha ops/s", "load cores (max)", "faults",
@@ -141,7 +141,7 @@ def traffic_table(results: Results) -> str:
 
 
 def session_kib(reading: Reading) -> float:
-    """Memory that each idle session added to the router process."""
+    """Return the memory that each idle session added to the router process."""
     return (sum(reading.rss_end_kib) - sum(reading.rss_start_kib)) / reading.operations
 
 
@@ -172,7 +172,7 @@ def _memory_rows(results: Results) -> Iterable[list[str]]:
 
 
 def memory_table(results: Results) -> str:
-    """Memory and start of single nodes."""
+    """Format the memory and startup time of standalone nodes."""
     return _table(["figure", "Crossbar", "wampha", "goal"], list(_memory_rows(results)))
 
 
@@ -191,13 +191,13 @@ def _cluster_rows(results: Results) -> Iterable[list[str]]:
 
 
 def cluster_table(results: Results) -> str:
-    """What an event costs that crosses from one node to another, beside one that stays."""
+    """Format the cost of cross-node events beside that of local events."""
     head = ["case", "transport", "node 1 CPU s per 100k", "node 2", "node 3", "all", "events/s", "faults"]
     return _table(head, list(_cluster_rows(results)))
 
 
 def render(results: Results, about: Sequence[str]) -> str:
-    """The whole results section in Markdown; `about` are lines on the machine, the routers and the command."""
+    """Return the results section in Markdown. The lines in `about` describe the machine, routers and command."""
     parts = ["\n".join(f"* {line}" for line in about)]
     if list(_traffic_rows(results)):
         parts += ["### CPU time and throughput, one node", traffic_table(results)]

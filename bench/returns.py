@@ -1,7 +1,7 @@
-"""How soon all clients are served again who come back at once: `python -m bench.returns`.
+"""Measure how fast clients recover when all reconnect at once: `python -m bench.returns`.
 
-They open their sessions on three nodes, as many on each, and subscribe to topics of their own. The load source shares
-the processors with the nodes.
+The clients spread evenly over three nodes, and each subscribes to its own topics. The load generator shares the CPUs
+with the nodes.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ NODES = 3
 
 
 def returned_s(program: Path, nodes: Sequence[RouterProcess], sessions: int, subscriptions: int) -> float:
-    """Seconds until the last one of so many sessions has its last SUBSCRIBED."""
+    """Return the seconds until every session has received its last SUBSCRIBED."""
     each = sessions // len(nodes)
     options = {"sessions": each, "handshakes": min(each, 1000), "warm-sessions": 1, "subscriptions": subscriptions}
 
@@ -42,12 +42,14 @@ def returned_s(program: Path, nodes: Sequence[RouterProcess], sessions: int, sub
 
 
 def run(argv: Sequence[str]) -> int:
-    """Start three nodes, let them come, and tell how long it took."""
+    """Start three nodes, connect the clients, and print the time taken."""
     parser = argparse.ArgumentParser(prog="python -m bench.returns", description=__doc__)
-    parser.add_argument("--sessions", type=int, default=2000, help="of all three nodes together (default: 2000)")
-    parser.add_argument("--subscriptions", type=int, default=10, help="of each session (default: 10)")
-    parser.add_argument("--rounds", type=int, default=5, help="how often (default: 5)")
-    parser.add_argument("--wampha-python", type=Path, default=Path(sys.executable), help="the checkout to measure")
+    parser.add_argument("--sessions", type=int, default=2000, help="total sessions on the three nodes (default: 2000)")
+    parser.add_argument("--subscriptions", type=int, default=10, help="subscriptions per session (default: 10)")
+    parser.add_argument("--rounds", type=int, default=5, help="number of rounds (default: 5)")
+    parser.add_argument(
+        "--wampha-python", type=Path, default=Path(sys.executable), help="interpreter with wampha's dependencies"
+    )
     options = parser.parse_args(argv)
     program = load.build(Path(__file__).parent / ".build")
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:

@@ -1,7 +1,7 @@
-"""The routers under test: how each is installed, configured and started.
+"""Install, configure and start the routers under test.
 
-Both get the same: one TCP port of 127.0.0.1 with WebSocket and RawSocket, the realm `realm1`, and anonymous clients
-that may do everything.
+Both get the same setup: one TCP port on 127.0.0.1 with WebSocket and RawSocket, the realm `realm1`, and anonymous
+clients with all permissions.
 """
 
 import json
@@ -30,10 +30,10 @@ class Router(Protocol):
     name: str
 
     def version(self) -> str:
-        """Say what it is and which version."""
+        """Return the router's name and version."""
 
     def launch(self, directory: Path) -> Launch:
-        """Write the configuration of a single node into `directory` and say how to start it."""
+        """Write a standalone node's configuration into `directory`, and return its launch settings."""
 
 
 def _output(command: Sequence[str | Path], **environment: str) -> str:
@@ -46,7 +46,7 @@ def _output(command: Sequence[str | Path], **environment: str) -> str:
 
 
 def _commit() -> str:
-    """The commit of the working tree, with a plus for changes; nothing outside of git."""
+    """Return the working tree's commit, with a plus if it has changes. Outside git, return an empty string."""
     try:
         changes = _output(["git", "status", "--porcelain", "--untracked-files=no", "--", "wampha"])
         return f" ({_output(['git', 'rev-parse', '--short', 'HEAD'])}{'+' if changes else ''})"
@@ -55,19 +55,19 @@ def _commit() -> str:
 
 
 def _write(path: Path, configuration: dict[str, Any]) -> Path:
-    """JSON, which is also YAML."""
+    """Write the configuration as JSON, which is also valid YAML."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(json.dumps(configuration, indent=2))
     return path
 
 
 class Crossbar:
-    """Crossbar.io of the Python package index, in an environment of its own."""
+    """Crossbar.io from PyPI, in its own virtual environment."""
 
     name = "crossbar"
 
     def __init__(self, environment: Path, *, compression: bool = False) -> None:
-        """`compression`: whether it compresses WebSocket messages."""
+        """`compression` enables WebSocket compression."""
         self._compression = compression
         self._environment = environment
         self.python = environment / "bin" / "python"
@@ -88,14 +88,17 @@ class Crossbar:
             return None
 
     def version(self) -> str:
-        """Say what it is and on which Python it runs."""
+        """Return the versions of Crossbar and its Python."""
         return f"Crossbar.io {CROSSBAR_VERSION}, {_output([self.python, '--version'])}, one router worker"
 
     def launch(self, directory: Path) -> Launch:
-        """One router worker with a universal transport; log level and all else by default."""
+        """Configure one router worker with a universal transport.
+
+        The log level and other settings keep their defaults.
+        """
         (port,) = free_ports(1)
         _write(directory / "config.json", _crossbar_configuration(port, compression=self._compression))
-        program = self._environment / "bin" / "crossbar"  # its first line names where the environment was made
+        program = self._environment / "bin" / "crossbar"  # its shebang breaks if the environment was moved
         command = [str(self.python), str(program), "start", "--cbdir", str(directory), "--color", "false"]
         return Launch(name=self.name, command=command, directory=directory, port=port, environment={})
 
@@ -116,7 +119,7 @@ def _crossbar_configuration(port: int, *, compression: bool) -> dict[str, Any]:
 
 
 class Wampha:
-    """wampha of a working tree, by the interpreter that has its dependencies."""
+    """wampha from a checkout, run by an interpreter that has its dependencies."""
 
     name = "wampha"
 
@@ -128,11 +131,11 @@ class Wampha:
         *,
         compression: bool = False,
     ) -> None:
-        """`permissions` are those of its clients on a single node; `compression`: whether it compresses for them.
+        """`permissions` and `compression` apply to the clients of a standalone node.
 
-        Raises BenchError if there is no `checkout`.
+        Raises BenchError if `checkout` does not contain wampha.
         """
-        if not (checkout / "wampha" / "__init__.py").is_file():  # else Python would take the one that is installed
+        if not (checkout / "wampha" / "__init__.py").is_file():  # Python would import the installed version
             raise BenchError(f"{checkout} is no checkout of wampha.")
         self._python = python
         self._permissions = permissions
@@ -141,13 +144,13 @@ class Wampha:
         self._environment = {"PYTHONPATH": os.pathsep.join(paths)}
 
     def version(self) -> str:
-        """Say which version of wampha runs on which Python."""
+        """Return the versions of wampha and its Python."""
         code = "import wampha; print(wampha.__version__)"
         number = _output([self._python, "-c", code], **self._environment)
         return f"wampha {number}{_commit()}, {_output([self._python, '--version'])}"
 
     def launch(self, directory: Path, workers: int = 1) -> Launch:
-        """One node without a cluster."""
+        """Configure a standalone node."""
         (port,) = free_ports(1)
         configuration = _wampha_configuration("bench1", port, self._permissions)
         if workers > 1:  # older checkouts do not know the key
@@ -157,7 +160,7 @@ class Wampha:
         return self._launch(directory, port, configuration)
 
     def launch_cluster(self, directory: Path, nodes: int) -> list[Launch]:
-        """Say how to start the nodes of one cluster, as many of them voters as may be: 1, 3 or 5."""
+        """Return the launch settings of a cluster's nodes, with as many voters as possible: 1, 3 or 5."""
         ports = free_ports(2 * nodes)
         addresses = {f"bench{i + 1}": f"127.0.0.1:{port}" for i, port in enumerate(ports[nodes:])}
         launches = []
@@ -181,7 +184,7 @@ class Wampha:
 
 
 def _voters(nodes: int) -> int:
-    """The largest number of voters that so many nodes can have."""
+    """Return the largest valid number of voters for this cluster size."""
     return max(count for count in (1, 3, 5) if count <= nodes)
 
 

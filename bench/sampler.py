@@ -1,7 +1,7 @@
-"""Runs a script and notes where its CPU time goes: `python -m bench.sampler FILE SCRIPT ARGUMENTS`.
+"""Run a script under a sampling CPU profiler: `python -m bench.sampler FILE SCRIPT ARGUMENTS`.
 
-After each of the kernel's ticks of CPU time (4 or 10 ms) the line is counted that Python is at; what C code does counts
-for the line that has called it. FILE has the counts so far, as JSON: [[file, line, samples], ...].
+Each kernel tick of CPU time (4 or 10 ms) counts the current Python line. Time in C code counts for the calling line.
+FILE holds the counts so far as JSON: [[file, line, samples], ...].
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
-EVERY_S: Final = 0.001  # the kernel makes a tick of it
-KEPT_AFTER: Final = 10  # samples
+EVERY_S: Final = 0.001  # the kernel rounds this up to one tick
+KEPT_AFTER: Final = 10  # samples between writes of the file
 
 
 def main(file: Path, script: str) -> None:
-    """Run the script as if nothing else ran."""
+    """Run the script as `__main__`, and sample it."""
     counts: Counter[tuple[str, int]] = Counter()
     numbers = itertools.count(1)
     writing = False
 
     def sample(_: int, frame: FrameType | None) -> None:
         nonlocal writing
-        if frame is None or writing:  # our own work is none of the script's
+        if frame is None or writing:  # do not count the sampler's own work
             return
         counts[frame.f_code.co_filename, frame.f_lineno or 0] += 1
         if next(numbers) % KEPT_AFTER == 0:
@@ -42,7 +42,7 @@ def main(file: Path, script: str) -> None:
     signal.setitimer(signal.ITIMER_PROF, EVERY_S, EVERY_S)
     try:
         runpy.run_path(script, run_name="__main__")
-    finally:  # Python's end would die of a signal that nobody takes any more
+    finally:  # a timer signal without its handler would kill Python during shutdown
         signal.setitimer(signal.ITIMER_PROF, 0)
 
 

@@ -1,7 +1,7 @@
-"""Where the CPU time of a node goes under load: `python -m bench.samples`.
+"""Profile a node's CPU time under load: `python -m bench.samples`.
 
-A node is sampled (`bench.sampler`) while the load source works, over WebSocket and JSON. `bench.bytecodes` counts what
-Python executes instead; here C code and the system are in it, as they are in what a message costs.
+`bench.sampler` samples a node while the load generator runs over WebSocket and JSON. Unlike `bench.bytecodes`, this
+includes C code and system calls, which are part of a message's cost.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ Shares = dict[str, float]  # part -> its share of the CPU time
 
 
 def sampled(launch: Launch, file: Path) -> Launch:
-    """The same node, sampled into `file`."""
+    """Return the same launch settings, with the profiler writing to `file`."""
     return replace(launch, command=[sys.executable, "-m", "bench.sampler", str(file), *launch.command])
 
 
 def part(file: str, line: int) -> str:
-    """Whose time a line's is."""
+    """Return the part of a node that a source line belongs to."""
     return SYSTEM if _CALLS.search(linecache.getline(file, line)) else part_of(file)
 
 
@@ -56,9 +56,9 @@ def _counts(file: Path) -> Counter[str]:
 
 
 def profile(seconds: float = 4.0, least: int = SAMPLES_MIN) -> Iterator[tuple[str, Shares]]:
-    """Each load, and the parts of the CPU time that it takes, the largest first. Raises BenchError for any fault.
+    """Return each load's CPU shares by part, largest first. Raises BenchError for any fault.
 
-    On a busy machine a run of so many `seconds` may give too few samples; then there are more.
+    On a busy machine, a run of `seconds` may give too few samples. The load then runs again.
     """
     router_cpu, load_cpu = pinning()
     program = load.build(Path(__file__).with_name(".build"))

@@ -1,8 +1,7 @@
-"""What a scrape costs a node with many sessions: `python -m bench.scrape --sessions 5000`.
+"""Measure the cost of a metrics scrape on a node with many sessions: `python -m bench.scrape --sessions 5000`.
 
-The node runs with the configuration of the bench. What counts is not how long a scrape takes, but its processor time,
-and how long the turns of the reactor last in which it is made: in the meantime nobody else is served. On a busy machine
-turns last longer than they work.
+The node uses the benchmark configuration. The results are the scrape's CPU time and the length of its event-loop
+iterations, during which clients wait. On a busy machine, iterations last longer than their CPU time.
 """
 
 import argparse
@@ -21,29 +20,29 @@ from bench.routers import Wampha
 from tests.support.ports import free_ports
 from tests.support.wampclient import Session
 
-TURNS_S = 0.01  # turns that last longer are told
+TURNS_S = 0.01  # longer event-loop iterations are reported
 
 
 def get(port: int, path: str) -> bytes:
-    """The answer of the monitoring port."""
+    """Return the response from the monitoring port."""
     with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=30) as answer:
         body: bytes = answer.read()
         return body
 
 
 def long_turns(port: int) -> dict[str, int]:
-    """How many turns have lasted long, by range."""
+    """Return the number of long event-loop iterations, by duration range."""
     lasting: dict[str, int] = json.loads(get(port, "/status"))["nodes"][0]["turns"]["lasting_s"]
     return {name: count for name, count in lasting.items() if float(name.split("-")[0]) >= TURNS_S}
 
 
 def processor_s(pid: int) -> float:
-    """Processor time of the process since its start."""
+    """Return the process's CPU time since its start."""
     return int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) / 1e9
 
 
 def measure(port: int, pid: int, path: str, times: int) -> dict[str, Any]:
-    """Ask so often, and see what turns there were."""
+    """Request `path` repeatedly, and measure the event-loop iterations meanwhile."""
     before, took, worked, length = long_turns(port), [], [], 0
     for _ in range(times):
         began, cpu = time.perf_counter(), processor_s(pid)
@@ -63,7 +62,6 @@ def measure(port: int, pid: int, path: str, times: int) -> dict[str, Any]:
 
 
 def main() -> int:
-    """Measure, and print."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--sessions", type=int, default=5000)
     parser.add_argument("--times", type=int, default=40)

@@ -1,7 +1,7 @@
-"""How long a node stops for many rows: making and reading a snapshot, an owner's death. `python -m bench.snapshots`
+"""Measure how long large tables block a node: `python -m bench.snapshots`.
 
-Each line tells the longest turn, the whole, and the ratio of both: what all at once would stop the reactor for, by what
-pieces do. Rows are routes, a tenth registrations, of three nodes.
+The cases are writing a snapshot, reading one, and an owner's death. Each line shows the longest step, the total time
+and their ratio, which is the gain from working in steps. The rows are routes of three nodes; a tenth are registrations.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ OWNERS = [Owner(name, 1) for name in "abc"]
 
 
 def filled(rows: int) -> Machine:
-    """A machine with so many rows, each of one owner in turn."""
+    """Return a state machine with `rows` rows, spread evenly over the owners."""
     machine = Machine(Counters())
     for index, owner in enumerate(OWNERS, 1):
         machine.execute(index, Up(owner, (), f"{owner.name}:9000", "1"))
@@ -35,7 +35,7 @@ def filled(rows: int) -> Machine:
 
 
 def turns(steps: Iterator[object]) -> list[float]:
-    """Milliseconds of processor time of each step: this machine has other work too."""
+    """Return each step's CPU time in milliseconds. Wall time would include other load on the machine."""
     taken = []
     while True:
         began = time.thread_time()
@@ -73,7 +73,7 @@ def tell(what: str, rows: int, taken: list[float]) -> None:
 
 
 def best(rounds: int, measure: Callable[[], list[float]]) -> list[float]:
-    """The round with the shortest longest turn: others use this machine too."""
+    """Return the round whose longest step is shortest, to reduce machine noise."""
     return min((measure() for _ in range(rounds)), key=max)
 
 

@@ -1,7 +1,7 @@
-"""What a message costs a node of two workers, and one of a single process: `python -m bench.workers`.
+"""Compare a message's cost on a node with two workers and with one process: `python -m bench.workers`.
 
-Linux gives each client to a worker by chance, so a message passes from one worker to the other in half of the runs. All
-processes share one processor, and CPU time is counted: how many processors there are makes no difference.
+Linux assigns each client to a random worker, so messages cross between workers in half of the runs. All processes share
+one CPU, and the benchmark counts CPU time, so the number of CPUs does not matter.
 """
 
 import argparse
@@ -25,21 +25,21 @@ LOADS = {
     "an event to each of 100": ("pubsub", {"window": 16, "receivers": 100}),
     "a call": ("rpc", {"window": 64}),
 }
-SETTLE_S = 30.0  # by then a node has the process ready that takes the place of a worker that dies
-BUSY_MIN = 0.1  # a worker that needs less of the time has nothing to do with the clients
+SETTLE_S = 30.0  # by then the node has started its spare worker process
+BUSY_MIN = 0.1  # a worker with a smaller share of the time serves none of the clients
 
 
 class Turn(NamedTuple):
-    """What one second of load has shown."""
+    """The result of one second of load."""
 
-    cpu_us: float  # of all processes, for each operation
-    crossed: bool  # more than one process had to do with it
-    per_s: float  # operations that were done
-    possible_per_s: float  # calculated: as many as the busiest process could do alone on a core
+    cpu_us: float  # per operation, over all processes
+    crossed: bool  # True if more than one process handled the messages
+    per_s: float  # completed operations
+    possible_per_s: float  # calculated: the busiest process's rate if it had its own core
 
 
 def measure(program: Path, node: RouterProcess, kind: str, cpu: int | None) -> Turn:
-    """Load of this kind from new clients."""
+    """Run this kind of load with new clients."""
     mode, options = LOADS[kind]
     reading = load.run(
         program,
@@ -63,10 +63,10 @@ def measure(program: Path, node: RouterProcess, kind: str, cpu: int | None) -> T
 
 
 def run(argv: Sequence[str]) -> int:
-    """One node of each kind, by turns."""
+    """Measure one node of each kind alternately."""
     parser = argparse.ArgumentParser(prog="python -m bench.workers", description=__doc__)
-    parser.add_argument("--apart", action="store_true", help="let the system spread all processes over the processors")
-    parser.add_argument("--rounds", type=int, default=12, help="how often, with new clients each time (default: 12)")
+    parser.add_argument("--apart", action="store_true", help="let the kernel spread the processes over all CPUs")
+    parser.add_argument("--rounds", type=int, default=12, help="rounds, each with new clients (default: 12)")
     arguments = parser.parse_args(argv)
     program = load.build(Path(__file__).parent / ".build")
     router_cpu, load_cpu = (None, None) if arguments.apart else pinning()

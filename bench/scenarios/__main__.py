@@ -1,4 +1,4 @@
-"""The command: `python -m bench.scenarios`, or `make scenarios`."""
+"""Run the scenarios: `python -m bench.scenarios`, or `make scenarios`."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from tests.chaos.namespaces import end_on_signals
 BENCH: Final = ROOT / "bench"
 RUNS: Final = BENCH / ".runs" / "scenarios"
 PLOTTER: Final = ROOT / ".venv-scenarios" / "bin" / "python"
-LOOK_S: Final = 5.0  # at what else the machine does, before and after each scenario
-FILES_MIN: Final = 12_500  # 10,000 sessions, each a socket here and one at the router, and the rest with some to spare
+LOOK_S: Final = 5.0  # time to sample other load on the machine, before and after each scenario
+FILES_MIN: Final = 12_500  # 10,000 sessions with one socket here and one in the router, plus a reserve
 
 
 def _arguments(argv: Sequence[str]) -> argparse.Namespace:
@@ -34,12 +34,23 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     )
     add = parser.add_argument
     add("names", nargs="*", metavar="SCENARIO", help=f"one or more of {', '.join(NAMES)} (default: all)")
-    add("--short", action="store_true", help="only show that all of it works, in about a minute; docs/ stays as it is")
-    add("--page", action="store_true", help="measure nothing: draw and write the page from what is kept")
-    add("--seed", type=int, default=1, help="of all that is drawn by chance (default: %(default)s)")
-    add("--growth", type=float, default=10.0, metavar="MINUTES", help="how long sessions come and go in ram (10)")
-    add("--runs", type=Path, default=RUNS, metavar="FOLDER", help="for logs and what else a run leaves; emptied first")
-    add("--crossbar-venv", type=Path, default=BENCH / ".crossbar-venv", help="where Crossbar is, or is to be installed")
+    add("--short", action="store_true", help="run a smoke test of about a minute; leave docs/ unchanged")
+    add("--page", action="store_true", help="only write the plots and the page, from the recorded results")
+    add("--seed", type=int, default=1, help="random seed (default: %(default)s)")
+    add(
+        "--growth",
+        type=float,
+        default=10.0,
+        metavar="MINUTES",
+        help="duration of the session churn in ram (default: 10)",
+    )
+    add("--runs", type=Path, default=RUNS, metavar="FOLDER", help="directory for logs and other output; emptied first")
+    add(
+        "--crossbar-venv",
+        type=Path,
+        default=BENCH / ".crossbar-venv",
+        help="Crossbar's virtual environment; created if missing",
+    )
     options = parser.parse_args(argv)
     for name in options.names:
         if name not in NAMES:
@@ -48,7 +59,7 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def _peers(options: argparse.Namespace) -> tuple[list[Router], dict[str, str]]:
-    """The peers that are at hand, and why others are not."""
+    """Return the available peers, and the reason for each missing one."""
     present: list[Router] = []
     missing = {}
     crossbar = Crossbar(options.crossbar_venv)
@@ -68,7 +79,7 @@ def _peers(options: argparse.Namespace) -> tuple[list[Router], dict[str, str]]:
 
 
 def _allow_files() -> None:
-    """Take as many open files as the system gives; raises BenchError if that is too few."""
+    """Raise the open-file limit to its maximum. Raises BenchError if that is too low."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard != resource.RLIM_INFINITY and hard < FILES_MIN:
         raise BenchError(f"This process may open {hard} files, and needs {FILES_MIN}: raise the limit (ulimit -Hn).")
@@ -76,7 +87,7 @@ def _allow_files() -> None:
 
 
 def _measure(setup: Setup, name: str, results: Path) -> bool:
-    """One scenario; gives whether all went well. What was measured before it failed or was interrupted is kept."""
+    """Run one scenario, and return True on success. Partial results survive a failure or an interrupt."""
     unfinished = setup.runs / "unfinished" / f"{name}.json"
     record = Recorder(name, setup.form, setup.seed, results / f"{name}.json", unfinished)
     look_s = 0.2 if setup.short else LOOK_S
@@ -86,7 +97,7 @@ def _measure(setup: Setup, name: str, results: Path) -> bool:
             setup.describe(record)
             import_module(f"bench.scenarios.{name}").measure(setup, record)
             record.results.others.append(busy_processors(look_s))
-    except Exception:  # the other scenarios shall be measured all the same
+    except Exception:  # continue with the other scenarios
         traceback.print_exc()
         print(f"scenarios: {name} failed. What was measured before is in {unfinished}", file=sys.stderr)
         return False
@@ -97,7 +108,7 @@ def _measure(setup: Setup, name: str, results: Path) -> bool:
 
 
 def _publish(results: Path, text: Path, pictures: Path) -> bool:
-    """Draw what was measured, and write the page; gives whether the pictures are those of the page."""
+    """Draw the plots and write the page. Return True if the plots match the page."""
     drawn = True
     if PLOTTER.exists():
         command = [str(PLOTTER), "-m", "bench.scenarios.plots", str(results), str(pictures)]
@@ -113,7 +124,7 @@ def _publish(results: Path, text: Path, pictures: Path) -> bool:
 
 
 def run(argv: Sequence[str]) -> int:
-    """Measure, draw, write; return 1 if something went wrong meanwhile, 130 if it was interrupted."""
+    """Measure, draw the plots and write the page. Return 1 after an error, and 130 after an interrupt."""
     options = _arguments(argv)
     if options.page:
         return int(not _publish(FOLDER, PAGE, PICTURES))

@@ -34,11 +34,11 @@ from tests.chaos.nodes import CLIENT_PORT, HostCluster, HostNode
 
 TITLE: Final = "Availability"
 EVERY_S: Final = 20.0
-BROKEN_S: Final = 5.0  # how long a pause or a cut lasts
-DOWN_S: Final = 1.0  # from the end of a process to its next start
+BROKEN_S: Final = 5.0  # duration of a pause or a partition
+DOWN_S: Final = 1.0  # from a process's exit to its restart
 CLIENTS: Final = 40
-LATE_S: Final = 0.1  # beyond this, times are not those of the router alone
-LINKED_S: Final = 5.0  # router links are there within a second or two
+LATE_S: Final = 0.1  # if the clients lag by more, their own delay distorts the times
+LINKED_S: Final = 5.0  # router links connect within a second or two
 LIMITS: Final = (
     "One node fails at a time. A standalone router cannot be partitioned, and serves no clients until it is back.",
     "All nodes run on one machine.",
@@ -49,19 +49,19 @@ FAULTS: Final = ("kill", "pause", "cut", "restart")
 
 
 class Breakable(Protocol):
-    """What faults are done to. Each method returns when the fault is over."""
+    """A target for fault injection. Each method returns when the fault is over."""
 
     kinds: tuple[str, ...]
 
     def victims(self) -> Iterator[str]:
-        """Whom to hit next: names of nodes, or `leader`."""
+        """Yield the next victims: node names, or `leader`."""
 
     def hit(self, kind: str, victim: str, broken_s: float) -> str:
-        """Do it; gives the name of the node."""
+        """Inject the fault, and return the node's name."""
 
 
 class BrokenCluster:
-    """wampha, each node on a host of its own."""
+    """A wampha cluster with each node on its own host."""
 
     kinds: tuple[str, ...] = FAULTS
 
@@ -71,13 +71,13 @@ class BrokenCluster:
         self._chance: Final = random.Random(seed)
 
     def victims(self) -> Iterator[str]:
-        """The leader, the first node, any."""
+        """Yield the leader, the first node and a random node in turn."""
         names = [node.name for node in self._cluster]
         while True:
             yield from ("leader", names[0], self._chance.choice(names))
 
     def hit(self, kind: str, victim: str, broken_s: float) -> str:
-        """Do it, and put it right."""
+        """Inject the fault, then remove it."""
         node = self._cluster.leader() if victim == "leader" else self._cluster[victim]
         if kind == "pause":
             self._nemesis.pause(node)
@@ -102,7 +102,7 @@ class BrokenCluster:
 
 
 class BrokenProcess:
-    """A router of one process group on loopback. There are no others from which it could be cut off."""
+    """A router in one process group on loopback. It has no peers, so it cannot be partitioned."""
 
     kinds: tuple[str, ...] = ("kill", "pause", "restart")
 
@@ -111,11 +111,11 @@ class BrokenProcess:
         self.process = start()
 
     def victims(self) -> Iterator[str]:
-        """Itself."""
+        """Yield the router itself."""
         return itertools.repeat("1")
 
     def hit(self, kind: str, victim: str, broken_s: float) -> str:
-        """Do it, and put it right."""
+        """Inject the fault, then remove it."""
         if kind == "pause":
             self.process.signal(signal.SIGSTOP)
             time.sleep(broken_s)
@@ -130,7 +130,7 @@ class BrokenProcess:
 
 
 async def _break(target: Breakable, seconds: float, every_s: float, faults: list[dict[str, Any]], tell: Any) -> None:
-    """One fault after the other: each kind comes in turn, and meets each victim in turn."""
+    """Inject faults one at a time, rotating through the kinds and the victims."""
     began, victims = time.monotonic(), target.victims()
     for number in itertools.count():
         due = began + every_s * (number + 0.25)
@@ -140,7 +140,7 @@ async def _break(target: Breakable, seconds: float, every_s: float, faults: list
         kind = target.kinds[number % len(target.kinds)]
         victim = next(victims)
         if number % len(target.kinds) == 0 and number:
-            victim = next(victims)  # or a kind would always meet the same
+            victim = next(victims)  # otherwise each kind would always hit the same victim
         at = time.monotonic()
         broken_s = min(BROKEN_S, every_s / 4)
         node = await asyncio.to_thread(target.hit, kind, victim, broken_s)
@@ -173,7 +173,7 @@ def _note(record: Recorder, router: str, visitors: Visitors, faults: list[dict[s
 
 
 def measure(setup: Setup, record: Recorder) -> None:
-    """wampha with 1, 3 and 5 nodes, then the peers."""
+    """Measure wampha with 1, 3 and 5 nodes, then the peers."""
     sizes = {3: 8.0} if setup.short else {3: 300.0, 5: 200.0, 1: 160.0}
     every_s = 2.0 if setup.short else EVERY_S
     if why := why_impossible():
@@ -187,7 +187,7 @@ def measure(setup: Setup, record: Recorder) -> None:
 
 
 def _races(setup: Setup, record: Recorder, router: Router) -> None:
-    """What two nodes that are well make of clients that rely on each other."""
+    """Test races between dependent clients on two healthy nodes."""
     folder = setup.folder("races") / "nodes"
     if isinstance(router, Wampha):
         size = 2 if setup.short else 3

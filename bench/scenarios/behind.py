@@ -1,4 +1,4 @@
-"""Where a peer does better than wampha, as it follows from the figures, and what was measured that explains it."""
+"""List the figures in which a peer beats wampha, with the profile that explains them."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ from typing import Final
 
 from bench.scenarios.results import Figure, Results, number
 
-LESS: Final = ("s", "ms", "µs", "KiB", "MiB", "MB", "GB")  # units of which less is better
+LESS: Final = ("s", "ms", "µs", "KiB", "MiB", "MB", "GB")  # units in which lower is better
 MORE: Final = ("/s", "MB/s", "%")
-BAD: Final = ("lost", "failed", "duplicated", "not exactly one")  # what is counted, and better not there
+BAD: Final = ("lost", "failed", "duplicated", "not exactly one")  # counts in which lower is better
 NOT_THEIRS: Final = "client scheduling delay"
 FACTOR_MIN: Final = 1.1  # smaller differences are noise
 PROFILE: Final = "where wampha's CPU time goes"  # in a scenario's series: load -> part -> share
-PART_MIN: Final = 0.04  # smaller parts are not named
+PART_MIN: Final = 0.04  # smaller shares are not listed
 
 
 def shares(parts: Mapping[str, float]) -> str:
-    """Parts of a whole in words."""
+    """Format the shares as text."""
     return ", ".join(f"{part} {100 * share:.0f} %" for part, share in parts.items() if share >= PART_MIN)
 
 
 def told(results: Results) -> str:
-    """What wampha is behind in, by peer, with the profile; empty if it is behind in nothing."""
+    """Describe where each peer beats wampha, with the profile. The result is empty if none does."""
     lines = []
     for peer in results.routers():
         if not peer.startswith("wampha") and (found := list(_ahead(results, peer))):
@@ -42,7 +42,7 @@ def _ahead(results: Results, peer: str) -> Iterator[str]:
 
 
 def _counterpart(results: Results, what: str, peer: str) -> Figure | None:
-    """wampha's figure of the same name, with as many nodes where there is one."""
+    """Return wampha's figure of the same name, for the same number of nodes if there is one."""
     _, comma, form = peer.partition(",")
     ours = [router for router in results.routers() if router.startswith("wampha")]
     ours.sort(key=lambda router: router != f"wampha{comma}{form}")
@@ -50,7 +50,7 @@ def _counterpart(results: Results, what: str, peer: str) -> Figure | None:
 
 
 def behind(ours: Figure, theirs: Figure) -> float:
-    """By which factor theirs is better; 0 if it is not, or if the runs of both overlap."""
+    """Return the factor by which theirs is better. Return 0 if it is not better, or if the runs overlap."""
     if ours.what.startswith(NOT_THEIRS):
         return 0.0
     less = ours.unit in LESS or (not ours.unit and any(word in ours.what for word in BAD))

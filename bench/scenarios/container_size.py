@@ -22,7 +22,7 @@ STARTS: Final = 5
 
 
 def measure(setup: Setup, record: Recorder) -> None:
-    """Sizes first, then starts."""
+    """Measure the sizes, then the startup times."""
     routers = [setup.wampha, *setup.peers]
     each(record, routers, lambda router: _weigh(setup, record, router))
     with part(record, "wampha's image"):
@@ -40,7 +40,7 @@ def _weigh(setup: Setup, record: Recorder, router: Router) -> None:
 
 
 def _image(setup: Setup, record: Recorder) -> None:
-    """The image of the working tree, base system included."""
+    """Measure the working tree's container image, including the base system."""
     if setup.short:
         record.absent("wampha's image", "built by the full form only")
         return

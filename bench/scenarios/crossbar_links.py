@@ -1,4 +1,4 @@
-"""Two nodes of Crossbar.io that are joined by one of its router-to-router links, which forwards both ways."""
+"""Two Crossbar.io nodes joined by a router-to-router link that forwards in both directions."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from bench.routers import REALM, Crossbar
 from tests.support.ports import free_ports
 
 NODES: Final = ("one", "two")
-ROLE: Final = "rlink"  # by this name Crossbar knows sessions of its links
-# Makes the key of a node, as its first start would, and tells the public one.
+ROLE: Final = "rlink"  # Crossbar recognizes link sessions by this role name
+# Generate a node's key as its first start would, and print the public key.
 _KEY: Final = """
 import sys
 from crossbar.common.key import _maybe_generate_node_key, _parse_node_key
@@ -24,7 +24,10 @@ print(_parse_node_key(sys.argv[1] + "/key.pub", private=False)["public-key-ed255
 
 
 def launches(crossbar: Crossbar, folder: Path) -> list[Launch]:
-    """Say how to start both; the first dials the second until it is there. Raises BenchError if they get no keys."""
+    """Return the launch settings of both nodes. The first dials the second until it connects.
+
+    Raises BenchError if key generation fails.
+    """
     ports = dict(zip(NODES, free_ports(2), strict=True))
     made = []
     for name in NODES:
@@ -37,7 +40,7 @@ def launches(crossbar: Crossbar, folder: Path) -> list[Launch]:
         worker = configuration["workers"][0]
         worker["transports"].append(_entrance(ports[name], other, keys[other]))
         realm = worker["realms"][0]
-        for permission in realm["roles"][0]["permissions"]:  # links forward only what tells who it is from
+        for permission in realm["roles"][0]["permissions"]:  # links forward only messages that disclose their sender
             permission["disclose"] = {"caller": True, "publisher": True}
         realm["roles"].append({"name": ROLE, "permissions": realm["roles"][0]["permissions"]})
         realm["rlinks"] = [_link(name, ports[other])] if name == NODES[0] else []
@@ -53,7 +56,7 @@ def _key(crossbar: Crossbar, folder: Path) -> str:
 
 
 def _entrance(port: int, peer: str, key: str) -> dict[str, Any]:
-    """Where the other node comes in."""
+    """Return the transport that accepts the other node's link."""
     principal = {"realm": REALM, "role": ROLE, "authorized_keys": [key]}
     return {
         "type": "rawsocket",
@@ -64,7 +67,7 @@ def _entrance(port: int, peer: str, key: str) -> dict[str, Any]:
 
 
 def _link(name: str, port: int) -> dict[str, Any]:
-    """The link of a realm, to where the other node lets it in."""
+    """Return a realm's link to the other node's transport."""
     return {
         "id": f"link_of_{name}",
         "realm": REALM,

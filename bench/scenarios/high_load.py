@@ -27,23 +27,23 @@ LIMITS: Final = (
     "nats-server and mosquitto are compiled programs and use their own protocols. NATS does not acknowledge "
     "publications.",
 )
-KEEPS_UP: Final = 0.9  # part of the scheduled messages that must have arrived by the end
-LATE_MS: Final = 1.0  # the load source may be late by so much, or by a tenth of the latency
+KEEPS_UP: Final = 0.9  # fraction of the scheduled messages that must have arrived by the end
+LATE_MS: Final = 1.0  # the load generator may lag by this much, or by a tenth of the latency
 MORE: Final = "lower bound: no higher rate was tried"
-RUNS: Final = 3  # of each step
-TRIES: Final = 3  # of a step in which the load generator was late
+RUNS: Final = 3  # per step
+TRIES: Final = 3  # attempts per step if the load generator lags
 
 
 @dataclass(frozen=True)
 class Course:
-    """One kind of load, and its steps: messages sent in a second."""
+    """One kind of load, and its steps in messages per second."""
 
     name: str
     mode: str
     rates: tuple[int, ...]
     options: Mapping[str, int]
-    deliveries: int = 1  # of each message
-    prompt_ms: float = 10.0  # what counts as in time
+    deliveries: int = 1  # per message
+    prompt_ms: float = 10.0  # highest latency that counts as on time
 
 
 LADDER: Final = (1_000, 2_000, 5_000, 10_000, 20_000, 40_000, 60_000, 80_000, 120_000, 160_000)
@@ -58,7 +58,7 @@ PAYLOADS: Final = (16, 1024, 65_536, 1_000_000)
 
 
 def measure(setup: Setup, record: Recorder) -> None:
-    """Each course with each router, then payloads of several sizes."""
+    """Run each load on each router, then measure several payload sizes."""
     each(record, [setup.wampha, *setup.peers], lambda router: _measure(setup, record, router))
     with part(record, PROFILE):
         found = samples.profile(0.5, 1) if setup.short else samples.profile()
@@ -108,7 +108,7 @@ def _climb(setup: Setup, record: Recorder, router: str, node: RouterProcess, cou
 
 
 def _step(setup: Setup, node: RouterProcess, course: Course, rate: int) -> load.Reading | None:
-    """One run at one rate; None if the load source could not keep to the schedule by its own fault."""
+    """Run once at one rate. Return None if the load generator itself fell behind schedule."""
     times = {"warmup": 0.5, "seconds": 2.0, "drain": 20.0}
     if setup.short:
         times = {"warmup": 0.1, "seconds": 0.3} | ({"receivers": 20} if course.deliveries > 1 else {})
@@ -120,7 +120,7 @@ def _step(setup: Setup, node: RouterProcess, course: Course, rate: int) -> load.
 
 
 def _payloads(setup: Setup, record: Recorder, router: str, node: RouterProcess) -> None:
-    """As many as fit, with a few in flight: what a router moves of small and large payloads."""
+    """Measure the maximum throughput for small and large payloads, with a few messages in flight."""
     times = {"warmup": 0.1, "seconds": 0.3} if setup.short else {"warmup": 0.5, "seconds": 2.0}
     for size in PAYLOADS:
         options = {"window": 64 if size < 65_536 else 4, "payload": size, **times}

@@ -1,4 +1,4 @@
-"""Sessions that hold very many of one thing, so that its share of a router's memory can be told."""
+"""Sessions that hold many objects of one kind, to measure the router's memory per object."""
 
 from __future__ import annotations
 
@@ -11,34 +11,34 @@ from bench.errors import BenchError
 from tests.support.wampclient import ERROR, PUBLISH, REGISTER, SUBSCRIBE, ConnectionEndedError, Session
 
 BATCH: Final = 500
-EACH: Final = 10_000  # what one session holds at most: wampha allows no more registrations
+EACH: Final = 10_000  # objects per session; this is wampha's limit for registrations
 ANSWER_S: Final = 60.0
 
 Request = Callable[[int], list[Any]]  # number -> a message without its request id
 
 
 def subscription(number: int) -> list[Any]:
-    """A topic of its own."""
+    """Return a request that subscribes to a unique topic."""
     return [SUBSCRIBE, {}, f"scenario.building{number % 1000}.sensor{number}"]
 
 
 def wildcard(number: int) -> list[Any]:
-    """A pattern of its own: one sensor in all buildings."""
+    """Return a request that subscribes to a unique pattern: one sensor in all buildings."""
     return [SUBSCRIBE, {"match": "wildcard"}, f"scenario..sensor{number}"]
 
 
 def registration(number: int) -> list[Any]:
-    """A procedure of its own."""
+    """Return a request that registers a unique procedure."""
     return [REGISTER, {}, f"scenario.building{number % 1000}.valve{number}"]
 
 
 def retained(number: int) -> list[Any]:
-    """An event of 100 bytes that is kept for who subscribes later."""
+    """Return a request that publishes a retained event of 100 bytes."""
     return [PUBLISH, {"acknowledge": True, "retain": True}, f"scenario.kept{number}", ["x" * 100]]
 
 
 class Holders(ExitStack):
-    """Sessions on one router; they end with the `with` block."""
+    """Sessions on one router, as a context manager that closes them."""
 
     def __init__(self, port: int) -> None:
         super().__init__()
@@ -46,7 +46,7 @@ class Holders(ExitStack):
         self._sessions: Final[list[Session]] = []
 
     def hold(self, count: int, request: Request) -> None:
-        """Send so many requests, a batch at a time, and wait for all answers. Raises BenchError if one is refused."""
+        """Send `count` requests in batches, and wait for all replies. Raises BenchError if one is refused."""
         numbers = iter(range(count))
         while share := list(itertools.islice(numbers, EACH)):
             session = self.enter_context(Session(self._port, "rawsocket", "msgpack"))

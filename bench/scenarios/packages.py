@@ -1,4 +1,4 @@
-"""What a program's packages put on a disk, without Python and the C library, and without compiled bytecode."""
+"""Measure the disk size of a program's packages, excluding Python, the C library and bytecode."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from bench.errors import BenchError
 from bench.routers import REPOSITORY
 from bench.scenarios.references import program
 
-# Asked of the interpreter that has the packages: the files of one of them and of all that it needs.
+# This script runs in the packages' interpreter. It lists the files of a package and its dependencies.
 _CLOSURE: Final = """
 import importlib.metadata as metadata, json, re, sys
 from pip._vendor.packaging.requirements import Requirement
@@ -45,7 +45,7 @@ Files = Mapping[str, Sequence[Path]]  # package -> its files
 
 
 def of_python(python: Path, name: str) -> Files:
-    """The files of a package and of all that it needs. wampha's own come from the working tree."""
+    """Return the files of a package and its dependencies. wampha's own files come from the working tree."""
     done = subprocess.run([python, "-c", _CLOSURE, name], capture_output=True, text=True, check=False)
     if done.returncode:
         raise BenchError(f"{python} does not tell what {name} consists of: {done.stderr.strip().splitlines()[-1]}")
@@ -60,7 +60,7 @@ def _counts(file: Path) -> bool:
 
 
 def of_program(name: str) -> Files:
-    """A program and the libraries that it is linked with."""
+    """Return the files of a program and its shared libraries."""
     path = program(name)
     assert path, name
     linked = subprocess.run(["ldd", path], capture_output=True, text=True, check=False).stdout
@@ -69,12 +69,12 @@ def of_program(name: str) -> Files:
 
 
 def unpacked_mb(files: Files) -> float:
-    """Bytes of all files, in MB."""
+    """Return the total size of the files in MB."""
     return sum(file.stat().st_size for each in files.values() for file in each) / 1e6
 
 
 def compressed_mb(files: Files) -> float:
-    """The same as a layer of an image: tar, gzip -6."""
+    """Return the size in MB as an image layer: tar, gzip -6."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=6) as archive:
         for each in files.values():
@@ -84,7 +84,7 @@ def compressed_mb(files: Files) -> float:
 
 
 def largest(files: Files, count: int = 8) -> dict[str, float]:
-    """The largest packages with their MB, the others together."""
+    """Return the largest packages with their size in MB, and the total of the others."""
     sizes = sorted(((unpacked_mb({name: each}), name) for name, each in files.items()), reverse=True)
     found = {name: round(size, 1) for size, name in sizes[:count]}
     found["others"] = round(sum(size for size, _ in sizes[count:]), 1)
@@ -92,7 +92,7 @@ def largest(files: Files, count: int = 8) -> dict[str, float]:
 
 
 def of_router(name: str, crossbar_python: Path | None) -> Files:
-    """Those of a router by its name."""
+    """Return the files of the named router."""
     if name == "wampha":
         return of_python(Path(sys.executable), name)
     if name == "crossbar":

@@ -14,8 +14,8 @@ from bench.scenarios.results import FOLDER, ROOT, Figure, Results, read_all
 PAGE: Final = ROOT / "docs" / "development" / "evaluation.md"
 PICTURES: Final = ROOT / "docs" / "development" / "evaluation"
 NAMES: Final = ("availability", "container_size", "high_load", "ram", "scaling_out")
-QUIET: Final = 0.2  # processors that other work may keep busy
-QUIET_LOAD: Final = 0.5  # load average for each core, likewise, where nothing better is known
+QUIET: Final = 0.2  # CPUs that other work may keep busy
+QUIET_LOAD: Final = 0.5  # load average per core; the fallback if CPU use is unknown
 BEGIN: Final = """\
 # Evaluation: availability, performance and scaling
 

@@ -1,7 +1,7 @@
-"""Draw what was measured, one SVG file for each scenario: `python -m bench.scenarios.plots RESULTS TARGET`.
+"""Draw one SVG plot per scenario: `python -m bench.scenarios.plots RESULTS TARGET`.
 
-It needs matplotlib, which nothing else does, and has an environment of its own: `make .venv-scenarios/.ready`. Each
-picture is made for the width of a telephone, has a background of its own, and follows the reader's dark mode.
+Only this module needs matplotlib, so it has its own environment: `make .venv-scenarios/.ready`. Each plot fits a phone
+screen, has its own background, and follows the reader's dark mode.
 """
 
 from __future__ import annotations
@@ -21,30 +21,30 @@ from bench.scenarios.results import Results, number, percent, read
 
 WIDTH_IN: Final = 4.2
 INK, PAPER, GRID, SHADE = "#1f2328", "#fffffe", "#d1d9e0", "#ffd8b5"
-_COLOURS: Final = {  # as drawn -> its name, and what it is in the dark
+_COLOURS: Final = {  # light colour -> (CSS variable, dark colour)
     INK: ("ink", "#e6edf3"),
     PAPER: ("paper", "#0d1117"),
     GRID: ("grid", "#3d444d"),
     SHADE: ("shade", "#5a3a1c"),
 }
 _ROUTERS: Final = {"wampha": "#2f81f7", "crossbar": "#db6d28", "nats-server": "#2da44e", "mosquitto": "#a371f7"}
-_SHADES: Final = ("#2f81f7", "#1ba8a0", "#8250df", "#bf4b8a")  # of the same router in several forms
+_SHADES: Final = ("#2f81f7", "#1ba8a0", "#8250df", "#bf4b8a")  # for variants of one router
 _NAMES: Final = {"crossbar": "Crossbar.io"}
 
 
 def named(router: str) -> str:
-    """A router as people call it."""
+    """Return a router's display name."""
     name, comma, rest = router.partition(",")
     return _NAMES.get(name, name) + comma + rest
 
 
 def colour(router: str) -> str:
-    """The same router has the same colour in each picture."""
+    """Return a router's colour, which is the same in every plot."""
     return _ROUTERS[router.partition(",")[0]]
 
 
 def picture(height_in: float, rows: int = 1, **options: Any) -> tuple[Picture, list[Axes]]:
-    """A card with panels one below the other."""
+    """Create a figure with vertically stacked panels."""
     made = Picture(figsize=(WIDTH_IN, height_in), layout="constrained")
     axes = made.subplots(rows, 1, squeeze=False, **options)[:, 0]
     for each in axes:
@@ -53,7 +53,7 @@ def picture(height_in: float, rows: int = 1, **options: Any) -> tuple[Picture, l
 
 
 def bars(axes: Axes, title: str, values: dict[str, float], unit: str) -> None:
-    """One bar for each router, with its number."""
+    """Draw one bar per router, labelled with its value."""
     names = list(values)
     drawn = axes.barh([named(name) for name in names], list(values.values()), color=[colour(name) for name in names])
     axes.bar_label(drawn, [f"{number(value)} {unit}" for value in values.values()], padding=3)
@@ -66,7 +66,7 @@ def bars(axes: Axes, title: str, values: dict[str, float], unit: str) -> None:
 
 
 def bars_of(results: Results, whats: Sequence[tuple[str, str]]) -> Picture | None:
-    """A panel of bars for each figure that was measured; (figure, title)."""
+    """Draw a bar chart for each measured figure. `whats` holds (figure, title) pairs."""
     panels = []
     for what, title in whats:
         found = {router: results.find(what, router) for router in results.routers()}
@@ -84,7 +84,7 @@ def bars_of(results: Results, whats: Sequence[tuple[str, str]]) -> Picture | Non
 
 
 def availability(results: Results) -> Picture | None:
-    """The share of each second, with the faults behind it."""
+    """Plot the success rate per second, with the faults in the background."""
     routers = [router for router in results.routers() if router in results.series]
     if not routers:
         return None
@@ -107,7 +107,7 @@ def availability(results: Results) -> Picture | None:
 
 
 def container_size(results: Results) -> Picture | None:
-    """What is fetched, how soon it serves, what it holds."""
+    """Plot download size, startup time and idle memory."""
     return bars_of(
         results,
         [
@@ -119,7 +119,7 @@ def container_size(results: Results) -> Picture | None:
 
 
 def high_load(results: Results) -> Picture | None:
-    """How late the latest hundredth is as the rate rises, with the most that each router delivers in time."""
+    """Plot p99 latency against the rate, with each router's highest on-time rate."""
     courses = [name for name in ("1 to 1", "1 to 1,000", "calls") if f"{name}: p99" in _placed(results)]
     if not courses:
         return None
@@ -154,7 +154,7 @@ def high_load(results: Results) -> Picture | None:
 
 
 def _in_time(results: Results, course: str) -> tuple[str, int]:
-    """The name of the figure that tells what is delivered in time, and the milliseconds that this means."""
+    """Return the name of the figure for on-time delivery, and its latency limit in milliseconds."""
     name = next(what for what in results.whats() if what.startswith(f"{course}: maximum rate with p99"))
     return name, int(name.split()[-2])
 
@@ -164,7 +164,7 @@ def _placed(results: Results) -> set[str]:
 
 
 def ram(results: Results) -> Picture | None:
-    """What one of each costs."""
+    """Plot the memory per object."""
     return bars_of(
         results,
         [
@@ -177,7 +177,7 @@ def ram(results: Results) -> Picture | None:
 
 
 def scaling_out(results: Results) -> Picture | None:
-    """What more nodes cost, with the number at each point."""
+    """Plot the cost of more nodes, with each point labelled."""
     sizes = {
         router: int(router.split()[1]) for router in results.routers() if re.fullmatch(r"wampha, \d+ nodes?", router)
     }
@@ -217,12 +217,12 @@ DRAWN: Final[dict[str, Callable[[Results], Picture | None]]] = {
 
 
 def svg(made: Picture) -> str:
-    """The picture with colours that follow the reader's."""
+    """Return the plot as SVG that follows the reader's colour scheme."""
     file = io.StringIO()
     made.savefig(file, format="svg", metadata={"Date": None})
     text = file.getvalue()
     for light, (name, _) in _COLOURS.items():
-        for kind in ("fill", "stroke"):  # who knows no variables takes the first
+        for kind in ("fill", "stroke"):  # the first value is the fallback for viewers without CSS variables
             text = text.replace(f"{kind}: {light}", f"{kind}: {light}; {kind}: var(--{name})")
     dark = "".join(f"--{name}:{dark};" for name, dark in _COLOURS.values())
     light = "".join(f"--{name}:{colour};" for colour, (name, _) in _COLOURS.items())
@@ -232,7 +232,7 @@ def svg(made: Picture) -> str:
 
 
 def draw(results: Path, target: Path) -> list[str]:
-    """Draw all scenarios that were measured; gives their names."""
+    """Draw all measured scenarios, and return their names."""
     matplotlib.rcParams.update(
         {
             **{"font.size": 9, "axes.titlesize": 9.5, "axes.titleweight": "bold", "font.family": "sans-serif"},

@@ -1,7 +1,7 @@
-"""Two clients on two nodes, one of which relies on what the other one has just been told.
+"""Races between two clients on different nodes, where one relies on the other's acknowledgement.
 
-An acknowledged subscription or registration must hold on all nodes at once, and of two that want the same procedure at
-the same time one must get it.
+An acknowledged subscription or registration must be in effect on all nodes. If two clients register the same procedure
+at the same time, exactly one must succeed.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from bench.errors import BenchError
 from bench.scenarios.results import Recorder
 from tests.support.wampclient import CALL, EVENT, REGISTER, AnsweredError, Session
 
-EVENT_S: Final = 1.0  # for an event to arrive
+EVENT_S: Final = 1.0  # timeout for an event
 CALM_S: Final = 3.0
 CALL_S: Final = 3.0
 _numbers: Final = itertools.count()
 
 
 def event_is_lost(one: Session, other: Session) -> bool:
-    """SUBSCRIBED here, then published there."""
+    """Publish on one node right after SUBSCRIBED on the other. Return True if the event is lost."""
     topic = f"scenario.race{next(_numbers)}"
     one.subscribe(topic)
     other.publish(topic, [topic])
@@ -34,7 +34,7 @@ def event_is_lost(one: Session, other: Session) -> bool:
 
 
 def check_joined(one: Session, other: Session) -> None:
-    """Raises BenchError unless events arrive long after the subscription: else there is nothing to race for."""
+    """Raise BenchError unless events reach a long-established subscription. The races need linked nodes."""
     topic = f"scenario.race{next(_numbers)}"
     one.subscribe(topic)
     time.sleep(CALM_S)
@@ -46,7 +46,7 @@ def check_joined(one: Session, other: Session) -> None:
 
 
 def call_fails(one: Session, other: Session) -> bool:
-    """REGISTERED here, then called there."""
+    """Call on one node right after REGISTERED on the other. Return True if the call fails."""
     procedure = f"scenario.race{next(_numbers)}"
     one.register(procedure)
     answering = threading.Thread(target=_answer, args=(one,))
@@ -63,11 +63,11 @@ def _answer(callee: Session) -> None:
     try:
         callee.answer_invocation(timeout_s=EVENT_S)
     except TimeoutError:
-        return  # the caller will say so
+        return  # the caller reports the failure
 
 
 def both_own_it(one: Session, other: Session) -> bool:
-    """Both register the same procedure at once; neither says that it would share it."""
+    """Register the same unshared procedure from both sessions at once."""
     procedure = f"scenario.race{next(_numbers)}"
     requests = [(session, session.start(REGISTER, {}, procedure)) for session in (one, other)]
     owners = 0
@@ -88,7 +88,10 @@ RACES: Final[dict[str, Callable[[Session, Session], bool]]] = {
 
 
 def run(record: Recorder, router: str, ports: Sequence[int], rounds: int) -> None:
-    """Each race so many times, with the first two nodes in both roles. Raises BenchError if they are not joined."""
+    """Run each race `rounds` times, with the first two nodes in both roles.
+
+    Raises BenchError if they are not linked.
+    """
     with Session(ports[0], "rawsocket") as one, Session(ports[1], "rawsocket") as other:
         check_joined(one, other)
         check_joined(other, one)

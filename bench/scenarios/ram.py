@@ -35,14 +35,14 @@ KINDS: Final = {
 
 
 def measure(setup: Setup, record: Recorder) -> None:
-    """Sessions, what they hold, matches, growth."""
+    """Measure sessions, their objects, topic matching and memory growth."""
     wamp: list[Router] = [setup.wampha, *(peer for peer in setup.peers if isinstance(peer, Crossbar))]
     each(record, [setup.wampha, *setup.peers], lambda router: _sessions(setup, record, router))
     each(record, wamp, lambda router: _kinds(setup, record, router))
     each(record, [setup.wampha], lambda router: _replicated(setup, record))
     each(record, wamp, lambda router: _matches(setup, record, router))
     growing = [Thread(target=each, args=(record, [router], partial(_growth, setup, record))) for router in wamp]
-    for thread in growing:  # side by side: what they hold does not depend on how busy they are
+    for thread in growing:  # in parallel, because memory use does not depend on CPU load
         thread.start()
     for thread in growing:
         thread.join()
@@ -54,7 +54,7 @@ def _launched(setup: Setup, router: Router) -> Launch:
 
 
 def raise_limits(launch: Launch, limits: Mapping[str, Any] = RAISED) -> Launch:
-    """The same node of wampha with other limits."""
+    """Return the same wampha launch settings with other limits."""
     file = launch.directory / "wampha.yaml"
     configuration = json.loads(file.read_text())
     configuration["limits"] = dict(limits)
@@ -72,7 +72,7 @@ def _sessions(setup: Setup, record: Recorder, router: Router) -> None:
 
 
 def _kinds(setup: Setup, record: Recorder, router: Router) -> None:
-    """Each kind has a node of its own, since memory that another one has freed would be used again."""
+    """Measure each kind of object on a fresh node, because a node would reuse freed memory."""
     count = 1_000 if setup.short else 50_000
     groups = [list(KINDS.items())] if setup.short else [[kind] for kind in KINDS.items()]
     for group in groups:
@@ -105,7 +105,7 @@ def _replicated(setup: Setup, record: Recorder) -> None:
 
 
 def _matches(setup: Setup, record: Recorder, router: Router) -> None:
-    """CPU time of an event to one subscriber, alone and beside many other subscriptions."""
+    """Measure the CPU time of an event to one subscriber, with and without many other subscriptions."""
     topics, patterns = (2_000, 500) if setup.short else (1_000_000, 100_000)
     if isinstance(router, Crossbar) and not setup.short:
         topics, patterns = 100_000, 10_000
@@ -128,7 +128,7 @@ def _matches(setup: Setup, record: Recorder, router: Router) -> None:
 
 
 def _growth(setup: Setup, record: Recorder, router: Router) -> None:
-    """Crowds of sessions come and go; the memory after the last is compared with that after the first ones."""
+    """Open and close batches of sessions. Compare the memory after the last batch with that after the first ones."""
     crowd = {"sessions": 200 if setup.short else 1_000, "warm-sessions": 50}
     with setup.started(_launched(setup, router)) as node:
 

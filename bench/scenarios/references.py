@@ -1,4 +1,4 @@
-"""Brokers that are no WAMP routers, as Debian has them, to compare with where that means something."""
+"""Debian's builds of non-WAMP brokers, for the comparisons that apply to them."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ MQTT_CONNACK: Final = bytes((0x20, 2, 0, 0))
 
 
 def speaks_nats(port: int) -> bool:
-    """Whether a NATS server answers at this port of loopback."""
+    """Return True if a NATS server answers on this loopback port."""
     return _answers(port, b"", b"INFO ")
 
 
 def speaks_mqtt(port: int) -> bool:
-    """Whether an MQTT broker accepts a client at this port of loopback."""
+    """Return True if an MQTT broker accepts a client on this loopback port."""
     return _answers(port, MQTT_CONNECT, MQTT_CONNACK)
 
 
@@ -36,37 +36,37 @@ def _answers(port: int, question: bytes, answer: bytes) -> bool:
 
 
 def program(name: str) -> str | None:
-    """Where a program is; Debian has servers where not everybody looks."""
+    """Return a program's path. Debian installs servers in /usr/sbin, which may not be on PATH."""
     return shutil.which(name) or shutil.which(name, path="/usr/sbin")
 
 
 class Nats:
-    """nats-server, alone, with what it does by itself."""
+    """A standalone nats-server with default settings."""
 
     name = "nats-server"
 
     def version(self) -> str:
-        """As it says itself."""
+        """Return the version that the server reports."""
         return f"{_said(self.name, '--version')}, its defaults"
 
     def launch(self, directory: Path) -> Launch:
-        """One server on loopback."""
+        """Configure one server on loopback."""
         (port,) = free_ports(1)
         command = [program(self.name) or self.name, "--addr", "127.0.0.1", "--port", str(port)]
         return Launch(self.name, command, directory, port, {}, accepts=speaks_nats)
 
 
 class Mosquitto:
-    """mosquitto, alone; anonymous clients are let in."""
+    """A standalone mosquitto that accepts anonymous clients."""
 
     name = "mosquitto"
 
     def version(self) -> str:
-        """As it says itself."""
+        """Return the version that the broker reports."""
         return f"{_said(self.name, '-h').splitlines()[0]}, allow_anonymous, else its defaults"
 
     def launch(self, directory: Path) -> Launch:
-        """One broker on loopback."""
+        """Configure one broker on loopback."""
         (port,) = free_ports(1)
         file = directory / "mosquitto.conf"
         file.write_text(f"listener {port} 127.0.0.1\nallow_anonymous true\n")

@@ -1,6 +1,6 @@
-"""What a scenario has measured, as it is told, kept in a file and read again.
+"""Print, store and load the results of a scenario.
 
-Standard library only: the plots are drawn by another interpreter.
+This module uses only the standard library, because another interpreter draws the plots.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from statistics import median
 from typing import Any, Final
 
 ROOT: Final = Path(__file__).parents[2]
-FOLDER: Final = Path(__file__).with_name("results")  # of the runs that the page shows
+FOLDER: Final = Path(__file__).with_name("results")  # the runs that the page shows
 
 
 @dataclass(frozen=True)
 class Figure:
     """One figure of one router: a value for each run.
 
-    `at` is its place on an axis, where a plot has one; `note` is what else a reader must know of it.
+    `at` is its position on a plot's axis, if any. `note` is a remark for the reader.
     """
 
     router: str
@@ -40,7 +40,7 @@ class Figure:
 
     @property
     def middle(self) -> float:
-        """The median of the runs."""
+        """Return the median of the runs."""
         return median(self.values)
 
     def __str__(self) -> str:
@@ -51,12 +51,12 @@ class Figure:
 
 
 def percent(value: float) -> str:
-    """Two places, rounded down: what is not all must not look like it."""
+    """Format with two decimals, rounded down so that less than 100 % never shows as 100 %."""
     return f"{floor(100 * value + 1e-6) / 100:.2f}"
 
 
 def number(value: float) -> str:
-    """Three digits that count, thousands in groups; whole numbers whole."""
+    """Format with three significant digits and thousands separators. Integers get no decimals."""
     if value == int(value) or abs(value) >= 100:
         return f"{value:,.0f}"
     return f"{value:.3g}"
@@ -74,53 +74,53 @@ class Results:
     complete: bool = False
     command: str = ""
     machine: dict[str, Any] = field(default_factory=dict)
-    versions: dict[str, str] = field(default_factory=dict)  # router -> what it is
-    configurations: dict[str, Any] = field(default_factory=dict)  # router -> what it was given
-    load_average: list[float] = field(default_factory=list)  # of the last minute, before and after
-    others: list[float] = field(default_factory=list)  # processors that other work kept busy, before and after
+    versions: dict[str, str] = field(default_factory=dict)  # router -> version
+    configurations: dict[str, Any] = field(default_factory=dict)  # router -> configuration
+    load_average: list[float] = field(default_factory=list)  # one-minute average, before and after
+    others: list[float] = field(default_factory=list)  # CPUs that other work kept busy, before and after
     figures: list[Figure] = field(default_factory=list)
-    series: dict[str, Any] = field(default_factory=dict)  # what a plot needs beyond figures
+    series: dict[str, Any] = field(default_factory=dict)  # extra data for plots
     absent: dict[str, str] = field(default_factory=dict)  # router or part -> why there are no figures
-    problems: list[str] = field(default_factory=list)  # what went wrong while it was measured
+    problems: list[str] = field(default_factory=list)  # errors during the measurement
 
     def write(self, file: Path) -> None:
-        """Keep it, whole or not at all."""
+        """Write the results atomically."""
         file.parent.mkdir(parents=True, exist_ok=True)
         new = file.with_suffix(".new")
         new.write_text(json.dumps(asdict(self), indent=1) + "\n")
         new.replace(file)
 
     def routers(self) -> list[str]:
-        """In the order in which they were measured."""
+        """Return the routers in the order of measurement."""
         return list(dict.fromkeys(figure.router for figure in self.figures))
 
     def whats(self) -> list[str]:
-        """The names of the figures, likewise; without those that are points of a plot."""
+        """Return the figure names in the order of measurement, except those of plot points."""
         return list(dict.fromkeys(figure.what for figure in self.figures if figure.at is None))
 
     def find(self, what: str, router: str) -> list[Figure]:
-        """All figures of this name, by their place on the axis."""
+        """Return all figures with this name, sorted by axis position."""
         found = [figure for figure in self.figures if (figure.what, figure.router) == (what, router)]
         return sorted(found, key=lambda figure: figure.at or 0.0)
 
 
 def read(file: Path) -> Results:
-    """The results that `write` has kept."""
+    """Load the results that `write` stored."""
     kept = json.loads(file.read_text())
     kept["figures"] = [Figure(**figure) for figure in kept["figures"]]
     return Results(**kept)
 
 
 def read_all(folder: Path, names: Iterable[str]) -> dict[str, Results]:
-    """Those of the scenarios that were measured."""
+    """Load the results of the named scenarios that were measured."""
     return {name: read(folder / f"{name}.json") for name in names if (folder / f"{name}.json").exists()}
 
 
 class Recorder:
-    """Where a scenario puts what it measures: told at once, and kept however the scenario ends."""
+    """A recorder that prints and saves each measurement at once, so that it survives a failed scenario."""
 
     def __init__(self, scenario: str, form: str, seed: int, file: Path, unfinished: Path) -> None:
-        """`file` gets the results of a run that came to its end; `unfinished` has them until then."""
+        """`file` gets the results of a completed run. `unfinished` holds them until then."""
         self.results: Final = Results(
             scenario, form, seed, command=" ".join(["python -m bench.scenarios", *sys.argv[1:]])
         )
@@ -141,34 +141,34 @@ class Recorder:
             self._files[False].unlink(missing_ok=True)
 
     def tell(self, text: str) -> None:
-        """Progress, on the terminal."""
+        """Print progress."""
         print(f"[{self.results.scenario} {time.monotonic() - self._began:4.0f} s] {text}", file=sys.stderr, flush=True)
 
     def add(self, router: str, what: str, unit: str, *values: float, at: float | None = None, note: str = "") -> None:
-        """One figure, with a value for each run."""
+        """Record one figure, with a value for each run."""
         figure = Figure(router, what, unit, [float(f"{value:.6g}") for value in values], at, note)
         self.results.figures.append(figure)
-        self.results.write(self._files[False])  # so not even SIGKILL takes it away
+        self.results.write(self._files[False])  # save now, to survive SIGKILL
         place = "" if at is None else f" at {number(at)}"
         self.tell(f"{router}: {what}{place}: {figure} {unit}{f' ({note})' if note else ''}")
 
     def absent(self, what: str, why: str) -> None:
-        """There are no figures of a router, or of a part."""
+        """Record why a router or a part has no figures."""
         self.results.absent[what] = why
         self.tell(f"{what}: {why}")
 
     def problem(self, text: str) -> None:
-        """Something went wrong: what it concerns gives no figure."""
+        """Record an error. The affected measurement has no figure."""
         self.results.problems.append(text)
         self.tell(f"PROBLEM: {text}")
 
 
 def busy_processors(seconds: float) -> float:
-    """How many of the machine's processors work, on average, from now on for so long."""
+    """Return the average number of busy CPUs over the next `seconds`."""
 
     def ticks() -> tuple[int, int]:
         times = list(map(int, Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:9]))
-        return sum(times), times[3] + times[4]  # all, and those without work or waiting for a disk
+        return sum(times), times[3] + times[4]  # total, and idle plus I/O wait
 
     (all_before, idle_before), _, (all_after, idle_after) = ticks(), time.sleep(seconds), ticks()
     share = 1 - (idle_after - idle_before) / max(1, all_after - all_before)
@@ -176,7 +176,7 @@ def busy_processors(seconds: float) -> float:
 
 
 def machine() -> dict[str, Any]:
-    """What it was measured on."""
+    """Describe the machine."""
     models = re.findall(r"^model name\s*: (.*)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
     return {
         "cores": len(os.sched_getaffinity(0)),

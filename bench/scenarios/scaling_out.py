@@ -42,14 +42,14 @@ LIMITS: Final = (
 SIZES: Final = (1, 2, 3, 5, 7)
 ASSUMED: Final = "calculated, not measured. The model assumes that " + "; that ".join(ASSUMPTIONS)
 SHARED: Final = "the workers share two cores with the load generator"
-MISSED_MAX: Final = 25.0  # per cent by which the model may miss what was measured last
+MISSED_MAX: Final = 25.0  # allowed error of the model for the largest measured cluster, in percent
 MODELLED: Final = (50, 1_000_000)  # nodes, sessions
 COMMIT: Final = "wampha_raft_commit_seconds"
 _LINE: Final = r"^{name}_{part}(?:{{[^}}]*}})? (\S+)$"
 
 
 def measure(setup: Setup, record: Recorder) -> None:
-    """Each size, then the model."""
+    """Measure each cluster size, then compute the model."""
     for peer in setup.peers:
         if not isinstance(peer, Crossbar):
             record.absent(peer.name, "clusters of other brokers give different guarantees")
@@ -68,7 +68,7 @@ def measure(setup: Setup, record: Recorder) -> None:
 
 
 def _with_monitoring(launch: Launch) -> tuple[Launch, int]:
-    """The same node, and the port where it tells its metrics."""
+    """Return the launch settings with monitoring enabled, and the monitoring port."""
     (port,) = free_ports(1)
     file = launch.directory / "wampha.yaml"
     configuration: dict[str, Any] = json.loads(file.read_text())
@@ -78,7 +78,7 @@ def _with_monitoring(launch: Launch) -> tuple[Launch, int]:
 
 
 def _sum_and_count(ports: Sequence[int], name: str) -> tuple[float, float]:
-    """Those of a histogram, over all nodes."""
+    """Return a histogram's sum and count over all nodes."""
     total = {"sum": 0.0, "count": 0.0}
     for port in ports:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=5) as answer:
@@ -90,7 +90,7 @@ def _sum_and_count(ports: Sequence[int], name: str) -> tuple[float, float]:
 
 
 def _cluster(setup: Setup, record: Recorder, size: int) -> float:
-    """Measure one size; gives the CPU time in µs of a SUBSCRIBE at the busiest node."""
+    """Measure one cluster size. Return the CPU time of a SUBSCRIBE on the busiest node, in µs."""
     router = f"wampha, {size} node{'s' if size > 1 else ''}"
     runs = 1 if setup.short else 3
     times = {"warmup": 0.2, "seconds": 0.5} if setup.short else {"warmup": 0.5, "seconds": 3.0}
@@ -122,7 +122,7 @@ def _cluster(setup: Setup, record: Recorder, size: int) -> float:
 
 
 def _workers(setup: Setup, record: Recorder, count: int) -> None:
-    """One node of several processes: CPU time of all, for an event to each of 100 subscribers that they share."""
+    """Measure the total CPU time of a node's workers for an event to 100 subscribers spread over them."""
     launch = setup.wampha.launch(setup.folder(f"{count}-workers"), workers=count)
     times = {"warmup": 0.2, "seconds": 0.5} if setup.short else {"warmup": 0.5, "seconds": 3.0}
     router = f"wampha, 1 node with {count} worker{'s' if count > 1 else ''}"
@@ -140,7 +140,7 @@ def _all_us(reading: load.Reading) -> float:
 
 
 def _model(setup: Setup, record: Recorder, busiest: dict[int, float]) -> None:
-    """What 50 nodes and a million sessions would need."""
+    """Estimate the needs of 50 nodes with a million sessions."""
     missed = 100 * error_at_the_end(busiest)
     if abs(missed) > MISSED_MAX:
         why = f"the line through smaller clusters misses the cost of {max(busiest)} nodes by {missed:.0f} %"
@@ -157,7 +157,7 @@ def _model(setup: Setup, record: Recorder, busiest: dict[int, float]) -> None:
 
 
 def _parameters(setup: Setup, busiest: dict[int, float]) -> Parameters:
-    """Memory, measured on two nodes: one has the clients."""
+    """Measure memory on two nodes, one of which has all clients."""
     count = 20_000
     with ExitStack() as stack:
         launches = setup.wampha.launch_cluster(setup.folder("memory"), 2)

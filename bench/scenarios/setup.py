@@ -1,4 +1,4 @@
-"""What all scenarios are given: routers to compare, folders, processors, and how long to measure."""
+"""The shared setup of all scenarios: routers, directories, CPUs and durations."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from tests.support.wampclient import AnsweredError, ConnectionEndedError
 
 FULL, SHORT = "full", "short"
 SETTLE_S: Final = 1.0
-# What measuring raises when a router fails; nodes of tests complain by AssertionError, sockets by OSError.
+# Errors that a failing router causes. Test nodes raise AssertionError, and sockets raise OSError.
 _EXPECTED: Final = (BenchError, AssertionError, OSError, AnsweredError, ConnectionEndedError)
-TRANSPORTS: Final = {"nats-server": "nats", "mosquitto": "mqtt"}  # of those that speak no WAMP
+TRANSPORTS: Final = {"nats-server": "nats", "mosquitto": "mqtt"}  # for non-WAMP brokers
 
 
 @dataclass
@@ -33,41 +33,41 @@ class Setup:
 
     form: str
     seed: int
-    runs: Path  # logs and configurations of what is started
+    runs: Path  # directory for logs and configurations
     wampha: Wampha
-    peers: Sequence[Router]  # those that are at hand
-    missing: dict[str, str] = field(default_factory=dict)  # the others -> why
-    growth_s: float = 1.0  # how long sessions come and go
+    peers: Sequence[Router]  # the available peers
+    missing: dict[str, str] = field(default_factory=dict)  # unavailable peer -> reason
+    growth_s: float = 1.0  # duration of the session churn
 
     _launches: Iterator[int] = field(default_factory=lambda: itertools.count(1))
 
     @property
     def short(self) -> bool:
-        """Whether it only shows that everything works."""
+        """Return True if this run is only a smoke test."""
         return self.form == SHORT
 
     def settle(self) -> None:
-        """Give a router a moment to do what it still has to do."""
+        """Wait briefly for a router to finish pending work."""
         time.sleep(0.1 if self.short else SETTLE_S)
 
     @cached_property
     def program(self) -> Path:
-        """The load source."""
+        """Return the load generator's path."""
         return load.build(Path(__file__).parents[1] / ".build")
 
     @cached_property
     def cpus(self) -> tuple[int | None, int | None]:
-        """The processors of routers and load."""
+        """Return the CPUs for the routers and the load."""
         return pinning()
 
     def folder(self, name: str) -> Path:
-        """A new folder for something that is started."""
+        """Create a directory for a new process."""
         folder = self.runs / f"{next(self._launches):03d}-{name}"
         folder.mkdir(parents=True, exist_ok=True)
         return folder
 
     def describe(self, record: Recorder) -> None:
-        """Write down which routers there are, and which are not."""
+        """Record the available and missing routers."""
         for router in (self.wampha, *self.peers):
             record.results.versions[router.name] = router.version()
         for name, why in self.missing.items():
@@ -82,10 +82,10 @@ class Setup:
         *,
         workers: bool = False,
     ) -> load.Reading:
-        """Let the load source work at the first node, with `receivers` at another one; the CPU time of all is counted.
+        """Run the load generator on the first node, with `receivers` on another. Count the CPU time of all nodes.
 
-        `workers`: of all their processes, not only of those that listen.
-        Raises BenchError for any fault, so that no figure comes of it.
+        With `workers`, count all their processes, not only those that listen. Raises BenchError for any fault, so that
+        a faulty run gives no figure.
         """
         reading = load.run(
             self.program,
@@ -103,7 +103,7 @@ class Setup:
 
     @contextmanager
     def started(self, launch: Launch, *, pinned: bool = True) -> Iterator[RouterProcess]:
-        """A router that serves. Raises BenchError, with the end of its log, if it does not."""
+        """Start a router and wait until it serves. Raises BenchError with the end of its log if it does not."""
         with RouterProcess(launch, self.cpus[0] if pinned else None) as process:
             process.wait_until_ready()
             yield process
@@ -111,7 +111,7 @@ class Setup:
 
 @contextmanager
 def part(record: Recorder, name: str) -> Iterator[None]:
-    """Whatever fails within leaves a problem, and the other parts of an hour's run their figures."""
+    """Record a failure inside the block as a problem, so that the rest of an hour-long run continues."""
     try:
         yield
     except Exception as error:
@@ -121,7 +121,7 @@ def part(record: Recorder, name: str) -> Iterator[None]:
 
 
 def each(record: Recorder, routers: Sequence[Router], work: Callable[[Router], None]) -> None:
-    """Do the same with each router, each a part of its own."""
+    """Run `work` for each router, as a separate part."""
     for router in routers:
         with part(record, router.name):
             work(router)

@@ -1,4 +1,4 @@
-"""Clients of the availability scenario: some come and go, some stay. Each notes what it got of what it wanted."""
+"""Short-lived and long-lived clients of the availability scenario. Each records its successes and failures."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ from tests.support.wampclient import (
     ConnectionEndedError,
 )
 
-PERIOD_S: Final = 1.0  # from one try of a client to its next
-CONNECT_S: Final = 0.25  # for a session at one address, the first time; then longer
-GROWTH: Final = 2.0  # of waits and pauses, each time that no address was any good: or returning clients drown a router
+PERIOD_S: Final = 1.0  # interval between a client's attempts
+CONNECT_S: Final = 0.25  # initial timeout for a session at one address
+GROWTH: Final = 2.0  # backoff factor after all addresses failed; keeps reconnects from overloading a router
 CONNECT_MAX_S: Final = 2.0
-ANSWER_S: Final = 2.0  # for an answer of one session
-PATIENCE_S: Final = 10.0  # for a whole try, over all addresses
+ANSWER_S: Final = 2.0  # timeout for a reply
+PATIENCE_S: Final = 10.0  # timeout for a whole attempt, over all addresses
 PROMPT_S: Final = 1.0
 AGAIN_S: Final = 0.05
-EVENTS_PER_S: Final = 50  # of each pair that stays
-LATE_S: Final = 5.0  # for what was sent last
-LOOK_S: Final = 0.05  # between looks whether we are late ourselves
+EVENTS_PER_S: Final = 50  # per long-lived pair
+LATE_S: Final = 5.0  # timeout for the last events
+LOOK_S: Final = 0.05  # interval between checks of the clients' own lag
 PROCEDURE: Final = "scenario.echo"
 GAP: Final = "wampha.link.on_gap"
 KINDS: Final = ("open a session", "publish", "call", "subscribe")
@@ -41,7 +41,7 @@ _FAILURES: Final = (OSError, ConnectionEndedError, TimeoutError, AnsweredError)
 
 @dataclass(frozen=True)
 class Door:
-    """Where clients reach a node."""
+    """A node's client address."""
 
     node: str
     address: str
@@ -50,21 +50,21 @@ class Door:
 
 @dataclass
 class Tries:
-    """All tries: when each was due, what it was, and after how long it had succeeded (None: it had not)."""
+    """All attempts, as (scheduled time, kind, seconds to succeed or None)."""
 
     all: list[tuple[float, str, float | None]] = field(default_factory=list)
 
     def share(self, within_s: float, kinds: Sequence[str] = KINDS) -> float:
-        """Percentage of the tries that succeeded within that time."""
+        """Return the percentage of attempts that succeeded within `within_s`."""
         took = [took for _, kind, took in self.all if kind in kinds]
         return 100 * sum(each is not None and each <= within_s for each in took) / len(took)
 
     def slowest_s(self) -> float:
-        """Time of the slowest one that succeeded, but for the plain clients."""
+        """Return the time of the slowest successful attempt, excluding the plain clients."""
         return max((took for _, kind, took in self.all if took is not None and kind != PLAIN), default=0.0)
 
     def by_second(self, began: float, within_s: float) -> list[float]:
-        """The share of each second."""
+        """Return the success rate for each second."""
         seconds: dict[int, list[bool]] = {}
         for at, kind, took in self.all:
             if kind != PLAIN:
@@ -74,32 +74,32 @@ class Tries:
 
 @dataclass
 class Kept:
-    """What became of acknowledged events between long-lived sessions."""
+    """Delivery counts for acknowledged events between long-lived sessions."""
 
     events: int = 0
     lost: int = 0
-    announced: int = 0  # lost as well, in a gap of which the subscriber was told
+    announced: int = 0  # also lost, but in a gap that was announced to the subscriber
     doubled: int = 0
     swapped: int = 0
     losses: list[str] = field(default_factory=list)
 
 
 class Visitors:
-    """All clients of one run; `over` ends them."""
+    """All clients of one run. Setting `over` stops them."""
 
     def __init__(self, doors: Sequence[Door], seed: int, *, gaps: bool) -> None:
-        """`gaps`: whether the router announces gaps."""
+        """Set `gaps` if the router announces gaps."""
         self.tries: Final = Tries()
         self.kept: Final = Kept()
         self.over: Final = asyncio.Event()
-        self.late_s = 0.0  # by how much the clients were late at most, since their own processor was busy
+        self.late_s = 0.0  # the clients' largest lag, caused by their own busy CPU
         self._doors: Final = list(doors)
         self._chance: Final = random.Random(seed)
         self._numbers: Final = itertools.count()
         self._gaps: Final = gaps
 
     async def run(self, count: int, faults: Any) -> None:
-        """Let `count` clients come and go, and others stay, until `faults` has ended."""
+        """Run `count` short-lived clients and the long-lived ones until `faults` ends."""
         callees = [asyncio.ensure_future(self._answer_calls(door)) for door in self._doors]
         await asyncio.sleep(0.5)
         tasks = [asyncio.ensure_future(self._come_and_go(number, count)) for number in range(count)]
@@ -114,7 +114,7 @@ class Visitors:
             await asyncio.gather(*callees)
 
     async def _wait(self, seconds: float) -> None:
-        """Sleep, but not past the end."""
+        """Sleep, but not past the end of the run."""
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self.over.wait(), max(0.0, seconds))
 
@@ -124,12 +124,12 @@ class Visitors:
             await asyncio.sleep(LOOK_S)
             self.late_s = max(self.late_s, time.monotonic() - due)
 
-    # ---- come and go
+    # ---- short-lived sessions
 
     async def _come_and_go(self, number: int, count: int) -> None:
-        """One try a second, each with a moment at which it is due and from which its time counts.
+        """Make one attempt per second, and time each from its scheduled start.
 
-        A client does one thing at a time, as a person does: what comes due meanwhile waits, and is late.
+        A client makes one attempt at a time, as a person does. An attempt that becomes due meanwhile waits and is late.
         """
         due = time.monotonic() + PERIOD_S * number / count
         for turn in itertools.count():
@@ -150,7 +150,7 @@ class Visitors:
         self.tries.all.append((due, kind, time.monotonic() - due if done else None))
 
     async def _insist(self, kind: str, due: float, doors: Sequence[Door]) -> bool:
-        """Try one address after the other, and all of them again, more and more patiently."""
+        """Try each address in turn, and repeat with exponential backoff."""
         connect_s, pause_s = CONNECT_S, AGAIN_S
         for number, door in enumerate(itertools.cycle(doors), 1):
             left = due + PATIENCE_S - time.monotonic()
@@ -184,7 +184,7 @@ class Visitors:
         return True
 
     async def _answer_calls(self, home: Door) -> None:
-        """A callee on each node; when its session ends it comes back."""
+        """Run a callee on one node, and reconnect when its session ends."""
         while not self.over.is_set():
             try:
                 session = await join_at(home.address, home.port, ANSWER_S)
@@ -201,10 +201,10 @@ class Visitors:
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         over.cancel()
 
-    # ---- stay
+    # ---- long-lived sessions
 
     async def _stay(self, publishes: Door, hears: Door) -> None:
-        """A publisher on one node, a subscriber on another; when one of them ends, a new pair begins."""
+        """Run a publisher and a subscriber on different nodes. Start a new pair when either session ends."""
         while not self.over.is_set():
             pair = Pair(f"scenario.stay{next(self._numbers)}", (publishes.node, hears.node))
             try:
@@ -226,15 +226,15 @@ class Pair:
 
     def __init__(self, topic: str, nodes: tuple[str, str]) -> None:
         self._topic: Final = topic
-        self._nodes: Final = nodes  # of the publisher, of the subscriber
+        self._nodes: Final = nodes  # (publisher's node, subscriber's node)
         self._sessions: Final[list[MassSession]] = []
         self._heard: Final[list[int]] = []
-        self._gaps: Final[list[int]] = []  # how many events had come when one was announced
+        self._gaps: Final[list[int]] = []  # number of events received before each announced gap
         self._published: Final[list[float]] = []
         self._acknowledged: Final[set[int]] = set()
 
     async def open(self, publishes: Door, hears: Door, gaps: bool) -> None:
-        """Subscribe, then let the publisher join."""
+        """Subscribe, then connect the publisher."""
         subscriber = await join_at(hears.address, hears.port, ANSWER_S, self._on_event)
         self._sessions.append(subscriber)
         async with asyncio.timeout(PATIENCE_S):
@@ -245,11 +245,11 @@ class Pair:
 
     @property
     def stays(self) -> bool:
-        """Whether both sessions live."""
+        """Return True if both sessions are open."""
         return not any(session.ended.done() for session in self._sessions)
 
     def publish(self) -> None:
-        """One more event; its acknowledgement is noted when it comes."""
+        """Publish one event, and record its acknowledgement when it arrives."""
         number = len(self._published)
         self._published.append(time.monotonic())
         answer = self._sessions[1].request(PUBLISH, {"acknowledge": True}, self._topic, ["event", number])
@@ -261,13 +261,13 @@ class Pair:
         answer.add_done_callback(answered)
 
     async def settle(self) -> None:
-        """Wait for what is on its way."""
+        """Wait for events in flight."""
         deadline = time.monotonic() + LATE_S
         while self.stays and time.monotonic() < deadline and len(set(self._heard)) < len(self._published):
             await asyncio.sleep(0.02)
 
     def judge(self, kept: Kept) -> None:
-        """Add what became of the events. Of a session that ended, nothing counts that came last."""
+        """Add this pair's delivery counts. If a session ended, ignore the events after the last one received."""
         heard = [-1, *self._heard]
         kept.doubled += len(heard) - len(set(heard))
         kept.swapped += sum(after < before for before, after in itertools.pairwise(heard))
@@ -280,7 +280,7 @@ class Pair:
             missing = [number for number in missing if number in self._acknowledged]
             if not missing:
                 continue
-            announced = place in self._gaps  # a gap is told before what comes behind it
+            announced = place in self._gaps  # a gap is announced before the next event
             kept.announced += len(missing) if announced else 0
             kept.lost += 0 if announced else len(missing)
             kept.losses.append(

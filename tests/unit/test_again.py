@@ -34,7 +34,7 @@ def run(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def both(folder: Path) -> subprocess.CompletedProcess[str]:
-    """The first run and what follows it."""
+    """Run pytest, and then `tests.again` on its failures."""
     (folder / "pytest.ini").write_text("[pytest]")
     first = run(folder, "pytest", "-o", "cache_dir=notes", ".")
     return run(folder, "tests.again", "notes", "0", str(first.returncode))

@@ -61,7 +61,7 @@ def test_on_a_full_disk_no_half_file_is_left(
     worker = {"type": "router", "realms": [realm], "transports": [port]}
     Path("in.json").write_text(json.dumps({"version": 2, "workers": [worker]}))
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (0, before[1]))  # the nearest that there is for one process
+    resource.setrlimit(resource.RLIMIT_FSIZE, (0, before[1]))  # the closest per-process substitute for a full disk
     try:
         done = CliRunner().invoke(main, command)
     finally:

@@ -14,7 +14,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "wampha"
 
-# Each imports only from those above it; `ledger` and `cluster` stand side by side and do not know each other.
+# Each layer imports only from those above it. `ledger` and `cluster` are peers and do not import each other.
 LAYERS: tuple[tuple[str, ...], ...] = (
     ("errors", "limits", "metrics", "stages"),
     ("names",),
@@ -38,7 +38,7 @@ ORDER = {layer: position for position, group in enumerate(LAYERS) for layer in g
 PURE = ("errors", "limits", "metrics", "stages", "names", "messages", "state", "auth", "routing")
 SAME_GROUP_ALLOWED = (*LAYERS[0], *LAYERS[-1])
 
-# What would bring in time, chance, sockets or an event loop.
+# Modules that introduce time, randomness, sockets or an event loop.
 IMPURE = frozenset(
     {"twisted", "zope", "txaio", "asyncio", "time", "datetime", "random", "secrets", "uuid"}
     | {"socket", "socketserver", "selectors", "select", "ssl", "http", "urllib", "OpenSSL", "websockets", "pysyncobj"}
@@ -85,7 +85,7 @@ FILES = sorted(PACKAGE.rglob("*.py"))
 
 @cache
 def all_imports() -> list[Import]:
-    """Those of the whole package; to find them takes seconds, which not every process shall spend."""
+    """Return all imports of the package. Parsing takes seconds, so it runs only on demand."""
     return [found for file in FILES for found in imports_in(file, file.read_text())]
 
 
@@ -120,7 +120,7 @@ def test_each_layer_imports_only_from_those_above_it() -> None:
 
 
 def circle(imports: Iterable[Import]) -> list[str]:
-    """Modules that import each other, type annotations included; empty if there are none."""
+    """Return a cycle of module imports, including those for type annotations, or an empty list."""
     modules = {_module_of(file): file for file in FILES}
     graph: dict[str, set[str]] = {}
     for found in imports:
@@ -163,7 +163,7 @@ def test_we_add_no_package_to_twisted() -> None:
     assert list((ROOT / "twisted").rglob("__init__.py")) == []
 
 
-# A checker that never failed is not trusted.
+# Check that the checkers can fail.
 
 
 @pytest.mark.parametrize(
@@ -219,7 +219,7 @@ def test_an_import_cycle_is_noticed_even_through_type_annotations() -> None:
 
 
 def test_a_node_without_paths_loads_no_web_server() -> None:
-    """`wampha.web` is imported where somebody has configured a path, and by nobody as the node starts."""
+    """`wampha.web` is imported only if a path is configured."""
     outside = [file for file in FILES if layer_of(file) != "web"]
     first = [node for file in outside for node in ast.parse(file.read_text()).body if isinstance(node, ast.ImportFrom)]
     assert [node.module for node in first if (node.module or "").startswith("wampha.web")] == []

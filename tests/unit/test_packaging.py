@@ -15,7 +15,7 @@ from packaging.specifiers import SpecifierSet
 
 ROOT = Path(__file__).parents[2]
 LOCKS = ("requirements.lock", "requirements-dev.lock")
-OLDEST = "3.11.2"  # that of Debian 12
+OLDEST = "3.11.2"  # the version in Debian 12
 
 
 def locked(name: str) -> dict[str, str]:
@@ -33,7 +33,7 @@ def required(section: str, key: str) -> dict[str, str]:
 
 
 def imported(path: Path) -> set[str]:
-    """Return the packages that a file imports, but for Python's own."""
+    """Return the packages that a file imports, except the standard library."""
     nodes = list(ast.walk(ast.parse(path.read_text())))
     names = [alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names]
     names += [node.module or "" for node in nodes if isinstance(node, ast.ImportFrom)]
@@ -48,7 +48,7 @@ def test_every_locked_package_has_hashes(name: str) -> None:
 
 
 def test_pip_installs_only_locked_packages() -> None:
-    """Left to look for dependencies, pip may try a release younger than the locked one, and refuses it for its hash."""
+    """If pip resolves dependencies, it may pick a release newer than the locked one, and reject its hash."""
     commands = [
         command
         for name in ("Makefile", "Dockerfile")
@@ -82,7 +82,7 @@ def test_all_requirements_of_setup_cfg_are_locked() -> None:
 
 
 def test_requirements_exclude_the_next_breaking_version() -> None:
-    """`pip install wampha` knows no lock file, and takes the newest that setup.cfg allows."""
+    """`pip install wampha` ignores the lock file, and takes the newest version that setup.cfg allows."""
     bounded = {
         name for name, versions in required("options", "install_requires").items() if re.search("==|<", versions)
     }
@@ -93,11 +93,11 @@ def test_requirements_exclude_the_next_breaking_version() -> None:
 
 @pytest.mark.slow
 def test_setup_cfg_lists_every_package_that_the_router_imports() -> None:
-    """What only comes along with another package may stay away with its next version."""
+    """An indirect dependency may disappear with the next version of the package that brings it."""
     names = {name for path in (ROOT / "wampha").rglob("*.py") for name in imported(path)}
     owners = importlib.metadata.packages_distributions()
     needed = {re.sub("[_.]", "-", owner.lower()) for name in names for owner in owners[name]}
-    # pydantic wants its other half in exactly one version.
+    # pydantic pins the exact version of pydantic-core.
     assert needed - {"wampha", "pydantic-core"} == required("options", "install_requires").keys()
 
 
@@ -106,7 +106,7 @@ def test_the_tools_are_locked() -> None:
 
 
 def test_locked_packages_support_the_python_of_debian_12() -> None:
-    """pip-compile chooses for the Python that runs it, which may be a later one."""
+    """pip-compile resolves for the Python that runs it, which may be newer."""
     installed = {dist.metadata["Name"].lower().replace("_", "-"): dist for dist in importlib.metadata.distributions()}
     known = [installed[name] for name in locked("requirements-dev.lock") if name in installed]
     assert len(known) > 100

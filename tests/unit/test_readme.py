@@ -36,7 +36,7 @@ LINES = [
     (document, line)
     for document in DOCUMENTS
     for line in dict.fromkeys(re.findall(r"^\$ (?!\()(.*)$", (ROOT / document).read_text(), flags=re.MULTILINE))
-    if document != "docs/guide/cli.md"  # is made from the commands; tests/integration/test_help_examples.py runs them
+    if document != "docs/guide/cli.md"  # generated; tests/integration/test_help_examples.py runs its examples
 ]
 FOREIGN = (
     *(".", "cat", "kill", "ln", "pip", "python", "python3", "twistd"),
@@ -121,5 +121,5 @@ def test_every_documented_key_exists(tmp_path: Path, text: str) -> None:
         (tmp_path / "config.yaml").write_text(yaml.safe_dump({**base, **shown}))
         try:
             load(tmp_path / "config.yaml", SECRETS)
-        except ConfigError as error:  # a part of a file: roles, files and so on are elsewhere
+        except ConfigError as error:  # a fragment, whose roles and files are defined elsewhere
             assert [problem for problem in error.problems if "unknown key" in problem] == []

@@ -63,7 +63,7 @@ def test_a_lock_without_hashes_is_refused(tmp_path: Path) -> None:
 
 
 def pretending(folder: Path, status: int, says: str) -> Path:
-    """A program that ends like pip-audit."""
+    """Create a fake pip-audit with this exit status and output."""
     program = folder / "pip-audit"
     program.write_text(f"#!/bin/sh\necho '{says}' >&2\nexit {status}\n")
     program.chmod(stat.S_IRWXU)

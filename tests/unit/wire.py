@@ -26,8 +26,8 @@ from wampha.state import commands, snapshot
 
 FILE: Final = Path(__file__).with_name("wire.txt")
 PACKAGES: Final = ("auth", "cluster", "ledger", "messages", "observe", "routing", "state", "web")
-_WORKERS: Final = "wampha.node.workers."  # those of one node are of one release
-_CLIENTS: Final = "messages.reading."  # the clients' wire is the specification's
+_WORKERS: Final = "wampha.node.workers."  # the workers of one node share a release
+_CLIENTS: Final = "messages.reading."  # the specification defines the client formats
 _STATE: Final = "state."
 _QUESTION: Final = "question"
 _PART: Final = "no tag"
@@ -36,12 +36,12 @@ Shapes = dict[str, dict[str, list[str]]]  # group -> structure -> fields in orde
 
 
 def numbers() -> dict[str, int]:
-    """What grows when an older node would not understand; of the state that of commands or that of snapshots."""
+    """Return the version numbers that must grow on an incompatible change. `state` sums commands and snapshots."""
     return {"links": handshake.VERSIONS[1], "state": commands.VERSION + snapshot.VERSION}
 
 
 def shapes() -> Shapes:
-    """The code's."""
+    """Return the structures that the code defines."""
     found: dict[type, inspect.StructType] = {}
     for package in PACKAGES:
         path = [str(Path(wampha.__file__).parent / package)]
@@ -66,7 +66,7 @@ def _below(kind: type[Any]) -> Iterator[type[Any]]:
 
 
 def _collect(found: inspect.Type, into: dict[type, inspect.StructType]) -> None:
-    """A structure and all that its fields lead to."""
+    """Collect a structure and all structures that its fields refer to."""
     if isinstance(found, inspect.StructType):
         if found.cls in into:
             return
@@ -106,14 +106,15 @@ def _text(found: Any) -> str:
     if isinstance(found, inspect.EnumType):
         return f"{_name(found.cls)}({', '.join(str(each.value) for each in found.cls)})"
     if isinstance(found, inspect.UnionType):
-        return " | ".join(sorted(_text(each) for each in found.types))  # typing gives one of two orders that were met
+        # typing's order depends on which one it saw first
+        return " | ".join(sorted(_text(each) for each in found.types))
     name = type(found).__name__.removesuffix("Type").lower()
     parts = [_text(each) for each in _parts(found)]
     return f"{name}[{', '.join(parts)}]" if parts else name
 
 
 def written(told: Shapes) -> str:
-    """As `wire.txt` has it."""
+    """Format the structures for `wire.txt`."""
     lines = []
     for group, structures in told.items():
         lines.append(f"# {group} {numbers()[group]}")
@@ -123,7 +124,7 @@ def written(told: Shapes) -> str:
 
 
 def read(text: str) -> tuple[dict[str, int], Shapes]:
-    """What `written` wrote: the numbers and the shapes."""
+    """Parse the output of `written` into version numbers and structures."""
     grown: dict[str, int] = {}
     told: Shapes = {}
     group = name = ""
@@ -140,11 +141,13 @@ def read(text: str) -> tuple[dict[str, int], Shapes]:
 
 
 def breaks(group: str, before: Mapping[str, list[str]], now: Mapping[str, list[str]]) -> list[str]:
-    """Which structures an older node would read wrongly, or not at all. Names do not travel: a renamed one is the same.
+    """Return the structures that an older node would misread or fail to read. Names are not sent, so renaming is safe.
 
-    On links, fields that may be left out can be appended: older nodes pass over them. New questions are harmless: who
-    does not know one answers "none". So is what has no tag: it is a part of answers, or of what changes with it. Of the
-    state nothing may change, since nodes that understand less of an entry would come to other tables.
+    On links, optional fields may be appended, because older nodes skip them. New questions are safe, because a node
+    answers an unknown one with "none". New untagged structures are safe too: they are part of answers, or of a
+    structure that changes with them.
+
+    The state allows no change, because nodes that understand less of an entry would build different tables.
     """
     old = {name: _nameless(name, before) for name in before}
     new = {name: _nameless(name, now) for name in now}
@@ -164,7 +167,7 @@ def breaks(group: str, before: Mapping[str, list[str]], now: Mapping[str, list[s
 
 
 def _nameless(name: str, structures: Mapping[str, list[str]]) -> list[str]:
-    """The tag, and the type of each field with all that it consists of."""
+    """Return a structure's tag and its fully expanded field types, without names."""
     tag, *fields = structures[name]
     return [tag, *(_expanded(field.partition(": ")[2], structures) for field in fields)]
 
@@ -179,7 +182,7 @@ def _expanded(field: str, structures: Mapping[str, list[str]]) -> str:
 
 
 def main() -> int:
-    """Write the file, or say why not."""
+    """Rewrite the file, or print the reason for refusing."""
     if sys.argv[1:] != ["--rewrite"]:
         print(__doc__)
         return 2

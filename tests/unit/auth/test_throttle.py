@@ -68,7 +68,7 @@ def test_a_known_client_gets_a_second_burst_from_the_same_bucket() -> None:
     for _ in range(3):
         assert throttle.wait_s("here", 0.0, known=True) == 0
         throttle.failed("here", 0.0, known=True)
-    throttle.failed("here", 0.0)  # takes nothing back
+    throttle.failed("here", 0.0)  # does not undo the previous failure
     assert (throttle.wait_s("here", 0.0), throttle.wait_s("here", 0.0, known=True)) == (4, 1)
 
 

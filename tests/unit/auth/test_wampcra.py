@@ -17,8 +17,8 @@ DERIVED = derive_key("password", "salt123", 100, 32).decode()
 HOLDERS = Principals(
     {
         "joe": SecretHolder("user", "secret2"),
-        "peter": SecretHolder("user", DERIVED, salted=SALT),  # as Crossbar had it until 25.12
-        "paul": SecretHolder("user", "password", salted=SALT),  # and has it since
+        "peter": SecretHolder("user", DERIVED, salted=SALT),  # Crossbar's format until 25.12
+        "paul": SecretHolder("user", "password", salted=SALT),  # Crossbar's format since then
     },
     b"k" * 32,
     SecretHolder,

@@ -1,4 +1,4 @@
-"""A router for one load: correct, but for the mischief it is told to do and the pieces it writes in."""
+"""A fake router for one load test. It is correct except for injected faults and split writes."""
 
 import json
 import socket
@@ -11,7 +11,7 @@ import msgpack
 Message = list[Any]
 Mischief = Callable[[int, Message], Iterable[Message]]
 
-# Of all lengths that the formats have.
+# Ids of every encoded length in the formats.
 IDS = (7, 0xC8, 0x1234, 0x12345678, 2**53 - 1)
 WELCOME_DETAILS = {"x": [None, True, -1, 1.5, 'a"]}\\', {"y": b"".hex()}], "roles": {"broker": {}, "dealer": {}}}
 EVENT_DETAILS = {"topic": 'a]"}', "n": [1, {"deep": [[], {}]}], "f": -2.5e-3}
@@ -22,7 +22,7 @@ def honest(number: int, message: Message) -> list[Message]:
 
 
 class FakeRouter:
-    """Serves on 127.0.0.1:`port` inside a `with` block; `mischief` gets each EVENT or RESULT and says what is sent."""
+    """Serves on 127.0.0.1:`port` inside a `with` block. `mischief` maps each EVENT or RESULT to the messages sent."""
 
     def __init__(self, transport: str, mischief: Mischief = honest, piece: int = 1 << 20) -> None:
         self._websocket = transport.startswith("ws/")

@@ -1,4 +1,4 @@
-"""What Python executes for each operation is counted, and as clients cause it."""
+"""The bytecode count of each operation, run as a client would cause it."""
 
 from __future__ import annotations
 

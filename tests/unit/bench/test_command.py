@@ -1,4 +1,4 @@
-"""The command: choosing what to measure, and leaving no router behind."""
+"""The benchmark command selects scenarios and leaves no router running."""
 
 import os
 import re

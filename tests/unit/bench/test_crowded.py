@@ -1,4 +1,4 @@
-"""The crowd is there as long as it is measured, and the load touches none of it."""
+"""The background sessions stay throughout the measurement, and the load does not touch them."""
 
 from __future__ import annotations
 

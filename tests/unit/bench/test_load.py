@@ -1,4 +1,4 @@
-"""The load source must notice what a router does wrong, and read what a correct one may send."""
+"""The load generator detects a router's faults, and accepts everything that a correct router may send."""
 
 import importlib.util
 import os
@@ -16,7 +16,7 @@ import pytest
 from bench import load
 from bench.errors import BenchError
 
-# Test folders are no packages, so a helper beside a test is loaded by its place.
+# Test directories are not packages, so load the helper by its path.
 _spec = importlib.util.spec_from_file_location("bench_fake_router", Path(__file__).with_name("fake_router.py"))
 assert _spec and _spec.loader
 fake_router = importlib.util.module_from_spec(_spec)
@@ -114,7 +114,7 @@ def test_each_fault_of_a_router_is_named(
 
 
 class ManyFaults:
-    """Of every 20 messages one is lost, one comes twice, one is damaged, two are swapped; it counts what it does."""
+    """Of every 20 messages, drops one, duplicates one, damages one and swaps two. Counts the injected faults."""
 
     def __init__(self) -> None:
         self.done = dict.fromkeys(load.FAULT_KINDS, 0)
@@ -135,7 +135,7 @@ class ManyFaults:
             return [message, message]
         if kind == 15:
             self.done["damaged"] += 1
-            self.done["lost"] += 1  # what was damaged has not arrived
+            self.done["lost"] += 1  # a damaged message also counts as lost
             return with_payload(lambda text: "?" * len(text))(message)
         return [message]
 
@@ -150,7 +150,7 @@ def test_many_faults_are_counted_exactly_while_numbers_keep_to_a_schedule(progra
 
 
 def test_latency_counts_from_the_time_that_a_number_was_due(program: Path) -> None:
-    """A router that stands still for a moment makes all late that were due meanwhile, not only the one it held."""
+    """A router pause delays all messages that were due meanwhile, not only the one in progress."""
 
     def stand_still(message: Message) -> list[Message]:
         time.sleep(0.3)
@@ -160,11 +160,11 @@ def test_latency_counts_from_the_time_that_a_number_was_due(program: Path) -> No
         reading = run(program, router.port, transport="rawsocket/json", rate=400, seconds=1, operations=1 << 30)
     assert reading.faults() == ""
     assert reading.operations >= 150
-    assert reading.latency_ms[1] > 250  # a source that waits would find one late message, which is no hundredth of all
+    assert reading.latency_ms[1] > 250  # a generator that waited would see one late message, under 1 %
 
 
 def test_a_late_load_source_is_not_taken_for_a_slow_router(program: Path) -> None:
-    """It was stopped itself, and its figures say so."""
+    """The generator itself was paused, and its results show that."""
     with fake_router.FakeRouter("rawsocket/json") as router:
         command = [program, "--mode", "pubsub", "--transport", "rawsocket/json", "--to", f"127.0.0.1:{router.port}"]
         options = ["--rate", "200", "--seconds", "1.5", "--warmup", "0"]

@@ -1,4 +1,4 @@
-"""The interval of a median: it holds what it should, and narrows with more pairs."""
+"""The confidence interval of a median has the right coverage, and narrows with more pairs."""
 
 from __future__ import annotations
 

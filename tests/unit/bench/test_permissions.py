@@ -1,4 +1,4 @@
-"""The role with many permissions against which the one with a single one is measured."""
+"""The role with many permissions, which the benchmark compares with a role that has one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the tables say must follow from the samples."""
+"""The report's tables match the samples."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Samples of a process tell whose time it is."""
+"""Profiling samples attribute a process's time to the right code."""
 
 from __future__ import annotations
 

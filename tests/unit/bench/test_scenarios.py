@@ -1,4 +1,4 @@
-"""What the scenarios tell must follow from what was measured, and say where it is weaker than it looks."""
+"""Scenario results match the measurements, and state their caveats."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ def test_a_scenario_without_results_has_no_figure() -> None:
     assert "no results yet: `make scenarios ONLY=availability`." in page.page({"ram": results()})
 
 
-# ---- what is kept
+# ---- partial results
 
 
 def test_an_interrupted_run_keeps_its_figures_and_spoils_no_earlier_ones(tmp_path: Path) -> None:
@@ -160,7 +160,7 @@ def test_a_run_in_which_the_load_source_was_late_gives_no_figure() -> None:
     assert high_load._step(setup, None, high_load.COURSES[0], 1000) is late  # type: ignore[arg-type]
 
 
-# ---- who comes and goes, who stays
+# ---- short-lived and long-lived sessions
 
 
 def test_a_try_that_was_served_late_counts_by_the_limit() -> None:
@@ -193,10 +193,10 @@ def judged(heard: list[int], published: int, *, gaps: list[int] | None = None, s
         (judged([0, 1, 2, 3], 4), (0, 0, 0, 0)),
         (judged([0, 1, 3], 4), (1, 0, 0, 0)),
         (judged([0, 1], 4), (2, 0, 0, 0)),
-        (judged([0, 1], 4, stays=False), (0, 0, 0, 0)),  # the end of a session takes along what was on its way
+        (judged([0, 1], 4, stays=False), (0, 0, 0, 0)),  # messages in flight are lost with the session
         (judged([0, 3], 4, stays=False), (2, 0, 0, 0)),
         (judged([0, 3], 4, gaps=[1]), (0, 2, 0, 0)),
-        (judged([0, 2, 4], 5, gaps=[2]), (1, 1, 0, 0)),  # a gap excuses only what was lost where it was told
+        (judged([0, 2, 4], 5, gaps=[2]), (1, 1, 0, 0)),  # a gap excuses only losses at its position
         (judged([0, 1, 1, 2], 3), (0, 0, 1, 0)),
         (judged([0, 2, 1, 3], 4), (0, 0, 0, 1)),
     ],

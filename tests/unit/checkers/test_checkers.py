@@ -1,4 +1,4 @@
-"""Each checker finds what it is for in a history made by hand, and lets the history without the fault pass."""
+"""Each checker finds its fault in a constructed history, and accepts the same history without the fault."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ EXISTS, MISSING = "wamp.error.procedure_already_exists", "wamp.error.no_such_pro
 
 
 class Story:
-    """A history, told step by step; without any step after it, it is flawless."""
+    """Builds a history step by step. The initial history has no violations."""
 
     def __init__(self) -> None:
         self.history = History()
@@ -325,9 +325,9 @@ def test_p5_the_publisher_s_node_may_die_before_it_sends() -> None:
 def test_p2_what_was_perhaps_never_handled_need_not_come() -> None:
     story = subscribed()
     story.publish(BOB, 3.0, takes=None, outcome=UNKNOWN)
-    story.publish(CAROL, 3.0).acknowledge = False  # sent, and nothing shows that a router got it
+    story.publish(CAROL, 3.0).acknowledge = False  # no evidence yet that a router received it
     assert story.found() == []
-    story.call(CAROL, 3.5, outcome=ERROR, error=MISSING)  # this does: it came behind
+    story.call(CAROL, 3.5, outcome=ERROR, error=MISSING)  # this later call proves it
     assert story.found() == ["P2/P5"]
 
 
@@ -398,8 +398,8 @@ def test_p4_an_event_twice() -> None:
     [
         lambda story, call: setattr(call, "answers", 2),
         lambda story, call: story.invoked(ALICE, 2.2, call),  # a second INVOCATION
-        lambda story, call: setattr(call, "error", "wamp.error.unavailable"),  # which says that nothing was sent
-        lambda story, call: setattr(call, "callee", 77),  # who was never invoked
+        lambda story, call: setattr(call, "error", "wamp.error.unavailable"),  # this error claims that nothing was sent
+        lambda story, call: setattr(call, "callee", 77),  # a callee that was never invoked
         lambda story, call: setattr(call, "callee", 0),  # a result of another call
         lambda story, call: setattr(call, "returned", None),
         lambda story, call: setattr(call, "returned", 30.0),
@@ -425,7 +425,10 @@ def test_p6_a_callee_may_take_its_time_and_faults_too() -> None:
 
 
 def called_in_vain(held_until: float | None, returned: float, procedure: str = "p") -> list[str]:
-    """Alice stops to read at 2.0, and her node gives her up at `held_until`; a call of Bob's ends at `returned`."""
+    """Check a history in which Alice stops reading at 2.0 and is dropped at `held_until`.
+
+    Bob's call ends at `returned`.
+    """
     story = owned_by_alice()
     story.ended(ALICE, 2.0, VANISHED)
     story.history.endings[-1].held_until = held_until
@@ -436,10 +439,10 @@ def called_in_vain(held_until: float | None, returned: float, procedure: str = "
 
 def test_p6_a_callee_that_does_not_read_keeps_its_callers_waiting_until_its_node_gives_it_up() -> None:
     assert called_in_vain(12.5, 12.6) == []
-    assert called_in_vain(12.5, 13.1) == []  # no longer than the bound from then on
+    assert called_in_vain(12.5, 13.1) == []  # within the limit, counted from her disconnect
     assert called_in_vain(12.5, 23.0) == ["P6"]
     assert called_in_vain(None, 13.1) == ["P6"]
-    assert called_in_vain(14.0, 13.1) == ["P6"]  # it was not her end that ended the call
+    assert called_in_vain(14.0, 13.1) == ["P6"]  # the call ended before her disconnect
     assert called_in_vain(12.5, 13.1, procedure="q") == ["P6"]
 
 

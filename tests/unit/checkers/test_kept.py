@@ -1,4 +1,4 @@
-"""The checker of retained events notices what it is for."""
+"""The checker of retained events detects each fault."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ LOG = [[StoredEvent("t", 7, number) for number in range(1, 5)]]
 
 
 def seen(*events: tuple[int, bool], faults: int = 0) -> list[str]:
-    """What is found if the events (number, retained) came to a new subscriber."""
+    """Return the violations if a new subscriber receives these (number, retained) events."""
     history = History()
     history.add(Operation("c", 1, "n", "subscribe", 1.0, 2.0, OK, uri="t", id=5, retained=True))
     for place, (number, retained) in enumerate(events):

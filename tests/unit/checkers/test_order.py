@@ -1,4 +1,4 @@
-"""The search for an order of operations: the same verdict as a search that knows no short cuts, in far fewer states."""
+"""The search for an order of operations agrees with brute force, and visits far fewer states."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def has_an_order(made: Registrations) -> bool:
 
 
 def owner_after(step: Step, owner: int, made: Registrations) -> int | None:
-    """As the head of `registrations.py` has it; None if the outcome is impossible."""
+    """Return the next owner by the rules at the top of `registrations.py`, or None if the outcome is impossible."""
     overlap = [
         each
         for each in made.steps
@@ -92,7 +92,7 @@ def test_the_verdict_is_that_of_a_search_without_short_cuts(made: Registrations)
 
 
 def hanging(count: int, last: Step) -> Registrations:
-    """While one session owns the procedure, so many others are refused, and called in vain, all at the same time."""
+    """Build a history with one owner and `count` other sessions, all refused and called in vain concurrently."""
     made = Registrations(steps=[Step("register", 1, 0.0, 1.0)], acknowledged={1: [(0.0, 1.0)]}, may_lose={1: 5.0})
     for session in range(2, 2 + count):
         made.may_gain[session] = made.may_lose[session] = 6.0
@@ -105,7 +105,7 @@ def hanging(count: int, last: Step) -> Registrations:
 
 @pytest.mark.slow
 def test_many_operations_that_hang_at_the_same_time_are_decided() -> None:
-    assert first_stuck(hanging(30, Step("invoked", 7, 21.0, 22.0)), states_max=1300) is None  # the square, not 2**30
+    assert first_stuck(hanging(30, Step("invoked", 7, 21.0, 22.0)), states_max=1300) is None  # quadratic, not 2**30
     impossible = Step("invoked", 99, 21.0, 22.0)
     assert first_stuck(hanging(30, impossible), states_max=1300) == impossible
 

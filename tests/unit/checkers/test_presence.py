@@ -1,4 +1,4 @@
-"""The checker of on_join, on_leave and testaments finds each fault, and lets what is right pass."""
+"""The checker of on_join, on_leave and testaments finds each fault, and accepts correct histories."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ ALL = ((ON_JOIN, 0), (LAST_WORDS, 1), (LAST_WORDS, 2), (ON_LEAVE, 0))
 
 
 def history(*told: tuple[str, int], watcher: int = WATCHER, bequeathed: int = 2) -> History:
-    """What both watchers were told of the leaver; `told` is for one of them, the other was told all."""
+    """Build a history in which `watcher` receives the `told` events about the leaver, and the other receives all."""
     made = History()
     for session, node in NODES.items():
         made.add(Operation(f"c{session}", session, node, "join", 0.0, 0.1, OK))

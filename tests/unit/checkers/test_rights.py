@@ -1,4 +1,4 @@
-"""A reload, a drain and a pace are judged by what clients saw: each checker finds what it is for, and nothing else."""
+"""The checkers of reloads, drains and rate limits each find their own fault, and nothing else."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ DENIED = (("subscribe", "t"),)
 
 
 def reloaded(*, denied: tuple[tuple[str, str], ...] = DENIED, end: float = 3.1, node: str = "n1") -> Story:
-    """Alice subscribes and gets an event; then her node is told what nobody may do there any more."""
+    """Build a history in which Alice subscribes and gets an event, and a reload then revokes `denied`."""
     story = Story()
     story.subscribe(ALICE, 1.0)
     story.publish(BOB, 2.0, ALICE)
@@ -171,7 +171,7 @@ def test_what_a_drained_node_has_acknowledged_reaches_the_others() -> None:
         assert story.found() == found
 
 
-# ---- those who may not send fast
+# ---- rate-limited clients
 
 
 @pytest.mark.parametrize(("spacing", "found"), [(1.0, []), (0.5, ["P10"])])

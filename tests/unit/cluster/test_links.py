@@ -820,7 +820,7 @@ def _acks(wires: tuple[Wire, Wire]) -> list[Ack]:
             try:
                 frame = decode_data(body)
             except FrameError:
-                continue  # of the handshake, or a keep-alive
+                continue  # a handshake frame or a keep-alive
             if isinstance(frame, Ack):
                 found.append(frame)
     return found
@@ -930,7 +930,7 @@ def test_a_peer_is_behind_until_it_has_caught_up(network, clock):
     for number in range(20):
         one.links.forward(two.owner, forward(number, bytes(100_000)))
         one.links.flush()
-        assert (two.owner in one.links.behind) == (number >= 11)  # a quarter of the bound, and what was written
+        assert (two.owner in one.links.behind) == (number >= 11)  # a quarter of the limit, plus the written data
     settle(clock)
     assert one.of_kind("relieved") == []
     for near, far in network.pipes:

@@ -172,7 +172,7 @@ def test_warnings_name_the_path_in_the_crossbar_file(tmp_path: Path) -> None:
     lines = started(tmp_path, json.dumps(data)).warnings
     assert sorted(line.removeprefix(f"{tmp_path / 'config.json'}: ").partition(": ")[0] for line in lines) == [
         "workers[0].components[0].classname",
-        "workers[0].options.pythonpath",  # once for all that runs in this worker
+        "workers[0].options.pythonpath",  # reported once for the whole worker
         "workers[0].realms[1].roles[1]",
         "workers[0].transports[0].paths./.directory",
         "workers[0].transports[0].paths.app.paths.api.classname",
@@ -245,7 +245,7 @@ def test_check_reports_unreadable_values_in_a_crossbar_file(tmp_path: Path) -> N
 
 
 def test_classes_are_found_in_the_application_directory(tmp_path: Path) -> None:
-    """Crossbar's workers find modules where `crossbar start` was called, too, which nobody writes into the file."""
+    """Crossbar's workers also find modules in the directory where `crossbar start` ran, without any setting."""
     folder = tmp_path / ".crossbar"
     folder.mkdir()
     (tmp_path / "backend.py").write_text("class Backend: ...")

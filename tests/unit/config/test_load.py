@@ -66,7 +66,7 @@ def files(tmp_path: Path) -> Files:
     return Files(tmp_path)
 
 
-# ---- what is accepted
+# ---- valid files
 
 
 def test_the_smallest_file_gets_every_default(files: Files) -> None:
@@ -210,7 +210,7 @@ def test_a_mistake_in_a_long_file_is_explained_like_one_in_a_short_file(tmp_path
         _, line, column, sentence = problem.split(":", 3)
         told.append((int(line) - count, sentence, int(column)))
     assert told[0][:2] == told[1][:2]
-    assert abs(told[0][2] - told[1][2]) <= 1  # of an escape: the backslash, or what is behind it
+    assert abs(told[0][2] - told[1][2]) <= 1  # an escape's position: the backslash or the next character
 
 
 def test_merge_keys_copy_entries(tmp_path: Path) -> None:
@@ -287,7 +287,7 @@ def test_keys_are_always_strings(files: Files) -> None:
         ("auth: {}", "1:1: auth: unknown key here; it belongs to listeners[]"),
         ("permissions: []", "1:1: permissions: unknown key here; it belongs to realms[].roles[]"),
         ("tls: {}", "1:1: tls: unknown key here; it belongs to cluster or listeners[]"),
-        ("role: guest", "1:1: role: unknown key; known here: "),  # many sections have one
+        ("role: guest", "1:1: role: unknown key; known here: "),  # many sections have this key
     ],
 )
 def test_a_wrongly_indented_key_gets_its_proper_section(files: Files, line: str, sentence: str) -> None:

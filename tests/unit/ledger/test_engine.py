@@ -49,7 +49,7 @@ class TestLibrary:
         source = "".join(path.read_text() for path in users)
         used = set(re.findall(r"_SyncObj(__\w+)", source)) | set(re.findall(r"super\(\)\.(_[a-z]\w+)\(", source))
         used |= set(re.findall(r"_lib\.(_[a-z]\w+)\(", source))
-        used |= set(re.findall(r"def (_[a-z]\w+)\(self.*# noqa: N802", source))  # replaced
+        used |= set(re.findall(r"def (_[a-z]\w+)\(self.*# noqa: N802", source))  # overridden methods
         checked = {*library_module.METHODS, *library_module.FIELDS}
         assert used - checked == set()
         assert checked - used == set()
@@ -245,7 +245,7 @@ class TestReceivedSnapshots:
         bench.append(1, (1, 0), (2, 1), (3, 1), commit=2)
         bench.engine.received("b", Piece(1, 40, 30, 0, b"begin", None), False)
         assert (bench.engine.applied, bench.restored, bench.engine.installed) == (2, [], 0)
-        bench.append(2, (3, 1), (4, 2), commit=4)  # of a new leader
+        bench.append(2, (3, 1), (4, 2), commit=4)  # from a new leader
         assert bench.engine.applied == 4
         bench.snapshot(2, 30, b"table")
         assert bench.restored == [b"table"]

@@ -92,7 +92,7 @@ class TestFollower:
         bench.engine.received("b", Placed(number(forwarded), None, 2, 1, 3), False)
         bench.append(1, (1, 0), (2, 1), (3, 1), commit=3)
         assert outcomes == [("a", SUCCESS), ("b", SUCCESS)]
-        bench.append(2, (3, 1), (4, 2), commit=4)  # a new leader has put something else there
+        bench.append(2, (3, 1), (4, 2), commit=4)  # a new leader has overwritten that entry
         assert outcomes[2:] == [("c", FAIL_REASON.DISCARDED)]
 
     def test_already_applied_commands_get_an_unknown_outcome_and_the_rest_succeed(self) -> None:

@@ -64,7 +64,7 @@ def test_a_deep_tree_is_checked_without_recursion() -> None:
         tree = [tree]
     assert tree_exceeds(tree, 64)
     assert not tree_exceeds(tree, 100_001)
-    while tree:  # taking it apart from outside; freeing it at once would recurse
+    while tree:  # take it apart iteratively, because freeing it at once would recurse
         tree = tree[0]
 
 

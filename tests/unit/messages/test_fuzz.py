@@ -79,7 +79,7 @@ def deliver(wire: Wire, payload: Any, options: Any) -> None:
 
 
 def _decodes(family: Family) -> Any:
-    # As a client reads: by Autobahn's own object serializers.
+    # Decode like a client, with Autobahn's object serializers.
     return Wire()[family]._serializer.unserialize
 
 

@@ -264,13 +264,13 @@ def test_json_strings_of_the_header_are_unescaped(wire: Wire) -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        "d9 d9 f7 85 10 07 a0 61 61 81 01",  # said to be CBOR
+        "d9 d9 f7 85 10 07 a0 61 61 81 01",  # the self-described CBOR tag
         "d9 d9 f7 9f 10 07 a0 61 61 81 01 ff",
         "9f 10 07 a0 61 61 81 01 ff",  # a list of indefinite length
         "98 05 10 07 a0 61 61 81 01",  # its length in more bytes than needed
         "85 10 07 bf ff 61 61 81 01",  # options of indefinite length
         "85 10 07 a0 7f 61 61 ff 81 01",  # the topic in chunks
-        "85 18 10 1b 00 00 00 00 00 00 00 07 a0 78 01 61 81 01",  # long heads
+        "85 18 10 1b 00 00 00 00 00 00 00 07 a0 78 01 61 81 01",  # long headers
     ],
 )
 def test_unusual_cbor_of_a_message_is_read(wire: Wire, data: str) -> None:

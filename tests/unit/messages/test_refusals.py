@@ -12,7 +12,7 @@ from wampha.messages.payload import Family
 
 ID = "an integer from 0 to 9007199254740992"
 
-# (message, sentence), the same in all families
+# (message, error text), the same in all families
 WRONG: list[tuple[Any, str]] = [
     ({}, "a WAMP message must be a list that begins with an integer, the message type"),
     ("hello", "a WAMP message must be a list that begins with an integer, the message type"),

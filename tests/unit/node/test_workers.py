@@ -325,7 +325,7 @@ def test_no_more_workers_are_started_than_a_container_has_memory_for(
 def test_a_node_stops_though_the_path_of_a_listener_cannot_be_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(twisted.logger, "textFileLogObserver", None)  # the service puts its own there
+    monkeypatch.setattr(twisted.logger, "textFileLogObserver", None)  # the service replaces it
     service = WorkersService(Loaded(read(tmp_path)), 2, (), stop_after_s=None)
     (tmp_path / "file").touch()
     with socket.socket(socket.AF_UNIX) as listening:

@@ -78,12 +78,12 @@ def test_connections_count_at_all_workers_at_once(cluster: Cluster, tables: int)
     first, second = share_limits(cluster, tables)
     assert first.enter(peer("192.0.2.1")) is None
     assert second.enter(peer("192.0.2.1")) is None
-    assert second.enter(peer("192.0.2.1")) is not None  # the third
+    assert second.enter(peer("192.0.2.1")) is not None  # the third from this address
     assert first.enter(peer("192.0.2.1")) is not None
     assert first.enter(peer("192.0.2.2")) is None
     assert first.hand_over(peer("192.0.2.2"), peer("192.0.2.1")) is not None
     assert second.enter(peer("192.0.2.3")) is None
-    assert first.enter(peer("192.0.2.4")) is not None  # the fifth of all
+    assert first.enter(peer("192.0.2.4")) is not None  # the fifth in total
 
     second.leave(peer("192.0.2.1"), refused=False)
     assert first.enter(peer("192.0.2.1")) is None

@@ -48,7 +48,7 @@ def test_worker_totals_are_added_and_cluster_values_are_not() -> None:
     assert merged["slow"] == {"clients": 2, "bytes": 200, "largest_bytes": [100]}
     assert merged["turns"]["total_s"] == 4.0  # the average
     assert merged["links"] == {"b": {**link(queue_bytes=2), "up": False}}
-    assert merged["started_s"] == 1017.0  # no rate is taken over the start of a worker
+    assert merged["started_s"] == 1017.0  # rates must not span a worker's start
 
 
 def test_a_missing_or_troubled_worker_is_reported_for_its_node() -> None:

@@ -135,13 +135,13 @@ def test_an_account_does_not_help_to_guess_faster_or_to_lock_out_known_users() -
     for number in range(50):
         heard += attempt(node, "guess", f"name{number}", by=BOTH) is not None
         heard += attempt(node, "guess", "mallory", by=BOTH) is not None
-    assert heard == 5 + 1  # the burst of the address, and then her own name until that has to wait
+    assert heard == 5 + 1  # the address's burst, then her own name until it is throttled too
     assert isinstance(attempt(node, "right", by=BOTH), Welcome)
 
 
 def test_a_login_without_credentials_makes_no_name_known() -> None:
     node = Node(limits=Limits(address_failures_max=2))
-    assert isinstance(attempt(node, "", method="anonymous"), Welcome)  # says that it is joe
+    assert isinstance(attempt(node, "", method="anonymous"), Welcome)  # claims to be joe
     for number in range(2):
         attempt(node, "wrong", f"guess{number}")
     assert attempt(node, "right") is None

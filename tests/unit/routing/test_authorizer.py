@@ -308,7 +308,7 @@ def test_a_purge_clears_decisions_on_every_node() -> None:
     asked = {name: cluster[name].join(role="asked") for name in "ab"}
 
     def questions(*peers: Peer) -> int:
-        """How many are asked when each session publishes once more."""
+        """Publish once more from each session, and count the authorizer calls."""
         waiting = []
         for peer in peers:
             try:
@@ -320,7 +320,7 @@ def test_a_purge_clears_decisions_on_every_node() -> None:
         for invocation in invocations:
             admin.result(invocation.request, Payload.of([{"allow": True, "cache": True}]))
         cluster.settle()
-        for peer in waiting:  # the transport hands it in again
+        for peer in waiting:  # the transport retries the message
             peer.publish("com.topic")
         return len(invocations)
 

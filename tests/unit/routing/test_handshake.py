@@ -389,7 +389,7 @@ def test_rule_4_a_fenced_node_ends_every_session_and_forgets_what_it_had() -> No
     assert node.router.sessions() == 0
     assert node.counters["calls"] == node.counters["calls_ended"] == 1
     _, outcome = node.ledger.forget()
-    outcome(Outcome.UNKNOWN)  # of a proposal of the dead incarnation
+    outcome(Outcome.UNKNOWN)  # from a proposal of the dead incarnation
     proposed = len(node.ledger.proposed)
     node.tick(60)
     assert len(node.ledger.proposed) == proposed

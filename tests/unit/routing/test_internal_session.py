@@ -69,7 +69,7 @@ def test_the_authenticator_is_called_as_crossbar_calls_it(node: Node, authentica
     invocation = asked(authenticator)
     realm, authid, details = invocation.payload.args()
     assert (realm, authid, details["authmethod"], details["ticket"]) == ("realm1", "joe", "ticket", "secret")
-    assert invocation.details["caller_authrole"] == "trusted"  # by which it knows the router from others
+    assert invocation.details["caller_authrole"] == "trusted"  # lets the authenticator recognize the router
     assert {"caller", "caller_authid"} < invocation.details.keys()
     authenticator.result(invocation.request, Payload.of(["user"]))
     welcome = guest.one()

@@ -208,7 +208,7 @@ def test_guessing_from_many_addresses_is_slow_and_locks_no_other_address_out(nod
         assert not later.jobs
         return states(devices)["Abort"]
 
-    assert guesses() == 30 + 47  # those of the name, then one for each further address
+    assert guesses() == 30 + 47  # the name's allowance, then one per further address
     assert guesses() == 0
     assert Device(node, PLAIN, "right", at=101).state == "Welcome"
     assert [Device(node, PLAIN, each, at=100).state for each in ("typo", "right")] == ["Abort", "Welcome"]

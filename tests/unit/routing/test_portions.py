@@ -99,7 +99,7 @@ def test_the_many_procedures_of_a_session_are_removed_over_several_iterations() 
         callee.register(f"procedure{number}")
     callee.client_handler.lost()
     assert offered(node) == 500
-    caller.call(f"procedure{MANY - 1}")  # which is not called any more, though the tables show it
+    caller.call(f"procedure{MANY - 1}")  # no longer invoked, although still in the tables
     assert caller.one().error == "wamp.error.no_such_procedure"
     node.clock.advance(0)
     assert offered(node) == MANY

@@ -52,7 +52,7 @@ def details(peer: Peer) -> Any:
 
 
 def received(place: Place, **options: Any) -> list[int]:
-    """Who of three subscribers gets an event with these options; the lists name them by their number."""
+    """Return which of three subscribers get an event with these options. The lists refer to them by index."""
     subscribers = [place.subscriber("t") for _ in range(3)]
     sessions = [place._home.router._sessions[peer.session] for peer in subscribers]
     names = {"": [s.id for s in sessions], "_authid": [s.authid for s in sessions]}

@@ -39,7 +39,7 @@ def test_a_session_sends_its_burst_at_once_and_then_so_many_per_second() -> None
     router.clock.advance(0.1)
     assert sent(peer) == 1
     router.clock.advance(0.25)
-    assert sent(peer) == 2  # the half is kept
+    assert sent(peer) == 2  # the half token carries over
     router.clock.advance(0.05)
     assert sent(peer) == 1
     router.clock.advance(1000)
@@ -111,7 +111,7 @@ def test_a_session_killed_while_throttled_is_read_again_including_its_goodbye() 
     sent(peer)
     peer.client_handler.dismiss(KILLED)
     assert len(router.outbox.reliefs) == 1
-    peer.publish("a.topic")  # it is handed in again, and is of no interest
+    peer.publish("a.topic")  # the retried message is ignored
     assert isinstance(peer.take()[-1], Goodbye)
 
 

@@ -190,7 +190,7 @@ def test_a_session_resumes_on_a_node_that_did_not_know_its_realm() -> None:
 
 
 def asks(node: Node, realm: str, told: list[ProcedureResult]) -> None:
-    """Somebody at this node is asked about."""
+    """Make this node call the authenticator for a login."""
     question = AuthCall(CallProcedure(realm, "com.authenticate", ()), told.append, may_wait=False)
     node.router.session_manager.authentication.questions.ask(question)
 
@@ -291,7 +291,7 @@ def test_a_realm_stays_until_its_routes_are_withdrawn() -> None:
         assert isinstance(peer.one(), Subscribed)
     nodes.report_sessions()
     one.client_leaves()
-    pass_s(nodes["a"], LINGER_S + 3)  # and the cluster decides nothing
+    pass_s(nodes["a"], LINGER_S + 3)  # the cluster commits nothing meanwhile
     assert there(nodes["a"]) == {"tenants.x"}
     nodes.report_sessions()
     pass_s(nodes["a"], 2)

@@ -188,7 +188,7 @@ def test_a_session_that_migrates_during_a_reload_ends(cluster: Cluster, changed:
     joe.client_handler.lost()
     there = joe.back(cluster["b"])
     takeovers = cluster["b"].router.session_manager.resumes._takeovers._takeovers
-    while not hasattr(takeovers[joe.welcome.session], "resumption"):  # then it has been judged, and is on its way
+    while not hasattr(takeovers[joe.welcome.session], "resumption"):  # until it is validated and migrating
         for wire in list(cluster.wires):
             cluster.carry(*wire)
         for node in cluster.nodes.values():

@@ -1,4 +1,4 @@
-"""Bounds of sessions by their roles, and of a realm as a whole."""
+"""Session limits per role, and limits for a whole realm."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def outcome(peer: Peer) -> Any:
 
 
 def node(**options: Any) -> Node:
-    """A node with a role `user` that has few of everything, and a role `other` that has not."""
+    """Return a node whose role `user` has low limits and whose role `other` does not."""
     return Node(role_limits={"user": FEW}, **options)
 
 
@@ -88,7 +88,7 @@ def test_topics_that_are_under_way_count() -> None:
     peer = router.join()
     for topic in ("t1", "t2", "t3"):
         peer.subscribe(topic)
-    assert outcome(peer) == "wamp.error.unavailable"  # to the third
+    assert outcome(peer) == "wamp.error.unavailable"  # the answer to the third
     router.ledger.commit()
     assert [type(each) for each in peer.take()] == [Subscribed, Subscribed]
 

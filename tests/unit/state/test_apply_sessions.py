@@ -203,7 +203,7 @@ def test_an_unknown_scope_changes_nothing(log: Reports) -> None:
     ("of", "value", "met"),
     [
         (SESSION, 2, (2,)),
-        (SESSION, 4, ()),  # of another realm
+        (SESSION, 4, ()),  # belongs to another realm
         (SESSION, 99, ()),
         (SESSION, "2", ()),
         (AUTHID, "joe", (2, 3)),

@@ -32,7 +32,7 @@ def test_a_full_node_rejects_counts_and_warns_once_until_there_is_room() -> None
         for _ in range(100):
             assert not descriptors.has_place()
         two.pop()
-        for _ in range(10):  # at the edge
+        for _ in range(10):  # at the limit
             assert descriptors.has_place()
             two.append(0)
             assert not descriptors.has_place()

@@ -49,7 +49,7 @@ def test_a_busy_client_is_disconnected_when_its_tcp_stack_stops_responding() -> 
     bench = Bench()
     transport = browser(bench)
     bench.pass_time(100.0)
-    assert transport.system is not None and transport.system.asked  # there is nothing else that it would acknowledge
+    assert transport.system is not None and transport.system.asked  # no other data awaits acknowledgement
     transport.system.answers = False
     bench.pass_time(15.0)
     assert not transport.disconnecting
@@ -223,7 +223,7 @@ def test_unacknowledged_data_is_reported_as_awaited(pair: tuple[socket.socket, s
             client.setblocking(False)
             client.connect_ex(server.getsockname())
         options = [client.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 144) for client in clients]
-    assert any(each[24] for each in options)  # the field behind `awaited`
+    assert any(each[24] for each in options)  # tcpi_unacked, the source of `awaited`
 
 
 def test_tcp_status_is_none_if_unavailable_and_constant_for_unix_sockets() -> None:

@@ -41,7 +41,7 @@ class Order:
         (["[70,9,", " [ 16 , 1 ,"], ["[70,9,", " [ 16 , 1 ,"]),  # a YIELD has the router's number
         (["[16,9007199254,", "[16,3,"], ["[16,9007199254,", "[16,3,"]),  # random numbers
         (["[16,1,", "[1,", "[16,2,", "[16,1,"], ["[16,1,", "[1,", "[16,1,", "[16,2,"]),  # a new session
-        (["[1,", "[1,"], ["[1,", "[1,"]),  # another one, behind the router's GOODBYE
+        (["[1,", "[1,"], ["[1,", "[1,"]),  # a second HELLO, after the router's GOODBYE
     ],
 )
 def test_requests_are_handled_in_the_order_of_their_ids(came: list[str], handled: list[str]) -> None:
@@ -72,7 +72,7 @@ def test_a_cancel_without_its_call_blocks_nothing() -> None:
 def test_a_message_that_a_browser_has_repeated_is_handled_once() -> None:
     order = Order("[16,1,{},a", "[16,1,{},a", "[16,3,", "[16,3,", "[16,2,")
     assert (order.seen, order.repeated) == (["[16,1,{},a", "[16,2,", "[16,3,"], ["[16,1,{},a", "[16,3,"])
-    order.add("[1,", "[16,1,{},a")  # of another session
+    order.add("[1,", "[16,1,{},a")  # from another session
     assert order.seen[-1] == "[16,1,{},a"
     order.add(*(f"[16,{number}," for number in range(2, 200)), "[16,2,")
     assert order.seen[-1] == "[16,2,"  # only the latest messages are remembered

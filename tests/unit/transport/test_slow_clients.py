@@ -156,7 +156,7 @@ def test_dropping_an_event_costs_few_calls_and_no_write(policy: SlowPolicy) -> N
     quick = calls_for_an_event()
     slow = crowd(bench, 100)
     publish(bench, *range(200))
-    # One makes the subscriber, one adds the event and at most three count the loss: none queues or flushes.
+    # One call creates the subscriber, one adds the event, and at most three count the loss. None queues or flushes.
     assert (calls_for_an_event() - quick) // 100 <= 5
     assert not any(transport.writes for transport in slow)
 

@@ -95,7 +95,7 @@ def test_an_invalid_handshake_gets_a_message_and_is_closed(request_bytes: bytes,
     ("subprotocols", "path", "cause"),
     [
         (None, "/ws", "Ask for a WAMP subprotocol"),
-        ("wamp", "/ws", "Ask for a WAMP subprotocol"),  # of WAMP 1
+        ("wamp", "/ws", "Ask for a WAMP subprotocol"),  # WAMP 1
         ("wamp.2.json", "/socket", "Nothing is at this path; connect to /ws."),
     ],
 )

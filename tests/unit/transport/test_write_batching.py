@@ -88,7 +88,7 @@ def test_later_messages_do_not_overtake_a_postponed_fan_out() -> None:
     bench.delivery.flush()
     assert last.writes == []
     bench.delivery.deliver(receivers, event(publication=2))
-    receivers[-1].client.send([35, 1])  # UNSUBSCRIBED: nothing of that subscription comes behind it
+    receivers[-1].client.send([35, 1])  # UNSUBSCRIBED: no event of that subscription follows it
     bench.delivery.flush()
     while written(transports) < CROWD:
         bench.turn()

@@ -187,7 +187,7 @@ def messages(family: Family, data: bytes) -> bool:
     return STRANGERS.meet(data[0], data[1], _NAMES[family], say, websocket=False)
 
 
-# ---- octets of a transport
+# ---- raw transport bytes
 
 
 def frames(data: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -304,7 +304,7 @@ class Company:
             self.node.router.ticked()
             self._attend()
 
-    # ---- who is there
+    # ---- bystanders
 
     def _begin_talk(self) -> None:
         for seat in (self.ana, self.ben):
@@ -387,7 +387,7 @@ class Company:
             self.cara.lose()
             self._let_cara_in()
 
-    # ---- what stays
+    # ---- leftover state
 
     def nothing_is_left(self) -> None:
         """Disconnect all fuzzed clients, advance time, and check that they leave no state behind."""

@@ -248,7 +248,7 @@ class Pod(threading.Thread):
         self._volumes.remove()
         self._agent.store.delete(self._key)
 
-    # ---- what others see
+    # ---- pod status
 
     def _report(self, phase: str, *, ready: bool, reason: str = "", status: int | None = None) -> None:
         main = self._main["name"]

@@ -136,7 +136,7 @@ class Life:
         failed = [f"---- {pod.name} could not be run: {pod.failure}" for pod in agent.pods.values() if pod.failure]
         return "\n".join([*failed, *(f"---- {name}\n{log[-3000:]}" for name, log in agent.all_logs())])
 
-    # ---- what is done
+    # ---- steps
 
     def install(self, edition: Edition) -> None:
         """`helm install`."""
@@ -253,7 +253,7 @@ class Life:
         with self.step("uninstall", loaded=False) as step:
             self._timed(step, "done", self._release.uninstall)
 
-    # ---- what is seen
+    # ---- observations
 
     def leader(self) -> str:
         """Return the leader's name, as a node reports it."""

@@ -51,7 +51,7 @@ class Kubernetes:
     def __exit__(self, *_: object) -> None:
         self._stack.close()
 
-    # ---- what there is
+    # ---- queries
 
     def pods(self, **labels: str) -> list[Object]:
         """Return the pods with these labels, sorted by name. Re-raises a pod's failure.
@@ -104,7 +104,7 @@ class Kubernetes:
             found: dict[str, Any] = json.loads(connection.getresponse().read())
             return found
 
-    # ---- what is done to it
+    # ---- operations
 
     def delete_pod(self, name: str) -> None:
         """Delete a pod like `kubectl delete pod`, without waiting."""

@@ -41,7 +41,7 @@ def alerts(rules: dict[str, Any]) -> dict[str, dict[str, Any]]:
     return {rule["alert"]: rule for group in rules["groups"] for rule in group["rules"]}
 
 
-# ---- what there is to ask for
+# ---- exported metrics
 
 
 def exported() -> set[str]:
@@ -96,7 +96,7 @@ def test_panels_of_the_dashboard_do_not_overlap() -> None:
         taken |= cells
 
 
-# ---- what they say
+# ---- rule contents
 
 
 def test_every_alert_has_a_section_that_says_what_to_do(rules: dict[str, Any]) -> None:
@@ -115,7 +115,7 @@ def test_alerts_match_only_their_own_release(rules: dict[str, Any]) -> None:
         assert all(f'job="{JOB}"' in selector for selector in selectors), name
 
 
-# ---- whether they fire
+# ---- firing
 
 
 def series(name: str, values: str, **labels: str) -> dict[str, str]:

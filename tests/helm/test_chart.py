@@ -119,7 +119,7 @@ def test_the_chart_has_the_version_of_the_program() -> None:
     assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == __version__
 
 
-# ---- who finds whom
+# ---- networking, scheduling and security
 
 
 def test_selectors_match_the_intended_pods(objects: list[Object]) -> None:
@@ -290,7 +290,7 @@ def find_volume(template: Object, name: str) -> Object:
     return dict(volume)
 
 
-# ---- what a node is told
+# ---- node configuration
 
 
 @pytest.fixture(scope="module")
@@ -443,7 +443,7 @@ def test_the_notes_warn_about_a_ca_that_signs_more_than_nodes(values: dict[str, 
     assert ("could join as nodes" in notes(values)) == warned
 
 
-# ---- what restarts nodes
+# ---- restart triggers
 
 TICKET: Final = {"principals": {"joe": {"ticket": "a", "role": "anonymous"}}}
 CHANGES: Final[list[dict[str, Any]]] = [

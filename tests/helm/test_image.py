@@ -26,7 +26,7 @@ GRACE_S: Final = 30
 RESTRICTED: Final = ("--read-only", "--read-only-tmpfs=false", "--cap-drop=all", "--security-opt=no-new-privileges")
 
 
-# ---- what is in it
+# ---- contents
 
 
 @pytest.fixture(scope="module")

@@ -120,7 +120,7 @@ def test_a_service_can_be_dual_stack() -> None:
     assert find(objects, "Service", "router-wampha")["spec"]["ipFamilyPolicy"] == "PreferDualStack"
 
 
-# ---- whose pods they are
+# ---- pod users and groups
 
 
 def pod(values: dict[str, Any], *further: str) -> Any:

@@ -129,7 +129,7 @@ class Scene:
         eventually(over, self._patience_s, f"{names} fire no more", lambda: str(self.prometheus.firing()))
         return time.monotonic() - began
 
-    # ---- what is asked
+    # ---- checks
 
     def check_rules(self) -> None:
         """Prometheus has all rules of the chart and can evaluate each of them."""
@@ -177,7 +177,7 @@ class Scene:
         wanted = set(re.findall(r"\{\{(\w+)\}\}", target["legendFormat"]))
         return any(not math.isnan(value) for _, value in found) and all(wanted <= set(labels) for labels, _ in found)
 
-    # ---- what is done
+    # ---- faults
 
     def spoil_configuration(self) -> None:
         """Make node a reload an invalid configuration."""

@@ -34,27 +34,27 @@ from tests.support.releases import FIRST, ROOT, unpacked
 from wampha import __version__
 
 KINDS: Final = ("leader", "follower")
-SETTLE_S: Final = 10.0  # what a node still does after its start is not idle
+SETTLE_S: Final = 10.0  # wait for startup work to end before measuring idle nodes
 TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 
 
 @dataclass
 class Side:
-    """One cluster, the code that its nodes run, and what became of them."""
+    """One cluster, the code that it runs, and its results."""
 
-    name: str  # of the code, for readers
-    version: str  # as its nodes say it
+    name: str  # label in the report
+    version: str  # as the nodes report it
     nemesis: Nemesis
     idle_s: list[float] = field(default_factory=list)  # CPU time of each node
     found: dict[str, Found] = field(default_factory=dict)  # by kind of fault
 
     @property
     def cluster(self) -> HostCluster:
-        """Its nodes."""
+        """Return this side's cluster."""
         return self.nemesis.cluster
 
     def check(self) -> None:
-        """Fail if a node runs other code: it tells every client its version."""
+        """Fail if a node reports an unexpected version to its clients."""
         for node in self.cluster:
             with node.session() as session:
                 agent = session.welcome["agent"]
@@ -62,11 +62,11 @@ class Side:
 
 
 def started(stack: contextlib.ExitStack, folder: Path, name: str, version: str, code: Path) -> Side:
-    """A cluster of three voters that run the packages in `code`; the stack ends it."""
+    """Start three voters that run the packages in `code`. `stack` stops them."""
     folder.mkdir()
     cluster = stack.enter_context(HostCluster(folder))
     for node in cluster:
-        # Both are given it, so that both start alike. Compiled bytecode is kept, as it is for users.
+        # Set this for both sides, so that they start the same way. Cache bytecode, as a user's node does.
         node.environment.update(PYTHONPATH=str(code), PYTHONDONTWRITEBYTECODE="")
     cluster.start().wait_until_whole()
     side = Side(name, version, Nemesis(cluster))
@@ -75,13 +75,13 @@ def started(stack: contextlib.ExitStack, folder: Path, name: str, version: str, 
 
 
 def _cpu_s(node: HostNode) -> float:
-    """CPU time of a node's process since its start."""
+    """Return a node's CPU time since its start."""
     fields = Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / TICKS_PER_S
 
 
 def idle(sides: Sequence[Side], seconds: float, settle_s: float = SETTLE_S) -> None:
-    """Count what nodes do while nobody wants anything of them, all in the same time."""
+    """Measure the CPU time of all idle nodes over the same period."""
     time.sleep(settle_s)
     before = [[_cpu_s(node) for node in side.cluster] for side in sides]
     time.sleep(seconds)
@@ -91,7 +91,7 @@ def idle(sides: Sequence[Side], seconds: float, settle_s: float = SETTLE_S) -> N
 
 
 def kill(sides: Sequence[Side], times: int, kinds: tuple[str, ...]) -> None:
-    """Each kind of fault so many times in each cluster."""
+    """Inject each kind of fault `times` times into each cluster."""
     for turn in range(times):
         for kind in kinds:
             for side in sides if turn % 2 else reversed(sides):
@@ -104,7 +104,7 @@ def kill(sides: Sequence[Side], times: int, kinds: tuple[str, ...]) -> None:
 
 
 def reports(side: Side, seconds: float) -> list[Report]:
-    """What was found on one side."""
+    """Return the reports for one side."""
     found = [report_of(kind, found, certificates=False) for kind, found in side.found.items() if found.paused_s]
     if side.idle_s:
         name = f"CPU time of an idle node in {seconds:g} s"
@@ -117,14 +117,14 @@ def reports(side: Side, seconds: float) -> list[Report]:
 
 
 def without_goals(report: Report) -> Report:
-    """Goals and promises are those of the code that is here."""
+    """Remove goals and violations, which apply only to the current code."""
     return replace(report, figures=[replace(figure, goal=None) for figure in report.figures], violations=[])
 
 
 def table(names: Sequence[str], found: Sequence[Sequence[Report]]) -> str:
-    """What was found on both sides, beside each other."""
+    """Format the figures of both sides in one table."""
     lines = [f"| | {' | '.join(names)} |", "| --- | --- | --- |"]
-    for both in zip(*found, strict=False):  # a run that was interrupted has less of one of them
+    for both in zip(*found, strict=False):  # after an interrupt, one side may have fewer reports
         kind = both[0].case.partition(",")[0]
         for figures in zip(*(report.figures for report in both), strict=False):
             lines.append(f"| {kind}: {figures[0].name} | {' | '.join(figure.reached for figure in figures)} |")
@@ -132,7 +132,7 @@ def table(names: Sequence[str], found: Sequence[Sequence[Report]]) -> str:
 
 
 def tell(sides: Sequence[Side], seconds: float, *, record: bool) -> bool:
-    """Print all, and keep it if asked to; gives whether the code that is here has kept its promises."""
+    """Print the reports, and record them if requested. Return True if the current code kept its guarantees."""
     earlier, here = (reports(side, seconds) for side in sides)
     earlier = list(map(without_goals, earlier))
     for report in here:
@@ -144,7 +144,6 @@ def tell(sides: Sequence[Side], seconds: float, *, record: bool) -> bool:
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("commit", nargs="?", default=FIRST, help=f"the earlier code ({FIRST})")
     parser.add_argument("--times", type=int, default=30, help="how many faults of each kind in each cluster (30)")
@@ -162,13 +161,13 @@ def main() -> None:
             parser.error(str(reason))
         earlier = started(stack, folder / "earlier", arguments.commit, arguments.commit, code)
         for node in earlier.cluster:
-            node.expect_log("")  # whatever it complains of, it is not mended any more
+            node.expect_log("")  # ignore errors in its log: nobody will fix the earlier code
         sides = [earlier, started(stack, folder / "here", "this code", __version__, ROOT)]
         try:
             if arguments.idle:
                 idle(sides, arguments.idle)
             kill(sides, arguments.times, tuple(arguments.kinds))
-        finally:  # also what was found before something failed
+        finally:  # report partial results after a failure too
             kept = tell(sides, arguments.idle, record=arguments.record)
     sys.exit(not kept)
 

@@ -26,31 +26,31 @@ from tests.chaos.nodes import HostCluster, HostNode
 from tests.chaos.results import Figure, Report, finish, options
 from tests.support.wampclient import SUBSCRIBE, AnsweredError, ConnectionEndedError
 
-LIMIT_S: Final = 1.0  # for an attempt
-TRY_S: Final = 0.25  # for an address
+LIMIT_S: Final = 1.0  # timeout for an attempt
+TRY_S: Final = 0.25  # timeout for one address
 PERIOD_S: Final = 1.0
 DOWN_S: Final = 1.0
-BLAME_S: Final = 1.0  # after a kill, the sessions of its node have ended by then
+BLAME_S: Final = 1.0  # a killed node's sessions end within this time
 _FAILURES: Final = (OSError, ConnectionEndedError, TimeoutError, AnsweredError)
 
 
 @dataclass
 class Found:
-    """What one run has seen."""
+    """The results of one run."""
 
-    took_s: list[float] = field(default_factory=list)  # of attempts that succeeded
-    failed: list[float] = field(default_factory=list)  # when the others began
+    took_s: list[float] = field(default_factory=list)  # durations of successful attempts
+    failed: list[float] = field(default_factory=list)  # start times of failed attempts
     kills: list[tuple[float, str]] = field(default_factory=list)
-    interruptions: list[tuple[float, str, int]] = field(default_factory=list)  # (when, node, stayer)
+    interruptions: list[tuple[float, str, int]] = field(default_factory=list)  # (time, node, long-lived client)
     stayers: int = 0
 
     @property
     def percent(self) -> float:
-        """Share of attempts that succeeded."""
+        """Return the percentage of attempts that succeeded."""
         return 100 * len(self.took_s) / max(1, len(self.took_s) + len(self.failed))
 
     def unexplained(self) -> list[tuple[float, str, int]]:
-        """Interruptions without a kill of that node right before, or a second one of a session by the same kill."""
+        """Find interruptions that follow no kill of their node, or that hit a session twice for the same kill."""
         seen, unexplained = set(), []
         for at, node, stayer in self.interruptions:
             causes = [kill for kill in self.kills if kill[1] == node and 0 <= at - kill[0] <= BLAME_S]
@@ -76,7 +76,7 @@ class Visitors:
         return nodes[place:] + nodes[:place]
 
     async def come_and_go(self, home: HostNode) -> None:
-        """One client that opens and closes a session once a second."""
+        """Run a client that opens and closes a session once a second."""
         addresses = self._addresses(home)
         await asyncio.sleep(self._chance.uniform(0, PERIOD_S))
         while not self.over.is_set():
@@ -101,7 +101,7 @@ class Visitors:
             await asyncio.sleep(0.02)
 
     async def stay(self, home: HostNode, number: int) -> None:
-        """One client that keeps its session, and takes the next node when it was interrupted."""
+        """Run a client that keeps its session, and fails over to the next node when it is interrupted."""
         addresses = self._addresses(home)
         self._found.stayers += 1
         while not self.over.is_set():
@@ -119,7 +119,7 @@ class Visitors:
                 self._found.interruptions.append((session.ended.result(), node.name, number))
 
     async def kill(self, kills: int, every_s: float) -> None:
-        """Kill one node after the other and restart it."""
+        """Kill and restart the nodes one after another."""
         leader = await asyncio.to_thread(self._cluster.leader)
         for victim in _victims(leader, list(self._cluster), kills):
             await asyncio.sleep(every_s / 2)
@@ -146,7 +146,7 @@ async def _visit(cluster: HostCluster, found: Found, kills: int, every_s: float,
 
 
 def run(kills: int, every_s: float, per_node: int, voters: str = "abcde", observers: str = "") -> list[Report]:
-    """One run on a fresh cluster."""
+    """Run once on a fresh cluster."""
     found = Found()
     with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder), voters, observers) as cluster:
         cluster.start().wait_until_whole()
@@ -170,7 +170,6 @@ def run(kills: int, every_s: float, per_node: int, voters: str = "abcde", observ
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--kills", type=int, default=10)
     parser.add_argument("--every", type=float, default=30.0, metavar="SECONDS", help="time from kill to kill (30)")

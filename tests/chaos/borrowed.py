@@ -16,12 +16,12 @@ from tests.integration.rolling_restart import LONG_S, restart_all
 from tests.integration.slow_clients import BOUND_BYTES, MIB, POLICIES, measured
 from tests.support.nodes import Cluster
 
-STOP_S = 10.0  # a drain is spread over so long
+STOP_S = 10.0  # drain period
 P99_RATIO = 1.5
 
 
 def rolling_restart(rounds: int, clients: int) -> Report:
-    """All nodes are restarted in turn under load."""
+    """Restart all nodes in turn under load."""
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder))
         try:
@@ -47,7 +47,7 @@ def rolling_restart(rounds: int, clients: int) -> Report:
 
 
 def slow_clients(policy: str, slow: int, seconds: float) -> Report:
-    """Clients that never read on a hot topic."""
+    """Run clients that subscribe to a busy topic and never read."""
     found = measured(policy, slow, seconds)
     print(found, flush=True)
     rows = (16,)
@@ -60,7 +60,6 @@ def slow_clients(policy: str, slow: int, seconds: float) -> Report:
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="of restarts of every node (3); 0 for none")
     parser.add_argument("--clients", type=int, default=60)

@@ -26,25 +26,25 @@ from tests.support.wampclient import CALL, PUBLISH, REGISTER, SUBSCRIBE, UNREGIS
 
 CLIENTS: Final = 60
 TOPICS: Final = 5000
-LOOKS: Final = 40  # at memory, in the whole run
+LOOKS: Final = 40  # memory samples per run
 GROWTH_MAX: Final = 1.1
 EMPTY_S: Final = 20.0
 DESCRIPTORS_SPARE: Final = 5
-LOG_ENTRIES_MAX: Final = 100_000  # of the Raft log, which snapshots keep short
-LOG_BYTES_MAX: Final = 1_000_000  # of what a node has written: it must not write a line for each operation
+LOG_ENTRIES_MAX: Final = 100_000  # snapshots keep the Raft log short
+LOG_BYTES_MAX: Final = 1_000_000  # size of a node's log file: it must not log each operation
 _JOIN_S: Final = 30.0
 
 
 @dataclass
 class Found:
-    """What one run has seen."""
+    """The results of one run."""
 
     done: int = 0
     seconds: float = 0.0
     resident: list[float] = field(default_factory=list)  # MiB of the largest node, LOOKS times and once at the end
-    log_entries: int = 0  # most that any node had in its Raft log
+    log_entries: int = 0  # the longest Raft log of any node
     log_bytes: int = 0
-    left: list[str] = field(default_factory=list)  # what stayed behind
+    left: list[str] = field(default_factory=list)  # leaked state
 
 
 class Churn:
@@ -58,7 +58,7 @@ class Churn:
         self._numbers: Final = itertools.count()
 
     async def run(self) -> None:
-        """Do all operations, and look at memory meanwhile."""
+        """Run all operations, and sample memory meanwhile."""
         tasks = [asyncio.ensure_future(self._come_and_go()) for _ in range(CLIENTS)]
         for look in range(LOOKS):
             while self._found.done < self._operations * (look + 1) / LOOKS and not any(task.done() for task in tasks):
@@ -67,7 +67,7 @@ class Churn:
         await asyncio.gather(*tasks)
 
     def look(self) -> None:
-        """Note the memory of the largest node."""
+        """Record the memory of the largest node."""
         self._found.resident.append(max(node.resident_bytes() for node in self._cluster) / 2**20)
 
     async def _come_and_go(self) -> None:
@@ -99,7 +99,7 @@ class Churn:
 
 
 def what_is_left(cluster: HostCluster, descriptors: dict[str, int]) -> list[str]:
-    """What nodes without clients still have: rows, sessions, descriptors."""
+    """Return the rows, sessions and descriptors that nodes still hold without clients."""
     left = []
     for node in cluster:
         status = node.status()
@@ -112,7 +112,7 @@ def what_is_left(cluster: HostCluster, descriptors: dict[str, int]) -> list[str]
 
 
 def run(operations: int) -> list[Report]:
-    """One run on a fresh cluster."""
+    """Run once on a fresh cluster."""
     found = Found()
     with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder)) as cluster:
         cluster.start().wait_until_whole()
@@ -148,7 +148,6 @@ def _report(found: Found) -> Report:
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--operations", type=int, default=200_000)
     arguments = parser.parse_args()

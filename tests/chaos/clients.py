@@ -32,10 +32,10 @@ from tests.support.wampclient import (
     Session,
 )
 
-TICK_S: Final = 0.02  # longest wait for a message before the client looks at what else there is to do
+TICK_S: Final = 0.02  # longest wait for a message before the client checks for other work
 AGAIN_S: Final = 0.1  # between attempts to join
-ANSWER_S: Final = 30.0  # longest wait for an answer, at the end of a run: a call ends within seconds, whatever dies
-LATE_S: Final = 1.5  # what was sent last may still arrive for so long
+ANSWER_S: Final = 30.0  # timeout for an answer at the end of a run; a call ends within seconds after any failure
+LATE_S: Final = 1.5  # time for the last messages to arrive
 _REPLY: Final = {SUBSCRIBE: 33, UNSUBSCRIBE: 35, REGISTER: 65, UNREGISTER: 67, CALL: RESULT, PUBLISH: 17}
 _NAMES: Final = {
     SUBSCRIBE: "subscribe",
@@ -49,12 +49,12 @@ _NAMES: Final = {
 
 @dataclass(frozen=True)
 class Load:
-    """What a client does, how often, and with what."""
+    """A client's operations, their frequency and their URIs."""
 
     per_second: float = 20.0
     topics: Sequence[str] = tuple(f"test.topic{number}" for number in range(4))
     procedures: Sequence[str] = tuple(f"test.procedure{number}" for number in range(2))
-    subscribe: float = 2  # the weights of what may be done
+    subscribe: float = 2  # relative weights of the operations
     unsubscribe: float = 1
     register: float = 1
     unregister: float = 1
@@ -66,7 +66,7 @@ class RandomClient(threading.Thread):
     """One client; `history` is complete when the thread has ended."""
 
     def __init__(self, name: str, nodes: Sequence[HostNode], seed: int, load: Load) -> None:
-        """It joins `nodes` in turn, the first one first."""
+        """The client joins `nodes` in turn, starting with the first."""
         super().__init__(name=name, daemon=True)
         self.history: Final = h.History()
         self.failure: BaseException | None = None
@@ -83,21 +83,21 @@ class RandomClient(threading.Thread):
         self._due = 0.0
 
     def quiet(self) -> None:
-        """Begin nothing new."""
+        """Stop starting new operations."""
         self._quiet.set()
 
     def end(self) -> None:
-        """Let the thread end soon; what it waits for becomes unknown."""
+        """Ask the thread to stop. A pending operation gets an unknown outcome."""
         self._quiet.set()
         self._ending.set()
 
     @property
     def idle(self) -> bool:
-        """Whether it waits for no answer."""
+        """Return True if no request is pending."""
         return self._pending is None
 
     def run(self) -> None:
-        """Join, live, and join again."""
+        """Join, work, and rejoin whenever the session ends."""
         try:
             while not self._ending.is_set():
                 if self._join():
@@ -108,7 +108,7 @@ class RandomClient(threading.Thread):
         except BaseException as failure:
             self.failure = failure
 
-    # ---- a session's life
+    # ---- session lifecycle
 
     def _join(self) -> bool:
         self._node = next(self._nodes)
@@ -162,7 +162,7 @@ class RandomClient(threading.Thread):
             self._answered(message, now)
         return None
 
-    # ---- what it asks for
+    # ---- requests
 
     def _begin(self) -> None:
         load, subscribed, registered = self._load, self._held["subscribe"], self._held["register"]
@@ -219,7 +219,7 @@ class RandomClient(threading.Thread):
         else:
             operation.returned, operation.outcome = time.monotonic(), h.OK
 
-    # ---- what it sees
+    # ---- received messages
 
     def _answered(self, message: list[Any], now: float) -> None:
         is_error = message[0] == ERROR
@@ -258,7 +258,7 @@ class RandomClient(threading.Thread):
 
 
 class Crowd:
-    """Random clients on all nodes. Use as a context manager: it starts them, and lets them finish what they began."""
+    """Random clients on all nodes. The context manager starts them, and lets them finish their pending operations."""
 
     def __init__(
         self,
@@ -269,7 +269,7 @@ class Crowd:
         load: Load | None = None,
         stay: bool = True,
     ) -> None:
-        """With `stay` a client joins its own node again when its session has ended; else the next one."""
+        """After its session ends, a client rejoins its own node if `stay` is set, and otherwise the next one."""
         homes = list(nodes)
         self.clients: Final = [
             RandomClient(
@@ -293,7 +293,7 @@ class Crowd:
         deadline = time.monotonic() + ANSWER_S
         while not all(client.idle or not client.is_alive() for client in self.clients):
             if time.monotonic() >= deadline:
-                break  # what is not answered stays unknown, for the checkers to judge
+                break  # unanswered operations stay unknown, and the checkers judge them
             time.sleep(TICK_S)
         time.sleep(LATE_S)
         for client in self.clients:
@@ -305,7 +305,7 @@ class Crowd:
             raise failures[0]
 
     def record_into(self, history: h.History) -> None:
-        """Add what all clients have written down, once they have ended."""
+        """Add the clients' records to `history`. Call this after they have stopped."""
         for client in self.clients:
             for line in (client.history.operations, client.history.events, client.history.invocations):
                 for record in line:

@@ -33,12 +33,12 @@ _LOAD: Final = Load(per_second=10)
 
 
 def library() -> Path | None:
-    """libfaketime, if it is installed (Debian: libfaketime)."""
+    """Return the path of libfaketime if it is installed (Debian: libfaketime)."""
     return next(iter(sorted(_LIBRARIES.glob("*/faketime/libfaketime.so.1"))), None)
 
 
 class WallClock:
-    """The wall clock of one node, which is not started yet."""
+    """The wall clock of one node. Create it before the node starts."""
 
     def __init__(self, node: HostNode, folder: Path) -> None:
         found = library()
@@ -53,14 +53,14 @@ class WallClock:
         )
 
     def step(self, seconds: int) -> None:
-        """Let it differ from the machine's by so much from now on."""
+        """Set the clock's offset from the machine's clock."""
         new = self._file.with_suffix(".new")
         new.write_text(f"{seconds:+d}\n")
         os.replace(new, self._file)
 
 
 def run(rounds: int, after_s: float = AFTER_S) -> list[Report]:
-    """All steps on one cluster, with so much time after each."""
+    """Run all steps on one cluster, and wait `after_s` after each."""
     report = Report("clocks")
     with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder)) as cluster:
         clocks = {node.name: WallClock(node, Path(folder)) for node in cluster}
@@ -81,7 +81,7 @@ def run(rounds: int, after_s: float = AFTER_S) -> list[Report]:
                         for step_s in STEPS_S:
                             for node in whose:
                                 clocks[node.name].step(step_s)
-                                node.status()  # writes a line with the stamp of now
+                                node.status()  # logs a line with the current timestamp
                             steps += len(whose)
                             time.sleep(after_s)
                 stall_s, paused_s = waiting.stall_s(began), stream.pause_s(began)
@@ -104,14 +104,13 @@ def run(rounds: int, after_s: float = AFTER_S) -> list[Report]:
 
 
 def _check_that_clocks_were_stepped(cluster: HostCluster) -> None:
-    """A log of stepped clocks is not in order: else nothing was tested."""
+    """Check that the log timestamps are out of order, which proves that the clocks were stepped."""
     for node in cluster:
         hours = {line[:13] for line in node.log().splitlines() if line[:2] == "20"}
         assert len(hours) > 1, f"the wall clock of {node.name} was not stepped"
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     arguments = parser.parse_args()

@@ -29,9 +29,9 @@ TOPIC: Final = "test.beat"
 KINDS: Final = ("killed", "silent", "cut off", "leaving")
 GOAL_S: Final = {"killed": 3.0, "silent": 8.0, "cut off": 8.0, "leaving": 3.0}
 ROWS: Final = {"killed": (1, 2), "silent": (4, 5), "cut off": (6,), "leaving": (22,)}
-WITHIN_S: Final = 60.0  # for another one to run, on a machine that does much else
-AFTER_S: Final = 1.0  # that a node is watched that goes on
-SETTLE_S: Final = 10.0  # before a fault: each node that might have to run the component has a process ready by then
+WITHIN_S: Final = 60.0  # timeout for a new instance to run, on a busy machine
+AFTER_S: Final = 1.0  # time to watch a node after it resumes
+SETTLE_S: Final = 10.0  # wait before a fault, until each candidate node has a spare process ready
 
 BEATING: Final = """
 import os, time, uuid
@@ -58,16 +58,16 @@ class Beat:
 
 @dataclass
 class Found:
-    """What all faults of one kind did."""
+    """The results of all faults of one kind."""
 
     back_s: list[float] = field(default_factory=list)
     violations: list[str] = field(default_factory=list)
     beats: int = 0
-    together: int = 0  # times that the former process still ran
+    together: int = 0  # times that the old process was still running
 
 
 class Ears(contextlib.ExitStack):
-    """Sessions on some nodes that hear the component."""
+    """Sessions that record the component's events on several nodes."""
 
     def __init__(self, nodes: list[HostNode]) -> None:
         super().__init__()
@@ -76,12 +76,12 @@ class Ears(contextlib.ExitStack):
             listener.ask(SUBSCRIBE, {}, TOPIC)
 
     def listen(self, node: HostNode) -> None:
-        """Hear it at one more node."""
+        """Subscribe on one more node."""
         self._listeners.append(self.enter_context(Listener(node)))
         self._listeners[-1].ask(SUBSCRIBE, {}, TOPIC)
 
     def beats(self) -> list[Beat]:
-        """All that has come, in the order of its arrival."""
+        """Return all beats in order of arrival."""
         found = [
             Beat(*message[4], arrived)
             for listener in self._listeners
@@ -91,7 +91,7 @@ class Ears(contextlib.ExitStack):
         return sorted(found, key=lambda beat: beat.arrived)
 
     def wait_for(self, *, other_than: str = "", within_s: float = WITHIN_S) -> Beat:
-        """The first beat of another life."""
+        """Wait for the first beat from another instance."""
         end = time.monotonic() + within_s
         while time.monotonic() < end:
             if found := next((beat for beat in self.beats() if beat.life != other_than), None):
@@ -101,9 +101,9 @@ class Ears(contextlib.ExitStack):
 
 
 def judge(beats: list[Beat]) -> list[str]:
-    """Whether at any time two have acted; `beats` in the order of their arrival."""
+    """Return a violation for each overlap of two instances. `beats` must be in order of arrival."""
     wrong = []
-    began: dict[str, float] = {}  # life -> when its first beat was sent
+    began: dict[str, float] = {}  # instance -> time of its first beat
     for beat in beats:
         began.setdefault(beat.life, beat.sent)
         later = [life for life, at in began.items() if life != beat.life and at > began[beat.life]]
@@ -113,7 +113,7 @@ def judge(beats: list[Beat]) -> list[str]:
 
 
 def break_one(nemesis: Nemesis, kind: str, found: Found) -> None:
-    """One fault of the node that has the component; the cluster is whole again afterwards."""
+    """Inject one fault into the component's node, and wait until the cluster has recovered."""
     cluster = nemesis.cluster
     with Ears(list(cluster)) as ears:
         before = ears.wait_for()
@@ -122,7 +122,7 @@ def break_one(nemesis: Nemesis, kind: str, found: Found) -> None:
         ears.wait_for()
         with _broken(nemesis, victim, kind) as began:
             after = ears.wait_for(other_than=before.life)
-            found.together += Path(f"/proc/{before.pid}/exe").exists()  # a zombie has none
+            found.together += Path(f"/proc/{before.pid}/exe").exists()  # a zombie has no exe link
         if kind in ("killed", "leaving"):
             victim.wait_until_serving()
             ears.listen(victim)
@@ -141,7 +141,7 @@ def break_one(nemesis: Nemesis, kind: str, found: Found) -> None:
 
 @contextlib.contextmanager
 def _broken(nemesis: Nemesis, victim: HostNode, kind: str) -> Iterator[float]:
-    """The fault, from its beginning until it is mended."""
+    """Keep the fault in effect during the `with` block."""
     if kind == "killed":
         yield nemesis.kill(victim)
         nemesis.start(victim)
@@ -160,7 +160,7 @@ def _broken(nemesis: Nemesis, victim: HostNode, kind: str) -> Iterator[float]:
 
 
 def report_of(kind: str, found: Found) -> Report:
-    """The figures of one kind, with their goals."""
+    """Return the figures of one kind, with their goals."""
     rows = ROWS[kind]
     report = Report("components", kind, violations=found.violations)
     report.add(
@@ -173,7 +173,7 @@ def report_of(kind: str, found: Found) -> Report:
 
 
 def run(times_each: int, kinds: tuple[str, ...], *, settle_s: float = SETTLE_S) -> list[Report]:
-    """All faults of these kinds on one cluster, each after a calm of `settle_s`."""
+    """Inject these kinds of faults into one cluster. Wait `settle_s` before each."""
     found = {kind: Found() for kind in kinds}
     with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder)) as cluster:
         (Path(folder) / "beating.py").write_text(BEATING)
@@ -196,7 +196,6 @@ def _configure(node: HostNode) -> None:
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--times", type=int, default=30, help="how many faults of each kind (30)")
     parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)

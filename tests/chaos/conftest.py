@@ -12,7 +12,7 @@ from tests.chaos.namespaces import clear_away, why_impossible
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark what stands in this folder as what it is."""
+    """Mark the tests in this directory as chaos tests."""
     for item in items:
         if Path(__file__).parent in item.path.parents:
             item.add_marker("chaos")
@@ -26,7 +26,7 @@ def _permitted() -> Iterator[str | None]:
 
 @pytest.fixture(autouse=True)
 def namespaces_are_permitted(request: pytest.FixtureRequest, _permitted: str | None) -> None:
-    """Skip with the reason where a test with real hosts cannot run; in CI that is a failure."""
+    """Skip with a reason if network namespaces are unavailable. In CI, fail instead."""
     if _permitted is None or request.node.get_closest_marker("needs_no_hosts"):
         return
     if os.environ.get("CI"):

@@ -10,11 +10,11 @@ from tests.chaos.results import Figure, Report
 from tests.checkers.every import check
 from tests.checkers.history import History
 
-KEPT: Final = "wampha-history-"  # of the file with a history that shows a violation
+KEPT: Final = "wampha-history-"  # name prefix of the file that stores a history with a violation
 
 
 def judge(command: str, rows: tuple[int, ...], history: History, case: str = "random clients") -> Report:
-    """Let all checkers read the history: what they found, and how much they read. A bad history is kept in a file."""
+    """Run all checkers, and report their violations and how much they checked. Save a bad history in a file."""
     violations = [str(violation) for violation in check(history)]
     report = Report(command, case, violations=violations)
     report.add(

@@ -29,7 +29,7 @@ from tests.support.nodes import STOP_S
 KILLS: Final = ("leader", "follower", "observer")
 LEAVES: Final = ("leaving follower", "leaving leader")
 DOWN_S: Final = 0.5  # from the kill to the restart
-AFTER_S: Final = 3.0  # load after it: longer than any lease
+AFTER_S: Final = 3.0  # load after the fault; longer than any lease
 SUBSCRIBED_GOAL_S: Final = {  # median (None: no goal) and worst
     "leader": (0.8, 2.0),
     "follower": (0.8, 1.8),
@@ -41,7 +41,7 @@ ROWS: Final = {"leader": (1,), "follower": (2,), "observer": (2,), "leaving foll
 
 
 def break_one(nemesis: Nemesis, kind: str, found: Found) -> None:
-    """One fault of this kind on a whole cluster, which is whole again afterwards."""
+    """Inject one fault of this kind into a healthy cluster, and wait until it has recovered."""
     cluster = nemesis.cluster
     leader = cluster.leader()
     victim = _victim(cluster, kind, leader)
@@ -76,7 +76,7 @@ def _victim(cluster: HostCluster, kind: str, leader: HostNode) -> HostNode:
 
 
 def report_of(kind: str, found: Found, certificates: bool) -> Report:
-    """The figures of one kind, with their goals."""
+    """Return the figures of one kind, with their goals."""
     rows = ROWS[kind]
     median, worst = SUBSCRIBED_GOAL_S[kind]
     report = Report("kills", kind + (", with certificate" if certificates else ""), violations=found.violations)
@@ -90,7 +90,7 @@ def report_of(kind: str, found: Found, certificates: bool) -> Report:
 
 
 def run(times_each: int, kinds: tuple[str, ...], *, certificates: bool = False, seed: int = 0) -> list[Report]:
-    """All faults of these kinds on one cluster; a report for each kind, and one for what the random clients saw."""
+    """Inject these kinds of faults into one cluster. Return a report for each kind, and one for the random clients."""
     found = {kind: Found() for kind in kinds}
     with tempfile.TemporaryDirectory() as folder, _cluster(folder, certificates) as cluster:
         cluster.start().wait_until_whole()
@@ -114,7 +114,6 @@ def _cluster(folder: str, certificates: bool) -> HostCluster:
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--times", type=int, default=50, help="how many faults of each kind (50)")
     parser.add_argument("--kinds", nargs="+", choices=(*KILLS, *LEAVES), default=(*KILLS, *LEAVES))

@@ -28,19 +28,19 @@ from tests.support.wampclient import CALL, SUBSCRIBE
 ROWS: Final = (43,)
 ON_JOIN, ON_LEAVE, LAST = "wamp.session.on_join", "wamp.session.on_leave", "test.last"
 SESSIONS: Final = 40  # on the node that is killed
-OTHERS: Final = 10  # on one that lives
-WATCHERS: Final = 2  # on each node that lives
-EARLY_S: Final = 0.2  # before and after the kill, in which some leave by themselves
+OTHERS: Final = 10  # sessions on a surviving node
+WATCHERS: Final = 2  # per surviving node
+EARLY_S: Final = 0.2  # some sessions leave within this time before or after the kill
 DOWN_S: Final = 0.5
-LIMIT_S: Final = 20.0  # from the kill until all has been told
-LISTEN_S: Final = 0.5  # longer, for what comes twice
+LIMIT_S: Final = 20.0  # timeout from the kill to the last event
+LISTEN_S: Final = 0.5  # extra time to detect duplicates
 JOIN_S: Final = 10.0
-TOLD_GOAL_S: Final = 8.0  # silence before a node is declared dead, and the lease before it
+TOLD_GOAL_S: Final = 8.0  # the silence until a node is declared dead, plus the preceding lease
 
 
 @dataclass
 class Found:
-    """What all deaths did."""
+    """The results of all kills."""
 
     deaths: int = 0
     sessions: int = 0
@@ -49,14 +49,14 @@ class Found:
 
 
 class Watcher:
-    """Counts what it is told of each session, and keeps the order."""
+    """A subscriber that records the events about each session, in order."""
 
     def __init__(self) -> None:
-        self.told: Final[dict[int, list[str]]] = {}  # session -> what, in order
+        self.told: Final[dict[int, list[str]]] = {}  # session -> its events, in order
         self.publications: Final[dict[tuple[int, str], int]] = {}
         self.last_leave = 0.0
         self._topics: Final[dict[int, str]] = {}
-        self._early: list[list[Any]] | None = []  # until all subscriptions are there
+        self._early: list[list[Any]] | None = []  # buffered until all subscriptions exist
 
     async def watch(self, node: HostNode) -> MassSession:
         """Subscribe on a node."""
@@ -70,7 +70,7 @@ class Watcher:
         return session
 
     def _heard(self, event: list[Any]) -> None:
-        if self._early is not None:  # it may come in the same turn as its SUBSCRIBED
+        if self._early is not None:  # an event may arrive in the same loop iteration as its SUBSCRIBED
             self._early.append(event)
             return
         topic, args = self._topics[event[1]], event[4]
@@ -86,7 +86,7 @@ EXPECTED: Final = [ON_JOIN, f"{LAST} detached", f"{LAST} destroyed", ON_LEAVE]
 
 
 async def die(cluster: HostCluster, victim: HostNode, found: Found, chance: random.Random) -> None:
-    """One death, and what the others tell of it."""
+    """Kill one node, and check the events on the others."""
     survivors = cluster.others(victim)
     watchers = [Watcher() for _ in survivors for _ in range(WATCHERS)]
     watching = [await watcher.watch(survivors[place // WATCHERS]) for place, watcher in enumerate(watchers)]
@@ -114,7 +114,7 @@ async def die(cluster: HostCluster, victim: HostNode, found: Found, chance: rand
 
 
 async def _leaver(node: HostNode) -> MassSession:
-    """A session with two testaments."""
+    """Open a session with two testaments."""
     session = await join(node, JOIN_S)
     for scope in ("destroyed", "detached"):
         args = [LAST, [session.id, scope], {}]
@@ -152,7 +152,7 @@ def _judge(watchers: list[Watcher], ended: list[int], found: Found) -> None:
 
 
 def run(deaths: int, *, certificates: bool = False, seed: int = 0) -> list[Report]:
-    """So many deaths on one cluster."""
+    """Kill `deaths` nodes of one cluster, one after another."""
     allow_descriptors(4096)
     found, chance = Found(), random.Random(seed)
 
@@ -186,7 +186,6 @@ def _report(found: Found, certificates: bool) -> Report:
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--times", type=int, default=50, help="how many deaths (50)")
     parser.add_argument("--certificates", action="store_true", help="nodes prove that their former process is dead")

@@ -20,7 +20,7 @@ from tests.support.wampclient import (
 )
 
 LOOK_S: Final = 0.05
-WAIT_S: Final = 12.0  # longest wait for an answer: the cluster decides within 10 s, or refuses
+WAIT_S: Final = 12.0  # timeout for an answer: the cluster commits or refuses within 10 s
 
 
 class Listener:
@@ -47,7 +47,7 @@ class Listener:
         self._session.close()
 
     def send(self, code: int, *rest: Any) -> int:
-        """Send a request and give its number."""
+        """Send a request and return its id."""
         request = next(self._requests)
         self._session.connection.send([code, request, *rest])
         return request
@@ -57,14 +57,14 @@ class Listener:
         return self.answer(self.send(code, *rest))
 
     def answer(self, request: int, within_s: float = WAIT_S) -> list[Any]:
-        """Wait for the answer to a request, likewise."""
+        """Wait for the answer to a request. Raises the same errors as `ask`."""
         answer = self.wait_for(lambda message: _answers(message, request), within_s)
         if answer[0] == ERROR:
             raise AnsweredError(answer)
         return answer
 
     def wait_for(self, wanted: Callable[[list[Any]], bool], within_s: float = WAIT_S) -> list[Any]:
-        """The first message that fits, whenever it came; raises ConnectionEndedError or TimeoutError."""
+        """Wait for the first matching message, even an earlier one. Raises ConnectionEndedError or TimeoutError."""
         deadline = time.monotonic() + within_s
         with self._news:
             while not (found := self.heard(wanted)):
@@ -75,7 +75,7 @@ class Listener:
         return found[0]
 
     def heard(self, wanted: Callable[[list[Any]], bool]) -> list[list[Any]]:
-        """All messages that fit, so far."""
+        """Return all matching messages so far."""
         return [message for _, message in self.messages if wanted(message)]
 
     def _listen(self) -> None:

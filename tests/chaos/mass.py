@@ -34,12 +34,12 @@ _DECODE: Final = msgspec.json.Decoder().decode
 
 
 class MassSession(asyncio.Protocol):
-    """One session; it answers its INVOCATIONs with what came, and hands its EVENTs to `on_event`."""
+    """A session that echoes the arguments of each INVOCATION, and passes each EVENT to `on_event`."""
 
     def __init__(self, on_event: Callable[[list[Any]], None] | None = None) -> None:
         self.id = 0
         self.joined: Final[asyncio.Future[None]] = asyncio.get_running_loop().create_future()
-        self.ended: Final[asyncio.Future[float]] = asyncio.get_running_loop().create_future()  # when
+        self.ended: Final[asyncio.Future[float]] = asyncio.get_running_loop().create_future()  # end time
         self.goodbye = ""  # reason of the router's GOODBYE
         self._on_event: Final = on_event
         self._transport: asyncio.Transport
@@ -64,14 +64,14 @@ class MassSession(asyncio.Protocol):
         self._send([code, next(self._numbers), *rest])
 
     async def leave(self) -> None:
-        """Say GOODBYE, wait for the answer, and close."""
+        """Send GOODBYE, wait for the answer, and close."""
         if not self.ended.done():
             self._send([GOODBYE, {}, "wamp.close.close_realm"])
             await asyncio.wait([self.ended], timeout=5)
         self.drop()
 
     def drop(self) -> None:
-        """Close without a word."""
+        """Close without GOODBYE."""
         self._transport.close()
 
     def _send(self, message: list[Any]) -> None:
@@ -128,7 +128,7 @@ class MassSession(asyncio.Protocol):
     def _answered(self, message: list[Any]) -> None:
         answer = self._waiting.pop(message[2] if message[0] == ERROR else message[1])
         if answer.done():
-            return  # nobody waits any longer
+            return  # the request is no longer awaited
         if message[0] == ERROR:
             answer.set_exception(AnsweredError(message))
         else:
@@ -143,18 +143,18 @@ class MassSession(asyncio.Protocol):
         for answer in [*waiting, self.joined]:
             if not answer.done():
                 answer.set_exception(ConnectionEndedError())
-                answer.exception()  # whoever waits will see it, and nobody need
+                answer.exception()  # mark it as retrieved, so that asyncio does not warn
 
 
 async def join(node: HostNode, limit_s: float, on_event: Callable[[list[Any]], None] | None = None) -> MassSession:
-    """A session on a node; raises OSError, ConnectionEndedError or TimeoutError, within the limit."""
+    """Open a session on a node within `limit_s`. Raises OSError, ConnectionEndedError or TimeoutError."""
     return await join_at(node.host.address, CLIENT_PORT, limit_s, on_event)
 
 
 async def join_at(
     address: str, port: int, limit_s: float, on_event: Callable[[list[Any]], None] | None = None
 ) -> MassSession:
-    """A session on any router that speaks RawSocket with JSON, likewise."""
+    """Open a session like `join`, on any router that speaks RawSocket with JSON."""
     session: MassSession | None = None
     try:
         async with asyncio.timeout(limit_s):
@@ -176,7 +176,7 @@ def run_on_clients_host(cluster: HostCluster, work: Coroutine[Any, Any, Result])
 
 
 def allow_descriptors(count: int) -> None:
-    """Let this process and those that it starts have so many files open; raises ValueError where that is forbidden."""
+    """Allow `count` open files in this process and its children. Raises ValueError if that is not permitted."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < count:
         resource.setrlimit(resource.RLIMIT_NOFILE, (count, max(hard, count)))

@@ -16,7 +16,7 @@ class Row:
 
     number: int
     fault: str
-    tests: tuple[str, ...] = ()  # as pytest names them
+    tests: tuple[str, ...] = ()  # pytest node ids
     note: str = ""
 
 

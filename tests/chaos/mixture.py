@@ -32,16 +32,16 @@ _LOAD: Final = Load(per_second=12)
 
 
 class Mixture:
-    """One round of random faults on a cluster that is whole."""
+    """One round of random faults on a healthy cluster."""
 
     def __init__(self, nemesis: Nemesis, chance: random.Random, made: Counter[str]) -> None:
         self._nemesis: Final = nemesis
         self._cluster: Final = nemesis.cluster
         self._chance: Final = chance
         self._made: Final = made
-        self._due: list[tuple[float, Callable[[], object]]] = []  # what mends a fault, and when
-        self._broken: HostNode | None = None  # the node that is down, or has not voted since
-        self._votes = 0  # of that node, before
+        self._due: list[tuple[float, Callable[[], object]]] = []  # (time, function that removes a fault)
+        self._broken: HostNode | None = None  # the node that is down, or has not regained its vote
+        self._votes = 0  # that node's vote count before the fault
         self._faults: Final[dict[str, Callable[[], None]]] = {
             "kill": self._kill,
             "stop": self._stop,
@@ -52,7 +52,10 @@ class Mixture:
         }
 
     def run(self, seconds: float) -> float:
-        """Make faults for so long, and mend all; gives the seconds until the cluster was whole and of one mind."""
+        """Inject faults for `seconds`, then remove them.
+
+        Return the seconds until the cluster was healthy and consistent.
+        """
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             name = self._chance.choice(list(self._faults))
@@ -66,7 +69,7 @@ class Mixture:
         return time.monotonic() - calm
 
     def _mend(self, until: float) -> None:
-        """Wait until then, or until all is mended, and mend what is due."""
+        """Remove faults as they become due, until the time `until` or until none is left."""
         while self._due and (first := min(self._due, key=lambda entry: entry[0]))[0] < until:
             self._due.remove(first)
             time.sleep(max(0.0, first[0] - time.monotonic()))
@@ -78,7 +81,7 @@ class Mixture:
         self._due.append((time.monotonic() + self._chance.uniform(least, most), mend))
 
     def _victim(self) -> HostNode | None:
-        """A node to take down, unless one still is: then the rest could lose its majority, and with it its memory."""
+        """Choose a node to take down. Return None while one is down: losing the majority could lose the state."""
         if self._broken is not None and not self._is_back(self._broken):
             return None
         self._broken = victim = self._chance.choice(list(self._cluster))
@@ -125,7 +128,7 @@ class Mixture:
 
 
 def run(minutes: float, seed: int, round_s: float = ROUND_S) -> list[Report]:
-    """Rounds for so long."""
+    """Run rounds for `minutes`."""
     made: Counter[str] = Counter()
     whole_s: list[float] = []
     chance = random.Random(seed)
@@ -150,7 +153,6 @@ def run(minutes: float, seed: int, round_s: float = ROUND_S) -> list[Report]:
 
 
 def main() -> None:
-    """Break and tell."""
     parser = options(__doc__)
     parser.add_argument("--minutes", type=float, default=10.0)
     parser.add_argument("--seed", type=int, default=0)

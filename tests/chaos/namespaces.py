@@ -4,11 +4,10 @@
     host b (10.203.0.2) ----+--- bridge, in a namespace of its own
     host c (10.203.0.3) ---'
 
-A socket belongs to the namespace that its thread was in when it was made. So a process or a client is put on a host by
-making it `inside()` that host, and what it does later needs no help.
+A socket belongs to the namespace that its thread was in when it was created. To put a process or a client on a host,
+create it `inside()` that host. It then stays there.
 
-Everything is named after the process that made it. Whoever makes a network first clears away what processes that are
-no more have left.
+Each namespace's name contains its creator's pid. Creating a network first removes the namespaces of dead processes.
 """
 
 from __future__ import annotations
@@ -25,9 +24,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-PREFIX: Final = "wampha-"  # of the names of our namespaces; then the pid of their maker
+PREFIX: Final = "wampha-"  # namespace names continue with their creator's pid
 _NAMES: Final = Path("/run/netns")
-_SETTINGS: Final = Path("/etc/netns")  # by namespace, files that stand in for those of /etc
+_SETTINGS: Final = Path("/etc/netns")  # per-namespace files that replace those in /etc
 _OWN: Final = "/proc/thread-self/ns/net"
 _CLONE_NEWNET: Final = 0x40000000
 _SUBNET: Final = "10.203.0"  # exists only inside the namespaces; nothing routes to it or out of it
@@ -36,7 +35,7 @@ _numbers: Final = itertools.count()
 
 
 def why_impossible() -> str | None:
-    """What keeps chaos tests from running here, as a sentence; None if nothing does."""
+    """Return the reason why chaos tests cannot run here, or None if they can."""
     if os.geteuid() != 0:
         return "network namespaces need root"
     for tool, package in (("ip", "iproute2"), ("nft", "nftables")):
@@ -52,7 +51,7 @@ def why_impossible() -> str | None:
 
 
 def run(*command: str, stdin: str | None = None) -> str:
-    """Run a tool and give what it printed; raises CalledProcessError with its complaint."""
+    """Run a tool and return its output. Raises CalledProcessError with its error output."""
     return subprocess.run(command, input=stdin, capture_output=True, text=True, check=True).stdout
 
 
@@ -72,7 +71,7 @@ class Host:
 
     @contextlib.contextmanager
     def inside(self) -> Iterator[None]:
-        """Processes and sockets that this thread makes meanwhile belong to this host."""
+        """Put the processes and sockets that this thread creates during the block on this host."""
         home = os.open(_OWN, os.O_RDONLY)
         try:
             _enter(self._file)
@@ -84,19 +83,19 @@ class Host:
             os.close(home)
 
     def write_names(self, lines: str) -> None:
-        """Let processes that `ip netns exec` starts here see `lines` in their /etc/hosts, also when they change."""
+        """Set the /etc/hosts of processes that `ip netns exec` starts here. Running processes see the change too."""
         folder = _SETTINGS / self.namespace
         folder.mkdir(parents=True, exist_ok=True)
         (folder / "hosts").write_text(f"127.0.0.1 localhost\n{lines}")
 
     def use_name_service(self, address: str) -> None:
-        """Let processes that `ip netns exec` starts here ask this name service."""
+        """Set the DNS server of processes that `ip netns exec` starts here."""
         folder = _SETTINGS / self.namespace
         folder.mkdir(parents=True, exist_ok=True)
         (folder / "resolv.conf").write_text(f"nameserver {address}\n")
 
     def close(self) -> None:
-        """Let go of the namespace; it ends with its name and its last process."""
+        """Release the namespace. It disappears once its name and its last process are gone."""
         os.close(self._file)
 
 
@@ -106,7 +105,7 @@ def _enter(namespace: int) -> None:
 
 
 class Network:
-    """A bridge and hosts, and the cuts and losses between them. Use as a context manager: it clears up."""
+    """A bridge with hosts, and the cuts and losses between them. Use as a context manager, which cleans up."""
 
     def __init__(self, names: Iterable[str]) -> None:
         clear_away()
@@ -134,7 +133,7 @@ class Network:
         return self.hosts[name]
 
     def close(self) -> None:
-        """End what runs on the hosts, and remove them."""
+        """Kill the processes on the hosts, and remove the hosts."""
         for host in self.hosts.values():
             host.close()
         self.hosts.clear()
@@ -142,7 +141,7 @@ class Network:
             _remove(name)
 
     def add(self, name: str) -> Host:
-        """A further host."""
+        """Add a host."""
         number = next(self._addresses)
         host, port, address = f"{self._stem}-{name}{number}", f"port{number}", f"{_SUBNET}.{number}"
         _ip("netns", "add", host)
@@ -155,12 +154,12 @@ class Network:
         return self.hosts[name]
 
     def replace(self, name: str) -> Host:
-        """A new host with another address, in place of that of the same name, which is removed."""
+        """Replace the named host with a new one that has another address."""
         self.remove(name)
         return self.add(name)
 
     def remove(self, name: str) -> None:
-        """End what runs on a host, and remove it."""
+        """Kill the processes on a host, and remove it."""
         former = self.hosts.pop(name)
         former.close()
         _remove(former.namespace)
@@ -170,14 +169,14 @@ class Network:
         _ip("-n", self._switch, "link", "add", "bridge", "type", "bridge")
         _ip("-n", self._switch, "link", "set", "bridge", "up")
 
-    # ---- faults; each holds until it is healed
+    # ---- faults; each lasts until it is healed
 
     def unplug(self, name: str) -> None:
-        """Pull the cable of a host: nothing comes in or goes out, and nobody is told."""
+        """Disconnect a host silently, in both directions."""
         _ip("-n", self._switch, "link", "set", self[name].port, "down")
 
     def plug(self, name: str) -> None:
-        """Put the cable back."""
+        """Reconnect a host."""
         _ip("-n", self._switch, "link", "set", self[name].port, "up")
 
     def cut(self, *pairs: tuple[str, str]) -> None:
@@ -202,7 +201,7 @@ class Network:
             self._set_rules()
 
     def _set_rules(self) -> None:
-        """All rules in one transaction, so that no moment sees half of a partition."""
+        """Apply all rules in one transaction, so that a partition is never half in effect."""
         rules = "\n".join(
             f"ether type ip ip saddr {self[a].address} ip daddr {self[b].address} {_chance(share)}drop"
             for (a, b), share in self._dropped.items()
@@ -224,7 +223,7 @@ def _ours(stem: str) -> list[str]:
 
 
 def clear_away() -> None:
-    """Remove namespaces, and what runs in them, whose maker is no more."""
+    """Remove the namespaces of dead creators, and kill their processes."""
     for name in _ours(PREFIX):
         maker = name.removeprefix(PREFIX).split("-")[0]
         if maker.isdigit() and not Path("/proc", maker).exists():
@@ -232,7 +231,7 @@ def clear_away() -> None:
 
 
 def _remove(name: str) -> None:
-    """Kill the processes of a namespace and delete it; another janitor may have been here first."""
+    """Kill the processes of a namespace and delete it. Another process may already have done so."""
     with contextlib.suppress(subprocess.CalledProcessError):
         for pid in set(map(int, _ip("netns", "pids", name).split())) - {os.getpid()}:
             with contextlib.suppress(ProcessLookupError):
@@ -242,7 +241,7 @@ def _remove(name: str) -> None:
 
 
 def end_on_signals() -> None:
-    """Let SIGTERM and SIGHUP end this process as Ctrl-C does, so that it clears up."""
+    """Treat SIGTERM and SIGHUP like Ctrl-C, so that this process cleans up."""
 
     def end(number: int, _frame: object) -> None:
         raise SystemExit(128 + number)

@@ -13,7 +13,7 @@ from typing import Final
 from tests.chaos.nodes import HostCluster, HostNode
 from tests.checkers.history import Fault, Gap, History
 
-_MARGIN_S: Final = 1.0  # a line may be written later than what it tells of
+_MARGIN_S: Final = 1.0  # a log line may be written later than its event
 _LINK_LINE: Final = re.compile(
     r"^(\S+) \[\S+\] (?:data link to ([\w.-]+) .*?is (up|down)|.* frames?\S* .*?(to|from) ([\w.-]+) are lost: .*)$",
     re.MULTILINE,
@@ -21,7 +21,7 @@ _LINK_LINE: Final = re.compile(
 
 
 class Nemesis:
-    """Breaks a cluster and mends it; each fault lasts until it is mended."""
+    """A fault injector for a cluster. Each fault lasts until it is removed."""
 
     def __init__(self, cluster: HostCluster) -> None:
         self.cluster: Final = cluster
@@ -30,7 +30,7 @@ class Nemesis:
     # ---- nodes
 
     def kill(self, node: HostNode) -> float:
-        """SIGKILL; gives the time."""
+        """Send SIGKILL, and return the time."""
         now = time.monotonic()
         node.kill()
         self.history.add(Fault("kill", now, math.inf, (node.name,)))
@@ -42,21 +42,21 @@ class Nemesis:
         self._end_of(node.name, ("kill", "leave"))
 
     def leave(self, node: HostNode) -> float:
-        """SIGTERM; gives the time and does not wait."""
+        """Send SIGTERM, and return the time without waiting for the exit."""
         now = time.monotonic()
         self.history.add(Fault("leave", now, math.inf, (node.name,)))
         node.ask_to_end()
         return now
 
     def pause(self, node: HostNode) -> float:
-        """SIGSTOP; gives the time."""
+        """Send SIGSTOP, and return the time."""
         now = time.monotonic()
         self.history.add(Fault("stop", now, math.inf, (node.name,)))
         node.pause()
         return now
 
     def resume(self, node: HostNode) -> float:
-        """SIGCONT; gives the time."""
+        """Send SIGCONT, and return the time."""
         node.resume()
         self._end_of(node.name, ("stop",))
         return time.monotonic()
@@ -69,37 +69,37 @@ class Nemesis:
     # ---- the network
 
     def isolate(self, minority: Iterable[HostNode]) -> float:
-        """Let nothing pass between the minority and the rest; gives the time."""
+        """Partition the minority from the rest, and return the time."""
         names = tuple(node.name for node in minority)
         rest = [node.name for node in self.cluster if node.name not in names]
         began = time.monotonic()
         links = tuple(pair for one in names for two in rest for pair in ((one, two), (two, one)))
         self.history.add(Fault("cut", began, math.inf, links=links))
         self.cluster.network.part(names, rest)
-        # Setting the rules takes a moment, in which some messages pass and some do not: the minority is one after it.
+        # Some messages still pass while the rules are being set, so the isolation starts only afterwards.
         self.history.add(Fault("isolate", time.monotonic(), math.inf, names))
         return began
 
     def cut(self, *pairs: tuple[str, str]) -> float:
-        """Let nothing pass from the first to the second of each pair; gives the time."""
+        """Drop all packets from the first to the second of each pair, and return the time."""
         now = time.monotonic()
         self.history.add(Fault("cut", now, math.inf, links=pairs))
         self.cluster.network.cut(*pairs)
         return now
 
     def lose(self, share: float, *pairs: tuple[str, str]) -> float:
-        """Lose this share of the packets from the first to the second of each pair; gives the time."""
+        """Drop this share of the packets from the first to the second of each pair, and return the time."""
         now = time.monotonic()
         self.history.add(Fault("slow", now, math.inf, links=pairs))
         self.cluster.network.lose(share, *pairs)
         return now
 
     def heal(self) -> float:
-        """Undo all that was done to the network; gives the time."""
+        """Remove all network faults, and return the time."""
         began = time.monotonic()
         self.cluster.network.heal()
         now = time.monotonic()
-        # That takes a moment, too: who was alone may have company at its beginning already.
+        # Healing takes a moment too, so an isolation may end as soon as the healing starts.
         for fault in self.history.faults:
             if fault.kind in ("isolate", "cut", "slow") and fault.end == math.inf:
                 fault.end = began if fault.kind == "isolate" else now
@@ -107,18 +107,18 @@ class Nemesis:
 
     @contextlib.contextmanager
     def healed(self) -> Iterator[None]:
-        """Whatever happens within, the network is whole after it."""
+        """Heal the network after the block, even if the block fails."""
         try:
             yield
         finally:
             self.heal()
 
-    # ---- what the nodes announced
+    # ---- announced gaps
 
     def record_gaps(self) -> None:
-        """Write down the gaps that nodes announced, each from the loss of the link until it was up again.
+        """Record the gaps that nodes announced, each from the loss of a link until its recovery.
 
-        Their logs tell seconds, so a gap is a second wider on each side.
+        Log timestamps have a resolution of one second, so each gap is widened by a second on both sides.
         """
         told = {node.name: _told_of_links(node) for node in self.cluster}
         for name, lines in told.items():
@@ -132,7 +132,7 @@ class Nemesis:
 
 
 def _told_of_links(node: HostNode) -> list[tuple[float, str, str]]:
-    """What a log says of data links: when, peer, and `up`, `down`, or that frames `to` or `from` it are lost."""
+    """Parse a log's data link events: time, peer, and `up`, `down`, or `to` or `from` for lost frames."""
     return [
         (_monotonic(stamp), peer or other, state or way)
         for stamp, peer, state, way, other in _LINK_LINE.findall(node.log())
@@ -144,5 +144,5 @@ def _last(lines: list[tuple[float, str, str]], peer: str, state: str, before: fl
 
 
 def _monotonic(stamp: str) -> float:
-    """A log's stamp (of the wall clock, which a test machine does not step) as `time.monotonic()`."""
+    """Convert a log timestamp to `time.monotonic()`. This assumes that the wall clock is not stepped."""
     return datetime.fromisoformat(stamp).timestamp() - time.time() + time.monotonic()

@@ -30,7 +30,7 @@ _NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
 
 
 class HostNode(NodeProcess):
-    """A node on a host. Its `session`s come from the same host: they do not notice what happens to the network."""
+    """A node on a host. Its `session`s connect from the same host, so network faults do not affect them."""
 
     def __init__(self, folder: Path, name: str, host: Host, settings: dict[str, Any]) -> None:
         super().__init__(folder, name, CLIENT_PORT, settings)
@@ -43,27 +43,27 @@ class HostNode(NodeProcess):
         return self
 
     def session(self, transport: str = "rawsocket", serializer: str = "json", realm: str = REALM) -> Session:
-        """A new session on this node, from its own host."""
+        """Open a session on this node, from its own host."""
         with self.host.inside():
             return super().session(transport, serializer, realm)
 
     def votes(self) -> int:
-        """How often this node's log says that it votes, as a founder or again after a restart."""
+        """Count the log lines in which this node starts voting, as a founder or after a restart."""
         log = self.log()
         return log.count("votes again") + log.count("is a founding member")
 
     def resident_bytes(self) -> int:
-        """Memory that the process holds now."""
+        """Return the process's resident memory."""
         pages = int(Path(f"/proc/{self.pid}/statm").read_text().split()[1])
         return pages * 4096
 
     def descriptors(self) -> int:
-        """Files and sockets that the process has open."""
+        """Return the number of the process's open files and sockets."""
         return len(list(Path(f"/proc/{self.pid}/fd").iterdir()))
 
 
 class HostCluster(Nodes[HostNode]):
-    """Voters and observers, each on a host of its own. Use as a context manager: it ends them and checks their logs."""
+    """Voters and observers, each on its own host. The context manager stops them and checks their logs."""
 
     def __init__(
         self,
@@ -77,10 +77,10 @@ class HostCluster(Nodes[HostNode]):
         limits: Mapping[str, Any] = _NOTHING,
         clients: str = "clients",
     ) -> None:
-        """A letter is a node's name. `certificates` gives each a run directory; with a `proxy`, voters dial through it.
+        """Each letter names a node. `certificates` gives each node a run directory.
 
-        With `named`, nodes know each other by host names, which `move` gives to another host. `clients` is a host
-        without a node.
+        Voters dial through `proxy`, if set. With `named`, nodes use host names, which `move` can assign to another
+        host. `clients` is a host without a node.
         """
         self.folder: Final = folder
         self.voters: Final = tuple(voters)
@@ -106,13 +106,13 @@ class HostCluster(Nodes[HostNode]):
             self.check_logs()
 
     def address(self, name: str) -> str:
-        """Where other nodes reach this one."""
+        """Return the address at which other nodes reach this one."""
         if self._names is not None:
             return f"{name}.{DOMAIN}:{PEER_PORT}"
         return f"{self.network[name].address}:{PEER_PORT}"
 
     def cluster_settings(self, name: str) -> dict[str, Any]:
-        """The section `cluster` of one node."""
+        """Return the `cluster` section of a node's configuration."""
         return {
             "name": "chaos",
             "listen": f"tcp:{PEER_PORT}",
@@ -122,7 +122,7 @@ class HostCluster(Nodes[HostNode]):
         }
 
     def _dialled(self, name: str, peer: str) -> str:
-        """Where a node dials a voter; of two voters the one with the larger name dials."""
+        """Return the address at which a node dials a voter. Of two voters, the one with the larger name dials."""
         if self._proxy is None or peer >= name:
             return self.address(peer)
         line = self._proxy.add((name, peer), self.network[name], (self.network[peer].address, PEER_PORT))
@@ -143,16 +143,16 @@ class HostCluster(Nodes[HostNode]):
         return node
 
     def observer(self, name: str) -> HostNode:
-        """One more node that is no voter, on a new host; not started."""
+        """Add an observer on a new host, without starting it."""
         self.network.add(name)
         self.nodes[name] = self._node(name)
         self._write_names()
         return self.nodes[name]
 
     def move(self, name: str) -> HostNode:
-        """The same node on a new host with another address, which its host name now has; not started.
+        """Move a node and its host name to a new host with another address, without starting it.
 
-        The former one must have ended. Clients of the cluster find it under the same name in `nodes`.
+        The old process must have exited. The node keeps its name in `nodes`.
         """
         self.network.replace(name)
         self.nodes[name] = self._node(name)
@@ -160,12 +160,12 @@ class HostCluster(Nodes[HostNode]):
         return self.nodes[name]
 
     def remove(self, name: str) -> None:
-        """Forget a node that has ended, and its host."""
+        """Remove a stopped node and its host."""
         self.nodes.pop(name).check_log()
         self.network.remove(name)
 
     def _write_names(self) -> None:
-        """Tell all hosts who has which address, in the file that their processes see as /etc/hosts."""
+        """Write all node addresses into each host's /etc/hosts."""
         if self._names is None:
             return
         lines = "".join(f"{self.network[name].address} {name}.{DOMAIN}\n" for name in self.nodes)
@@ -174,11 +174,11 @@ class HostCluster(Nodes[HostNode]):
             node.prefix[:] = ["ip", "netns", "exec", self.network[name].namespace]
 
     def others(self, *nodes: HostNode) -> list[HostNode]:
-        """The nodes but for these."""
+        """Return all nodes except these."""
         return [node for node in self if node not in nodes]
 
     def leader(self) -> HostNode:
-        """The node that says itself that it leads; of several (a cut-off one need not know) that of the latest term."""
+        """Return the node that claims to lead. A partitioned leader may still claim it, so the latest term wins."""
 
         def found() -> list[tuple[int, str]]:
             said = [node.status() for node in self if node.running()]
@@ -187,12 +187,15 @@ class HostCluster(Nodes[HostNode]):
         return self.nodes[max(eventually(found, VOTES_S, "a leader"))[1]]
 
     def follower(self) -> HostNode:
-        """A voter that does not lead."""
+        """Return a voter that is not the leader."""
         leader = self.leader()
         return next(self.nodes[name] for name in self.voters if name != leader.name)
 
     def wait_until_whole(self) -> None:
-        """Return when every node serves and has its links, and every voter votes: then one more may fail."""
+        """Wait until every node serves and has its links, and every voter votes.
+
+        The cluster then tolerates a failure.
+        """
 
         def whole() -> bool:
             said = [node.status() for node in self]
@@ -206,12 +209,12 @@ class HostCluster(Nodes[HostNode]):
         eventually(whole, VOTES_S, "every node serves and has its links, and every voter votes")
 
     def restart(self, node: HostNode) -> None:
-        """Start a node that has ended, and return when the cluster is whole again."""
+        """Start a stopped node, and wait until the cluster is healthy."""
         node.launch().wait_until_serving()
         self.wait_until_whole()
 
     def wait_until_equal(self, within_s: float) -> None:
-        """Return when all nodes have equal tables at the same index."""
+        """Wait until all nodes have equal tables at the same index."""
         seen: list[tuple[Any, ...]] = []
 
         def equal() -> bool:
@@ -221,7 +224,7 @@ class HostCluster(Nodes[HostNode]):
         eventually(equal, within_s, "equal tables", lambda: str(seen))
 
     def end(self) -> None:
-        """End all processes, paused ones too, and those that do not want to."""
+        """Stop all processes, including paused and unresponsive ones."""
         for node in self:
             node.ask_to_end()
         for node in self:
@@ -230,7 +233,7 @@ class HostCluster(Nodes[HostNode]):
 
 
 class Watch:
-    """Notes when a log says something, to the hundredth of a second."""
+    """A watcher that records when a log line appears, to a hundredth of a second."""
 
     def __init__(self, node: HostNode, says: Callable[[str], bool]) -> None:
         """Watch what `node` logs from now on, until a line for which `says` is true."""
@@ -242,7 +245,7 @@ class Watch:
         self._thread.start()
 
     def end(self) -> float | None:
-        """When it was said, by `time.monotonic()`; None if it was not."""
+        """Return the line's `time.monotonic()`, or None if it did not appear."""
         self._ended.set()
         self._thread.join()
         return self.at

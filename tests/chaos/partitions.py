@@ -38,11 +38,11 @@ _LOAD: Final = Load(per_second=15, topics=("test.topic0", "test.topic1", "test.t
 
 @dataclass(frozen=True)
 class Cut:
-    """One kind: what it does, and to whom; `minority` are those who must stop to serve."""
+    """One kind of partition. The `minority` must stop serving."""
 
     name: str
     rows: tuple[int, ...]
-    choose: Callable[[list[HostNode]], list[HostNode]]  # from the nodes, the leader first
+    choose: Callable[[list[HostNode]], list[HostNode]]  # gets the nodes, the leader first
     make: Callable[[Nemesis, list[HostNode], list[HostNode]], float]  # (nemesis, the chosen, the others)
     has_minority: bool = True
 
@@ -60,7 +60,7 @@ def _deafen(nemesis: Nemesis, chosen: list[HostNode], others: list[HostNode]) ->
 
 
 def _bridge(nemesis: Nemesis, chosen: list[HostNode], others: list[HostNode]) -> float:
-    """The chosen ones do not see each other, and all see the rest."""
+    """Cut the chosen nodes off from each other. They still reach the rest."""
     pairs = [(one.name, two.name) for one in chosen for two in chosen if one is not two]
     return nemesis.cut(*pairs)
 
@@ -80,7 +80,7 @@ CUTS_OF_FIVE: Final = (*CUTS, Cut("leader with a follower", (6,), lambda nodes: 
 
 @dataclass
 class Found:
-    """What all cuts of one kind did."""
+    """The results of all cuts of one kind."""
 
     served_s: list[float] = field(default_factory=list)
     equal_s: list[float] = field(default_factory=list)
@@ -88,7 +88,7 @@ class Found:
 
 
 def make_one(nemesis: Nemesis, cut: Cut, found: Found, cut_s: float = CUT_S) -> None:
-    """One cut of a whole cluster, which is whole again afterwards."""
+    """Apply one cut to a healthy cluster, and wait until it has recovered."""
     cluster = nemesis.cluster
     leader = cluster.leader()
     nodes = [leader, *cluster.others(leader)]
@@ -115,7 +115,7 @@ def _equal_after(cluster: HostCluster, healed: float) -> float:
 
 
 def report_of(cut: Cut, found: Found, voters: str) -> Report:
-    """The figures of one kind, with their goals."""
+    """Return the figures of one kind, with their goals."""
     report = Report("partitions", f"{len(voters)} nodes, {cut.name}")
     report.add(*times(cut.rows, "the minority serves after the cut", found.served_s, MINORITY_S))
     report.add(*times(cut.rows, "tables are equal after healing", found.equal_s, EQUAL_S))
@@ -125,7 +125,7 @@ def report_of(cut: Cut, found: Found, voters: str) -> Report:
 
 
 def run(voters: str, cuts: tuple[Cut, ...], rounds: int, *, cut_s: float = CUT_S, seed: int = 0) -> list[Report]:
-    """All cuts on one cluster."""
+    """Apply all cuts to one cluster."""
     found = {cut.name: Found() for cut in cuts}
     with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder), voters) as cluster:
         cluster.start().wait_until_whole()
@@ -150,7 +150,6 @@ def run(voters: str, cuts: tuple[Cut, ...], rounds: int, *, cut_s: float = CUT_S
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--rounds", type=int, default=5, help="how many cuts of each kind (5)")
     parser.add_argument("--nodes", type=int, nargs="+", choices=(3, 5), default=(3, 5))

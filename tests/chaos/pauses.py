@@ -37,33 +37,33 @@ from tests.support.wampclient import (
 )
 
 PAUSES_S: Final = (0.2, 0.5, 1.0, 2.0, 4.0, 4.8, 8.0, 15.0, 30.0)
-NO_SESSION_S: Final = 5.0  # a shorter pause costs no session
+NO_SESSION_S: Final = 5.0  # a shorter pause must not end any session
 SUBSCRIBED_S: Final = 2.0
 FLOOD_S: Final = 4.0
 FLOOD_MIB: Final = 80.0  # link_queue_bytes_max is 64 MiB; a quarter more for the interpreter
 CHUNK: Final = 32 * 1024
 _BEFORE_S: Final = 0.5
-_LATE_S: Final = 3.0  # for an event to arrive
+_LATE_S: Final = 3.0  # timeout for an event
 _RETRY_S: Final = 0.2
 _LOAD: Final = Load(per_second=10)
 
 
 @dataclass
 class Found:
-    """What all pauses of one kind did."""
+    """The results of all pauses of one kind."""
 
     pauses: int = 0
-    sessions: int = 0  # of the stopped node
+    sessions: int = 0  # sessions on the paused node
     ended: int = 0
-    ended_after_short: int = 0  # of those: after a pause of less than NO_SESSION_S
-    answered: int = 0  # requests that lay in the sockets of the stopped node
+    ended_after_short: int = 0  # sessions that ended after a pause shorter than NO_SESSION_S
+    answered: int = 0  # requests that waited in the paused node's sockets
     subscribed_s: list[float] = field(default_factory=list)
-    paused_s: list[float] = field(default_factory=list)  # publishing between the others
+    paused_s: list[float] = field(default_factory=list)  # publishing stalls between the other nodes
     violations: list[str] = field(default_factory=list)
 
 
 class Scene(contextlib.ExitStack):
-    """Sessions on the node that is stopped, and on another."""
+    """Sessions on the paused node and on another node."""
 
     def __init__(self, stopped: HostNode, elsewhere: HostNode, number: int) -> None:
         super().__init__()
@@ -79,11 +79,11 @@ class Scene(contextlib.ExitStack):
 
     @property
     def sessions(self) -> tuple[Listener, ...]:
-        """Those of the stopped node."""
+        """Return the paused node's sessions."""
         return self.subscriber, self.callee, self.client
 
     def use(self, until: float) -> None:
-        """While the node is stopped, until `until`: a new subscriber, and a new owner if the old one is dead."""
+        """During the pause, add a subscriber, and try until `until` to take over the paused callee's procedure."""
         request = self.newcomer.send(SUBSCRIBE, {}, f"{self._stem}.new")
         while time.monotonic() < until:
             if self.owner == self.callee.id:
@@ -101,7 +101,7 @@ class Scene(contextlib.ExitStack):
         self._subscribed = request
 
     def judge(self) -> tuple[int, list[str]]:
-        """After the node went on: how many requests of its clients were answered, and what was wrong with them."""
+        """After the node resumes, return the number of answered requests and the violations."""
         self.newcomer.answer(self._subscribed)
         published, called = self._requests
         answered, wrong = 0, []
@@ -118,7 +118,7 @@ class Scene(contextlib.ExitStack):
         return answered, wrong + self._lost()
 
     def _lost(self) -> list[str]:
-        """What was acknowledged before the pause holds after it, as long as its session lives."""
+        """Check that a subscription acknowledged before the pause still works, if its session is still open."""
         self.newcomer.ask(PUBLISH, {"acknowledge": True}, f"{self._stem}.old", ["from elsewhere"])
         if self._arrived(self.subscriber, "from elsewhere") or self.subscriber.ended is not None:
             return []
@@ -134,7 +134,7 @@ class Scene(contextlib.ExitStack):
 
 
 def pause_one(nemesis: Nemesis, *, leader: bool, pause_s: float, found: Found) -> None:
-    """One pause of a whole cluster, which is whole again afterwards."""
+    """Pause one node of a healthy cluster, and wait until the cluster has recovered."""
     cluster = nemesis.cluster
     stopped = cluster.leader() if leader else cluster.follower()
     one, two = cluster.others(stopped)[:2]
@@ -161,7 +161,7 @@ def pause_one(nemesis: Nemesis, *, leader: bool, pause_s: float, found: Found) -
 
 
 def flood(cluster: HostCluster, pause_s: float) -> Report:
-    """Stop a follower while a client elsewhere publishes to it as much as it can, until its sockets are full."""
+    """Pause a follower while a client on another node publishes to it at full speed, until its sockets are full."""
     stopped = cluster.follower()
     one, two = cluster.others(stopped)[:2]
     report = Report("pauses", "follower with full sockets")
@@ -194,7 +194,7 @@ def flood(cluster: HostCluster, pause_s: float) -> Report:
 
 
 def _publish_one(publisher: Session) -> int:
-    """Publish one event; gives its bytes. 0 if that blocks: half of it may have gone, so nothing else can be sent."""
+    """Publish one event and return its size. Return 0 if it blocks: a partial write makes the connection unusable."""
     frame = publisher.connection.frame(publisher.connection.encode([PUBLISH, 1, {}, "test.flood", [b"x" * CHUNK]]))
     try:
         publisher.connection.socket.sendall(frame)
@@ -204,7 +204,7 @@ def _publish_one(publisher: Session) -> int:
 
 
 def report_of(role: str, found: Found) -> Report:
-    """The figures of one role, with their goals."""
+    """Return the figures of one role, with their goals."""
     rows = (4,) if role == "leader" else (5,)
     report = Report("pauses", role, violations=found.violations)
     report.add(
@@ -220,7 +220,7 @@ def report_of(role: str, found: Found) -> Report:
 
 
 def run(pauses_s: tuple[float, ...], rounds: int, *, seed: int = 0) -> list[Report]:
-    """All pauses of leader and follower on one cluster."""
+    """Run all pauses of leader and follower on one cluster."""
     found = {"leader": Found(), "follower": Found()}
     with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder)) as cluster:
         cluster.start().wait_until_whole()
@@ -245,7 +245,6 @@ def run(pauses_s: tuple[float, ...], rounds: int, *, seed: int = 0) -> list[Repo
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--rounds", type=int, default=5, help="how many pauses of each length (5)")
     parser.add_argument("--seconds", type=float, nargs="+", default=PAUSES_S, help="the lengths of the pauses")

@@ -26,20 +26,20 @@ from tests.support.wampclient import (
 )
 
 _numbers: Final = itertools.count()
-LATE_S: Final = 10.0  # longest wait for what was sent before the end
+LATE_S: Final = 10.0  # timeout for messages sent before the end
 
 
 class Place(Protocol):
-    """Where clients connect: a node, or one of its workers."""
+    """A connection target: a node, or one of its workers."""
 
     name: str
 
     def session(self, transport: str = ..., serializer: str = ...) -> Session:
-        """A new session there."""
+        """Open a session."""
 
 
 class Probe:
-    """A thread that works until it is told to stop; a failure in it is raised when the probe is left."""
+    """A thread that works until it is stopped. Leaving the `with` block raises any error from the thread."""
 
     def __init__(self) -> None:
         self._stopping: Final = threading.Event()
@@ -73,14 +73,14 @@ class Probe:
 
 
 class Acknowledgements(Probe):
-    """One subscription to a fresh topic after the other on a node; each waits for its SUBSCRIBED."""
+    """A probe that subscribes to new topics on a node, and waits for each SUBSCRIBED."""
 
     PAUSE_S: ClassVar = 0.005  # the resolution of the measurement
 
     def __init__(self, node: Place) -> None:
         self.acknowledged: Final[list[tuple[float, float]]] = []  # (asked, SUBSCRIBED)
         self.refused: Final[list[tuple[float, float, str]]] = []  # (asked, answered, URI)
-        self.ended: float | None = None  # when the session was ended from the other side
+        self.ended: float | None = None  # when the router ended the session
         self._session: Final = node.session()
         self._stem: Final = f"test.fresh{next(_numbers)}"
         super().__init__()
@@ -109,11 +109,11 @@ class Acknowledgements(Probe):
         self._session.close()
 
     def stall_s(self, since: float) -> float:
-        """The longest time that a subscription waited after `since`."""
+        """Return the longest time that a subscription waited after `since`."""
         return max((end - max(asked, since) for asked, end in self.acknowledged if end > since), default=float("inf"))
 
     def last_before_stall(self, since: float) -> float:
-        """When the longest wait after `since` was over."""
+        """Return the time at which the longest wait after `since` ended."""
         return max((end - max(asked, since), end) for asked, end in self.acknowledged if end > since)[1]
 
 
@@ -125,7 +125,7 @@ class Stream(Probe):
 
     def __init__(self, publishes: Place, hears: Place) -> None:
         self.published = 0
-        self.ended = False  # whether a session of it was ended from the other side
+        self.ended = False  # True if the router ended one of its sessions
         self.heard: Final[list[int]] = []
         self.times: Final[list[float]] = []
         self._topic: Final = f"test.stream{next(_numbers)}"
@@ -170,24 +170,24 @@ class Stream(Probe):
         self._subscriber.close()
 
     def pause_s(self, since: float) -> float:
-        """The longest time without an event after `since`."""
+        """Return the longest time without an event after `since`."""
         times = [since, *(at for at in self.times if at > since)]
         return max((after - before for before, after in itertools.pairwise(times)), default=float("inf"))
 
     @property
     def lost(self) -> int:
-        """How many events did not come."""
+        """Return the number of events that did not arrive."""
         return self.published - len(set(self.heard))
 
     @property
     def missing(self) -> list[range]:
-        """The numbers of those that did not come."""
+        """Return the ranges of event numbers that did not arrive."""
         known = [-1, *sorted(set(self.heard)), self.published]
         return [range(before + 1, after) for before, after in itertools.pairwise(known) if after > before + 1]
 
     @property
     def wrong(self) -> int:
-        """How many came twice or out of order."""
+        """Return the number of duplicate or out-of-order events."""
         return sum(after <= before for before, after in itertools.pairwise(self.heard))
 
 
@@ -209,7 +209,7 @@ class Calls(Probe):
         return [self._wait, self._go_when_told]
 
     def _go_when_told(self) -> None:
-        """Be polite: a callee that is told to go does."""
+        """Close the callee's session when the router asks it to leave."""
         while not self._stopping.is_set():
             try:
                 message = self._callee.connection.receive(0.05)
@@ -237,16 +237,16 @@ class Calls(Probe):
 
     @property
     def complete(self) -> bool:
-        """Whether every call was answered."""
+        """Return True if every call was answered."""
         return len(self.answered) == len(self.requests)
 
     def violations(self) -> list[str]:
-        """Calls that did not end exactly once."""
+        """Describe the calls that did not end exactly once."""
         ended = [len(self.answered.get(request, ())) for request in self.requests]
         return [f"P6: {times} answers to a call" for times in ended if times != 1]
 
     def answered_after_s(self, since: float) -> list[float]:
-        """How long each call waited for its answer."""
+        """Return the time that each call waited for its answer."""
         return [answers[0][0] - since for answers in self.answered.values()]
 
     def _close(self) -> None:
@@ -255,12 +255,12 @@ class Calls(Probe):
 
 
 class Returns(Probe):
-    """Calls, one after the other, of a procedure whose callee comes back to another node when its own has ended."""
+    """Consecutive calls to a procedure whose callee fails over to another node."""
 
     PAUSE_S: Final = 0.01
 
     def __init__(self, caller: Place, callee: Place, refuge: Place) -> None:
-        self.results: Final[list[tuple[float, str]]] = []  # (when, the node whose client has answered)
+        self.results: Final[list[tuple[float, str]]] = []  # (time, node of the callee that answered)
         self._refuge: Final = refuge
         self._at = callee
         self._procedure: Final = f"test.returns{next(_numbers)}"
@@ -273,7 +273,7 @@ class Returns(Probe):
         return [self._call, self._offer]
 
     def _call(self) -> None:
-        """Wait for no answer before the next call: one may be on its way to the dead."""
+        """Call without waiting for the previous answer, because a call may have gone to the dead node."""
         while not self._stopping.is_set():
             self._caller.start(CALL, {}, self._procedure)
             again = time.monotonic() + self.PAUSE_S
@@ -294,7 +294,7 @@ class Returns(Probe):
                 self._come_back()
 
     def _come_back(self) -> None:
-        """As a client library does: connect elsewhere, and register until that is granted."""
+        """Fail over like a client library: connect to another node, and retry REGISTER until it succeeds."""
         self._callee.close()
         self._at, self._callee = self._refuge, self._refuge.session()
         while not self._stopping.wait(self.PAUSE_S):
@@ -303,7 +303,7 @@ class Returns(Probe):
                 return
 
     def result_after_s(self, since: float) -> float:
-        """How long it took until a call was answered by the callee that has come back."""
+        """Return the time until the callee answered a call after its failover."""
         return min((at - since for at, name in self.results if name == self._refuge.name), default=float("inf"))
 
     def _close(self) -> None:
@@ -344,5 +344,5 @@ class Publishes(Probe):
         self._session.close()
 
     def last_before(self, end: float) -> float:
-        """When the last publication before `end` was acknowledged."""
+        """Return the time at which the last publication before `end` was acknowledged."""
         return max(at for at in self.times if at < end)

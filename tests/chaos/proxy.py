@@ -16,24 +16,24 @@ from typing import Any, Final
 from tests.chaos.namespaces import Host
 
 CHUNK: Final = 16 * 1024
-HELD_BYTES_MAX: Final = 1024 * 1024  # in one direction; then the proxy reads no further, as a full line would not
+HELD_BYTES_MAX: Final = 1024 * 1024  # per direction; then the proxy stops reading, like a saturated link
 
 
 @dataclass(frozen=True)
 class Weather:
-    """How a line behaves, in each direction."""
+    """The network conditions of a line, in each direction."""
 
     delay_s: float = 0.0
     jitter_s: float = 0.0  # added to the delay, evenly distributed; the order is kept
-    bytes_per_s: float = 0.0  # 0: no bound
-    swallows: bool = False  # all bytes, and the end of a connection: half-open
+    bytes_per_s: float = 0.0  # 0: no limit
+    swallows: bool = False  # drop all bytes and the close: a half-open connection
 
 
 FAIR: Final = Weather()
 
 
 class Line:
-    """From a listener on one host to an address; its weather may change at any time, also for open connections."""
+    """A route from a listener on one host to an address. Changes to its `Weather` also affect open connections."""
 
     def __init__(self, source: Host, target: tuple[str, int], seed: int) -> None:
         """`source` is the host of the node that dials."""
@@ -47,11 +47,11 @@ class Line:
         self._connections: Final[set[asyncio.Task[None]]] = set()
 
     async def open(self) -> None:
-        """Accept from now on."""
+        """Start accepting connections."""
         self._server = await asyncio.start_server(self._accepted, sock=self._socket)
 
     async def close(self) -> None:
-        """Accept no more, and end all connections."""
+        """Stop accepting, and close all connections."""
         self._server.close()
         for task in self._connections:
             task.cancel()
@@ -88,7 +88,7 @@ class Line:
             back.close()
 
     async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One direction, until its end; what was read waits in a queue for its time."""
+        """Forward one direction until it ends. Data waits in a queue until it is due."""
         loop = asyncio.get_running_loop()
         held: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(HELD_BYTES_MAX // CHUNK)
         sender = asyncio.create_task(self._send(held, writer))
@@ -99,7 +99,7 @@ class Line:
                 weather = self.weather
                 if weather.swallows:
                     if not data:
-                        await asyncio.Event().wait()  # nobody is told
+                        await asyncio.Event().wait()  # do not forward the close
                     continue
                 delay_s = weather.delay_s + self._chance.uniform(0.0, weather.jitter_s)
                 due = max(due, loop.time() + delay_s)
@@ -120,7 +120,7 @@ class Line:
             if self.weather.swallows:
                 continue
             if not data:
-                raise ConnectionResetError  # one direction has ended: so does the other
+                raise ConnectionResetError  # one direction has ended, so end the other
             writer.write(data)
             await writer.drain()
 
@@ -131,7 +131,7 @@ class Proxy:
     def __init__(self) -> None:
         self._loop: Final = asyncio.new_event_loop()
         self._thread: Final = threading.Thread(target=self._loop.run_forever, daemon=True)
-        self.lines: Final[dict[tuple[str, str], Line]] = {}  # (dials, is dialled) -> line
+        self.lines: Final[dict[tuple[str, str], Line]] = {}  # (dialling node, dialled node) -> line
         self._thread.start()
 
     def __enter__(self) -> Proxy:
@@ -145,13 +145,13 @@ class Proxy:
         self._loop.close()
 
     def add(self, pair: tuple[str, str], source: Host, target: tuple[str, int]) -> Line:
-        """A line from a host to an address."""
+        """Add a line from a host to an address."""
         line = self.lines[pair] = Line(source, target, seed=len(self.lines))
         self._run(line.open())
         return line
 
     def set(self, weather: Weather, *names: str) -> None:
-        """Let all lines between these nodes (none: all nodes) have this weather."""
+        """Apply these conditions to all lines between the given nodes, or to all lines if none are given."""
         for pair, line in self.lines.items():
             if not names or set(pair) <= set(names):
                 line.weather = weather

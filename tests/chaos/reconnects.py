@@ -30,8 +30,8 @@ from tests.support.wampclient import PUBLISH, SUBSCRIBE, AnsweredError, Connecti
 GOAL_S: Final = 30.0
 GOAL_SHARE: Final = 0.95
 GROWTH_MAX: Final = 1.2
-OPENING_AT_ONCE: Final = 100  # while the crowd is set up; the storm has no such bound
-LIMIT_S: Final = 60.0  # for one storm
+OPENING_AT_ONCE: Final = 100  # during setup; the reconnect storm has no such limit
+LIMIT_S: Final = 60.0  # timeout for one storm
 TRY_S: Final = 10.0
 JITTER_S: Final = 1.0
 PAUSES_S: Final = (0.1, 0.2, 0.4, 0.8, 1.6, 2.0)
@@ -42,11 +42,11 @@ _FAILURES: Final = (OSError, ConnectionEndedError, TimeoutError, AnsweredError)
 
 @dataclass
 class Found:
-    """What all storms did."""
+    """The results of all reconnect storms."""
 
     back_s: list[float] = field(default_factory=list)
-    missing: int = 0  # clients that were not back in time
-    wrong_events: int = 0  # that did not come, or came twice
+    missing: int = 0  # clients that did not recover in time
+    wrong_events: int = 0  # lost or duplicate events
     terms: int = 0
     resident: list[float] = field(default_factory=list)  # MiB of the survivors, before and after each storm
     peak: float = 0.0
@@ -55,7 +55,7 @@ class Found:
 
 
 class Client:
-    """One client: a session, its topic, and the events that came."""
+    """A client's session, topic and received events."""
 
     def __init__(self, number: int, chance: random.Random) -> None:
         self.topic: Final = f"test.mass{number}"
@@ -74,7 +74,7 @@ class Client:
         self.session = session
 
     async def come_back(self, nodes: list[HostNode]) -> float:
-        """As `come` on one of the nodes, after the session has ended; gives the time at which it is back."""
+        """After the session has ended, join one of the nodes and subscribe. Return the time of recovery."""
         assert self.session
         await self.session.ended
         await asyncio.sleep(self._chance.uniform(0, JITTER_S))
@@ -89,7 +89,7 @@ class Client:
 
 
 async def storm(cluster: HostCluster, clients: list[Client], found: Found) -> None:
-    """All come to a follower, which is killed; they come back to the others; they leave."""
+    """Connect all clients to a follower and kill it. The clients fail over, then leave."""
     victim = await asyncio.to_thread(cluster.follower)
     survivors = cluster.others(victim)
     await _come(clients, victim)
@@ -125,7 +125,7 @@ async def _come(clients: list[Client], node: HostNode) -> None:
 
 
 async def _check_events(clients: list[Client], survivors: list[HostNode]) -> int:
-    """Publish one event to each topic; gives how many clients got none, or more than one."""
+    """Publish one event to each topic. Return the number of clients that got none, or more than one."""
     publisher = await join(survivors[0], TRY_S)
     for client in clients:
         client.events = 0
@@ -143,7 +143,7 @@ def _mib(node: HostNode) -> float:
 
 
 def run(count: int) -> list[Report]:
-    """All storms on one cluster."""
+    """Run all storms on one cluster."""
     allow_descriptors(2 * count + 1000)
     found = Found()
     chance = random.Random(0)
@@ -192,7 +192,6 @@ def _report(found: Found, count: int) -> Report:
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--clients", type=int, default=5000)
     arguments = parser.parse_args()

@@ -35,7 +35,7 @@ _topics: Final = itertools.count()
 
 
 def lose_all(cluster: HostCluster) -> tuple[float, list[str]]:
-    """Kill all nodes and restart them; gives the seconds from the kill to SUBSCRIBED, and what should not be there."""
+    """Kill and restart all nodes. Return the seconds from the kill to SUBSCRIBED, and any stale state."""
     with contextlib.ExitStack() as stack:
         sessions = [stack.enter_context(node.session()) for node in cluster]
         for session in sessions:
@@ -69,7 +69,7 @@ def _first_session(nodes: list[HostNode]) -> Session:
 
 
 def run_all(count: int) -> Report:
-    """All nodes are lost so many times."""
+    """Kill and restart all nodes `count` times."""
     took: list[float] = []
     report = Report("restarts", "all nodes at once")
     with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder)) as cluster:
@@ -87,7 +87,7 @@ def run_all(count: int) -> Report:
 
 
 def reached(cluster: HostCluster, node: HostNode, since: float) -> float:
-    """Seconds until clients of `node` hear what is published elsewhere, and are heard."""
+    """Return the seconds until events flow in both directions between `node` and another node."""
     other = cluster.others(node)[0]
     topic = f"test.reached{next(_topics)}"
     while True:
@@ -106,7 +106,7 @@ def reached(cluster: HostCluster, node: HostNode, since: float) -> float:
 
 
 def run_members(rounds: int) -> list[Report]:
-    """Members come, go and move under load."""
+    """Add, remove and move members under load."""
     took: dict[str, list[float]] = {}
     with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder), named=True) as cluster:
         cluster.start().wait_until_whole()
@@ -148,7 +148,6 @@ def _change_members(cluster: HostCluster, nemesis: Nemesis) -> list[tuple[str, f
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--times", type=int, default=100, help="how often all nodes are killed (100)")
     parser.add_argument("--rounds", type=int, default=5, help="how often members come, go and move (5)")

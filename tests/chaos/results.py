@@ -21,10 +21,10 @@ _ROOT: Final = Path(__file__).parents[2]
 
 @dataclass(frozen=True)
 class Figure:
-    """One thing that was measured or counted.
+    """A measured or counted value.
 
-    `rows` are those of the fault matrix that it speaks of; `goal` is a bound on `value` (None: there is none), an upper
-    one unless `least`.
+    `rows` are the fault matrix rows that it covers. `goal` is an upper limit for `value`, or a lower limit if `least`
+    is set. None means no goal.
     """
 
     rows: tuple[int, ...]
@@ -36,19 +36,19 @@ class Figure:
 
     @property
     def kept(self) -> bool:
-        """Whether the goal was reached."""
+        """Return True if the goal was met."""
         if self.goal is None:
             return True
         return self.value >= self.goal if self.least else self.value <= self.goal
 
     @property
     def reached(self) -> str:
-        """The value with its unit."""
+        """Format the value with its unit."""
         return self._told(self.value)
 
     @property
     def bound(self) -> str:
-        """The goal in words, and whether it was missed; empty without one."""
+        """Describe the goal, and say if it was missed. Without a goal, return an empty string."""
         if self.goal is None:
             return ""
         return f"{'at least' if self.least else 'at most'} {self._told(self.goal)}{'' if self.kept else ': MISSED'}"
@@ -61,14 +61,14 @@ class Figure:
 
 
 def number(value: float) -> str:
-    """Three significant places, and never fewer than the whole part has."""
+    """Format with three significant digits, but keep all digits of the integer part."""
     return f"{value:.0f}" if abs(value) >= 100 or value == int(value) else f"{value:.3g}"
 
 
 def times(
     rows: tuple[int, ...], name: str, seconds: Sequence[float], goal: float, median: float | None = None
 ) -> list[Figure]:
-    """Median and worst of durations, each with its goal."""
+    """Return figures for the median and the worst duration, each with its goal."""
     if not seconds:
         return []
     return [
@@ -79,27 +79,26 @@ def times(
 
 @dataclass
 class Report:
-    """What one run of a command has found."""
+    """The results of one run of a command."""
 
     command: str
     case: str = ""
     figures: list[Figure] = field(default_factory=list)
-    violations: list[str] = field(default_factory=list)  # of promises; there must be none
+    violations: list[str] = field(default_factory=list)  # violated guarantees; there must be none
 
     def add(self, *figures: Figure) -> None:
-        """Add figures."""
         self.figures.extend(figures)
 
     @property
     def verdict(self) -> str:
-        """In one line."""
+        """Summarize the run in one line."""
         missed = [figure.name for figure in self.figures if not figure.kept]
         if self.violations:
             return f"BROKEN: {len(self.violations)} violations of promises"
         return "kept: every promise and every goal" if not missed else f"every promise kept; {len(missed)} goals missed"
 
     def print(self) -> None:
-        """Tell all."""
+        """Print the report."""
         for violation in self.violations[:20]:
             print(f"  VIOLATION {violation}")
         for figure in self.figures:
@@ -107,7 +106,7 @@ class Report:
         print(f"{self.command} {self.case}: {self.verdict}".replace(" :", ":"), flush=True)
 
     def record(self, file: Path = FILE) -> None:
-        """Append this run to the results, with what it ran on."""
+        """Append this run to the results, with its code version and machine."""
         line = {
             "command": self.command,
             "case": self.case,
@@ -122,7 +121,7 @@ class Report:
 
 
 def circumstances() -> dict[str, Any]:
-    """The code and the machine that a run is of."""
+    """Describe the code version and the machine."""
     return {
         "arguments": sys.argv[1:],
         "commit": _git("rev-parse", "--short", "HEAD") + ("+" if _git("status", "--porcelain", "wampha") else ""),
@@ -138,14 +137,14 @@ def _git(*arguments: str) -> str:
 
 
 def options(description: str | None) -> argparse.ArgumentParser:
-    """What all commands have in common."""
+    """Return a parser with the options that all commands share."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--record", action="store_true", help=f"append the figures to {FILE.relative_to(_ROOT)}")
     return parser
 
 
 def finish(reports: Sequence[Report], record: bool) -> None:
-    """Tell all reports again, keep them if asked to, and end with 1 if a promise was broken."""
+    """Print all reports again, record them if requested, and exit with 1 if a guarantee was violated."""
     print()
     for report in reports:
         report.print()

@@ -26,18 +26,18 @@ from tests.support.rawclients import RawSocketClient, WebSocketClient
 from tests.support.wampclient import HELLO, REGISTER, ROLES, AnsweredError, Session
 
 SILENT_S: Final = 30.0  # ping_interval_s and ping_timeout_s of the default configuration
-ASKED_S: Final = 2.0  # until a REGISTER has an answer that finds its name taken
+ASKED_S: Final = 2.0  # goal for the answer to a REGISTER whose procedure is taken
 SILENT_CLIENTS: Final = 20
 LOOK_S: Final = 0.1
 ATTEMPTS: Final = 20
 GROWTH_MAX_MIB: Final = 1.0
 WAIT_S: Final = 10.0  # a client has 5 s to answer our close
-MESSAGE_MAX: Final = 1 << 20  # of the node that gets oversized messages
+MESSAGE_MAX: Final = 1 << 20  # size limit of the node that gets oversized messages
 SHORT_PINGS: Final[Mapping[str, float]] = {"ping_interval_s": 1.0, "ping_timeout_s": 2.0}
 
 
 def run_silent(limits: Mapping[str, Any], goal_s: float) -> Report:
-    """Clients become half-open: others want what some of them had, and nobody asks for the rest."""
+    """Make clients half-open. Another client claims some of their procedures; the rest stay unclaimed."""
     report = Report("rude", "half-open clients")
     with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder), limits=limits) as cluster:
         cluster.start().wait_until_whole()
@@ -123,7 +123,7 @@ OVERSIZED: Final[Mapping[str, Callable[[HostNode], socket.socket]]] = {
 
 
 def run_oversized(attempts: int) -> Report:
-    """Oversized frames on all ports of one node of a cluster."""
+    """Send oversized frames to all ports of one node of a cluster."""
     report = Report("rude", "oversized frames")
     limits = {"message_bytes_max": MESSAGE_MAX}
     with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder), limits=limits) as cluster:
@@ -131,7 +131,7 @@ def run_oversized(attempts: int) -> Report:
         node = cluster["a"]
         for what, send in OVERSIZED.items():
             with cluster.clients.inside():
-                _closed(send(node))  # the first one makes the interpreter load what it needs
+                _closed(send(node))  # warm-up: the first one triggers imports
                 before = node.resident_bytes()
                 senders = [send(node) for _ in range(attempts)]
             time.sleep(LOOK_S)
@@ -146,7 +146,7 @@ def run_oversized(attempts: int) -> Report:
 
 
 def _closed(connection: socket.socket) -> bool:
-    """Whether the node ends the connection soon."""
+    """Return True if the node closes the connection soon."""
     connection.settimeout(WAIT_S)
     with connection, contextlib.suppress(ConnectionResetError):
         try:
@@ -158,7 +158,6 @@ def _closed(connection: socket.socket) -> bool:
 
 
 def main() -> None:
-    """Measure and tell."""
     arguments = options(__doc__).parse_args()
     end_on_signals()
     finish([run_silent({}, SILENT_S + WAIT_S), run_oversized(ATTEMPTS)], arguments.record)

@@ -14,13 +14,13 @@ from tests.chaos.results import Figure, Report, times
 from tests.support.nodes import POLL_S
 
 BEFORE_S: Final = 0.5  # load before the fault
-RESULT_MAX_S: Final = 30.0  # what has not come by then never does
-RESULT_GOAL_S: Final = 4.0  # worst: the old registration stands until another leader is old enough to end it (rule 26)
+RESULT_MAX_S: Final = 30.0  # a result that takes longer counts as lost
+RESULT_GOAL_S: Final = 4.0  # worst case: the old registration stays until a new leader may end it (protocol rule 26)
 
 
 @dataclass
 class Found:
-    """What all faults of one kind did."""
+    """The results of all faults of one kind."""
 
     subscribed_s: list[float] = field(default_factory=list)
     after_links_s: list[float] = field(default_factory=list)
@@ -37,10 +37,10 @@ class Found:
     def watch(
         self, one: Place, two: Place, victim: Place, *, break_it: Callable[[], float], mend_it: Callable[[float], None]
     ) -> tuple[float, list[Acknowledgements]]:
-        """Load on `one` and `two`, and calls to clients of `victim`, while that one is gone.
+        """Run load on `one` and `two`, and call clients of `victim`, while `victim` fails and recovers.
 
-        `break_it` gives the time at which it was taken away; `mend_it` gets that, and returns when all is whole. Gives
-        the time, and the subscriptions on both.
+        `break_it` returns the time of the fault. `mend_it` gets that time, and returns when the cluster is healthy.
+        Return the time of the fault, and the subscription probes of both survivors.
         """
         with contextlib.ExitStack() as stack:
             waiting = [stack.enter_context(Acknowledgements(node)) for node in (one, two)]
@@ -65,7 +65,7 @@ class Found:
         return began, waiting
 
     def tell(self, report: Report, rows: tuple[int, ...]) -> None:
-        """Add what the survivors' clients have seen of events and calls."""
+        """Add the survivors' figures for events and calls to the report."""
         report.add(
             Figure(rows, "longest pause of publishing between survivors", max(self.paused_s), "s", 0.2),
             Figure(rows, "events between survivors", self.events),

@@ -36,7 +36,7 @@ def coarse_timing(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def check(reports: list[Report]) -> None:
-    """No promise was broken, and something was looked at."""
+    """Assert that no guarantee was violated, and that every report has figures."""
     assert [violation for report in reports for violation in report.violations] == []
     assert all(report.figures for report in reports)
 

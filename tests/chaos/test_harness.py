@@ -28,7 +28,7 @@ def network() -> Iterator[Network]:
 
 
 def reaches(network: Network, source: str, target: str) -> bool:
-    """Whether a datagram gets from one host to another."""
+    """Return True if a datagram gets from one host to another."""
     with network[target].inside():
         receiver = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     with network[source].inside():

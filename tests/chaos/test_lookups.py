@@ -37,7 +37,7 @@ asking.join()
 
 @pytest.fixture
 def host() -> Iterator[Host]:
-    """One whose name service never answers."""
+    """Yield a host whose DNS server never answers."""
     with Network("a") as network:
         host = network["a"]
         host.use_name_service(host.address)
@@ -57,5 +57,5 @@ def test_dns_lookups_time_out_before_they_reach_the_limit(host: Host) -> None:
         capture_output=True,
         text=True,
     )
-    # A dialer asks anew at most every LOOKUP_TIMEOUT_S.
+    # A dialer starts at most one lookup every LOOKUP_TIMEOUT_S.
     assert float(ran.stdout) < LOOKUP_TIMEOUT_S * LOOKUPS_MAX

@@ -15,13 +15,13 @@ from tests.chaos.namespaces import Host
 from tests.chaos.nodes import CLIENT_PORT, HostCluster, HostNode
 from tests.support.wampclient import TRANSPORTS, AnsweredError, Session
 
-PROMPT_S = 6.0  # two seconds are promised, where the machine has time; silence alone would take thirty
+PROMPT_S = 6.0  # the guarantee is 2 s on an idle machine; the silence timeout alone would take 30 s
 _NUMBERS = itertools.count(1)
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HostCluster]:
-    """Three nodes with the default deadlines."""
+    """Start three nodes with the default timeouts."""
     folder: Path = tmp_path_factory.mktemp("losses")
     with HostCluster(folder) as cluster:
         cluster.start().wait_until_whole()
@@ -29,14 +29,14 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HostCluster]:
 
 
 def session_from(host: Host, node: HostNode, transport: str) -> Session:
-    """A session over the network."""
+    """Open a session from another host."""
     with host.inside():
         connected = socket.create_connection((node.host.address, CLIENT_PORT), timeout=10.0)
     return Session(CLIENT_PORT, transport, connected=connected)
 
 
 def taken_over(node: HostNode, procedure: str) -> float:
-    """Seconds until another session of that node has the procedure; it asks once."""
+    """Register the procedure once from another session of the node, and return the seconds that it took."""
     with node.session() as successor:
         began = time.monotonic()
         successor.register(procedure)

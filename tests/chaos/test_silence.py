@@ -21,7 +21,7 @@ from tests.support.wampclient import (
 )
 
 LIMITS: Final = {"ping_interval_s": 0.5, "ping_timeout_s": 1.0, "goodbye_timeout_s": 1.0}
-HEARD_S: Final = 30.0  # the system waits twice as long each time before it tries again
+HEARD_S: Final = 30.0  # TCP retransmits with exponential backoff
 
 
 @pytest.mark.parametrize("kind", [WebSocketConnection, RawSocketConnection])

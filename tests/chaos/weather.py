@@ -36,12 +36,12 @@ GOODPUT_MIN: Final = {0.01: 90.0, 0.05: 30.0, 0.20: 0.0}  # % of the undisturbed
 ROUND_TRIPS_S: Final = (0.05, 0.2)
 TRICKLE: Final = Weather(bytes_per_s=1000.0)
 _LOAD: Final = Load(per_second=10)
-_CALM_S: Final = 8.0  # after the weather: for what it broke to be well again
+_CALM_S: Final = 8.0  # recovery time after each kind of fault
 
 
 @dataclass
 class Seen:
-    """What the nodes counted meanwhile."""
+    """The changes in the nodes' counters."""
 
     fences: int
     suspensions: int
@@ -51,7 +51,7 @@ class Seen:
 
 @contextlib.contextmanager
 def counted(cluster: HostCluster) -> Iterator[Seen]:
-    """Fills in what was counted meanwhile."""
+    """Record the changes in the counters during the block."""
     seen = Seen(0, 0, 0, 0)
     before = [node.status() for node in cluster]
     yield seen
@@ -65,7 +65,7 @@ def counted(cluster: HostCluster) -> Iterator[Seen]:
 
 
 class Sky:
-    """A cluster whose weather changes, and what is seen of it."""
+    """A cluster under changing network conditions, and its results."""
 
     def __init__(self, cluster: HostCluster, proxy: Proxy) -> None:
         self.cluster: Final = cluster
@@ -76,9 +76,9 @@ class Sky:
     def watch(
         self, rows: tuple[int, ...], case: str, change: Callable[[], None], seconds: float, *, resumes: bool = True
     ) -> Report:
-        """Let the weather last; `change` makes it, and what it does to the network is undone.
+        """Observe the cluster for `seconds` under the conditions that `change` creates, then heal the network.
 
-        With `resumes`, no cut is so long that a link could not resume after it, and so nothing may be lost.
+        With `resumes`, every cut is short enough for the link to resume, so no message may be lost.
         """
         report = Report("weather", case)
         a, b, _ = self.cluster
@@ -111,14 +111,14 @@ class Sky:
         return report
 
     def clear_up(self) -> None:
-        """Fair weather."""
+        """Restore normal network conditions."""
         self.proxy.set(FAIR)
         self.nemesis.heal()
 
     # ---- kinds
 
     def flapping(self, seconds: float) -> Report:
-        """A pair that sees each other only now and then."""
+        """Cut and heal the link between two nodes repeatedly."""
         chance = random.Random(0)
 
         def flap() -> None:
@@ -132,14 +132,14 @@ class Sky:
         return self.watch((9,), "flapping", flap, seconds)
 
     def loss(self, share: float, seconds: float) -> Report:
-        """Packets are lost at random, on all links."""
+        """Drop packets at random, on all links."""
         report = self.watch((10,), f"{share:.0%} loss", lambda: self.nemesis.lose(share, *self.pairs) and None, seconds)
         first = report.figures[0]
         report.figures[0] = Figure(first.rows, first.name, first.value, first.unit, GOODPUT_MIN[share], least=True)
         return report
 
     def delay(self, round_trip_s: float, seconds: float) -> Report:
-        """All links are long, and shake."""
+        """Add delay and jitter to all links."""
         one_way = Weather(delay_s=round_trip_s / 2, jitter_s=round_trip_s / 4)
         report = self.watch((11,), f"{1000 * round_trip_s:.0f} ms round trip", lambda: self.proxy.set(one_way), seconds)
         report.figures = [
@@ -149,7 +149,7 @@ class Sky:
         return report
 
     def trickle(self, seconds: float) -> Report:
-        """Between two nodes the line is next to nothing."""
+        """Limit the link between two nodes to a very low rate."""
 
         def trickle() -> None:
             self.nemesis.history.add(
@@ -160,7 +160,7 @@ class Sky:
         return self.watch((11,), "1 kB/s between two nodes", trickle, seconds, resumes=False)
 
     def half_open(self) -> Report:
-        """Between two nodes the connections are open and carry nothing."""
+        """Keep the connections between two nodes open, but discard their data."""
         report = Report("weather", "half-open link")
         with self._noticed(report, "a link is half-open"):
             began = time.monotonic()
@@ -172,7 +172,7 @@ class Sky:
         return report
 
     def vanishing(self) -> Report:
-        """Between two nodes every packet is dropped, FIN and RST too, until both must have noticed."""
+        """Drop every packet between two nodes, including FIN and RST, until both must have noticed."""
 
         noticed = Report("weather", "packets vanish")
 
@@ -188,7 +188,7 @@ class Sky:
 
     @contextlib.contextmanager
     def _noticed(self, report: Report, what: str) -> Iterator[None]:
-        """Report after how long each of two nodes notices what is done to the link between them."""
+        """Report how long each of two nodes takes to notice the fault on their link."""
         a, b, _ = self.cluster
         watches = [
             Watch(node, lambda line, peer=peer: f"link to {peer.name} is down" in line)
@@ -204,7 +204,7 @@ class Sky:
 
 
 def run(seconds: float, kinds: tuple[str, ...] = ()) -> list[Report]:
-    """All kinds of weather (or those named) on one cluster, `seconds` each."""
+    """Run the named kinds of network faults, or all, on one cluster for `seconds` each."""
     with (
         tempfile.TemporaryDirectory() as folder,
         Proxy() as proxy,
@@ -230,7 +230,6 @@ def run(seconds: float, kinds: tuple[str, ...] = ()) -> list[Report]:
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--seconds", type=float, default=30.0, help="how long each kind of weather lasts (30)")
     arguments = parser.parse_args()

@@ -26,8 +26,8 @@ from tests.support.ports import free_ports, holder
 from tests.support.wampclient import ConnectionEndedError, Session
 
 WORKERS: Final = 3
-AFTER_S: Final = 7.0  # load after each kill: so every worker has run well before its turn comes again
-KINDS: Final = ("leader", "follower")  # of the workers' log
+AFTER_S: Final = 7.0  # load after each kill, so that every worker has a healthy run before its next kill
+KINDS: Final = ("leader", "follower")  # roles in the workers' replicated log
 ROWS: Final = (44,)
 SUBSCRIBED_GOAL_S: Final = (0.8, 2.0)  # median and worst, as after the death of a node
 
@@ -42,13 +42,13 @@ class Worker:
 
     @property
     def pid(self) -> int:
-        """Of the process that is this worker now; one that was kept ready becomes it when the former has ended."""
+        """Return the worker's current pid. A spare process takes over when a worker exits."""
         return int(re.findall(rf"worker {self._number} was started, pid (\d+)", self._node.log())[-1])
 
     def session(self, transport: str = "websocket", serializer: str = "json") -> Session:
-        """A new session at this worker. The system gives each connection to any: the others are closed again."""
+        """Open a session on this worker. The kernel picks any worker, so close the wrong connections and retry."""
         while True:
-            with suppress(ConnectionEndedError, OSError):  # a worker that is just being killed has got it
+            with suppress(ConnectionEndedError, OSError):  # the connection reached a worker that is being killed
                 session = self._node.session(transport, serializer)
                 if holder(session.connection.socket, (self.pid,)):
                     return session
@@ -56,7 +56,7 @@ class Worker:
 
 
 def kill_one(node: NodeProcess, number: int, found: dict[str, Found]) -> None:
-    """Kill this worker; the node is whole again afterwards."""
+    """Kill this worker, and wait until the node has recovered."""
     workers = {each: Worker(node, each) for each in range(1, WORKERS + 1)}
     victim = workers.pop(number)
     leads = re.findall(r"(\S+) leads the cluster in term", node.log())[-1] == victim.name
@@ -77,7 +77,7 @@ def kill_one(node: NodeProcess, number: int, found: dict[str, Found]) -> None:
 
 
 def run(kills: int) -> list[Report]:
-    """So many kills of workers of one node."""
+    """Kill workers of one node `kills` times."""
     (port,) = free_ports(1)
     settings = {**client_settings(port), "node": {"name": "a", "workers": WORKERS}}
     found = {kind: Found() for kind in KINDS}
@@ -92,7 +92,7 @@ def run(kills: int) -> list[Report]:
 
 
 def report_of(kind: str, found: Found) -> Report:
-    """The figures of one kind."""
+    """Return the figures of one kind."""
     report = Report("workers", kind, violations=found.violations)
     median, worst = SUBSCRIBED_GOAL_S
     report.add(
@@ -104,7 +104,6 @@ def report_of(kind: str, found: Found) -> Report:
 
 
 def main() -> None:
-    """Measure and tell."""
     parser = options(__doc__)
     parser.add_argument("--kills", type=int, default=100, help="how many (100)")
     arguments = parser.parse_args()

@@ -2,8 +2,8 @@
 
     python -m tests.clients --record
 
-Each scenario has fresh nodes and fresh clients, all at once. It takes about ten minutes, and root: clients and nodes
-live in network namespaces.
+Each scenario starts fresh nodes and runs fresh clients in parallel. The command takes about ten minutes. It needs root,
+because clients and nodes run in network namespaces.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tests.clients.ways import FEW, LIBRARIES, WAYS
 
 
 def main() -> None:
-    """Run what was asked for, tell all, and end with 1 if a client did not come back."""
+    """Run the selected scenarios and print the results. Exit with 1 if a client did not recover."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     names = [scenario.name for scenario in SCENARIOS]
     libraries = [library.name for library in LIBRARIES]
@@ -50,7 +50,7 @@ def main() -> None:
         for some in scenario.portions(ways):
             with tempfile.TemporaryDirectory() as folder:
                 found = play([scenario], Path(folder), some, arguments.patience)[scenario.name]
-            outcomes = {**found, **outcomes}  # what the service lived through: with the first ones
+            outcomes = {**found, **outcomes}  # keep the service's own outcome from the first batch
         for name, outcome in outcomes.items():
             print(f"{name:40} {outcome}" + "".join(f"\n    {line}" for line in outcome.said))
         lost += sum(outcome.seconds is None for outcome in outcomes.values())

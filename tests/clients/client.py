@@ -1,4 +1,4 @@
-"""A program that uses a library, as a process on the clients' host, and what it has said."""
+"""A client program that runs on the clients' host, and its output."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ URLS: Final = {
 
 @dataclass
 class Said:
-    """The numbers of a kind of line, and when each came."""
+    """The numbers in one kind of output line, with their arrival times."""
 
     numbers: list[int] = field(default_factory=list)
     times: list[float] = field(default_factory=list)
@@ -41,19 +41,19 @@ class Said:
 
     @property
     def last(self) -> int:
-        """The latest number; -1 before the first."""
+        """Return the latest number, or -1 before the first."""
         return self.numbers[-1] if self.numbers else -1
 
 
 class Client:
-    """One program; it ends with its standard input."""
+    """A client program. It exits when its standard input closes."""
 
     def __init__(self, way: Way, deployment: Deployment, *, ticket: bool = False) -> None:
-        """Start it, and return at once. With a `ticket` it proves who it is to the authenticator."""
+        """Start the program without waiting. With `ticket`, it logs in through the authenticator."""
         self.way: Final = way
-        self.joined = 0  # how often
-        self.answered: Final = Said()  # events for which its call had a result
-        self.read: Final = Said()  # events that it took its time for
+        self.joined = 0  # number of joins
+        self.answered: Final = Said()  # events whose follow-up call got a result
+        self.read: Final = Said()  # events that it processed slowly
         self.lines: Final[deque[str]] = deque(maxlen=100)
         command = [*way.library.command, way.transport, way.serializer, URLS[way.transport], way.name]
         with deployment.clients.inside():
@@ -71,34 +71,34 @@ class Client:
         self._reader.start()
 
     def again(self) -> None:
-        """Have it say GOODBYE and join anew."""
+        """Tell the program to send GOODBYE and rejoin."""
         assert self._process.stdin is not None
-        with contextlib.suppress(BrokenPipeError):  # it has ended by itself
+        with contextlib.suppress(BrokenPipeError):  # the program has already exited
             self._process.stdin.write("again\n")
             self._process.stdin.flush()
 
     def running(self) -> bool:
-        """Whether the program lives."""
+        """Return True if the program is running."""
         return self._process.poll() is None
 
     def outcome(self, seconds: float | None, remark: str = "") -> Outcome:
-        """What it lived through, with its last words if it did not come back."""
+        """Return the client's outcome, with its last output if it did not recover."""
         return Outcome(seconds, remark, tuple(self.lines)[-LINES_TOLD:] if seconds is None else ())
 
     def wait_until_joined(self) -> None:
-        """Return when it has joined, subscribed and registered; fails with what it said."""
+        """Wait until the client has joined, subscribed and registered. A failure shows its output."""
         eventually(
             lambda: self.joined or not self.running(), START_S, f"{self.way.name} joins", lambda: "\n".join(self.lines)
         )
         assert self.joined, f"{self.way.name} ended:\n" + "\n".join(self.lines)
 
     def ask_to_end(self) -> None:
-        """Close its standard input."""
+        """Close the program's standard input."""
         assert self._process.stdin is not None
         self._process.stdin.close()
 
     def end(self) -> None:
-        """Return when it has ended, which it need not do by itself."""
+        """Wait until the program has exited, and kill it if necessary."""
         try:
             self._process.wait(END_S)
         except subprocess.TimeoutExpired:

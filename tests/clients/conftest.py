@@ -1,4 +1,4 @@
-"""These tests need network namespaces: CI must run them, and where they cannot run it is said why."""
+"""These tests need network namespaces. CI must run them; elsewhere they skip with a reason."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.chaos.namespaces import why_impossible
 
 @pytest.fixture(scope="session", autouse=True)
 def namespaces_are_permitted() -> None:
-    """Skip with the reason where a test with real hosts cannot run; in CI that is a failure."""
+    """Skip with a reason if network namespaces are unavailable. In CI, fail instead."""
     if (why := why_impossible()) is not None:
         if os.environ.get("CI"):
             pytest.fail(f"CI must run the tests of client libraries, but {why}")

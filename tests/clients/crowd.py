@@ -1,4 +1,4 @@
-"""Many clients of one deployment at once, and how long each of them is without events and calls."""
+"""Run many clients against one deployment, and measure how long each is without events and calls."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from tests.clients.outcome import Outcome
 from tests.clients.services import Authenticator, Ticker
 from tests.clients.ways import Way
 
-ROUTER: Final = "router"  # the name of what the service itself lived through
+ROUTER: Final = "router"  # key for the service's own outcome
 LOOK_S: Final = 0.05
-FIRST_S: Final = 20.0  # until all have answered once; then they work
+FIRST_S: Final = 20.0  # timeout for every client's first answer
 
 
 class Crowd:
-    """Clients that hear a number ten times a second, and call for each. Use as a context manager."""
+    """Clients that receive ten numbers a second, and make a call for each. Use as a context manager."""
 
     def __init__(self, deployment: Deployment, ways: Iterable[Way], *, tickets: bool = False) -> None:
-        """With `tickets` an authenticator decides who is let in."""
+        """With `tickets`, an authenticator checks the logins."""
         self.deployment: Final = deployment
         self.nodes: Final = list(deployment.nodes)
         self.ticker: Final = Ticker(self.nodes)
@@ -53,24 +53,21 @@ class Crowd:
             self.authenticator.end()
 
     def wait_for_answers(self, patience_s: float) -> int:
-        """Return when every client has answered what is published from now on, or when the time is over.
-
-        Gives the number that they had to answer.
-        """
-        number = len(self.ticker.published) + 1  # one may be on its way
+        """Wait until every client has answered a newly published number, or until the timeout. Return that number."""
+        number = len(self.ticker.published) + 1  # one may be in flight
         self.wait_until(lambda: all(client.answered.last >= number for client in self.clients), patience_s)
         return number
 
     def wait_until(self, holds: Callable[[], bool], patience_s: float) -> None:
-        """Return when it is so, or when the time is over."""
+        """Wait until `holds` returns True, or until the timeout."""
         deadline = time.monotonic() + patience_s
         while time.monotonic() < deadline and not holds():
             time.sleep(LOOK_S)
 
     def live_through(self, fault: Callable[[], object], patience_s: float) -> dict[str, Outcome]:
-        """Let something happen, and tell by the names of ways the longest time for which each client could not work.
+        """Inject the fault, and return each client's longest outage by the name of its `Way`.
 
-        Who does not answer within `patience_s` after it is over never comes back.
+        A client that does not answer within `patience_s` after the fault counts as not recovered.
         """
         began = time.monotonic()
         fault()
@@ -83,6 +80,6 @@ class Crowd:
 
 
 def longest_gap(times: list[float], since: float) -> float:
-    """The longest time between two neighbours of which the later one came after `since`."""
+    """Return the longest gap between consecutive times that ends after `since`."""
     pairs = itertools.pairwise(list(times))
     return max((after - before for before, after in pairs if after > since), default=0.0)

@@ -1,4 +1,4 @@
-"""Where the clients live: a host of their own, from which all nodes have one address, as behind a balancer."""
+"""A cluster and a client host, from which all nodes share one address, as behind a load balancer."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Final
 from tests.chaos.namespaces import run
 from tests.chaos.nodes import CLIENT_PORT, HostCluster, HostNode
 
-ADDRESS: Final = "10.203.0.200"  # of the service, known on the clients' host only
+ADDRESS: Final = "10.203.0.200"  # the service address; exists only on the clients' host
 AUTHENTICATOR: Final = "com.example.authenticate"
 
 
 class Deployment:
-    """One node, or a cluster of three, with the default configuration. Use as a context manager: it ends them."""
+    """One node or three, with the default configuration. Use as a context manager, which stops them."""
 
     def __init__(self, folder: Path, *, cluster: bool = False) -> None:
         self.nodes: Final = HostCluster(folder, "abc" if cluster else "a")
@@ -42,7 +42,7 @@ class Deployment:
         self.nodes.__exit__(*error)
 
     def lead_to(self, nodes: Iterable[HostNode]) -> None:
-        """From now on new connections to the service go to one of these nodes, by chance."""
+        """Route each new connection to one of these nodes, at random."""
         places = ", ".join(f"{number} : {node.host.address}" for number, node in enumerate(nodes))
         count = places.count(":")
         rules = (

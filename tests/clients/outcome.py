@@ -1,4 +1,4 @@
-"""What a client lived through."""
+"""The result of one client in one scenario."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Outcome:
-    """How long a client was without events and calls; None if they never came back."""
+    """A client's time without events and calls; None if it never recovered."""
 
     seconds: float | None
     remark: str = ""
-    said: tuple[str, ...] = ()  # the last lines of a program that did not come back
+    said: tuple[str, ...] = ()  # the last output of a program that did not recover
 
     def __str__(self) -> str:
         told = "never" if self.seconds is None else f"{self.seconds:.1f} s"

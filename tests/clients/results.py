@@ -1,4 +1,4 @@
-"""What the last runs found, kept in a file: each cell of the table, and the run that it is from."""
+"""The recorded results: each cell of the table, and the run that produced it."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ class Results:
         self._run: Final = str(1 + max(map(int, self.runs), default=0))
 
     def outcome(self, scenario: str, way: str) -> Outcome | None:
-        """What this client lived through; None if it was not tried."""
+        """Return this client's outcome, or None if it was not tested."""
         found = self._cells.get(scenario, {}).get(way)
         return None if found is None else Outcome(*found[1:])
 
     def record(self, scenario: str, outcomes: Mapping[str, Outcome], versions: Mapping[str, str]) -> None:
-        """Keep these of the present run in the place of what was known; runs of which nothing is left are forgotten."""
+        """Replace the stored outcomes with those of this run. Remove runs that no cell refers to."""
         self.versions.update(versions)
         cells = self._cells.setdefault(scenario, {})
         cells.update({way: [self._run, outcome.seconds, outcome.remark] for way, outcome in outcomes.items()})

@@ -1,4 +1,4 @@
-"""What happens to clients in the course of a day."""
+"""Everyday faults that clients must survive."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from tests.clients.ways import Way
 PATIENCE_S: Final = 60.0
 IDLE_S: Final = 60.0
 PAUSE_S: Final = 7.0
-CUT_S: Final = 40.0  # longer than it takes a node with the default configuration to give a silent client up
-ABSENT_S: Final = 3.0  # the authenticator comes back so long after the node
+CUT_S: Final = 40.0  # longer than a node's default timeout for an unresponsive client
+ABSENT_S: Final = 3.0  # the authenticator restarts this long after the node
 PICTURES: Final = 200  # of 100 kB each
-FILM_S: Final = 12.0  # a client takes 40 s for it; at no time 16 MiB wait for one
+FILM_S: Final = 12.0  # a client needs 40 s to read all events; its queue stays below 16 MiB
 LAST_S: Final = 5.0
-SLOW_MAX: Final = 20  # what waits for them all stays far below `limits.clients_queue_bytes_max`
+SLOW_MAX: Final = 20  # keeps the total queued data far below `limits.clients_queue_bytes_max`
 Outcomes = Mapping[str, Outcome]
 
 
 def idle(crowd: Crowd, patience_s: float) -> Outcomes:
-    """Nobody says anything; then comes an event. How long it and a call take."""
+    """After an idle period, measure how long an event and a call take."""
     crowd.ticker.quiet.set()
     time.sleep(IDLE_S)
     began = time.monotonic()
@@ -41,7 +41,7 @@ def idle(crowd: Crowd, patience_s: float) -> Outcomes:
 
 
 def restart(crowd: Crowd, patience_s: float) -> Outcomes:
-    """SIGTERM, and start again."""
+    """Stop the node with SIGTERM, and restart it."""
 
     def fault() -> None:
         (node,) = crowd.nodes
@@ -52,7 +52,7 @@ def restart(crowd: Crowd, patience_s: float) -> Outcomes:
 
 
 def rolling(crowd: Crowd, patience_s: float) -> Outcomes:
-    """One node after the other is drained and started again; new connections go to those that serve."""
+    """Drain and restart the nodes one after another. New connections go to the serving nodes."""
 
     def fault() -> None:
         for node in crowd.nodes:
@@ -66,7 +66,7 @@ def rolling(crowd: Crowd, patience_s: float) -> Outcomes:
 
 
 def kill(crowd: Crowd, patience_s: float) -> Outcomes:
-    """SIGKILL, and start again."""
+    """Kill the node with SIGKILL, and restart it."""
 
     def fault() -> None:
         (node,) = crowd.nodes
@@ -77,7 +77,7 @@ def kill(crowd: Crowd, patience_s: float) -> Outcomes:
 
 
 def pause(crowd: Crowd, patience_s: float) -> Outcomes:
-    """The node of all clients stands still; the others go on without it, and new connections go to any."""
+    """Pause the node that has all clients. The others continue without it, and new connections go to any node."""
 
     def fault() -> None:
         node = crowd.nodes[0]
@@ -90,7 +90,7 @@ def pause(crowd: Crowd, patience_s: float) -> Outcomes:
 
 
 def cut(crowd: Crowd, patience_s: float) -> Outcomes:
-    """Nothing gets through between clients and node for a while, and nobody is told."""
+    """Silently drop all packets between the clients and the node for a while."""
 
     def fault() -> None:
         crowd.deployment.nodes.network.part(["clients"], [node.name for node in crowd.nodes])
@@ -101,7 +101,7 @@ def cut(crowd: Crowd, patience_s: float) -> Outcomes:
 
 
 def login(crowd: Crowd, patience_s: float) -> Outcomes:
-    """Everything is started again, and the authenticator is the last to come back."""
+    """Restart everything, the authenticator last."""
 
     def fault() -> None:
         (node,) = crowd.nodes
@@ -116,11 +116,11 @@ def login(crowd: Crowd, patience_s: float) -> Outcomes:
 
 
 def slow(crowd: Crowd, patience_s: float) -> Outcomes:
-    """20 MB of events come faster than they are read. How long after the last of them others get through."""
+    """Publish 20 MB faster than clients read. Measure how long after the last event new events get through."""
     crowd.ticker.show_film(PICTURES, FILM_S)
     began = time.monotonic()
     number = crowd.wait_for_answers(patience_s)
-    # Where each event has a thread of its own, the last ones may still be at it.
+    # A library with one thread per event may still be processing the last ones.
     crowd.wait_until(lambda: all(len(client.read.numbers) >= PICTURES for client in crowd.clients), LAST_S)
     found = {}
     for client in crowd.clients:
@@ -131,7 +131,7 @@ def slow(crowd: Crowd, patience_s: float) -> Outcomes:
 
 
 def again(crowd: Crowd, patience_s: float) -> Outcomes:
-    """Each client says GOODBYE, and joins anew."""
+    """Make each client send GOODBYE and rejoin."""
     before = {client: client.joined for client in crowd.clients}
 
     def fault() -> None:
@@ -151,16 +151,16 @@ class Scenario:
     cluster: bool = False
     tickets: bool = False
     loses_connections: bool = True
-    clients_max: int = 100  # at once
-    alone: bool = False  # whether the only node is told to stop
+    clients_max: int = 100  # clients per batch
+    alone: bool = False  # True if the scenario stops the only node
 
     @property
     def name(self) -> str:
-        """For the command line."""
+        """Return the name for the command line."""
         return self.run.__name__
 
     def portions(self, ways: Sequence[Way]) -> Iterator[Sequence[Way]]:
-        """Those that are tried at once. Who keeps the only node from stopping would do so to all others as well."""
+        """Yield batches of clients. Clients that delay the only node's shutdown run separately, to spare the others."""
         waited_for = [way for way in ways if self.alone and way.transport in way.library.keeps_open]
         for some in ([way for way in ways if way not in waited_for], waited_for):
             yield from (some[first : first + self.clients_max] for first in range(0, len(some), self.clients_max))
@@ -182,9 +182,9 @@ SCENARIOS: Final = (
 def play(
     scenarios: Sequence[Scenario], folder: Path, ways: Iterable[Way], patience_s: float = PATIENCE_S
 ) -> dict[str, Outcomes]:
-    """Let fresh clients of fresh nodes live through these, one after the other; gives the outcomes by scenario.
+    """Run the scenarios in order with fresh clients and nodes, and return the outcomes by scenario.
 
-    The first one says what deployment there is.
+    The first scenario determines the deployment.
     """
     first = scenarios[0]
     with Deployment(folder, cluster=first.cluster) as deployment:

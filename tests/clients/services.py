@@ -1,4 +1,4 @@
-"""What clients hear and who lets them in: programs of the service itself, which come back at once."""
+"""The service's own publisher and authenticator. They reconnect at once."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ LOST: Final = (OSError, ConnectionEndedError, AnsweredError)  # a time-out is an
 
 
 class Ticker(threading.Thread):
-    """Publishes numbers, ten a second, from a node's own host; of several nodes it prefers the last that runs."""
+    """A publisher of ten numbers a second, on a node's own host. It prefers the last running node."""
 
     def __init__(self, nodes: Sequence[HostNode]) -> None:
         super().__init__(name="ticker", daemon=True)
@@ -32,7 +32,7 @@ class Ticker(threading.Thread):
         self._ended: Final = threading.Event()
 
     def show_film(self, pictures: int, over_s: float) -> None:
-        """Publish so many events of 100 kB each, evenly over this time."""
+        """Publish `pictures` events of 100 kB each, evenly over `over_s`."""
         with self._nodes[-1].session() as session:
             began = time.monotonic()
             for number in range(pictures):
@@ -40,12 +40,12 @@ class Ticker(threading.Thread):
                 time.sleep(max(0.0, began + over_s * (number + 1) / pictures - time.monotonic()))
 
     def end(self) -> None:
-        """Return when the thread has ended."""
+        """Stop the thread and wait for it."""
         self._ended.set()
         self.join()
 
     def run(self) -> None:
-        """Publish until the end."""
+        """Publish until stopped."""
         while not self._ended.is_set():
             for node in reversed(self._nodes):
                 try:
@@ -63,10 +63,10 @@ class Ticker(threading.Thread):
 
 
 class Authenticator(threading.Thread):
-    """Lets in everybody who has a ticket, as long as its session lasts."""
+    """An authenticator that admits every client with a ticket, while its own session lasts."""
 
     def __init__(self, node: HostNode) -> None:
-        """Return when it has registered."""
+        """Connect, and wait until the procedure is registered."""
         super().__init__(name="authenticator", daemon=True)
         self._session: Final = node.session()
         self._session.register(AUTHENTICATOR)
@@ -79,7 +79,7 @@ class Authenticator(threading.Thread):
                 self._session.answer_invocation(["anonymous"], timeout_s=3600)
 
     def end(self) -> None:
-        """Leave without a word."""
+        """Disconnect without GOODBYE."""
         with contextlib.suppress(OSError):
             self._session.connection.socket.shutdown(socket.SHUT_RDWR)
         self.join()

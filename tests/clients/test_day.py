@@ -1,6 +1,6 @@
-"""Each client library comes back by itself from what happens every day, over each transport that it has.
+"""Each client library recovers automatically from everyday faults, over each of its transports.
 
-`python -m tests.clients` tries more, with each serializer, and measures how long it takes.
+`python -m tests.clients` runs more scenarios, with each serializer, and measures the recovery time.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from tests.clients.crowd import longest_gap
 from tests.clients.scenarios import SCENARIOS, Outcomes, play
 from tests.clients.ways import FEW
 
-PATIENCE_S: Final = 45.0  # libraries wait longer from try to try, and two cores may be shared by two test runs
-# Each with the same clients. In "login" the node is stopped and started again, too, so "restart" would add nothing.
+PATIENCE_S: Final = 45.0  # libraries back off between attempts, and two test runs may share two cores
+# Each group uses the same clients. "login" also restarts the node, so "restart" would add nothing.
 GROUPS: Final = (("again", "kill"), ("login",), ("rolling",))
 TRIED: Final = {scenario.name: scenario for scenario in SCENARIOS if any(scenario.name in group for group in GROUPS)}
 WAYS: Final = {way.name: way for way in FEW if not any(map(way.why_not, TRIED))}

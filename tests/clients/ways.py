@@ -1,4 +1,4 @@
-"""The client libraries that are tried, each with the transports and serializers that it has in common with wampha."""
+"""The tested client libraries, each with the transports and serializers that it shares with wampha."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ class Library:
 
     name: str
     title: str
-    package: str  # of PyPI, or of npm if the program is JavaScript
+    package: str  # on PyPI, or on npm if the program is JavaScript
     program: str
     browser: bool = False
     serializers: Mapping[str, tuple[str, ...]] = field(default_factory=lambda: _BOTH)
-    by_itself: bool = True  # it connects again; otherwise its program does
-    keeps_open: tuple[str, ...] = ()  # transports over which it does not close when the node has; a node waits for that
-    cannot: Mapping[str, str] = field(default_factory=dict)  # transport/scenario -> why that is not tried
+    by_itself: bool = True  # True if the library reconnects; otherwise its program does
+    keeps_open: tuple[str, ...] = ()  # transports on which it ignores the node's close; the node then waits
+    cannot: Mapping[str, str] = field(default_factory=dict)  # transport/scenario -> reason to skip it
 
     def version(self) -> str:
-        """That of the installed package."""
+        """Return the installed package's version."""
         if not self.program.endswith(".js"):
             return metadata.version(self.package)
         found: str = json.loads((MODULES / self.package / "package.json").read_text())["version"]
@@ -42,7 +42,7 @@ class Library:
 
     @property
     def command(self) -> tuple[str, ...]:
-        """What runs the program, without what it is told."""
+        """Return the command that runs the program, without its arguments."""
         if not self.program.endswith(".js"):
             return (sys.executable, str(PROGRAMS / self.program))
         runner = (sys.executable, str(PROGRAMS / "browser.py")) if self.browser else ("node", str(PROGRAMS / "node.js"))
@@ -59,11 +59,11 @@ class Way:
 
     @property
     def name(self) -> str:
-        """For the command line, and for URIs."""
+        """Return the name for the command line and for URIs."""
         return f"{self.library.name}_{self.transport}_{self.serializer}"
 
     def why_not(self, scenario: str) -> str:
-        """What keeps this library from it; empty if nothing does."""
+        """Return the reason why this library cannot run the scenario, or an empty string."""
         asked = f"{self.transport}/{scenario}"
         return next((why for what, why in self.library.cannot.items() if fnmatchcase(asked, what)), "")
 
@@ -122,7 +122,7 @@ WAYS: Final = tuple(
     for transport, serializers in library.serializers.items()
     for serializer in serializers
 )
-# One serializer for each transport of a library, in turns: whether a client comes back does not depend on it.
+# One serializer per transport of a library, in rotation: recovery does not depend on the serializer.
 FEW: Final = tuple(
     Way(library, transport, serializers[number % len(serializers)])
     for number, library in enumerate(LIBRARIES)

@@ -1,4 +1,4 @@
-// autobahn-js as its documentation shows it, in Node.js and in browsers: a Connection, which connects again by itself.
+// autobahn-js as its documentation shows it, in Node.js and in browsers: a Connection, which reconnects automatically.
 "use strict";
 
 function autobahnProgram(autobahn, { transport, serializer, url, name, ticket }, { tell, nap, onAgain }) {

@@ -2,7 +2,7 @@
 
     python autobahn_asyncio.py TRANSPORT SERIALIZER URL NAME [TICKET]
 
-A Component connects again by itself.
+A Component reconnects automatically.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ async def main():
 
     loop = txaio.config.loop = asyncio.get_running_loop()
     on_again(lambda: loop.call_soon_threadsafe(leave))
-    await component.start(loop)  # ends when the component takes itself for done
+    await component.start(loop)  # returns when the component considers itself done
     while asked:
         asked.clear()
         await component.start(loop)

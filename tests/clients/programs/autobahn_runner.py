@@ -1,8 +1,8 @@
-"""Autobahn|Python on Twisted, in its older way: an ApplicationSession, which its runner connects again.
+"""Autobahn|Python on Twisted, with the older API: an ApplicationSession that its runner reconnects.
 
     python autobahn_runner.py websocket SERIALIZER URL NAME [TICKET]
 
-It joins anew on the same connection.
+It rejoins on the same connection.
 """
 
 from __future__ import annotations

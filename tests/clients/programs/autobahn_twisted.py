@@ -2,7 +2,7 @@
 
     python autobahn_twisted.py TRANSPORT SERIALIZER URL NAME [TICKET]
 
-A Component connects again by itself.
+A Component reconnects automatically.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ async def main(reactor):
         sessions[0].leave()
 
     on_again(lambda: reactor.callFromThread(leave))
-    await component.start(reactor)  # ends when the component takes itself for done
+    await component.start(reactor)  # returns when the component considers itself done
     while asked:
         asked.clear()
         await component.start(reactor)

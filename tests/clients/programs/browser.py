@@ -1,8 +1,8 @@
-"""Runs a program of this folder in Chromium, on a page from the host that its router has.
+"""Run a program from this directory in Chromium, on a page served from the router's host.
 
     python browser.py LIBRARY TRANSPORT SERIALIZER URL NAME [TICKET]
 
-LIBRARY is `autobahn` or `wampy`; the library itself is the file for browsers that it is published with.
+LIBRARY is `autobahn` or `wampy`. The page loads the library's published browser bundle.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ MODULES = HERE.parents[1] / "integration/js/node_modules"
 library, transport, serializer, url, name, *ticket = sys.argv[1:]
 SCRIPTS = {
     "autobahn": [MODULES / "autobahn-browser/autobahn.min.js"],
-    # The second one has the serializers, but not the client.
+    # The second file has the serializers, but not the client.
     "wampy": [MODULES / "wampy/dist/browser/wampy.min.js", MODULES / "wampy/dist/browser/wampy-all.min.js"],
 }[library] + [HERE / f"{library}.js"]
 LIBRARY = {
@@ -51,7 +51,7 @@ PAGE = f"""<!doctype html><meta charset=utf-8><link rel=icon href=data:,><title>
 
 
 class Files(BaseHTTPRequestHandler):
-    """The page, its scripts, and an answer that takes its time."""
+    """A handler that serves the page, its scripts, and a delayed response."""
 
     def do_GET(self):
         if self.path == "/nap":

@@ -1,4 +1,4 @@
-"""What the Python programs here share: words to whoever started them, and what he says."""
+"""Communication between the Python client programs and the test that starts them."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from collections.abc import Callable
 
 
 def tell(*words: object) -> None:
-    """One line, in one piece whichever thread says it; whatever else is printed is passed over."""
+    """Print one line atomically, from any thread. The test parses only these lines."""
     os.write(1, (" ".join(map(str, words)) + "\n").encode())
 
 
 def on_again(do: Callable[[], object], end: Callable[[], object] = lambda: os._exit(0)) -> None:
-    """Call `do` in a thread of its own whenever the line `again` comes, and `end` when there is nobody any more."""
+    """In a separate thread, call `do` for each input line `again`, and `end` when standard input closes."""
 
     def listen() -> None:
         for line in sys.stdin:

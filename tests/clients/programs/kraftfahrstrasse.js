@@ -1,4 +1,4 @@
-// kraftfahrstrasse as its README shows it: it does not connect again by itself, so the program does, a second later.
+// kraftfahrstrasse as its README shows it: it does not reconnect, so the program does, a second later.
 "use strict";
 
 async function kraftfahrstrasseProgram(library, { serializer, url, name, ticket }, { tell, nap, onAgain }) {

@@ -1,8 +1,8 @@
-// Runs a program of this folder in Node.js.
+// Runs a program in this directory in Node.js.
 //
 //     node node.js LIBRARY TRANSPORT SERIALIZER URL NAME [TICKET]
 //
-// LIBRARY is the name of a file of this folder.
+// LIBRARY is the name of a file in this directory.
 "use strict";
 
 const { createInterface } = require("node:readline");

@@ -1,8 +1,8 @@
-"""swampyer, a library of threads.
+"""swampyer, a thread-based library.
 
     python swampyer_threads.py TRANSPORT SERIALIZER URL NAME [TICKET]
 
-It connects again by itself.
+It reconnects automatically.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def start():
 def again():
     client.configure(auto_reconnect=False)
     client.disconnect()
-    client.shutdown()  # after which this one is of no more use
+    client.shutdown()  # the client cannot be reused afterwards
     start()
 
 

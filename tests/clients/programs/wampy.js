@@ -1,4 +1,4 @@
-// wampy.js as its README shows it, in Node.js and in browsers: it connects, subscribes and registers again by itself.
+// wampy.js as its README shows it, in Node.js and in browsers: it reconnects, resubscribes and re-registers itself.
 "use strict";
 
 async function wampyProgram({ Wampy, serializers, ws }, { serializer, url, name, ticket }, { tell, nap, onAgain }) {

@@ -2,7 +2,7 @@
 
     python xconn_asyncio.py TRANSPORT SERIALIZER URL NAME [TICKET]
 
-It does not connect again by itself, so the program does, a second after it was told of the loss.
+The library does not reconnect. This program does, one second after the library reports the loss.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ async def main():
 
     async def again():
         await sessions[0].leave()
-        lost.set()  # the library does not call back for that
+        lost.set()  # the library has no callback for this case
 
     on_again(lambda: asyncio.run_coroutine_threadsafe(again(), loop))
     while True:

@@ -1,8 +1,8 @@
-"""xconn-core, a library of threads.
+"""xconn-core, a thread-based library.
 
     python xconn_core_threads.py TRANSPORT SERIALIZER URL NAME [TICKET]
 
-It does not connect again by itself, so the program does, a second after the loss.
+The library does not reconnect. This program does, one second after the loss.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Run the tests of every feature and write `RESULTS.md` from what they said.
+"""Run the tests of every feature and write `RESULTS.md` from their outcomes.
 
 python -m tests.features
 """
@@ -36,19 +36,19 @@ NOT_THERE: Final = "not implemented"
 
 
 class Outcomes:
-    """Collects how each test ended: by its id, whether it passed."""
+    """A pytest plugin that records, by test id, if each test passed."""
 
     def __init__(self) -> None:
         self.passed: dict[str, bool] = {}
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Called by pytest for each phase of each test."""
+        """Record the outcome of one phase of a test."""
         if report.when == "call" or not report.passed:
             self.passed[report.nodeid] = self.passed.get(report.nodeid, True) and report.passed
 
 
 def page(passed: dict[str, bool]) -> str:
-    """The whole page."""
+    """Return the text of `RESULTS.md`."""
     return (
         HEAD
         + "".join(f"{_row(feature, passed)}\n" for feature in FEATURES)
@@ -91,7 +91,7 @@ def _cell(tests: list[str], passed: dict[str, bool]) -> str:
 
 
 def main() -> int:
-    """Run, write, and give pytest's exit status."""
+    """Run the tests, write the page, and return pytest's exit status."""
     outcomes = Outcomes()
     named = dict.fromkeys(
         test

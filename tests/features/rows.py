@@ -1,7 +1,7 @@
 """The features of WAMP's advanced profile, each with the tests that prove it.
 
-A test counts for one node or across nodes by what its id says: `one-node`, `a-to-a`, `on_one_node` and the like. What
-has no test has a sentence instead.
+A test's id shows if it covers one node or several: `one-node`, `a-to-a`, `on_one_node` and so on. A feature without a
+test has an explanation instead.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ NOT_YET: Final = "not implemented"
 
 @dataclass(frozen=True)
 class Feature:
-    """One row: its announced name, the role that announces it, the tests of it on one node and across nodes.
+    """A feature's announced name, the role that announces it, and its tests on one node and across nodes.
 
-    `after_death`: tests of what is left when the home node of one side dies, or a sentence.
+    `after_death` names the tests of what remains when one side's node dies, or gives an explanation.
     """
 
     name: str
@@ -440,9 +440,9 @@ FEATURES: Final[tuple[Feature, ...]] = (
 
 @dataclass(frozen=True)
 class Way:
-    """One row of how clients connect: the tests of it are those of `tests` whose parameters `pattern` matches.
+    """A way to connect. Its tests are those in `tests` whose parameters match `pattern`.
 
-    Without a pattern it is not there, and the remark says why.
+    A row without a pattern is unsupported, and its remark says why.
     """
 
     name: str

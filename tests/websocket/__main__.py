@@ -36,20 +36,20 @@ GROUPS: Final = {
 }
 _LATE: Final = "text is checked once the message is complete, not while it comes"
 _LARGE: Final = "16 MiB are one octet more than `message_bytes_max` allows"
-# Cases that wampha does not pass, and why that is meant to be so.
+# Cases that wampha fails on purpose, with the reasons.
 INTENDED: Final = {**dict.fromkeys(("6.4.1", "6.4.2", "6.4.3", "6.4.4"), _LATE), "9.1.6": _LARGE, "9.2.6": _LARGE}
-_COMPRESSED_AGAIN: Final = ("1", "2", "3", "4", "5", "6", "7")  # played once more where compression is agreed on
-_WITHOUT_COMPRESSION: Final = "3.4"  # it sends the reserved bit that has a meaning then
+_COMPRESSED_AGAIN: Final = ("1", "2", "3", "4", "5", "6", "7")  # groups that run again with compression
+_WITHOUT_COMPRESSION: Final = "3.4"  # it sends the reserved bit that compression uses
 _PASSED: Final = ("OK", "INFORMATIONAL")
 
 
 def passed(verdict: Verdict) -> bool:
-    """Whether the case found nothing wrong: neither before the close nor with it."""
+    """Return True if the case passed, including its closing handshake."""
     return verdict.behavior in _PASSED and verdict.close in _PASSED
 
 
 def surprises(verdicts: Mapping[str, Verdict]) -> list[str]:
-    """What is not as it is meant to be, a line for each such case."""
+    """Return one line for each case with an unexpected result."""
     failed = [
         f"{case_id}: {verdict.behavior}, close {verdict.close}: {verdict.why}"
         for case_id, verdict in verdicts.items()
@@ -59,7 +59,7 @@ def surprises(verdicts: Mapping[str, Verdict]) -> list[str]:
 
 
 def row(group: str, what: str, verdicts: Mapping[str, Verdict]) -> str:
-    """A line of the table."""
+    """Format a table row."""
     informational = sum(each.behavior == "INFORMATIONAL" for each in verdicts.values())
     others = [case_id for case_id, each in verdicts.items() if not passed(each)]
     reasons = {INTENDED.get(case_id, "?") for case_id in others}
@@ -79,7 +79,7 @@ def arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 @defer.inlineCallbacks
 def run(reactor: Any, groups: Sequence[str], messages: int) -> Any:
-    """Play the cases and print the table; fails with the exit status if there are surprises."""
+    """Run the cases and print the table. Fail with an exit status if a result is unexpected."""
     cases = load()
     server = listener(reactor)
     yield server.listen()
@@ -104,7 +104,7 @@ def run(reactor: Any, groups: Sequence[str], messages: int) -> Any:
 
 
 def main(argv: Sequence[str]) -> None:
-    """Does not return: the reactor ends the process, too."""
+    """Run the command. This never returns, because the reactor exits the process."""
     chosen = arguments(argv)
     if not FOLDER.exists():
         sys.exit("the cases are missing: make .venv-websocket/.ready")

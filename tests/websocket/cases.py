@@ -1,4 +1,4 @@
-"""The public test cases for WebSocket, of the package `autobahntestsuite`, which is written for Python 2."""
+"""Load the public WebSocket test cases from `autobahntestsuite`, which is written for Python 2."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from typing import Any, Final
 
 FOLDER: Final = Path(__file__).parents[2] / ".venv-websocket" / "autobahntestsuite" / "case"
 _NAME: Final = "websocket_cases"
-# What Python 3 reads otherwise. What the cases send and expect stays as it is; octets are text of U+0000 to U+00FF.
+# Rewrites for Python 3. They keep what the cases send and expect. Bytes are strings of U+0000 to U+00FF.
 _CHANGES: Final = {
-    r"^from case9_9_1 .*": "",  # none of `Cases`
+    r"^from case9_9_1 .*": "",  # not used in `Cases`
     r"^from case": "from .case",
     r"^( *)print\b.*": r"\1pass",
     r"\bxrange\b": "range",
@@ -22,7 +22,7 @@ _CHANGES: Final = {
     r"binascii\.b2a_hex\(": "repr(",  # in descriptions
     r"\bv\.validate\((.+)\)$": r"v.validate((\1).encode('latin-1'))",
     r"(self\.payload\)) / ": r"\1 // ",
-    r"\brequestNoContextTakeover\b": "request_no_context_takeover",  # Autobahn calls it so by now
+    r"\brequestNoContextTakeover\b": "request_no_context_takeover",  # Autobahn's current name
     r"\brequestMaxWindowBits\b": "request_max_window_bits",
     r", pkg_resources\b": "",
     r'pkg_resources\.resource_filename\("autobahntestsuite", ': "os.path.join(os.path.dirname(__file__), '..', ",
@@ -31,7 +31,7 @@ _CHANGES: Final = {
 
 class _Loader(SourceFileLoader):
     def get_code(self, fullname: str) -> CodeType:
-        """Never from a cache: what pip has compiled is not changed."""
+        """Rewrite and compile the source. Ignore pip's cached bytecode, which lacks the rewrites."""
         path = self.get_filename(fullname)
         source = Path(path).read_text("latin-1")
         for pattern, replacement in _CHANGES.items():
@@ -40,7 +40,7 @@ class _Loader(SourceFileLoader):
 
 
 def load() -> dict[str, type[Any]]:
-    """All cases by their ids, like `12.1.3`, in the package's order; `make .venv-websocket/.ready` gets them."""
+    """Return all cases by id, such as `12.1.3`, in the package's order. `make .venv-websocket/.ready` installs them."""
     if _NAME not in sys.modules:
         sys.path_importer_cache[str(FOLDER)] = FileFinder(str(FOLDER), (_Loader, [".py"]))
         file = str(FOLDER / "__init__.py")

@@ -16,20 +16,20 @@ from tests.websocket.echo import BINARY, TEXT
 
 # Cases that send binary messages; all others send text, or none.
 _BINARY: Final = ("1.2.", "9.2.", "9.4.", "9.6.", "9.8.", "12.2.", "12.3.", "12.5.")
-_PATIENCE: Final = 20  # times longer than a case would wait for a server that is slow
+_PATIENCE: Final = 20  # factor for the cases' timeouts, to allow for a slow server
 _AT_A_TIME: Final = 8
 
 
 class Verdict(NamedTuple):
-    """What a case says, in its words."""
+    """A case's result, in the test suite's terms."""
 
     behavior: str
     close: str
-    why: str  # sentences for both
+    why: str  # explains both results
 
 
 class _Player(WebSocketClientProtocol):  # type: ignore[misc]  # untyped
-    """What cases of the package expect of their connection. Octets are text there (`cases.py`)."""
+    """The connection interface that the cases expect. They pass bytes as strings (see `cases.py`)."""
 
     createWirelog = False  # noqa: N815 - the cases' name
 
@@ -46,7 +46,7 @@ class _Player(WebSocketClientProtocol):  # type: ignore[misc]  # untyped
         self._case = case(self)
         self._in_octets: Final = hasattr(self._case, "testData")
 
-    # ---- what happens
+    # ---- connection events
 
     def onOpen(self) -> None:  # noqa: N802 - Autobahn's name
         self.connectionWasOpen = True
@@ -70,7 +70,7 @@ class _Player(WebSocketClientProtocol):  # type: ignore[misc]  # untyped
         case.onConnectionLost(self.failedByMe)
         self.ended.callback(Verdict(case.behavior, case.behaviorClose, f"{case.result} {case.resultClose}"))
 
-    # ---- what cases do
+    # ---- methods that the cases call
 
     def sendFrame(self, opcode: int, payload: Any = b"", **how: Any) -> None:  # noqa: N802
         self.txFrameStats[opcode] += 1
@@ -86,7 +86,7 @@ class _Player(WebSocketClientProtocol):  # type: ignore[misc]  # untyped
         super().sendCloseFrame(code, None if reasonUtf8 is None else _octets(reasonUtf8), isReply)
 
     def enableWirelog(self, enable: bool) -> None:  # noqa: N802
-        """There is none."""
+        """Do nothing: this client has no wire log."""
 
     def continueLater(self, delay: float, go_on: Callable[[], None], tag: Any = None) -> None:  # noqa: N802
         self._later(delay, go_on)
@@ -126,10 +126,10 @@ class _Factory(WebSocketClientFactory):  # type: ignore[misc]  # untyped
 
 @defer.inlineCallbacks
 def play(reactor: Any, port: int, cases: Mapping[str, type[Any]], *, messages: int, compressed: bool) -> Any:
-    """All cases, some at a time; fires with a dictionary of verdicts by their ids.
+    """Run all cases, a few at a time. The Deferred fires with the verdicts by case id.
 
-    `messages`: how many are sent where the case has a thousand. `compressed`: agree on compression for cases that do
-    not ask for it themselves, too.
+    `messages` replaces the count in cases that send a thousand. `compressed` also negotiates compression for cases that
+    do not request it.
     """
     verdicts: dict[str, Verdict] = {}
     waiting = iter(cases.items())

@@ -1,4 +1,4 @@
-"""A server that sends every WebSocket message back: wampha's listener and connections, with an echo for a router."""
+"""A WebSocket echo server that uses wampha's listener and connections, with an echo in place of the router."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from wampha.transport.listener import WEBSOCKET, Listener
 from wampha.transport.listener_context import Service
 from wampha.transport.slow_clients import SlowClients
 
-TEXT: Final = "wamp.2.json"  # the subprotocols: as with WAMP, a connection has messages of one kind
+TEXT: Final = "wamp.2.json"  # subprotocols: as in WAMP, a connection has either text or binary messages
 BINARY: Final = "wamp.2.msgpack"
 
 
 class _Texts:
-    """In the place of JSON: any text."""
+    """A stand-in for the JSON serializer that accepts any text."""
 
     SERIALIZER_ID = "json"
     RAWSOCKET_SERIALIZER_ID = 1
@@ -40,7 +40,7 @@ class _Texts:
 
 
 class _Octets(_Texts):
-    """In the place of MessagePack: any octets."""
+    """A stand-in for the MessagePack serializer that accepts any bytes."""
 
     SERIALIZER_ID = "msgpack"
     RAWSOCKET_SERIALIZER_ID = 2
@@ -51,7 +51,7 @@ class _Octets(_Texts):
 
 
 class _Conversation(FakeConversation):
-    """Sends back what comes. A violation is answered by the close alone; WAMP's ABORT would come before it."""
+    """An echo. On a protocol violation it only closes, without the ABORT that WAMP would send first."""
 
     def receive(self, message: Any) -> None:
         self.client.send(message)
@@ -66,7 +66,7 @@ class _Router(FakeRouter):
 
 
 def listener(reactor: Any) -> Listener:
-    """On a port of loopback that the system chooses, with wampha's own limits; compression for those who offer it."""
+    """Create a listener on a free loopback port, with wampha's default limits and optional compression."""
     limits, counters = Limits(), Counters()
     delivery = Delivery(counters=counters, reactor=reactor)
     return Listener(

@@ -1,4 +1,4 @@
-"""The public test cases for WebSocket, with few messages each, and without those of many megabytes."""
+"""Run the public WebSocket test cases with few messages each. Skip the multi-megabyte cases."""
 
 from __future__ import annotations
 

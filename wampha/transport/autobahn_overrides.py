@@ -38,7 +38,7 @@ METHODS: Final = (
 
 
 def check_library(protocol: type) -> None:
-    """Raise StartError if Autobahn's server protocol class lacks one of the methods that Wampha relies on."""
+    """Raise StartError if `protocol`, Autobahn's server protocol class, lacks one of `METHODS`."""
     missing = [name for name in METHODS if not callable(getattr(protocol, name, None))]
     if missing:
         raise StartError(
@@ -70,7 +70,7 @@ class ErrorsOnlyLogger:
 
 
 def disable_log_formatting(*modules: ModuleType) -> None:
-    """Stop Autobahn's modules from formatting and colouring values for their log.
+    """Replace the functions with which these Autobahn modules format and colour log values by no-ops.
 
     Autobahn does that eight times per connection, even with logging off. It takes a tenth of the handshake's time.
     """

@@ -24,7 +24,7 @@ class Reactor(Protocol):
 
 
 class Held(Protocol):
-    """A connection whose input is paused."""
+    """A connection whose input is paused until the node has a lease, or until it may inflate a message."""
 
     def resume(self) -> int:
         """Handle the held input, unless the node has lost its lease again. Return the number of bytes handled."""
@@ -46,7 +46,6 @@ class LeaseGate:
         self._waiting[connection] = None
 
     def forget(self, connection: Held) -> None:
-        """Unregister a connection. An unknown connection is ignored."""
         self._waiting.pop(connection, None)
 
     def changed(self, serving: bool) -> None:
@@ -105,7 +104,10 @@ class Backpressure:
         self._awaited: Final[dict[Producer, Hashable]] = {}  # the reverse index
 
     def wait(self, producer: Producer, awaited: Hashable) -> None:
-        """Pause a client until `unblock(awaited)`. A client that already waits for `awaited` keeps its position."""
+        """Pause a client until `unblock(awaited)`. That key names the cause, such as a slow node or an authorizer.
+
+        A client that already waits for `awaited` keeps its position in that queue.
+        """
         former = self._awaited.get(producer)
         if former is None:
             self._counters.add("clients_paused")
@@ -124,7 +126,7 @@ class Backpressure:
                 resume(producer)
 
     def leave(self, producer: Producer) -> None:
-        """Remove a client whose message was routed or whose connection closed. An unknown client is ignored."""
+        """Take a client out of its queue, if any, once its message is routed or its connection has closed."""
         awaited = self._awaited.pop(producer, None)
         if awaited is not None:
             waiting = self._waiting[awaited]

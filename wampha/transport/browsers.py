@@ -46,7 +46,7 @@ class Origins:
         self._patterns = tuple(re.compile(re.escape(each).replace(r"\*", ".*")) for each in patterns)
 
     def allow(self, origin: str, host: str) -> bool:
-        """Return True if a request with these `Origin` and `Host` headers may connect. An empty origin always may.
+        """Return True if a request with these `Origin` and `Host` headers may connect. One without `Origin` may.
 
         `same-host` ignores the port, because all ports of a host share cookies and certificates. Patterns compare the
         port too.
@@ -124,10 +124,10 @@ class BrowserCookies:
         self._encrypted: Final = encrypted
 
     def of(self, headers: Mapping[str, str], encrypted: bool | None = None) -> tuple[BrowserCookie, dict[str, str]]:
-        """Return the request's cookie, and the response headers that set it if it is new.
+        """Return the request's cookie, or a new one with the response headers that set it.
 
-        Names in `headers` are in lower case. `encrypted` says if the browser uses TLS, as a proxy reported it, or is
-        None.
+        If cookies allow logins, a cookie without a stored login is replaced too. Names in `headers` are in lower case.
+        `encrypted` is a proxy's report that the browser uses TLS, or None. With TLS, a new cookie is `Secure`.
         """
         # Clients that follow Crossbar's example send the `Set-Cookie` header back unchanged.
         value = self._find(headers.get("cookie", "")) or self._find(headers.get("set-cookie", ""))

@@ -80,7 +80,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
         super().processHandshake()
 
     def admit(self, request: ConnectionRequest) -> tuple[str, dict[str, str]]:
-        """Add the negotiated compression to the response headers."""
+        """Admit the handshake request as the base class does, and add any negotiated compression to the response."""
         subprotocol, headers = super().admit(request)
         if self._agreement is not None:
             headers = {**headers, "Sec-WebSocket-Extensions": self._agreement.answer}
@@ -140,16 +140,16 @@ class CompressedWebSocketConnection(WebSocketConnection):
         self._count(len(message))
 
     def _count(self, size: int) -> None:
-        """Count inflated bytes. After too many, pause this connection until a later event-loop iteration."""
+        """Add `size` to the bytes inflated from this read. Above 64 KiB, pause input so that others are served."""
         self._inflated_bytes += size
         if self._inflated_bytes > _PORTION_MAX and self.flowing:
             self.stop_flow()
             self.service.write_batcher.resume_later(self)
 
     def _inflate(self, deflated: _Deflated) -> bytes | None:
-        """Return the inflated message, or None if it is refused or must wait for its turn to be inflated.
+        """Return the inflated message, or None if it is queued for later, or is corrupt or too large.
 
-        Only inflating reveals its size, so this method tries increasing size limits.
+        The last two close the connection. Only inflating reveals the size, so this tries increasing size limits.
         """
         assert self._client_handler is not None
         body, exceeds, _ = deflated
@@ -195,7 +195,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
         return self.service.compression.limits
 
     def _set_pending(self, message: Any) -> None:
-        """Keep a message for a retry: parsed if the node's memory limit allows that, or else in compressed form."""
+        """Keep a message for a retry. If inflated messages already fill their node-wide limit, keep it compressed."""
         source = self._source
         if source is not None and source.span is not None and not self._held_bytes:
             size = source.span[1] - source.span[0]
@@ -232,7 +232,6 @@ class CompressedWebSocketConnection(WebSocketConnection):
                 self._held_bytes = 0
 
     def on_closed(self, reason: Failure | None = None) -> None:
-        """Release the memory of a pending message."""
         super().on_closed(reason)
         self._release()
 
@@ -246,7 +245,7 @@ class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, Batche
         self.outbox.group = self.service.groups.group(self._serializer, framing, UNBOUNDED)
 
     def _split(self, body: bytes) -> Iterator[bytes]:
-        """Split a batch. Inflate a long one again in pieces, so that its unrouted messages stay compressed."""
+        """Split a batch. Inflate one above 64 KiB again piece by piece, so that a paused client holds little memory."""
         source, self._source = self._source, None
         if source is None or len(body) <= _PORTION_MAX:
             return super()._split(body)

@@ -35,7 +35,7 @@ class InflationQueue:
         self._scheduled = False
 
     def admit(self, connection: Held) -> bool:
-        """Return True if the connection may inflate a message now. Otherwise, resume it later."""
+        """Return True if the connection may inflate a message now. Otherwise, queue it and call its `resume` later."""
         if self._spent < self._bytes_per_iteration and (connection is self._resumed or not self._waiting):
             self._resumed = None
             return True
@@ -67,7 +67,7 @@ class InflationQueue:
 
 
 class CompressionLimits:
-    """The limits that all compressing connections of a node share."""
+    """The node-wide limits on inflating, on memory for inflated messages that wait, and on compressing output."""
 
     def __init__(self, reactor: Reactor) -> None:
         self.before_login: Final = InflationQueue(reactor, _BEFORE_LOGIN_BYTES)
@@ -89,7 +89,7 @@ class CompressionLimits:
         return True
 
     def may_compress(self, size: int) -> bool:
-        """Count `size` outgoing bytes to compress. Return False if this event-loop iteration has reached its limit."""
+        """Count `size` outgoing bytes. Return False, to send them uncompressed, above this iteration's CPU limit."""
         before = self._compressed_bytes
         if before >= _OUTPUT_BYTES:
             return False

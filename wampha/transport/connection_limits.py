@@ -62,7 +62,7 @@ class ConnectionLimit:
         return refusal if self._rejected <= _TURNED_AWAY_MAX else ""
 
     def admit(self, peer: Any) -> None:
-        """Count a connection that `enter` rejected as accepted, because it serves an open long-poll session."""
+        """Turn a connection that `enter` rejected into an accepted one, because it serves an open long-poll session."""
         self._rejected -= 1
         self._count(address_of(peer), 1)
 
@@ -74,7 +74,7 @@ class ConnectionLimit:
             self._count(address_of(peer), -1)
 
     def hand_over(self, proxy: Any, client: Any) -> str | None:
-        """Move a connection's count from the proxy's address to the client's. Return an error message at the limit."""
+        """Move a connection from the proxy's per-address count to the client's, or return an error if that is full."""
         address = address_of(client)
         refusal = self._address_refusal(address, more=1)
         if refusal is None:
@@ -133,12 +133,12 @@ class ConnectionLimit:
 
 
 def address_of(peer: Any) -> str:
-    """Return the key under which a client's address is counted. It is empty for a Unix socket."""
+    """Return a client's key for the limit per address (`rate_limit_key`). A Unix socket gets "", and no limit."""
     return rate_limit_key(peer.host) or peer.host if isinstance(peer, IPv4Address | IPv6Address) else ""
 
 
 def descriptors() -> int:
-    """Return this process's limit on open files."""
+    """Return this process's soft limit on open files."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return 2**31 if soft == resource.RLIM_INFINITY else soft
 
@@ -165,7 +165,7 @@ class DescriptorReserve:
         self.descriptors: Final = descriptors
         self.clients_max: Final = descriptors - min(limits.descriptors_reserved, descriptors // 2)
         self._counters: Final = counters
-        self._connections: Final[list[Sized]] = []  # one collection per port
+        self._connections: Final[list[Sized]] = []  # one collection per listener, and per path that admits clients
         self._others = 0  # files and connections opened for clients' requests
         self._sessions = 0  # long-poll sessions, which count as connections but have no descriptor
         self._warned = False
@@ -184,27 +184,25 @@ class DescriptorReserve:
         return self.connections + self._others >= self.clients_max
 
     def take(self) -> bool:
-        """Claim a descriptor for a client's request, until `give_back`. Return False if none is left."""
+        """Claim a descriptor for a served file or a backend connection, until `give_back`. False if none is left."""
         if self.is_full:
             return False
         self._others += 1
         return True
 
     def give_back(self) -> None:
-        """Release a descriptor claimed by `take`."""
         self._others -= 1
 
     def add_session(self) -> None:
-        """Count a long-poll session. Its requests may use the descriptor that is budgeted for it."""
+        """Count a long-poll session. It occupies a descriptor in the budget, which its HTTP connections may use."""
         self._sessions += 1
 
     def remove_session(self) -> None:
-        """Stop counting a long-poll session that has ended."""
         self._sessions -= 1
 
     @property
     def has_room_for_sessions(self) -> bool:
-        """Return True if a descriptor is left for a connection that may belong to an open long-poll session."""
+        """Return True if a descriptor is free, or is budgeted for a long-poll session whose requests may need it."""
         return self.connections + self._others - self._sessions < self.clients_max
 
     def has_place(self) -> bool:

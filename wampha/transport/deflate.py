@@ -116,12 +116,12 @@ def inflate(data: bytes, bytes_max: int) -> bytes:
 
 
 def inflated_prefix(data: bytes, bytes_max: int) -> bytes:
-    """Return the first bytes of a compressed message that is known to be valid."""
+    """Inflate only the first `bytes_max` bytes of a compressed message that is known to be valid."""
     return zlib.decompressobj(-_LARGEST_WINDOW_BITS).decompress(data, bytes_max)
 
 
 def inflated_pieces(data: bytes) -> Iterator[bytes]:
-    """Inflate a valid message in small pieces."""
+    """Inflate a valid message lazily, in pieces of at most 16 KiB."""
     inflating = zlib.decompressobj(-_LARGEST_WINDOW_BITS)
     for at in range(0, len(data), _PIECE_BYTES):
         rest = data[at : at + _PIECE_BYTES]
@@ -142,7 +142,7 @@ class Compressor:
         self._idle: zlib._Compress | None = None
 
     def compressed(self, frame: bytes) -> bytes:
-        """Return the frame compressed, or unchanged if that saves nothing or the iteration's CPU limit is reached."""
+        """Compress a WebSocket frame, unless it is tiny, huge or incompressible, or the CPU limit is reached."""
         if not _FRAME_MIN <= len(frame) <= _COMPRESSED_BYTES_MAX or not self._may_compress(len(frame)):
             return frame
         body = memoryview(frame)[header_length(frame) :]

@@ -54,7 +54,7 @@ class Delivery:
         self.backpressure.unblock(awaited, self.write_batcher.resume_later)
 
     def deliver(self, receivers: Sequence[Receiver], event: Any) -> None:
-        """Queue the event for each receiver. Receivers with the same wire format share one serialized frame."""
+        """Queue the event for each receiver, framed once per wire format. Skip and log those it can't be sent to."""
         if len(receivers) > _MANY:
             self.write_batcher.reached(len(receivers))
         frames: dict[FrameGroup | None, bytes] = {None: b""}
@@ -95,7 +95,7 @@ class Delivery:
 
 
 def log_undelivered(sessions: Sequence[Receiver], event: Any, problem: Exception) -> None:
-    """Log that an event could not be sent to these sessions. Name the first one and count the others."""
+    """Log in one line that an event was skipped for these sessions. Name the first one and count the others."""
     first = sessions[0]
     _log.warn(
         "an event of {topic} was not delivered to session {session} of {authid} at {client} and {others} others: {why}",

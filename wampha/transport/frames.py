@@ -56,7 +56,7 @@ class TooLarge(WamphaError):
 
 
 def websocket_frame(first: int, body: bytes | memoryview, longest: int = _FRAGMENT) -> bytes:
-    """Frame a message without a mask, in fragments if it is longer than `longest` (RFC 6455, section 5.2).
+    """Frame a message without a mask, in 1 MiB fragments if it is longer than `longest` (RFC 6455, section 5.2).
 
     `first` is the frame's first byte, such as WEBSOCKET_TEXT or WEBSOCKET_BINARY.
     """
@@ -89,12 +89,12 @@ def websocket_binary(body: bytes) -> bytes:
 
 
 def whole_text(body: bytes) -> bytes:
-    """Build a text frame without ever fragmenting it."""
+    """Build one text frame of any size, for clients that cannot read fragmented messages."""
     return websocket_frame(WEBSOCKET_TEXT, body, len(body))
 
 
 def whole_binary(body: bytes) -> bytes:
-    """Build a binary frame without ever fragmenting it."""
+    """Build one binary frame of any size, for clients that cannot read fragmented messages."""
     return websocket_frame(WEBSOCKET_BINARY, body, len(body))
 
 

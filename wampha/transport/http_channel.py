@@ -26,7 +26,7 @@ def origin_form(line: bytes) -> bytes:
 
 
 class HttpChannel(http.HTTPChannel):
-    """An HTTP connection. Its factory must have `counters`."""
+    """A server-side HTTP connection that refuses requests of ambiguous length. Its factory must have `counters`."""
 
     transport: Any
     _version: bytes
@@ -83,7 +83,7 @@ class BaseRequest(http.Request):
             super().requestReceived(command, path, version)
 
     def refuse(self, status: HTTPStatus, message: str) -> None:
-        """Answer before the request is complete, and close the connection."""
+        """Send an error response without waiting for the body, count the refusal, and close the connection."""
         if not self.refused:
             self.refused, self.code = True, int(status)
             channel = self.channel

@@ -44,13 +44,13 @@ def path_of(request_line: str) -> str:
 
 
 def has_doubtful_length(head: bytes) -> bool:
-    """Return True if a request has a `Transfer-Encoding` other than `chunked`, or also a length (RFC 9112, 6.3)."""
+    """Return True if a request has `Transfer-Encoding`, unless as one `chunked` without a length (RFC 9112, 6.3)."""
     found = [(name, rest.removeprefix(b":").strip(b" \t")) for name, rest in _LENGTH.findall(head.lower())]
     return any(name == b"transfer-encoding" for name, _ in found) and found != [(b"transfer-encoding", b"chunked")]
 
 
 def answer(status: int, text: str, headers: Iterable[tuple[str, str]] = ()) -> bytes:
-    """Build a complete plain-text response that announces the end of the connection."""
+    """Build a complete plain-text HTTP response with `Connection: close`."""
     body = (text + "\n").encode("utf-8", "replace")
     connection = "close"
     lines = [f"HTTP/1.1 {status} {HTTPStatus(status).phrase}", *(f"{name}: {value}" for name, value in headers)]

@@ -18,7 +18,7 @@ _KNOWN_MAX: Final = 64  # few distinct programs connect to a node; each request 
 
 
 class KnownRequests:
-    """The requests that Autobahn has parsed for one listener."""
+    """A cache of the last 64 distinct WebSocket handshake requests that Autobahn has parsed and accepted."""
 
     def __init__(self) -> None:
         self._requests: Final[dict[bytes, ConnectionRequest]] = {}  # key: the head without its key; oldest first
@@ -35,7 +35,7 @@ class KnownRequests:
         return request
 
     def add(self, head: bytes, request: ConnectionRequest) -> None:
-        """Cache a request that Autobahn has parsed and accepted, unless it carries credentials."""
+        """Cache a request that Autobahn has parsed and accepted, unless it has `Authorization` or `Cookie`."""
         key = _KEY.search(head)
         if key is None or any(name in request.headers for name in _CREDENTIAL_HEADERS):
             return

@@ -44,7 +44,7 @@ class ClientHandler(Protocol):
         """Return True while a session is open."""
 
     def receive(self, message: Any) -> None:
-        """Route a message. Raises only RetryLater: retry it when `Backpressure` resumes the connection."""
+        """Route a client's message. Raises only RetryLater; the caller then keeps the message and retries it."""
 
     def violated(self, violation: ProtocolViolation) -> None: ...
 
@@ -65,7 +65,7 @@ class Ended(Protocol):
 
 
 class OpeningConnection(TwistedProtocol):
-    """The base of protocols that hold a connection only until they know which protocol should get it."""
+    """The base of protocols that read a connection's first bytes, then hand the connection to another protocol."""
 
     refusal: str | None = None
     tick_group = 0

@@ -61,7 +61,7 @@ class Listeners:
         return self._state is State.OPEN
 
     def bind_now(self, *, keep: bool) -> None:
-        """Bind all addresses now, and close them again unless `keep` is set. Raises StartError if binding fails."""
+        """Bind all addresses now, or raise StartError. Without `keep`, this is only a test: close them again."""
         for port in self._listeners:
             now(port.listen())
         if keep:
@@ -71,7 +71,7 @@ class Listeners:
             self.close()
 
     def open(self) -> None:
-        """Bind the ports once this node has a link to every member, so that clients' events reach all nodes.
+        """Bind the ports once this node has a link to every member, so that events reach all nodes, or after 3 s.
 
         An address that cannot be bound is retried every second. This does nothing unless the state is CLOSED.
         """
@@ -100,7 +100,7 @@ class Listeners:
             port.refuse_opening()
 
     def drain(self) -> defer.Deferred[Any]:
-        """Close all connections after their queued data, within `goodbye_timeout_s`. Then fire the Deferred."""
+        """Close each connection after its queued data, or after `goodbye_timeout_s`. Fire when all are closed."""
         return defer.DeferredList([port.drain() for port in self._listeners])
 
     def force_close(self) -> None:

@@ -51,7 +51,7 @@ _LOCAL: Final = TcpStatus(1, False)  # a Unix socket's peer is always reachable
 
 
 def tcp_status(transport: Any) -> TcpStatus | None:
-    """Return the TCP status of the transport's peer, or None if the kernel does not provide it."""
+    """Return the kernel's status of the peer, or None if it is unavailable. A Unix socket counts as reachable."""
     connection = system_socket(transport)
     if connection is not None and connection.family == socket.AF_UNIX:
         return _LOCAL
@@ -78,7 +78,7 @@ def through_proxy(headers: Mapping[str, str]) -> bool:
 def enable_keepalive(transport: Any, *, interval_s: float, timeout_s: float) -> None:
     """Make the kernel send keep-alive probes after `interval_s` of silence, at once if that time has passed.
 
-    The kernel gives up after `timeout_s` only if `TCP_INFO` is unavailable. Otherwise, the caller decides.
+    Without `TCP_INFO`, the kernel closes the connection after `timeout_s` of failed probes. With it, the caller must.
     """
     connection = system_socket(transport)
     if connection is None or connection.family == socket.AF_UNIX:
@@ -157,11 +157,11 @@ class TcpProbe:
 
     The caller pings the client first if it can, because TCP sends no keep-alive probe within a second of the last
     segment. Probes repeat every `_PROBE_INTERVAL_S`, since they can be lost. While data is unacknowledged, the kernel
-    sends only retransmissions with exponential backoff, so only those count.
+    sends no probes, only retransmissions with exponential backoff. Any segment from the peer counts as a response.
     """
 
     def __init__(self, connection: Probed, reactor: Reactor) -> None:
-        """Start probing. Call `on_probe_result` once, possibly before returning, with True if alive or in doubt."""
+        """Start probing. `on_probe_result` is called once, possibly at once. It gets True if in doubt, too."""
         self._transport: Final = connection.transport
         self._reactor: Final = reactor
         self._connection: Final = connection

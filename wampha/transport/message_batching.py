@@ -67,9 +67,9 @@ def _cut(pending: bytearray, begin: int, end: int, used: int) -> bytes:
 
 
 def joined(first: int, frames: Sequence[bytes]) -> bytes:
-    """Concatenate frames, merging neighbours that start with the byte `first` into frames of at most 64 KiB.
+    """Concatenate frames. Merge adjacent data frames, which start with the byte `first`, into batches of up to 64 KiB.
 
-    Each element of `frames` that starts with `first` must be exactly one frame.
+    Each element of `frames` that starts with `first` must be exactly one frame. A larger frame is not split.
     """
     pieces: list[bytes] = []
     batch: list[bytes] = []

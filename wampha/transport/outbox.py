@@ -96,7 +96,7 @@ class ClientOutbox:
     # ---- routing.ports.Client
 
     def send(self, message: Any) -> None:
-        """Queue one message, unless the connection is closing."""
+        """Queue one message. Drop it silently if the connection is closing. This never raises."""
         if self.group is None:
             return
         try:
@@ -161,7 +161,7 @@ class ClientOutbox:
     # ---- bytes
 
     def write(self, data: bytes) -> None:
-        """Queue bytes that are already framed and must not be dropped."""
+        """Queue bytes that are already framed. Unlike events, they are never dropped to make room for a slow client."""
         if self._backlog is not None:
             if self._open:
                 self._backlog.add_required(data)
@@ -190,7 +190,7 @@ class ClientOutbox:
             self._transport.write(data)
 
     def waiting(self) -> int:
-        """Return the bytes that the kernel has not accepted yet. With TLS, only the backlog is counted."""
+        """Return the number of outgoing bytes in Twisted's buffer and the backlog. With TLS, only in the backlog."""
         return self.unsent() + (self._backlog.frame_bytes if self._backlog is not None else 0)
 
     def unsent(self) -> int:
@@ -199,7 +199,7 @@ class ClientOutbox:
 
     @property
     def all_acknowledged(self) -> bool:
-        """Return True if the client's TCP stack has acknowledged all data. With TLS, only the backlog is checked."""
+        """Return True if the client's TCP stack has acknowledged all data; with TLS, if there is no backlog."""
         return self._backlog is None and not self._unacknowledged()
 
     # ---- slow_clients.SlowClient
@@ -217,7 +217,7 @@ class ClientOutbox:
         self._disconnect_slow("clients_cut_slow", waiting, "client_queue_bytes_max")
 
     def made_progress(self) -> bool:
-        """Return True if a slow client has acknowledged data since the last call, or since it became slow.
+        """Return True if a slow client's TCP stack has acknowledged data since the last call, or since it became slow.
 
         Nothing is written to the transport while the client is slow, so the unacknowledged amount can only shrink.
         """
@@ -242,7 +242,7 @@ class ClientOutbox:
         self._disconnect_slow("clients_cut_crowded", backlog.held_bytes + self.unsent(), "clients_queue_bytes_max")
 
     def _disconnect_slow(self, counter: str, waiting: int, limit: str) -> None:
-        """Discard the backlog now, but disconnect in a later event-loop iteration: an event may be in delivery."""
+        """Discard the backlog now. Disconnect in a later iteration: the broker may be iterating over subscribers."""
         self._slow.counters.add(counter)
         publish = self._connection.slow_announcer()
         if publish is not None:
@@ -258,7 +258,7 @@ class ClientOutbox:
             publish(ON_EVENTS_DROPPED, {"count": count})
 
     def _end_backlog(self) -> None:
-        """Remove the backlog. Call this when it is empty or the connection is dropped."""
+        """Discard the backlog and stop treating the client as slow. Call this when it has caught up or is dropped."""
         backlog, self._backlog = self._backlog, None
         if backlog is not None:
             self.queue = []
@@ -273,7 +273,7 @@ class ClientOutbox:
         self._connection.force_close()
 
     def close(self) -> None:
-        """End our side of the stream after the queued data. The peer's close or the closing timeout follows."""
+        """Send the queued data, then close the sending side. The peer closes the rest, or the closing timeout does."""
         self.group = None
         self.flush(at_once=True)
         if self._backlog is not None and not self._backlog.empty:
@@ -309,7 +309,7 @@ class ClientOutbox:
     # ---- IPushProducer
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Start a backlog. Twisted calls this when its buffer exceeds 64 KiB."""
+        """Treat the client as slow: queue further frames in a backlog. Twisted calls this above 64 KiB of buffer."""
         self._paused = True
         if not self._open:
             return

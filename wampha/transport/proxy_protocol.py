@@ -99,7 +99,7 @@ def _read_binary(data: bytes) -> tuple[ForwardedClient | None, int] | None:
 
 
 def _uses_tls(tlvs: bytes) -> bool | None:
-    """Return True if the client uses TLS to the proxy, or None if the header's TLV fields omit that (section 2.2.6)."""
+    """Return the header's TLV flag for TLS between client and proxy, or None if it is absent (section 2.2.6)."""
     while tlvs:
         end = 3 + int.from_bytes(tlvs[1:3], "big")
         if len(tlvs) < max(end, 3):
@@ -177,7 +177,7 @@ class _HeaderReader(OpeningConnection):
 
 class Admission(typing.Protocol):
     def rejects(self) -> bool:
-        """Return True, and count a refusal, if the node is suspended or has no descriptor for a new connection."""
+        """Return True, and count a refusal, if the node is suspended or has no file descriptor for a new connection."""
 
 
 @attrs.define(eq=False, repr=False, slots=False, kw_only=True)

@@ -107,7 +107,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
             self._keep(data[at:], _PREFIX - (end - at))
 
     def _answer_ping(self, payload: bytes) -> None:
-        """Echo the payload, as the specification requires. A PING above the client's own size limit is a violation."""
+        """Echo the payload in a PONG. If that would exceed the size that the client accepts, send ABORT and close."""
         if len(payload) > self._accepts_max:
             self.violated(f"a PING of {len(payload)} bytes cannot be answered: you accept at most {self._accepts_max}")
         else:
@@ -159,7 +159,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
         return frame[_PREFIX : _PREFIX + bytes_max] if frame[0] == RAWSOCKET_MESSAGE else b""
 
     def ping(self) -> bool:
-        """Queue a PING if the client has ever sent a PING or PONG. Return True if so."""
+        """Queue a PING, but only if the client has shown support by sending a PING or PONG. Return True if queued."""
         if self._knows_ping:
             self.outbox.write(rawsocket_frame(RAWSOCKET_PING, b""))
         return self._knows_ping

@@ -47,7 +47,7 @@ class SendOrder:
         self._timer: Any = None
 
     def add(self, message: bytes, request: Any) -> None:
-        """Pass the HTTP `request` with this WAMP `message` to the receiver, in the order of WAMP request ids."""
+        """Pass the HTTP `request` with this WAMP `message` to the receiver, in request id order. Skip a duplicate."""
         numbered = _NUMBERED.match(message)
         if numbered is not None:
             number, new_id = int(numbered[2]), numbered[1] != _CANCEL
@@ -64,7 +64,7 @@ class SendOrder:
             self._receiver.handle_request(request)
 
     def _is_duplicate(self, number: int, message: bytes) -> bool:
-        """Record the message, and return True if the same message has arrived before."""
+        """Record the message. Return True if it repeats one of the last 100 and is not part of a progressive call."""
         if _PROGRESS.search(message, 0, _OPTIONS_BYTES):
             return False
         previous, self._known[number] = self._known.get(number), hash(message)
@@ -99,7 +99,7 @@ class SendOrder:
             self._timer = None
 
     def _skip_gap(self) -> None:
-        """Stop waiting for the lowest missing request ids, and deliver the requests that follow them."""
+        """Stop waiting for the first gap in the request ids, and deliver the requests up to the next gap."""
         self._timer = None
         if self._early:
             number, _, new_id, _ = self._early[0]

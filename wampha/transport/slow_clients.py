@@ -29,7 +29,7 @@ class SlowClient(Protocol):
         """Return the bytes of memory queued for the client."""
 
     def shed(self) -> None:
-        """Free memory: drop half of the queued events if the policy allows it, or else disconnect the client."""
+        """Drop half of the queued event bytes. Disconnect instead if none are queued or the policy forbids drops."""
 
     def report_dropped(self, count: int) -> None:
         """Publish the meta event about the client's dropped events."""
@@ -38,7 +38,7 @@ class SlowClient(Protocol):
         """Return the number of bytes in the transport's buffer."""
 
     def overflowed(self, waiting: int) -> None:
-        """Disconnect a client whose backlog is over its limit. Do it later, since an event may be in delivery."""
+        """Discard a backlog that is over its limit, and disconnect the client in a later event-loop iteration."""
 
 
 class SlowClients:
@@ -71,22 +71,21 @@ class SlowClients:
         self._clients[client] = None
 
     def leave(self, client: SlowClient) -> None:
-        """Forget a client that caught up or disconnected. An unknown client is ignored."""
         self._clients.pop(client, None)
 
     def changed(self, delta_bytes: int) -> None:
-        """Add to the total size of all backlogs, or subtract. Above the limit, shrink the largest backlogs first."""
+        """Update the total size of all backlogs. Above the limit, drop events or disconnect, largest backlog first."""
         self.total_bytes += delta_bytes
         if self.total_bytes > self._total_bytes_max and delta_bytes > 0:
             self._shed()
 
     def report_later(self, backlog: Backlog) -> None:
-        """Schedule the meta event about a backlog's dropped events within a second. Call it at the first new drop."""
+        """Report a backlog's dropped events within a second. Call this at the first drop since the last report."""
         self._lossy.append(backlog)
         self._start()
 
     def later(self, abort: Callable[[], None]) -> None:
-        """Queue the disconnect function `abort` for a later event-loop iteration. Each runs `_ABORTS_MAX` at most."""
+        """Run `abort`, a disconnect or its meta event, in a later event-loop iteration, at most 100 in each."""
         if not self._aborts:
             self._reactor.callLater(0, self._run_aborts)
         self._aborts.append(abort)
@@ -160,7 +159,7 @@ class SlowClients:
 # ---- one client's backlog
 
 # Python's overhead per frame: the object header and the queue slot. Without counting it, many small events would take
-# several times the limit (P10).
+# several times the limit.
 FRAME_OVERHEAD_BYTES: Final = 64
 
 _add: Final = deque.append  # `super()` would double the cost per event
@@ -232,7 +231,7 @@ class Backlog(deque[bytes]):
         return self.held_bytes + self._in_transport
 
     def in_transport(self, unsent: int) -> None:
-        """Record the bytes in Twisted's write buffer. They count toward the client's limit, and can only decrease."""
+        """Record the bytes in Twisted's write buffer, which count toward the client's and the node's queue limits."""
         self._in_transport = unsent
         self._room_bytes = self._slow.bytes_max - unsent
         self.update_total()
@@ -255,7 +254,7 @@ class Backlog(deque[bytes]):
         self._accounted = 0
 
     def add_required(self, frames: bytes) -> None:
-        """Queue frames that must not be dropped. Drop events to make room, or disconnect the client if that fails."""
+        """Queue frames that must not be dropped. If full, drop events, or disconnect if too few may be dropped."""
         keeps_all = not self.COUNTER
         held = self.held_bytes if keeps_all else self.required_held_bytes
         if held > self._room_bytes and self._full(held):
@@ -287,7 +286,7 @@ class Backlog(deque[bytes]):
         return frames
 
     def remove_frames(self, unwanted: Callable[[bytes], bool]) -> int:
-        """Remove the unwanted frames and keep the order of the others. Return how many were removed."""
+        """Remove the unwanted frames, except those queued before the backlog began. Return how many were removed."""
         events, required = list(self), list(self._required)
         self.clear()
         self._required.clear()
@@ -335,7 +334,7 @@ class KeepAll(Backlog):
 
 
 class DropNewest(Backlog):
-    """A backlog that drops new events while it is full. Such an event costs only its counting."""
+    """A backlog that drops and counts new events while it is full."""
 
     __slots__ = ()
 

@@ -10,7 +10,7 @@ from wampha.limits import Limits
 from wampha.transport.backpressure import LeaseGate, Reactor
 
 _GROUPS: Final = 10  # connections are ticked in this many groups, so that no iteration pings them all
-_ABORTS_MAX: Final = 200  # disconnects per group; further overdue connections wait for their next tick
+_ABORTS_MAX: Final = 200  # disconnects per step of the wheel; further overdue connections wait for their next tick
 _TICKS: Final = 5  # ticks within the shortest timeout
 _CHECKS: Final = 4  # checks of a connection's TCP status within `ping_timeout_s`
 
@@ -61,7 +61,7 @@ class Deadlines:
         self.closing = self._ticks(limits.goodbye_timeout_s)
 
     def may_abort(self) -> bool:
-        """Count a disconnect for a timeout. Return False if this step of the timer wheel has reached its limit."""
+        """Return True if one more timed-out client may be disconnected now. Each step of the wheel allows 200."""
         self._aborts_left -= 1
         return self._aborts_left >= 0
 
@@ -75,7 +75,6 @@ class Deadlines:
             self._timer = self._reactor.callLater(self.step_s, self._step)
 
     def discard(self, connection: Watched) -> None:
-        """Stop ticking a connection. An unknown connection is ignored."""
         self._groups[connection.tick_group].pop(connection, None)
 
     def __len__(self) -> int:

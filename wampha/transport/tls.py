@@ -43,7 +43,7 @@ _MEANINGS: Final = {
 
 @implementer(IOpenSSLServerConnectionCreator)
 class Certificates:
-    """A listener's reloadable TLS context. It resumes no TLS sessions, so new files apply to every handshake."""
+    """A listener's reloadable TLS context. TLS session resumption is off, so new files apply to every new client."""
 
     def __init__(self, tls: Any) -> None:
         """`tls` is a `config.tls.Tls`. Raises CertificateError."""

@@ -47,7 +47,7 @@ class TrustedProxies:
         return any(address in network for network in self._networks)
 
     def is_proxy(self, transport: Any) -> bool:
-        """Return True if the connection comes from a trusted proxy and is not yet assigned to one of its clients."""
+        """Return True if the TCP peer is a trusted proxy, and no client behind it is attached to the connection yet."""
         return forwarded_client(transport) is None and self.trusts(transport.getPeer())
 
     def client_of(self, transport: Any, headers: Mapping[str, str], *, needed: bool = True) -> ForwardedClient | None:
@@ -73,7 +73,7 @@ class TrustedProxies:
         return client if client.encrypted is not None else client._replace(encrypted=over_tls(transport))
 
     def attach_client(self, transport: Any, client: ForwardedClient | None) -> str | None:
-        """Assign a proxy's connection to this client for good. Return an error message if the client has too many."""
+        """Count a proxy's connection as this client's from now on, or return an error if its address has too many."""
         if client is None or forwarded_client(transport) is not None:
             return None
         refusal = self._connection_limit.hand_over(transport.getPeer(), client.peer)
@@ -82,13 +82,16 @@ class TrustedProxies:
         return refusal
 
     def trusted_headers(self, transport: Any, headers: Mapping[str, str]) -> dict[str, str]:
-        """Return a request's headers for authenticators, without the proxy headers, which may be forged."""
+        """Return a request's headers for authenticators, with `host` replaced by the forwarded host, if any.
+
+        Proxy headers such as `X-Forwarded-For` may be forged, so they are removed even if the peer is trusted.
+        """
         kept = {name: value for name, value in headers.items() if name not in PROXY_HEADERS}
         client = forwarded_client(transport)
         return {**kept, "host": client.host} if client is not None and client.host else kept
 
     def refused(self, transport: Any, problem: ForwardingError) -> None:
-        """Count a rejected connection or request, and log it at most once in ten seconds."""
+        """Count that a trusted proxy did not name its client validly, and log that at most once in ten seconds."""
         self._counters.add("proxy_headers_refused")
         count = self._refusals.due()
         if count:

@@ -137,7 +137,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             self._open(chosen, request.headers["sec-websocket-key"])
 
     def onConnect(self, request: ConnectionRequest) -> tuple[str, dict[str, str]]:  # noqa: N802 - Autobahn's name
-        """Admit and cache a request that Autobahn has validated."""
+        """Admit a handshake request that Autobahn has validated, and cache it so that an equal one needs no parsing."""
         chosen = self.admit(request)
         self.factory.known_requests.add(self.http_request_data, request)
         return chosen
@@ -167,13 +167,13 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         raise self._deny_and_audit(request, HTTPStatus.BAD_REQUEST, message)
 
     def _deny_and_audit(self, request: ConnectionRequest, status: HTTPStatus, message: str) -> Exception:
-        """Return the denial for a misconfigured client, and log it: client libraries rarely show the message."""
+        """Return the exception that rejects the handshake, and audit it: client libraries rarely show the message."""
         asked = {"path": request.path, "subprotocols": ", ".join(request.protocols)}
         self.service.audit.record("handshake_refused", {"peer": self.describe(), **asked, "cause": message})
         return denial(status, message)
 
     def _identify_client(self, headers: Mapping[str, str]) -> None:
-        """Identify the client behind a trusted proxy. Raises ConnectionDeny if it is not named or is at its limit."""
+        """Identify the client behind a trusted proxy. Deny it if it is not named or has too many connections."""
         proxies = self.service.proxies
         if proxies is None:
             return
@@ -267,7 +267,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             self.service.audit.record("handshake_refused", {**asked, "cause": cause})
 
     def _is_health_check(self, code: int) -> bool:
-        """Return True if a request rejected with `code` may be a health check. HAProxy uses OPTIONS and HTTP/1.0."""
+        """Return True if a rejected OPTIONS or HTTP/1.0 request, as HAProxy sends, should get the 200 set for GET."""
         return (
             code in (HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.HTTP_VERSION_NOT_SUPPORTED)
             and self.service.get_status == HTTPStatus.OK
@@ -426,7 +426,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         """Do nothing: the outbox stays the producer until the end, because it may still hold data."""
 
     def _closeConnection(self, abort: bool = False) -> None:  # noqa: N802 - Autobahn's name
-        """Close the stream for Autobahn. Never reset it after a complete closing handshake."""
+        """Close the stream for Autobahn. Honor `abort` (a TCP reset) only if the closing handshake is incomplete."""
         if abort and not self.wasClean:
             self.force_close()
         else:

@@ -27,7 +27,7 @@ class Queued(Protocol):
     def flush(self) -> None: ...
 
     def failed(self) -> None:
-        """Handle the exception that `flush` has just raised."""
+        """Log the exception that `flush` has just raised, and drop the connection."""
 
 
 class Flushable(Protocol):
@@ -55,19 +55,19 @@ class WriteBatcher:
         self._paused: Final[deque[InputSource]] = deque()
 
     def begin(self, source: InputSource | None = None) -> None:
-        """Start handling data from `source`. The caller must call `flush` afterwards, so no timer is needed."""
+        """Start handling a read from `source`. Output is only queued until the caller calls `flush`, which it must."""
         self.in_chunk = True
         self._source = source
         self._reached = 0
 
     def mark(self, client: Queued) -> None:
-        """Schedule a write for a client whose queue was empty."""
+        """Schedule a write for a client. Call this when its empty queue gets a frame."""
         self._dirty.append(client)
         if not self.in_chunk and self._flush_timer is None:
             self._flush_timer = self._reactor.callLater(0, self._flush_on_timer)
 
     def reached(self, receivers: int) -> None:
-        """Count a message's receivers. Pause the sender's connection if the data of one read reaches too many."""
+        """Count an event's receivers. Above 20,000 for one read, pause the sender until that output is written."""
         self._reached += receivers
         if self._reached > _RECEIVERS_MAX and self._source is not None:
             source, self._source = self._source, None
@@ -100,7 +100,7 @@ class WriteBatcher:
         self._flush_links()
 
     def postpones(self, client: Queued, size: int) -> bool:
-        """Count a write of over 64 KiB. Return True if it is postponed to a later event-loop iteration instead."""
+        """Return True, and flush `client` later, if this iteration's write budget is spent. Otherwise charge `size`."""
         if self._written > self._room:
             self._postponed.append(client)
             self._continue_later()

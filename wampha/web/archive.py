@@ -32,7 +32,7 @@ _Fingerprint = tuple[int, ...] | None  # changes when the file changes; None if 
 
 
 class ArchivedFiles:
-    """The files of a ZIP archive, as a `FileSource`. Like a served directory, it hides names such as dotfiles."""
+    """The files of a ZIP archive, as a `FileSource`. Like a served directory, it hides dotfiles and key files."""
 
     def __init__(self, archive: ZipArchive, modified_at: int) -> None:
         """`modified_at` is the archive's modification time, in seconds since 1970."""
@@ -75,7 +75,7 @@ class ArchivedFiles:
         )
 
     def prepare_ranges(self, entry: Entry, workers: Workers, callback: Callable[[], None]) -> None:
-        """Unpack a large compressed file for range requests. Then call `callback`, even if unpacking is impossible."""
+        """Unpack a compressed file above 2 MiB to disk for range requests. Call `callback` afterwards, in any case."""
         path, member = entry.path, self.archive.files[entry.path]
         if path in self._waiting:
             self._waiting[path].append(callback)
@@ -114,7 +114,7 @@ class _LoadResult(NamedTuple):
 
 
 class ArchiveLoader:
-    """Keeps an archive loaded. A worker thread downloads it if it is missing, and rereads it after a change."""
+    """Keeps an archive loaded. A thread downloads a missing one, and rereads it if a request finds it changed."""
 
     _log = Logger(namespace="wampha.web")
 

@@ -26,7 +26,7 @@ class IncomingBody:
         self._paused = False
 
     def write(self, data: bytes) -> None:
-        """Pass a chunk from the client to the consumer, or buffer it."""
+        """Pass a chunk from the client to the backend, or buffer it. Above 64 KiB, stop reading from the client."""
         if self._consumer is not None and not self._paused:
             self._consumer.write(data)
             return

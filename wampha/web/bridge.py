@@ -94,7 +94,7 @@ class Bridge(JsonPost):
         exchange.end()
 
     def _retry_unsent(self) -> None:
-        """Retry the messages that the router has not accepted yet. The WAMP session that some waited for has ended."""
+        """Retry, in a new WAMP session, the messages that still waited for the router when the last session ended."""
         for exchange in self._exchanges:
             self.service.clock.call_later(0, exchange.try_send)
 
@@ -133,7 +133,7 @@ class Bridge(JsonPost):
 
 
 class Exchange:
-    """An HTTP request and its WAMP message, until the reply arrives. A missing lease or backpressure delays it."""
+    """An HTTP request and its WAMP message, from the wait for a lease or backpressure until the reply or timeout."""
 
     blocked = False  # set by `Backpressure` while the message waits
 
@@ -172,7 +172,7 @@ class Exchange:
             self._service.write_batcher.flush()
 
     def resume(self) -> int:
-        """Retry the message after backpressure. Return 0 as the bytes handled, because they are too few to count."""
+        """Retry the message after waiting for the lease or backpressure. Return 0 bytes for `LeaseGate`'s budget."""
         self.try_send()
         return 0
 
@@ -208,7 +208,7 @@ class Exchange:
             self._service.clock.call_later(0, self._bridge.complete, self, reply)
 
     def end(self) -> None:
-        """Stop waiting and cancel the timers. A message that was already sent still takes effect."""
+        """Stop waiting and cancel the timers. An event or call that the router has accepted is not withdrawn."""
         self._ended = True
         self._stop_waiting_for_lease()
         self._service.backpressure.leave(self)

@@ -83,7 +83,7 @@ class BridgeSession(Unconnected):
             raise
 
     def cancel(self, request: int) -> None:
-        """Cancel a pending call, and drop its reply."""
+        """Drop the reply to a pending request, and send CANCEL (`killnowait`) for it."""
         if self._pending.pop(request, None) is not None:
             self._cancel(request)
 

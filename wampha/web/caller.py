@@ -16,7 +16,7 @@ from wampha.web.json_post import send_error, send_json
 
 
 class Caller(Bridge):
-    """Responds with the call's result or error. An error also has status 200, as Crossbar's clients expect."""
+    """Responds with the call's result or error. A WAMP ERROR also gets status 200, as Crossbar's clients expect."""
 
     CODE = CALL
     URI_KEY = "procedure"

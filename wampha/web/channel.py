@@ -120,7 +120,6 @@ class Channel(HttpChannel):
             super().rawDataReceived(data)
 
     def lineReceived(self, line: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Parse a header or request line, and remember the request line."""
         count_before, line = len(self.requests), origin_form(line)
         super().lineReceived(line)
         if len(self.requests) > count_before:
@@ -136,14 +135,14 @@ class Channel(HttpChannel):
         self.forward_input_to(hand_over(self.detach(), factory, head, age=0, refusal=self.refusal))
 
     def forward_input_to(self, protocol: Any) -> None:
-        """Give the transport's new protocol everything that the client sent after the handshake."""
+        """Pass input that arrived after the WebSocket handshake request to `protocol`, which now owns the transport."""
         self._upgraded = protocol
         early, self._dataBuffer = b"".join(self._dataBuffer), []
         if early:
             protocol.dataReceived(early)
 
     def detach(self) -> Any:
-        """Stop using the transport, and return it."""
+        """Stop using and timing the transport, and return it, still open, for another protocol."""
         self._service.deadlines.discard(self)
         self.transport.unregisterProducer()
         self.transport.resumeProducing()

@@ -13,7 +13,7 @@ _PREFLIGHT_CACHE_S: Final = 86400
 
 
 def check_origin(request: Any, origins: Origins) -> None:
-    """Raise Refused if the request comes from a page whose origin is not allowed. Otherwise set the CORS headers."""
+    """Raise Refused if a web page with a disallowed origin sent the request. Set CORS headers for an allowed one."""
     origin = page_origin(request)
     if not origin:
         return

@@ -35,7 +35,7 @@ class _Redirects(HTTPRedirectHandler):
 
 
 def fetch(url: str, destination: Path, digests: Collection[str]) -> None:
-    """Download `url` to `destination`, unless another process does so first. Raises ArchiveError."""
+    """Download and verify the ZIP at `url`, unless `destination` exists or appears meanwhile. Raises ArchiveError."""
     try:
         with _locked_part_file(destination) as file:
             if file is None:

@@ -68,7 +68,7 @@ class FileSource(Protocol):
         """Return the entry with these path segments, or None if it is missing or private."""
 
     def list_directory(self, segments: Sequence[str]) -> Iterator[str]:
-        """Return the sorted public names in a directory. The names of subdirectories end with a slash."""
+        """Return the sorted public names among a directory's first 1000 entries. Subdirectories end with a slash."""
 
     def open(self, entry: Entry, *, gzip: bool) -> OpenFile:
         """Open a file. With `gzip`, the source may return it compressed. Raises OSError."""
@@ -125,7 +125,7 @@ def visible_names(files: FileSource, directory: Sequence[str], candidates: Itera
 
 
 def is_public(name: str) -> bool:
-    """Return True if a request may use this path segment."""
+    """Return True if a requested path segment is a plain name: not empty, hidden or `..`, and without `/` or NUL."""
     return not (is_hidden(name) or name in ("", "..") or "/" in name or "\0" in name)
 
 

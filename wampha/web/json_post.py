@@ -54,7 +54,7 @@ class JsonPost(Resource):
         raise NotImplementedError
 
     def check_content_type(self, request: Any) -> None:
-        """Raise Refused unless the content type is JSON in UTF-8. Clients other than browsers may omit it."""
+        """Raise Refused unless the content type is JSON in UTF-8. Clients other than browsers may omit the header."""
         media_type, *parameters = [part.strip().lower() for part in header_of(request, "content-type").split(";")]
         # PHP's Guzzle 5 sends no content type for a string body, and some bridge libraries use it.
         if not media_type and not is_from_browser(request):
@@ -80,7 +80,7 @@ class JsonPost(Resource):
         return NOT_DONE_YET
 
     def _checked_body(self, request: Any) -> bytes:
-        """Return the request's body. Raise Refused if a check fails."""
+        """Return the body. Raise Refused for a wrong method, content type, network or signature, or missing TLS."""
         if request.method not in _METHODS:
             request.setHeader("Allow", _ALLOWED)
             raise Refused(HTTPStatus.METHOD_NOT_ALLOWED, "Send a JSON document with POST.")

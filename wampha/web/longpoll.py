@@ -150,7 +150,7 @@ class LongPoll(Resource):
             session.fetch(fetch)
 
     def _exempt_from_limit(self, channel: Any) -> None:
-        """Admit a connection beyond the connection limit for a session's `receive` request.
+        """Accept a connection that exceeded a connection limit, because it carries an open session's `receive`.
 
         A session has only one such request at a time. It must not occupy one of the few slots for refused connections.
         """
@@ -270,8 +270,7 @@ class _ReceiveRequest:
     fails on a reused connection. The retry has the same token (`request_marks`), so it gets the same response.
 
     For a request without a token, this class checks that TCP delivered the response. A reset before that counts as a
-    loss,
-    unless the connection carried only this request: some proxies reset every such connection.
+    loss, unless the connection carried only this request: some proxies reset every such connection.
     """
 
     _request: Any

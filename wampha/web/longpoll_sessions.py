@@ -51,7 +51,7 @@ class LongPollSession(Protocol):
         """Drop a `receive` request whose client has disconnected."""
 
     def unreached(self) -> None:
-        """End the session because a response with messages was lost."""
+        """End the session because a response with messages was lost, or may have been."""
 
     def leave(self) -> None:
         """Close the session at the client's request."""
@@ -161,7 +161,7 @@ class LongPollSessions:
     def query(
         self, owner: Owner, question: Question, on_answer: Callable[[bool | None], None], tries: int = _QUERY_TRIES
     ) -> None:
-        """Query a node, and retry while it is backlogged.
+        """Query a node. While its send queue is long or too many queries are pending, wait up to about 5 s.
 
         `on_answer` gets the node's answer, False if the node is dead, or None if no answer arrived.
         """
@@ -185,7 +185,7 @@ class LongPollSessions:
             on_answer(None)
 
     def reply(self, asker: Owner, reply: LongPollReply, tries: int = _REPLY_TRIES) -> None:
-        """Send the node `asker` a reply without WAMP messages. Retry if it may be lost, or the client waits forever."""
+        """Send the node `asker` a reply without WAMP messages. Retry if unconfirmed, since its client would hang."""
 
         def on_answer(delivered: bool | None) -> None:
             if delivered is None and tries > 1:
@@ -301,7 +301,7 @@ class _RemoteFetch:
         return self._request.body.decode()
 
     def answer(self, body: bytes, kind: str, done: Callable[[bool], None]) -> None:
-        """Send the messages to the node that has the client's request. End the session if their delivery is unknown."""
+        """Send the messages to the node that has the client's request. End the session if that node does not answer."""
         if not body:
             self._sessions.reply(self._request.asker, LongPollReply(self._request.number))
             done(True)

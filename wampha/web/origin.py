@@ -10,7 +10,7 @@ from wampha.transport.forwarded_client import HOST
 
 
 class RequestOrigin(NamedTuple):
-    """A request's connection as the client sees it, which may end at a trusted proxy."""
+    """The client's address, and the scheme, host and port that it used. A trusted proxy's report takes precedence."""
 
     address: str  # the client's IP address; empty for a Unix socket
     encrypted: bool

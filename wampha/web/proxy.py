@@ -96,7 +96,7 @@ class ReverseProxy(Resource):
         return agent.request(request.method, self.backend_url(request), headers, body)
 
     def backend_url(self, request: Any) -> bytes:
-        """Return the backend's URL for a request. The path keeps the client's exact spelling."""
+        """Return the configured URL plus the request's query and its path after the route's prefix, not normalized."""
         path, question, query = request.uri.partition(b"?")
         below: bytes = b"/".join((b"", *path[1:].split(b"/")[len(request.prepath) :]))
         if not request.postpath:
@@ -218,7 +218,7 @@ class ProxiedRequest(Protocol):
             self._request.write(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
-        """Finish the response if its body is complete, and otherwise abort the client's connection."""
+        """Handle the end of the backend's body: finish the response, or abort the client's connection if truncated."""
         if self._ended:
             return
         self._end()
@@ -252,7 +252,7 @@ class ProxiedRequest(Protocol):
         self._timer = reactor.callLater(self._proxy.timeout_s, self._on_timeout)
 
     def _on_timeout(self) -> None:
-        """Give up on a silent backend, unless the client causes the delay by sending or reading slowly."""
+        """Abort the request to a silent backend, or restart the timer if the client still sends or reads slowly."""
         body = self._request.content
         if self._paused or (isinstance(body, IncomingBody) and not body.complete):
             self._start_timer()

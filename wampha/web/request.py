@@ -119,7 +119,7 @@ class Request(BaseRequest, server.Request):
         return {name.decode("latin-1").lower(): b", ".join(values).decode("latin-1") for name, values in lines}
 
     def assign_connection(self) -> str | None:
-        """Count a proxy's connection as that of this request's client. Return an error message if it has too many."""
+        """Count a proxy's connection as this client's from now on, or return an error if its address has too many."""
         proxies = self.channel.site.service.proxies
         return None if proxies is None else proxies.attach_client(self.channel.transport, self.forwarded_client)
 
@@ -177,7 +177,7 @@ class Request(BaseRequest, server.Request):
         self.process()
 
     def render(self, resrc: Any) -> None:
-        """Let the resource respond. Twisted logs any exception and answers 500."""
+        """Let the resource respond, or upgrade to WebSocket. An oversized body gets 413, and a wrong path 404."""
         self.setHeader(b"Server", b"wampha")
         self.setHeader(b"X-Content-Type-Options", b"nosniff")
         if self._body_bytes > self._bytes_max:
@@ -214,7 +214,7 @@ class Request(BaseRequest, server.Request):
 
     @property
     def asks_for_websocket(self) -> bool:
-        """Return True if this is a WebSocket opening handshake (RFC 6455)."""
+        """Return True if the request has the header `Upgrade: websocket` (RFC 6455)."""
         return (self.getHeader(b"upgrade") or b"").strip().lower() == b"websocket"
 
     def send_text(self, status: HTTPStatus, message: str) -> object:

@@ -40,7 +40,7 @@ def redirect_with_mark(request: Any) -> None:
 
 
 def set_next_mark(request: Any) -> None:
-    """Set a cookie with the token that identifies the next request. Without a Path, it applies only to this session."""
+    """Set a cookie with the next request's token. It has no Path, so browsers send it only to this session's URLs."""
     # Most browsers accept a cross-site cookie if it is partitioned by site.
     cross_site = b"; Secure; SameSite=None; Partitioned" if request.isSecure() else b""
     cookie = b"%s=%s; Max-Age=%d; HttpOnly%s" % (_COOKIE, _new_mark(), _LIFETIME_S, cross_site)

@@ -56,7 +56,7 @@ class Routes:
         self._longest: Final = max(map(len, self._by_prefix), default=0)  # a request may have many more
 
     def find(self, path: bytes) -> Route | None:
-        """Return the longest configured path that matches. Raise Refused if the path has no single meaning."""
+        """Return the longest matching configured path, or None. Raise Refused for a malformed or ambiguous `path`."""
         check_form(path)
         segments = split_path(path)
         nonempty = tuple(segment for segment in segments if segment)

@@ -1,12 +1,10 @@
 """Verify signed requests, in the format of Crossbar.io's HTTP bridge.
 
 The query contains `key`, `timestamp`, `seq`, `nonce` and `signature`. The signature is the HMAC-SHA256 of the first
-four
-values and the body, concatenated, in URL-safe base64. Its secret is shared between the client and the router.
+four values and the body, concatenated, in URL-safe base64. Its secret is shared between the client and the router.
 
 The router does not store `seq` and `nonce`, so an eavesdropper can replay a request while its timestamp is valid. Use
-TLS.
-The signature does not cover the path: paths with the same secret accept each other's requests.
+TLS. The signature does not cover the path: paths with the same secret accept each other's requests.
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ class SignatureVerifier:
     _tolerance_s: float  # how far a timestamp may differ from this node's clock; 0 disables the limit
 
     def check(self, query: Mapping[bytes, Sequence[bytes]], body: bytes, now_s: float) -> None:
-        """Raise Refused unless the request has a valid signature. `now_s` is in seconds since 1970."""
+        """Raise Refused unless the key, signature and timestamp are valid. `now_s` is in seconds since 1970."""
         values = [query.get(name.encode(), (b"",))[0] for name in _FIELDS]
         missing = [name for name, value in zip(_FIELDS, values, strict=True) if not value]
         if missing:

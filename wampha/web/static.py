@@ -241,7 +241,7 @@ class Directory(FileResource):
 
 
 def _accepts_gzip(request: Any) -> bool:
-    """Return True if the response may be compressed. A range always refers to the uncompressed file."""
+    """Return True if the client accepts gzip and asks for no range. Ranges refer to the uncompressed file."""
     return request.getHeader(b"range") is None and bool(_GZIP.search(request.getHeader(b"accept-encoding") or b""))
 
 

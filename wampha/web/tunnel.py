@@ -30,7 +30,7 @@ class Proxy(typing.Protocol):
     def context(self) -> WebContext: ...
 
     def release(self) -> None:
-        """Stop counting a closed tunnel toward the proxy's limit on concurrent requests."""
+        """Stop counting a closed tunnel toward the limits on proxied requests and file descriptors."""
 
 
 class _End(Protocol):
@@ -50,7 +50,7 @@ class _End(Protocol):
             self.other.transport.write(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
-        """Close the other end after it has sent its buffered data."""
+        """Close the tunnel's other connection once the data buffered for it is sent."""
         other, self.other = self.other, None
         if other is not None:
             other.other = None
@@ -161,7 +161,7 @@ class HandshakePool:
     persistent = True  # otherwise Twisted adds `Connection: close` to the handshake
 
     def getConnection(self, key: object, endpoint: Any) -> Any:  # noqa: N802 - Twisted's name
-        """Return a Deferred of a `ServerEnd`."""
+        """Open a new backend connection. The Deferred gives its `ServerEnd`."""
         factory = cast(Any, Factory).forProtocol(ServerEnd)
         factory.noisy = False
         return endpoint.connect(factory)

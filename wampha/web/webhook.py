@@ -22,12 +22,12 @@ class Webhook(Publisher):
     """Publishes an event with one argument, as Crossbar does: an object with `headers`, and `body` as a string."""
 
     def check_content_type(self, request: Any) -> None:
-        """Accept any content type, except from browsers: any page can make a browser post a form."""
+        """Require JSON from browsers, since any page can make one post a form. Accept any type from other clients."""
         if is_from_browser(request):
             super().check_content_type(request)
 
     def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | Uncarried:
-        """Build the PUBLISH. The body is only payload, and cannot set the topic or options."""
+        """Check the GitHub signature, if configured, and build the PUBLISH. The body cannot set topic or options."""
         if self.settings.github_secret is not None:
             _check_github(request, self.settings.github_secret.encode(), body)
         headers = {
@@ -41,7 +41,7 @@ class Webhook(Publisher):
         return self.compose(request_id, self.settings.topic, {"acknowledge": True}, args)
 
     def send_reply(self, request: Any, reply: Reply) -> None:
-        """Respond with 202 and `success_response`, or with 500 and `error_response`."""
+        """Respond with 202 and `success_response` if the event was published, or else with 500 and `error_response`."""
         settings, published = self.settings, isinstance(reply, Published)
         body = (settings.success_response if published else settings.error_response).encode()
         request.setResponseCode(int(HTTPStatus.ACCEPTED if published else HTTPStatus.INTERNAL_SERVER_ERROR))

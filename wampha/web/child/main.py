@@ -34,7 +34,7 @@ reactor: Any = installed
 
 
 class OriginalRequest(Request):
-    """A request with the scheme and addresses of the client's connection to the node."""
+    """A request in the child process that shows the scheme and addresses of the client's connection to the node."""
 
     channel: Any
 
@@ -63,7 +63,7 @@ class MountedSite(Site):
         self._prefix_length: Final = len([segment for segment in path.split("/") if segment])
 
     def getResourceFor(self, request: Any) -> Any:  # noqa: N802 - Twisted's name
-        """Return the resource, with `prepath` and `postpath` split as in Crossbar."""
+        """Return the resource. As in Crossbar, the configured prefix is in `prepath`, and the rest in `postpath`."""
         request.site = self
         request.sitepath = []
         request.prepath, request.postpath = (

@@ -71,7 +71,7 @@ class Programs:
         )
 
     def socket(self, number: int) -> str:
-        """Return the path of a program's socket. Create the directory if needed, which can raise OSError."""
+        """Return the path of a program's Unix socket. Create the directory if needed, which can raise OSError."""
         if self._directory is None or not os.path.isdir(self._directory):
             self._directory = Path(private_directory(self._run_dir))
             self._children.remove_on_exit(str(self._directory))
@@ -100,7 +100,7 @@ class Program(ChildOwner):
 
     @defer.inlineCallbacks
     def connect(self, factory: Any) -> Any:
-        """Connect to the program, and retry while it starts or restarts. Fails with ConnectError after the timeout."""
+        """Connect to the program. Retry for 15 s while it starts, or 2 s if it is down, then fail with ConnectError."""
         factory.noisy = False  # Twisted would log two lines per connection
         reactor = self._programs.reactor
         started_at = reactor.seconds()

@@ -32,7 +32,7 @@ class ProgramProxy(ReverseProxy):
         return b"http://%b%b" % (host, uri if uri.startswith(b"/") else b"/" + uri)
 
     def headers_for(self, request: Any) -> Headers:
-        """Return the client's headers, plus one that describes the client's connection."""
+        """Return the client's end-to-end headers, plus `X-Wampha-Connection` with its scheme and addresses."""
         headers = end_to_end_headers(request.requestHeaders)
         headers.setRawHeaders(HEADER, [encode_connection(request, origin_of(request))])
         return headers

@@ -43,7 +43,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class QueryResult(NamedTuple):
-    """The answers to a question by node, in the order in which the nodes came up."""
+    """The outcome of a query: each node's answer, in the order in which the nodes were asked, and who is missing."""
 
     answers: Mapping[Owner, Any]
     missing: tuple[str, ...]  # names of live nodes that gave no answer in time
@@ -149,10 +149,10 @@ class ClusterQueries:
     # ---- events from the router
 
     def asked(self, source: Owner, query: Query) -> None:
-        """Answer another node's question.
+        """Run the handler for another node's question and send the answer.
 
-        Reply without an answer if the question is unknown or the answer is too long. Do the same if the queue for that
-        node is full, because there is no client here to slow down.
+        Reply "cannot answer" if the question is unknown or the answer is too long. Except for `answer_later` handlers,
+        do so too if the send queue for that node is full: there is no client here to slow down.
         """
         try:
             question = self._decoder.decode(query.question)
@@ -165,7 +165,7 @@ class ClusterQueries:
             kind.handler(question, lambda answer: self._reply(source, query.number, _encode(answer)))
 
     def answered(self, source: Owner, reply: QueryReply) -> None:
-        """Record another node's answer. Ignore it if it comes too late."""
+        """Record another node's reply, and finish the query if it was the last one. Drop a late reply."""
         pending = self._pending.get(reply.number)
         if pending is None or source not in pending.waiting:
             self._counters.add("gathers_late")
@@ -224,7 +224,7 @@ class ClusterQueries:
         self._finish(pending)
 
     def _finish(self, pending: _PendingQuery) -> bool:
-        """Pass the result to the callback and return True, unless an answer is still pending."""
+        """Return False if an answer is still pending. Otherwise pass the result to the callback and return True."""
         if pending.waiting:
             return False
         del self._pending[pending.number]

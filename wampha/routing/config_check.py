@@ -57,13 +57,13 @@ class ConfigurationCheck:
         cluster_queries.answer(ConfigurationOf, self._asked, answers=dict[str, str])
 
     def set_fingerprint(self, fingerprint: Mapping[str, str], first: Mapping[str, str]) -> None:
-        """Store this node's configuration hashes, and ask all nodes again. `first` has the first release's format."""
+        """Store this node's configuration hashes and compare anew. `first` has them in the first release's format."""
         self._own, self._legacy = dict(fingerprint), dict(first)
         self._retries.clear()
         self._retries.update(dict.fromkeys(self._other_nodes(), (self._clock.now(), _AGAIN_S[0])))
 
     def fingerprint_of(self, owner: Owner) -> Mapping[str, str]:
-        """Return a node's configuration hashes by part, or the local ones if both agree. Empty if unknown."""
+        """Return a node's configuration hashes by part, or {} if unknown. For an equal configuration, return ours."""
         theirs = self._own if owner == self._ledger.owner else self._others.get(owner, {})
         return self._own if theirs and not self._parts_that_differ(theirs) else theirs
 
@@ -87,7 +87,7 @@ class ConfigurationCheck:
         ]
 
     def ticked(self) -> None:
-        """Ask the nodes that are due for their fingerprints, and report lasting differences. Skip unlinked nodes."""
+        """Ask connected nodes for fingerprints that are missing or due again, and report differences that last."""
         now = self._clock.now()
         if not self._own or now < self._check_at:
             return

@@ -61,10 +61,10 @@ class LogWriter(ABC, Generic[_Fact]):
 
     @abstractmethod
     def _answered(self) -> None:
-        """Continue after a proposal was decided or timed out."""
+        """Run when the outcome of a proposal arrives, even an unknown one. A subclass may propose again here."""
 
     def _write(self) -> bool:
-        """Propose the next batch, or repeat one that may be lost. Return False if nothing was proposed."""
+        """Propose the next batch, or repeat an unapplied one. Return False if idle, stopped or awaiting an outcome."""
         self.settle()
         command = self._command
         if self._stopped or self._proposed:
@@ -93,7 +93,7 @@ class LogWriter(ABC, Generic[_Fact]):
         return batch
 
     def settle(self) -> None:
-        """Complete the current batch if the tables show that it was applied."""
+        """If the tables show that the pending batch was applied, pass it to `_took_effect` and allow the next one."""
         if self._batch and self._applied_number() >= self._number:
             batch, self._batch, self._proposed = self._batch, (), False
             self._took_effect(batch)
@@ -110,5 +110,5 @@ class LogWriter(ABC, Generic[_Fact]):
         self._batch, self._command, self._proposed, self._number = (), None, False, 0
 
     def stop(self) -> None:
-        """Stop this writer's proposals, since the incarnation is leaving the cluster (protocol rules 5, 28)."""
+        """Propose nothing from now on, since this node is leaving the cluster (protocol rules 5, 28)."""
         self._stopped = True

@@ -23,16 +23,16 @@ class Client(Protocol):
 
     @property
     def group(self) -> Any:
-        """The group of connections that get identical bytes for an EVENT. None if the client can receive no more."""
+        """Return a key shared by connections with the same serializer, framing and size limit. None once closing."""
 
     def send_frames(self, frames: list[bytes]) -> None:
         """Queue EVENTs that are already serialized and framed for this client's `group`, in order."""
 
     def recall(self, unwanted: Unwanted) -> int:
-        """Remove the unwanted EVENTs and INVOCATIONs from every queue of this client. Return their number."""
+        """Remove queued, unsent EVENTs and INVOCATIONs that `unwanted` selects. Return their number."""
 
     def failed(self) -> None:
-        """Handle an internal exception during a write. It is now unknown which messages the client has received."""
+        """Drop the connection after an internal error during a write: it is unknown what the client has received."""
 
     def send(self, message: Any) -> None:
         """Queue a message from `messages.model`. Messages leave in the order of these calls. Never raises.
@@ -74,8 +74,8 @@ class Client(Protocol):
     def probe(self, callback: Callable[[bool], None]) -> None:
         """Check that the client's host is reachable, even if the client is busy. Call `callback` within two seconds.
 
-        `callback` may run before this returns. With False, the connection is already lost. It gets True if the check is
-        impossible or there is no connection.
+        `callback` may run before this returns. It gets False only if the connection is lost, and True if the host
+        responds, the check is impossible, or the session is detached.
         """
 
     def has_left(self) -> bool:
@@ -112,25 +112,28 @@ class Outbox(Protocol):
     """Sends events to groups of sessions, and messages to other nodes."""
 
     def deliver(self, receivers: Sequence[Receiver], event: Any) -> None:
-        """Queue an EVENT for each receiver. It is encoded and framed once per kind of connection."""
+        """Queue an EVENT for each receiver. It is encoded once for all that share a serializer and framing."""
 
     def unblock(self, awaited: Any) -> None:
-        """Resume the clients whose messages were deferred by a `RetryLater` that named `awaited`."""
+        """Retry the client messages that were put on hold until `awaited` (see `RetryLater`), such as a full queue."""
 
     def forward(self, owner: Owner, relayed: Relayed) -> bool:
-        """Queue a message for an incarnation of another node. If no link is up, queue nothing and return False."""
+        """Queue a message for another node. Return False, dropping it, if it is too large or the node unreachable.
+
+        True does not promise delivery. An event that is too large returns True and is dropped later.
+        """
 
     def pause_source(self) -> Callable[[], None]:
-        """Stop reading from the client or node that sent the current message. Return a function that resumes."""
+        """Stop reading from the connection whose input is being handled. Return a function that resumes reading."""
 
     @property
     def behind(self) -> Collection[Owner]:
-        """The incarnations whose send queues are so full that clients must wait. A live view, so it may be kept."""
+        """The nodes whose send queue here is so full that clients who send to them must wait. Always current."""
 
 
 class Cancellable(Protocol):
     def cancel(self) -> None:
-        """Cancel the call. Does nothing if it already ran."""
+        """Cancel the scheduled function call. Does nothing if it already ran."""
 
 
 class Clock(Protocol):
@@ -192,14 +195,14 @@ class Ledger(Protocol):
         """Return True if this incarnation is up and holds a lease right now. Reads the clock (protocol rule 1)."""
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
-        """Propose a command. `outcome` is called once; at the proposal's deadline it gets UNKNOWN."""
+        """Propose a log command. `outcome` is called once: with the result, or with UNKNOWN if none comes in time."""
 
 
 class LedgerEvents(Protocol):
-    """The ledger's notifications. Only the local ledger may call them from inside `propose`; Raft never does."""
+    """The ledger's callbacks into routing. A standalone node may call them inside `propose`; Raft never does."""
 
     def applied(self, changes: Sequence[Any]) -> None:
-        """Handle the changes of an applied batch, which are in log order."""
+        """React to the changes that a batch of log entries has just made to the tables. They are in log order."""
 
     def installed(self) -> None:
         """Compare all local state with the tables, after a snapshot replaced them (protocol rules 32, 33)."""
@@ -208,7 +211,7 @@ class LedgerEvents(Protocol):
         """Send the acknowledgements for changes that all serving nodes have now applied (protocol rule 22)."""
 
     def serving_changed(self, serving: bool) -> None:
-        """React to a gained or lost lease. It can expire at any time, so still check `serving()` after each read."""
+        """React to a gained or lost lease. Expiry is reported late, so still check `serving()` after each read."""
 
     def fenced(self, reason: str) -> None:
         """Drop all sessions and local state, since the incarnation is dead (rule 4). `owner` is already the new one."""
@@ -227,7 +230,7 @@ class LocalNode(Protocol):
         """Return True if the link to the named node is up."""
 
     def report_config_differences(self, differing: Differing) -> None:
-        """Report nodes that have kept running another configuration. An empty mapping means that all agree again."""
+        """Warn the operator of nodes whose configuration differs from this node's. Empty means that all agree again."""
 
 
 class _NoNode:

@@ -62,8 +62,8 @@ class ReadIndex:
     def read(self, reader: Read) -> None:
         """Call `reader` once the tables show everything acknowledged to clients so far, possibly at once.
 
-        The wait is at most twice `gather_timeout_s`. `reader` never runs if this incarnation ends. The read does not
-        wait for nodes of the first release, so their last 70 ms of changes may be missing.
+        After twice `gather_timeout_s` at most, it runs anyway and gets the missing nodes' names. It never runs if this
+        incarnation ends. Nodes of the first release are skipped, so their last 70 ms of changes may be missing.
         """
         self._next_round.readers.append(reader)
         if self._round is None:

@@ -187,7 +187,7 @@ class Realm:
 
     @property
     def resumption(self) -> ResumptionRules | None:
-        """The rules for resuming new sessions after a lost connection, or None if that is disabled."""
+        """The limits for resumable sessions that open from now on, or None if the realm does not offer resuming."""
         return self.rules.resumption
 
     def permissions_of(self, role: str) -> Permissions | Authorizer | None:
@@ -214,7 +214,7 @@ class Realm:
         return frozenset(name for name in {**before, **roles} if before.get(name) is not roles.get(name))
 
     def close(self) -> None:
-        """Refuse new sessions from now on."""
+        """Refuse new sessions from now on. This call does not end the open ones."""
         self.open = False
 
     @property
@@ -228,7 +228,7 @@ class Realm:
         self._apply_limits(session)
 
     def entitlements(self, of: Session | None = None) -> Iterator[Entitlement]:
-        """Yield the subscriptions and registrations of session `of`.
+        """Yield the subscriptions and registrations of session `of`, so that they can be authorized again.
 
         With None, yield those of all local sessions, including pending requests.
         """
@@ -259,7 +259,10 @@ class Realm:
             )
 
     def receive(self, session: Session, message: Any) -> None:
-        """Handle a message from an open session. Raises only ProtocolViolation or RetryLater."""
+        """Handle a message from an open session, and answer a refused request with ERROR.
+
+        Raises ProtocolViolation, or RetryLater if the message must wait: rate limit, authorizer or full queue.
+        """
         handler = self._handlers.get(type(message))
         if handler is None:
             raise ProtocolViolation(f"A client may not send {type(message).__name__.upper()} in an open session.")
@@ -278,7 +281,7 @@ class Realm:
             raise
 
     def _refuse_payload(self, session: Session, uncarried: Uncarried) -> None:
-        """Report a payload that the router cannot carry to its sender, or to the caller that waits for it."""
+        """Reject a message whose payload cannot be forwarded. If it is part of a call, the caller gets ERROR."""
         message, error = uncarried.message, uncarried.error
         names = {name: getattr(message, name) for name in _URI_FIELDS if hasattr(message, name)}
         fields = {**audit_fields(session), "request": type(message).__name__.upper(), **names, "why": str(error)}
@@ -297,7 +300,7 @@ class Realm:
         return handler
 
     def received(self) -> dict[str, int]:
-        """Return the number of received messages by type. PUBLISH and CALL count only if they were refused."""
+        """Return the number of received messages by type. It omits YIELD, and accepted PUBLISH and CALL messages."""
         return {kind.__name__.upper(): count for kind, count in self._message_counts.items()}
 
     def _check_destinations(self, session: Session, message: Any) -> None:
@@ -307,7 +310,7 @@ class Realm:
                 raise NodeBehind(owner)
 
     def settled(self, session: Session) -> bool:
-        """Withdraw the session's registrations. Return True if the session has no request, call or event pending."""
+        """Remove the session's registrations. Return True if no request, event, or call from or to it is pending."""
         self.offers.retire(session)
         return not (
             session.removals
@@ -344,7 +347,7 @@ class Realm:
             yield
 
     def migrate_out(self, session: Session, unsent: Iterable[int]) -> None:
-        """Remove a session that migrates to another node. Its `unsent` invocations may go to other callees."""
+        """Remove a session that migrates to another node. Reroute the INVOCATIONs `unsent`, which it never got."""
         self.dealer.callees.reroute_unsent(session, unsent)
         self.leave(session, moves=True)
 

@@ -96,7 +96,7 @@ class RealmTemplate:
 
 
 def rules_of(settings: Any, components: Iterable[Any]) -> tuple[list[RealmRules], list[RealmTemplate]]:
-    """Return the realms and templates of a `config.schema.Settings`.
+    """Return the realms and templates of a `config.schema.Settings`, each with its authenticators and authorizers.
 
     Pass the whole node's `components` separately, because the settings of most workers list none.
     """

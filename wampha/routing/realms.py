@@ -26,7 +26,7 @@ _COUNT_CACHE_S: Final = 1.0  # how long the count of dynamic realms is cached; r
 
 
 class RealmHost(Protocol):
-    """The router, as `Realms` sees it."""
+    """The router's callbacks, which `Realms` uses when it creates and drops realms."""
 
     def create_realm(self, rules: RealmRules) -> Realm: ...
 
@@ -35,7 +35,7 @@ class RealmHost(Protocol):
     def realm_dropped(self, name: str) -> None: ...
 
     def has_internal_calls(self, name: str) -> bool:
-        """Return True if the router itself waits for the result of a call in the named realm."""
+        """Return True if the router waits for an authenticator or authorizer in the named realm."""
 
 
 class Realms:
@@ -82,7 +82,7 @@ class Realms:
     # ---- lookup
 
     def check(self, name: str) -> None:
-        """Raise SessionRefused if no realm of this name can be joined."""
+        """Raise SessionRefused (`no_such_realm`) unless the named realm is open or a template can create it."""
         if not self.has(name):
             raise _no_such_realm(name)
 
@@ -92,9 +92,9 @@ class Realms:
         return self._template(name) is not None if realm is None else realm.open
 
     def get_or_open(self, name: str, role: str) -> Realm:
-        """Return the realm for a session with this role, and open it from a template if needed.
+        """Return the named realm, and open it from a template if needed.
 
-        Raises SessionRefused.
+        Raises SessionRefused if it is unknown or, only when opening it, if `role` is unknown or the limit is reached.
         """
         realm = self.by_name.get(name)
         if realm is not None and realm.open:
@@ -113,7 +113,7 @@ class Realms:
         return self._open(template.named(name))
 
     def find(self, name: str) -> Realm | None:
-        """Return the named realm, or None. Open a dynamic realm that so far exists only on other nodes."""
+        """Return the named realm, or None if closed or unknown. Open a dynamic one only if it exists in the cluster."""
         realm = self.by_name.get(name)
         if realm is not None:
             return realm if realm.open else None
@@ -182,9 +182,9 @@ class Realms:
     def adapt(
         self, rules: Iterable[RealmRules], templates: Iterable[RealmTemplate] = ()
     ) -> dict[Realm, frozenset[str]]:
-        """Replace the configured realms and templates.
+        """Apply a new configuration: open, update and close realms, and replace the templates.
 
-        Return the existing realms whose roles changed, with those roles.
+        Return each existing realm whose roles changed, with their names. For a closed realm, these are all its roles.
         """
         rules, templates = tuple(rules), tuple(templates)
         self.needs_connection_details = any(
@@ -223,7 +223,7 @@ class Realms:
             self._empty[realm] = self._clock.now() + ((realm.rules.linger_s or 0.0) if realm.open else 0.0)
 
     def ticked(self) -> None:
-        """Once a second: reserve authenticators and authorizers for components, and drop realms that stayed empty."""
+        """Once a second: drop realms that stayed empty, and revoke clients' copies of components' auth procedures."""
         if (now := self._clock.now()) < self._check_at:
             return
         self._check_at = now + _CHECK_INTERVAL_S

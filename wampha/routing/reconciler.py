@@ -151,7 +151,7 @@ class Watcher(Protocol):
     """The object that asks for a route or callee (a *row*) in the replicated tables, and learns the outcome."""
 
     def is_pending(self) -> bool:
-        """Return True if a request still waits for `confirmed`. Checked whenever the table has the wanted row."""
+        """Return True if a request still waits for `confirmed`. If False, `Rows` does not confirm the row again."""
 
     def confirmed(self, row_id: int) -> None:
         """Acknowledge the requests that wait for the route or callee, which all serving nodes now know."""
@@ -160,7 +160,7 @@ class Watcher(Protocol):
         """Handle a refusal: other callees conflict, or the table is full. The request is already withdrawn."""
 
     def revoked(self, reason: str) -> None:
-        """Handle the removal of the confirmed callee by another log command. This node will not add it again."""
+        """Handle the loss of a confirmed callee that the cluster removed, as by `force_reregister`. It is final."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -180,7 +180,7 @@ class _Row:
 
 
 class Rows:
-    """Reconciles this incarnation's routes and registrations with the replicated tables."""
+    """Proposes log commands until the tables list exactly the routes and callees that this node's sessions want."""
 
     def __init__(self, *, ledger: Ledger, counters: Counters, clock: Clock, node: LocalNode = NO_NODE) -> None:
         self._node: Final = node
@@ -206,7 +206,7 @@ class Rows:
     # ---- requests from the broker and dealer
 
     def want(self, key: RowKey, value: Want, watcher: Watcher, session: int = 0) -> None:
-        """Ask for the route or callee `key` with `value`. For a route, `session` is the subscriber that asks.
+        """Add this node's route or callee `key` to the tables. For a route, `session` is the subscriber that asks.
 
         Calls `watcher.confirmed` when all serving nodes know it, possibly before this returns.
         """
@@ -258,7 +258,7 @@ class Rows:
             self._awaiting.pop(0)[1]()
 
     def after_removals(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once the removals that are pending now have been applied, possibly at once."""
+        """Call `callback` once the log has applied all pending removals of routes and callees, possibly at once."""
         if not self._removals:
             callback()
             return
@@ -277,7 +277,7 @@ class Rows:
     # ---- events from the ledger (rule 33)
 
     def applied(self, changes: Sequence[Any]) -> None:
-        """Check this node's routes and callees that a log batch changed, and propose to remove unwanted ones."""
+        """After a log batch changed this node's routes or callees, remove unwanted ones and report revoked ones."""
         owner = self._ledger.owner
         for change in [change for change in changes if type(change) in _OF_ROWS and change.owner == owner]:
             kind = type(change)
@@ -322,7 +322,7 @@ class Rows:
                 yield key
 
     def ticked(self) -> None:
-        """Repeat a limited number of proposals with an unknown outcome, and notify the watchers of confirmed rows."""
+        """Send a limited number of postponed or possibly lost proposals, and notify the watchers of confirmed rows."""
         for owner in [owner for owner in self._blocked if not self._may_be_dead(owner)]:
             self._due.update(self._blocked.pop(owner))
         self._reconcile_due(min(_RETRIES_PER_TICK, _FLIGHTS_MAX - self._flights))
@@ -338,7 +338,7 @@ class Rows:
                 self._reconcile(row)
 
     def notify_confirmed(self) -> None:
-        """Notify the watchers of rows that all serving nodes now know. Call on a new `Ledger.safe` or lease."""
+        """Confirm the routes and callees that all serving nodes know. Call on a higher `Ledger.safe` or a new lease."""
         safe = self._ledger.safe
         if not self._unclaimed or self._unclaimed[0][0] > safe or not self._ledger.serving():
             return
@@ -406,7 +406,7 @@ class Rows:
             self.removal_done(row.key)
 
     def _revoke(self, row: _Row) -> None:
-        """Withdraw a row that another command removed, and notify its watcher. This node must not add it again."""
+        """Give up a confirmed callee that the cluster removed, so that it is not added again. Notify its watcher."""
         watcher, reason = row.watcher, row.reason
         self._clear_want(row)
         if watcher is not None:
@@ -480,7 +480,7 @@ class Rows:
         )
 
     def _blocking_suspect(self, key: RowKey) -> Owner | None:
-        """Return a possibly dead node if all conflicting callees are on such nodes, else None.
+        """Return a node with a conflicting callee if this node has lost its links to all such nodes, else None.
 
         Those callees fail over and register again, and must not conflict with their old registrations. The cluster soon
         decides whether the node is dead.

@@ -41,7 +41,7 @@ def revocation(kind: str, revoked_id: int, reason: str) -> Options:
 
 
 def payload_options(options: Options) -> Options:
-    """Return the options that travel with a payload: `ppt_*` and `enc_*` (passthru modes), and custom `_*` ones."""
+    """Return the options that the receiver gets as details: `ppt_*` and `enc_*` (passthru), and custom `_*` ones."""
     if not options:
         return NO_OPTIONS
     return {name: value for name, value in options.items() if name.startswith(_PAYLOAD_OPTION_PREFIXES)} or NO_OPTIONS

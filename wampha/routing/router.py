@@ -196,9 +196,9 @@ class Router:
         return self._relay.relayed
 
     def node_lost(self, owner: Owner) -> None:
-        """End the calls and queries between this node and an incarnation whose link lost frames.
+        """End the calls to and from a node, and the queries to it, because its link lost messages.
 
-        The outcome of those calls is unknown.
+        A call to it fails with an unknown outcome, or is rerouted if its callee registered as repeatable.
         """
         self._calls.cancel_outgoing(owner)
         self._relay.lost(owner)
@@ -220,7 +220,7 @@ class Router:
         self._read_index.applied()
 
     def installed(self) -> None:
-        """Resynchronize after a snapshot replaced the tables. End the calls to incarnations that are no longer up."""
+        """Resynchronize after a snapshot replaced the tables. End calls and queries with nodes that are gone."""
         up = self._ledger.tables.up
         for owner in (*self._calls.nodes(), *self.cluster_queries.nodes()):
             if owner not in up:
@@ -265,7 +265,7 @@ class Router:
         self.session_manager.fenced(answers, reason)
 
     def ticked(self) -> None:
-        """Retry proposals with an unknown outcome, and expire overdue requests (protocol rule 33)."""
+        """Run the periodic work of all routing parts, such as retries and timeouts, every 50-100 ms (rule 33)."""
         self._rows.ticked()
         self.singletons.ticked()
         self._session_updates.on_tick()

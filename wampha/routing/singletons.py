@@ -50,7 +50,7 @@ class Singleton:
         self.key = None
 
     def revoked(self, reason: str) -> None:
-        """Release the lock, since the log removed its registration while this node is still up."""
+        """Notify the candidate that the lock is lost: the cluster removed its registration while this node is up."""
         self.lose()
 
     def lose(self) -> None:
@@ -71,9 +71,9 @@ class Singletons:
         self._wanted: Final[dict[str, Singleton]] = {}
 
     def want(self, name: str, candidate: Candidate) -> None:
-        """Compete for a name until `give_up`.
+        """Compete for a cluster-wide lock until `give_up`.
 
-        Calls `candidate.won` when this node gets the name, and `candidate.lost` when its incarnation ends.
+        Calls `candidate.won` when this node gets it, and `candidate.lost` if it is revoked or the incarnation ends.
         """
         assert name not in self._wanted, f"{name!r} is wanted already"
         self._wanted[name] = Singleton(name, candidate)
@@ -94,7 +94,7 @@ class Singletons:
         return len(self._ledger.tables.up) <= 1
 
     def home(self, name: str) -> str | None:
-        """Return the name of the node that holds `name` according to the local tables, or None."""
+        """Return the name of the node that holds the lock `name`, or None if it is free. The local tables may lag."""
         row = self._ledger.tables.registration(REALM, EXACT, name)
         return None if row is None else row.callees[0].owner.name
 
@@ -107,6 +107,6 @@ class Singletons:
                 self._rows.want(singleton.key, _SINGLE, singleton)
 
     def reset(self) -> None:
-        """Lose all locks, since this incarnation and its registrations are gone."""
+        """Mark all locks as lost and notify their holders, since this incarnation is dead. `ticked` competes again."""
         for singleton in list(self._wanted.values()):
             singleton.lose()

@@ -35,7 +35,7 @@ class AuthorizerApi:
         realm.procedures.add(PURGE, lambda call: self._purge(realm, call), changes=True)
 
     def _purge(self, realm: Realm, call: MetaCall) -> None:
-        """Clear the cached decisions on all nodes, and answer with the number of affected sessions."""
+        """Clear the realm's cached decisions on all nodes, for one authid if given. Answer with the session count."""
         authid = call.optional(0, "authid", str, "a string")
         revoke = call.optional(1, "revoke", bool, "true or false") is True
 

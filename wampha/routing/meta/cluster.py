@@ -34,7 +34,7 @@ class StatusOf(Question, frozen=True, tag="StatusOf"):
 
 
 class ClusterApi:
-    """Lists the nodes and their status. The result is the same in every realm."""
+    """Implements `wampha.cluster.*`: lists the nodes and their status, and announces nodes that join or leave."""
 
     def __init__(
         self, ports: Ports, *, realms: Realms, cluster_queries: ClusterQueries, configuration_check: ConfigurationCheck
@@ -119,7 +119,7 @@ def _describe(owner: Owner, node: NodeRow, leader: str) -> dict[str, Any]:
 
 
 def _merge_workers(node: str, workers: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
-    """Merge the statuses of a node's workers into one. All workers have the same view of the cluster."""
+    """Return a node's status: its first worker's, with `sessions` summed and `ready` only if all workers are."""
     merged = dict(workers.get(node) or next(iter(workers.values())))
     if len(workers) > 1:
         merged["sessions"] = sum(status["sessions"] for status in workers.values())

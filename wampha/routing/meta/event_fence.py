@@ -35,7 +35,7 @@ class EventFence:
         self._awaited: Owner | None = None  # the node that the timer waits for; other marks leave it running
 
     def holds(self, change: Change) -> bool:
-        """Return True if this change must wait for the ended session's last events. If so, start the timeout."""
+        """Return True if a remote session's leave or testaments must wait for its last events. Then start a timeout."""
         if not isinstance(change, SessionLeft | TestamentsDue) or not change.report:
             return False
         owner = change.member.owner
@@ -48,7 +48,7 @@ class EventFence:
         return True
 
     def on_mark(self, owner: Owner, number: int) -> None:
-        """Record that the events that `owner` sent before its session report `number` are here. Publish what waited."""
+        """Note that the events `owner` sent before its session update batch `number` are here. Resume meta events."""
         self._marks[owner] = max(number, self._marks.get(owner, 0))
         if owner == self._awaited:
             self._cancel_timer()

@@ -53,7 +53,7 @@ class RetainedApi:
         call.answer(topics)
 
     def clear(self, call: MetaCall) -> None:
-        """Delete the retained events of the matching topics. Answer once all nodes have applied that."""
+        """Delete the retained events of the matching topics. Answer once all serving nodes have applied that."""
         match, topic = self._pattern(call)
         self._realm.event_store_writer.check_room()
         self._realm.event_store_writer.keep(Clear(self._realm.name, match, topic), lambda _: call.answer())
@@ -86,7 +86,7 @@ _PUBLICATIONS: Final[Mapping[str, Callable[[int, int, int], tuple[int, int]]]] =
 
 
 class HistoryApi:
-    """Answers history requests for a realm from this node's copy of the tables."""
+    """Implements `wamp.subscription.get_events` for one realm. It reads the local tables and asks no other node."""
 
     def __init__(self, ports: Ports, *, realm: Realm) -> None:
         self._realm: Final = realm.name
@@ -97,7 +97,7 @@ class HistoryApi:
         self._counters: Final = ports.counters
 
     def get_events(self, call: MetaCall) -> None:
-        """Answer with a subscription's stored events. The keyword `more` is set if they did not all fit."""
+        """Answer with the history events of a subscription that the caller may see. Set `more` if a limit cut them."""
         route = self._route(call.id(0, "subscription"))
         call.caller.permissions.require_pattern("subscribe", route.match, route.topic)
         if not self._retention.has_history_of(route.match, route.topic):
@@ -138,7 +138,7 @@ class HistoryApi:
         return route
 
     def _events(self, route: Route) -> list[StoredEvent]:
-        """Return all stored events that match the subscription, in log order and without duplicates."""
+        """Return the events from all histories that match the subscription, in log order and without duplicates."""
         archive = self._ledger.tables.kept.of(self._realm)
         if archive is None:
             return []

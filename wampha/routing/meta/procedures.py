@@ -58,7 +58,7 @@ class MetaCall:
         return self._pending.call.procedure
 
     def handle(self, handler: Handler) -> None:
-        """Run the handler now. A WampError ends the call; if authorization is pending, run it again afterwards."""
+        """Run the handler now, and turn its WampError into ERROR. If it must wait for an authorizer, rerun it later."""
         try:
             handler(self)
         except WampError as error:
@@ -69,7 +69,7 @@ class MetaCall:
     def read(self, handler: Handler, *, anyway: bool = False) -> None:
         """Run the handler once this node's tables show every change that any node has acknowledged to a client.
 
-        Skip it if the call has ended by then, unless `anyway` is set, as for procedures that change something.
+        If a node does not respond in time, run it all the same. Skip it if the call has ended, unless `anyway` is set.
         """
 
         def may_read(missing: tuple[str, ...]) -> None:
@@ -119,7 +119,6 @@ class MetaCall:
         return self._of_type(value, int, name, "an id")
 
     def text(self, position: int, name: str) -> str:
-        """Return a required string argument."""
         return self._of_type(self._required(position, name, "a string"), str, name, "a string")
 
     def required(self, position: int, name: str, kind: type[_Kind], expected: str) -> _Kind:
@@ -127,7 +126,7 @@ class MetaCall:
         return self._of_type(self._required(position, name, expected), kind, name, expected)
 
     def optional(self, position: int, name: str, kind: type[_Kind], expected: str) -> _Kind | None:
-        """Return an argument of type `kind`, or None if absent or null. `expected` names the type in errors."""
+        """Return an argument of type `kind`, or None if absent or null. Position -1 means by keyword only."""
         value = self.given(position, name)
         return None if value is None else self._of_type(value, kind, name, expected)
 
@@ -182,7 +181,7 @@ class Procedures:
         return tuple(self._procedures)
 
     def take(self, pending: PendingCall) -> None:
-        """Answer a call that found no registration. The dealer has already checked the `call` permission."""
+        """Run the router procedure for an authorized call that matched no registration, or send `no_such_procedure`."""
         name = pending.call.procedure
         procedure = self._procedures.get(name)
         if procedure is None:

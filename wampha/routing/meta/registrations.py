@@ -84,14 +84,14 @@ class RegistrationApi:
         call.answer(_details(row.id, row.created, row.procedure, row.match, row.policy))
 
     def list_callees(self, call: MetaCall) -> None:
-        """Answer with the session ids of a registration's callees, in log order."""
+        """Answer with the session ids of a registration's callees on all nodes, oldest first."""
         call.answer([session for _, session in callees_of(self._requested(call))])
 
     def count_callees(self, call: MetaCall) -> None:
         call.answer(len(callees_of(self._requested(call))))
 
     def remove_callee(self, call: MetaCall) -> None:
-        """Revoke a session's registration. The session is notified if it announced `registration_revocation`."""
+        """Remove one callee from a registration, on any node. Notify it if it announced `registration_revocation`."""
         row = self._requested(call)
         session = call.id(1, "callee")
         reason = call.optional(2, "reason", str, "a string") or ""
@@ -144,7 +144,7 @@ class RegistrationApi:
 
 
 def callees_of(row: Registration) -> list[tuple[Owner, int]]:
-    """Return the home node and session id of each callee."""
+    """Return each callee as a pair: the node that has its session, and its session id."""
     return [(callee.owner, callee.session) for callee in row.callees]
 
 

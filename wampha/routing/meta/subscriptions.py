@@ -77,10 +77,10 @@ class SubscriptionApi:
     # ---- answers from the tables
 
     def list_all(self, call: MetaCall) -> None:
-        """Answer with the ids of all subscriptions by match policy.
+        """Answer with the ids of the realm's subscriptions by match policy.
 
-        Crossbar's format omits subscriptions that have no meta events. Its clients update the list from those events,
-        and would keep such entries forever.
+        Crossbar's format omits subscriptions to the router's own topics. They cause no meta events, so clients that
+        update the list from those events would keep them forever.
         """
         realm = call.caller.realm
         routes = self._ledger.tables.routes.get(realm)
@@ -115,7 +115,7 @@ class SubscriptionApi:
     def _ask_homes(
         self, call: MetaCall, kind: type[Subscribers | CountSubscribers], combine: Callable[[Iterable[Any]], Any]
     ) -> None:
-        """Ask the nodes that have subscribers, and answer with their combined results. Some may be empty."""
+        """Ask the nodes that have the subscription, and answer with `combine` of their results."""
         route = self._requested(call)
 
         def on_answers(result: QueryResult) -> None:

@@ -131,13 +131,12 @@ class MetaApis:
         self._event_fence.on_mark(source, number)
 
     def installed(self) -> None:
-        """Publish `wampha.meta.on_gap` after a snapshot, since the meta events of the skipped log entries are lost."""
+        """Publish `wampha.meta.on_gap` where a snapshot may have skipped subscription or registration meta events."""
         for name, realm in self._realms.by_name.items():
             if any(realm.subscriptions.has_subscribers(*topics) for topics in _TOPICS.values()):
                 self._realms.announce(ON_GAP, [], realm=name)
 
     def reset(self) -> None:
-        """Drop the queued meta events."""
         self._queue.clear()
         self._event_fence.reset()
 

@@ -34,7 +34,7 @@ class _Write(NamedTuple):
 
 
 class EventStoreWriter(LogWriter[_Write]):
-    """Stores events through the log, in order of arrival."""
+    """Writes retained and history events to the replicated log in batches, in order of arrival."""
 
     def __init__(self, ports: Ports) -> None:
         super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX)
@@ -54,7 +54,7 @@ class EventStoreWriter(LogWriter[_Write]):
             self._write()
 
     def check_room(self) -> None:
-        """Raise NodeBehind if the write queue is full, so that the client waits."""
+        """Raise NodeBehind if over 1 MiB waits to be written. The client's message is then retried, not refused."""
         if self._waiting_bytes > _WAITING_BYTES_MAX:
             self._full = True
             raise NodeBehind(self._ledger.owner)

@@ -17,7 +17,7 @@ _WAITING_BYTES_MAX: Final = 64 * KIB  # queued payload bytes above which the pub
 
 
 class Publication(msgspec.Struct):
-    """An accepted PUBLISH."""
+    """An authorized PUBLISH that may have to wait until it, or an earlier one of its publisher, is stored."""
 
     publisher: Session
     publish: Publish
@@ -59,7 +59,7 @@ class PublisherQueue:
         return self._full
 
     def has_drained(self) -> bool:
-        """Return True once when a full queue has shrunk to half its limit."""
+        """Return True, and clear the full state, if the queue was full and has shrunk to half its byte limit."""
         if self._full and self._bytes <= _WAITING_BYTES_MAX // 2:
             self._full = False
             return True

@@ -23,19 +23,19 @@ ON_UNSUBSCRIBE: Final = "wamp.subscription.on_unsubscribe"
 
 @attrs.define(eq=False, repr=False)
 class SubscriptionEvents:
-    """Reports the changes of this node's subscribers in one realm."""
+    """Writes this node's subscribes and unsubscribes in one realm to the log, so all nodes can publish meta events."""
 
     _realm: str
     _ledger: Ledger
     _session_updates: SessionUpdates
 
     def gained(self, session: int, subscription: int, topic: str) -> None:
-        """Report a new subscriber, if the meta events have subscribers. The cluster must already know the route."""
+        """Queue a log update for `on_subscribe`, if `has_listeners`. The cluster must already know the subscription."""
         if self.has_listeners():
             self._report(session, subscription, topic, begins=True)
 
     def lost(self, session: int, subscription: int, topic: str) -> None:
-        """Report that a subscriber left, if the meta events have subscribers. The node's route must still exist."""
+        """Queue a log update for `on_unsubscribe`, if `has_listeners`. Call this before removing the node's route."""
         if self.has_listeners():
             self._report(session, subscription, topic, begins=False)
 

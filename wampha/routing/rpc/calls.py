@@ -64,7 +64,7 @@ class Calls:
         return pending
 
     def record_attempt(self, pending: PendingCall, callee: Callee) -> bool:
-        """Note that the call goes to `callee`. Return False if the caller's later call went there first (P3).
+        """Note that the call goes to `callee`. Return False if it would arrive after a later call of its caller (P3).
 
         A call can be rerouted only after it was sent to another node, or to a callee that may decline it
         (`Offer.never_reroutes`). `Session.last_calls` stays None for a caller without such calls.
@@ -82,12 +82,12 @@ class Calls:
         return True
 
     def retry_later(self, pending: PendingCall, retry: Callable[[PendingCall], None]) -> None:
-        """Pass the call to `retry` on the next tick, unless it has ended by then. Until then it has no callee."""
+        """Pass the call to `retry` in the next `on_tick`, within 100 ms, unless it has ended. Clear its target."""
         pending.target = None
         self._retries.append((pending, retry))
 
     def on_tick(self) -> None:
-        """Retry calls that wait for a newer registration table, and time out those that wait for this node's lease."""
+        """Run the `retry_later` retries. Deliver the calls that wait for this node's lease, or refuse overdue ones."""
         retries, self._retries = self._retries, []
         for pending, retry in retries:
             if not pending.ended:
@@ -137,7 +137,7 @@ class Calls:
         durations.sum += duration_s
 
     def drop_later_parts(self, caller: Session, request: int) -> None:
-        """Drop the remaining parts of a progressive call that ended, or was refused, before its last part.
+        """Remember to ignore further CALL messages of a progressive call that ended before its last part.
 
         The caller may send more parts until it gets the answer (advanced profile, "Continuations on Completed Calls").
         """
@@ -147,7 +147,7 @@ class Calls:
         unfinished[request] = None
 
     def add_outgoing(self, pending: PendingCall, owner: Owner) -> int:
-        """Record a call that will be forwarded to node `owner`. Return the number that identifies it there."""
+        """Record a call that will be forwarded to node `owner`. Return the number that its replies will carry."""
         self._number += 1
         pending.number = self._number
         self._outgoing.setdefault(owner, {})[self._number] = pending
@@ -161,7 +161,7 @@ class Calls:
         return self._loads.get(callee.index, 0)
 
     def pop_outgoing(self, source: Owner, number: int) -> PendingCall | None:
-        """Remove and return a call forwarded to node `source`. If the call has ended, count a late answer instead."""
+        """Remove and return a call forwarded to node `source`. If it has ended, count a late answer and return None."""
         pending = self._outgoing.get(source, {}).pop(number, None)
         if pending is None:
             self._counters.add("late_yields")
@@ -178,7 +178,7 @@ class Calls:
             del self._loads[target.index]
 
     def find_outgoing(self, source: Owner, number: int) -> PendingCall | None:
-        """Return a call that was forwarded to `source`, and keep it pending. If it has ended, count a late answer."""
+        """Return a call forwarded to `source`, still pending. If it has ended, count a late answer and return None."""
         pending = self._outgoing.get(source, {}).get(number)
         if pending is None:
             self._counters.add("late_yields")
@@ -223,13 +223,13 @@ class Calls:
         return pending.interrupted
 
     def caller_dismissed(self, session: Session) -> None:
-        """End all calls of a session with ERROR. Call this before the router closes the session."""
+        """End the calls that a session made with ERROR, and interrupt their callees. Call this before closing it."""
         for pending in _latest_first(session.calls):
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
             self.refuse(pending, _dismissed())
 
     def caller_left(self, session: Session) -> None:
-        """End a closed session's calls silently (basic profile, "Caller Leaving During an RPC Invocation")."""
+        """End the calls that a closed session made, without ERROR ("Caller Leaving During an RPC Invocation")."""
         for pending in _latest_first(session.calls):
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
             self._end(pending)
@@ -275,7 +275,7 @@ class Calls:
         return work
 
     def release(self, work: PendingCall | IncomingCall) -> None:
-        """Detach the call from its callee, and forget the call if it came from another node."""
+        """Clear the call's callee, and forget the call if it came from another node. This sends nothing."""
         work.callee = None
         if isinstance(work, IncomingCall):
             self._incoming.get(work.source, {}).pop(work.number, None)
@@ -284,7 +284,7 @@ class Calls:
         return self._incoming.get(source, {}).get(number)
 
     def cancel_incoming(self, source: Owner, cancel: CancelInvoke) -> None:
-        """Cancel a call from node `source`. In mode `kill`, keep it open if its callee can be interrupted."""
+        """Cancel a call from node `source`. In mode `kill`, await an interruptible callee's answer, or reply ERROR."""
         served = self.find_incoming(source, cancel.call)
         if served is None:
             if self.queued.discard(source, cancel.call) and cancel.mode == KILL:
@@ -342,7 +342,7 @@ class Calls:
             self._outbox.forward(owner, CancelInvoke(number, Canceled.uri, KILLNOWAIT))
 
     def node_lost(self, owner: Owner) -> list[PendingCall]:
-        """Stop all calls from a lost node. Remove and return the calls that were forwarded to that node."""
+        """Drop the calls from a lost node, interrupting their callees. Remove and return the calls forwarded to it."""
         sent = list(self._outgoing.pop(owner, {}).values())
         for pending in sent:
             self._unload(pending)
@@ -352,11 +352,11 @@ class Calls:
         return sent
 
     def nodes(self) -> list[Owner]:
-        """Return the incarnations that had calls to or from this node, even finished ones. Entries may repeat."""
+        """Return the nodes that have or had calls to or from this node. A node may appear repeatedly."""
         return [*self._outgoing, *self._incoming, *self.queued.source_nodes()]
 
     def clear(self, callers: Iterable[Session]) -> dict[Session, Callable[[], None]]:
-        """End all calls silently, because this node's incarnation has ended. `callers` are its sessions.
+        """End all calls without sending anything, as this node's incarnation has ended. `callers` are its sessions.
 
         Return, for each session that had pending calls, a function that sends their ERROR messages.
         """

@@ -70,14 +70,14 @@ class Dealer:
         self._send: Final = self.callees.send
 
     def leave(self, session: Session) -> None:
-        """End or reroute all calls from and to a session that has ended."""
+        """End the calls that an ended session made. Fail those that it was serving, or reroute them if repeatable."""
         self._calls.caller_left(session)
         self.callees.leave(session)
 
     # ---- CALL
 
     def call(self, caller: Session, call: Call) -> None:
-        """Send an INVOCATION to a callee of the procedure, at this node or another."""
+        """Handle CALL: authorize it and route it to a callee on any node, or to one of the router's own procedures."""
         request, calls = call.request, caller.calls
         if request in calls or request in caller.unfinished:
             self._continue(caller, call)
@@ -98,7 +98,7 @@ class Dealer:
         self._route(pending)
 
     def refused(self, caller: Session, call: Call) -> None:
-        """Drop the remaining parts of a progressive call whose first part was answered with ERROR."""
+        """If the refused CALL starts a progressive call, ignore its later parts when they arrive."""
         if call.options.get("progress") is True:
             self._calls.drop_later_parts(caller, call.request)
 
@@ -108,7 +108,7 @@ class Dealer:
         return 1.0 if caller.features.caller_counts_seconds else MILLISECOND_S
 
     def callee_nodes(self, caller: Session, call: Call) -> Iterable[Owner]:
-        """Return the node that this CALL would go to, for backpressure. Return nothing if it can avoid slow nodes."""
+        """Return the node to check for backpressure. For a new call, none unless all callees' nodes are behind."""
         pending = caller.calls.get(call.request)
         if pending is not None:
             return () if pending.target is None else (pending.target.owner,)
@@ -120,7 +120,7 @@ class Dealer:
         return owners[:1] if all(owner in self._outbox.behind for owner in owners) else ()
 
     def _continue(self, caller: Session, call: Call) -> None:
-        """Handle a later part of a progressive call, which may have ended. Only its `progress` option can change."""
+        """Forward a later part of a progressive call, or drop it if the call has ended. Only `progress` can change."""
         pending = caller.calls.get(call.request)
         more = call.options.get("progress") is True
         if pending is None or pending.call.procedure != call.procedure:
@@ -159,7 +159,7 @@ class Dealer:
         return matches[0] if matches else None
 
     def _route(self, pending: PendingCall) -> None:
-        """Send the call to a callee that has not declined it yet. If there is none, end the call with ERROR."""
+        """Send the call to a callee that has not declined it yet, or to a router procedure. Else end it with ERROR."""
         registration = self._registration(pending.call.procedure)
         if registration is not None:
             callees = registration.callees
@@ -183,7 +183,7 @@ class Dealer:
         self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
 
     def _search(self, pending: PendingCall, registration: Registration) -> None:
-        """Try one callee after another: the slow path of `_route`, for shared, limited or declined calls."""
+        """Try callees until one takes the call, else send ERROR. Needed with several callees, limits or a retry."""
         callees, full = registration.callees, partial(self._full, registration.id)
         while pending.attempts < self._limits.call_attempts_max:
             free, waits = candidates(callees, pending.refusals, full=full, queues=self.callees.queue_max > 0)
@@ -218,7 +218,7 @@ class Dealer:
     def _try_callee(
         self, pending: PendingCall, registration: Registration, target: Callee, waits: bool
     ) -> NotTaken | None:
-        """Send the call to `target` or to its node. Return the reason if another callee has to be tried."""
+        """Send the call to `target` or to its node. Return the reason to try another callee, or None if done."""
         if not self._calls.record_attempt(pending, target):
             return NotTaken.OVERTAKEN
         pending.target = target
@@ -322,7 +322,7 @@ class Dealer:
             self._calls.refuse(pending, Unavailable("This node is not serving now; no callee got the call. Try again."))
 
     def _is_table_outdated(self, pending: PendingCall) -> bool:
-        """Return True if the call should wait for a newer table, because this one lists only the declining callee.
+        """Return True to retry the call later: the table still lists only the callee that its node reported absent.
 
         A progressive call never waits, because its later parts would have to be queued too.
         """

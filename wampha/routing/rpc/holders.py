@@ -39,7 +39,7 @@ class KeptOffers(Question, frozen=True, tag="KeptOffers"):
 
 
 class Holders:
-    """Probes callees for all realms of this node, and answers such requests from other nodes."""
+    """Checks that the callees that block a REGISTER are still connected, on any node. Serves all realms."""
 
     def __init__(
         self, ports: Ports, *, cluster_queries: ClusterQueries, rows: Rows, sessions: Mapping[int, Session]
@@ -56,7 +56,7 @@ class Holders:
     # ---- requesting probes
 
     def examine(self, registration: Registration, on_result: OnResult) -> None:
-        """Probe the registration's callees, then call `on_result(True)` if any of them still holds it.
+        """Probe the callees' connections. `on_result` gets True if any is alive, or if that cannot be checked.
 
         `on_result` may be called before this returns. If it gets False, the registration has been removed.
         """

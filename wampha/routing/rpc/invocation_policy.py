@@ -46,7 +46,7 @@ def cycle_start(callees: Sequence[Callee], position: int, nodes: int) -> int:
 
 
 class RoundRobin:
-    """Chooses callees for this node's calls in one realm, and keeps each registration's round-robin position."""
+    """Chooses callees by any invocation policy in one realm, and keeps this node's round-robin positions."""
 
     def __init__(self, ids: Ids) -> None:
         self._draw: Final = ids.below

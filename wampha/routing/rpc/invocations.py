@@ -76,7 +76,7 @@ class Callees:
     # ---- INVOCATION
 
     def invoke(self, source: Owner, invoke: Invoke) -> None:
-        """Deliver another node's call if this node serves and has the callee (rule 3). Else queue or decline it."""
+        """Deliver another node's call, or queue or decline it: no lease, or callee gone or full (protocol rule 3)."""
         if not self._ledger.serving():
             self._queue_or_decline(source, invoke)
             return
@@ -102,7 +102,7 @@ class Callees:
             self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
 
     def _queue_or_decline(self, source: Owner, invoke: Invoke) -> None:
-        """Queue a call while this node does not serve. Decline it instead if the procedure has other callees.
+        """While this node has no lease, queue a call to a procedure's only callee. Decline any other call.
 
         A progressive call is never queued, because its later parts would have to be queued too.
         """
@@ -127,7 +127,7 @@ class Callees:
     def deliver(
         self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload, *, waits: bool
     ) -> bool:
-        """Send the INVOCATION or, with `waits`, queue the call at a full callee. Return False if neither works."""
+        """Send the INVOCATION. If no slot is free, queue it if `waits` is set and there is room, else return False."""
         slots = offer.slots
         if slots is not None and slots.queue:
             self._fill_slots(offer)  # queued calls arrived before this one
@@ -163,7 +163,7 @@ class Callees:
             self.send(offer, work, details, payload)
 
     def _reroute_queued(self, slots: ConcurrencySlots) -> None:
-        """Reroute the calls that were queued for a registration that has ended."""
+        """Reroute the calls that waited for a concurrency slot of a registration that has ended."""
         for work in list(slots.queue):
             slots.dequeue(work)
             self._reroute(work)
@@ -231,7 +231,7 @@ class Callees:
             self._calls.reply_error(work.source, work.number, error)
 
     def failed(self, callee: Session, error: Error) -> None:
-        """Pass the callee's ERROR to the caller, or reroute the call if the callee reports that it is unavailable."""
+        """Pass the callee's ERROR to the caller. Reroute on `wamp.error.unavailable` if it has `call_reroute`."""
         if error.request_type != replies.INVOCATION:
             raise ProtocolViolation(f"ERROR answers message type {error.request_type}, but may only answer INVOCATION.")
         work = self._calls.pop_invocation(callee, error.request)
@@ -281,14 +281,14 @@ class Callees:
             self._dealer.declined(work, NotTaken.ABSENT)
 
     def cancel_progressive(self, callee: Session, work: PendingCall | IncomingCall) -> None:
-        """End a progressive call whose callee may not receive its remaining parts."""
+        """Interrupt a progressive call and send ERROR to its caller, because the callee has lost its permission."""
         error = Canceled("The callee has lost its permission to serve this procedure.", {"outcome": "unknown"})
         self._calls.interrupt(work, error.uri)
         callee.slots.pop(work.invocation, None)
         self.failed(callee, replies.refusal(replies.INVOCATION, work.invocation, error))
 
     def leave(self, session: Session) -> None:
-        """Report the unanswered calls of a closed session as lost. Their outcome is unknown."""
+        """Fail the calls that a closed session was serving, with an unknown outcome. Try to reroute repeatable ones."""
         session.slots.clear()
         if not session.invocations:
             return

@@ -30,7 +30,7 @@ class QueuedCall(NamedTuple):
 
 
 class QueuedCalls:
-    """Calls from clients of other nodes to callees of this node, in order of arrival."""
+    """Calls from other nodes that wait, in order of arrival, until this node holds a lease again."""
 
     def __init__(self, ports: Ports) -> None:
         self._limits: Final = ports.limits
@@ -69,7 +69,7 @@ class QueuedCalls:
             self._resume_reading.append(self._outbox.pause_source())
 
     def queue_slots(self, slots: ConcurrencySlots) -> None:
-        """Hand out the free concurrency slots of a callee when this node serves again."""
+        """Postpone the delivery of the calls that wait for these concurrency slots until this node has a lease."""
         self._free_slots[slots] = None
 
     def release(self) -> None:

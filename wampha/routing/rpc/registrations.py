@@ -117,7 +117,7 @@ class Offers:
             yield from offers.values()
 
     def reserve(self, procedures: Iterable[AuthProcedure]) -> None:
-        """Set the realm's authenticators and authorizers, and revoke them from callees that may not provide them."""
+        """Set the realm's authenticator and authorizer procedures. Revoke them from callees that may not serve them."""
         self._reserved.adapt(procedures)
         self._reserved.learn()
         self._revoke_reserved(self if self._reserved.procedures else ())
@@ -188,7 +188,7 @@ class Offers:
         return conflict
 
     def _examine(self, offer: Offer, conflict: Outcome) -> None:
-        """Probe the conflicting callees. Refuse the REGISTER if one is still connected, otherwise propose it."""
+        """Probe the conflicting callees. Refuse the REGISTER if one is still connected, else send it to the log."""
         offer.examined = True
         key = offer.key
         row = self._ledger.tables.registration(key.realm, key.match, key.uri)
@@ -227,7 +227,7 @@ class Offers:
             self.reserve_for_components()
 
     def refuse(self, offer: Offer, outcome: Outcome) -> None:
-        """Refuse a REGISTER that conflicts (rule 34). First check, once, that the other callees are still connected."""
+        """Refuse a REGISTER that the cluster rejected (rule 34). On a conflict, first probe the other callees once."""
         assert offer.pending_request is not None, "every offer has a request"
         if not (offer.examined or outcome is Outcome.FULL or isinstance(offer.pending_request, Adoption)):
             self._examine(offer, outcome)
@@ -238,7 +238,7 @@ class Offers:
         offer.pending_request.refuse(_refusal(offer.key.uri, outcome))
 
     def revoke(self, offer: Offer, reason: str) -> None:
-        """Forget a registration that the router took from its callee. Notify the callee if it supports revocation."""
+        """Drop a registration locally, without a log command. Notify the callee if it supports revocation."""
         session = offer.session
         del session.registrations[offer.id]
         if not session.moving:  # a migrating session keeps the registration at its new node
@@ -257,7 +257,7 @@ class Offers:
         return True
 
     def entitlements(self, of: Session | None = None) -> Iterator[Entitlement]:
-        """Yield the active registrations of one session or, with None, all active and pending ones of this node.
+        """Yield the registrations to authorize again: those of session `of`, or all local ones, including pending.
 
         The caller may revoke registrations while it iterates.
         """
@@ -272,7 +272,7 @@ class Offers:
             offer.pending_request.deny(error)
 
     def withdraw(self, offer: Offer) -> None:
-        """Forget a pending registration and remove it from the cluster."""
+        """Undo an unacknowledged REGISTER, here and in the cluster. This sends nothing to the client."""
         self._drop(offer)
         self._rows.withdraw(offer.key)
 
@@ -297,7 +297,7 @@ class Offers:
         self._abandon(session)
 
     def _abandon(self, session: Session, removed: Callable[[], None] | None = None) -> None:
-        """Stop the calls to the session, and remove its registrations in batches. Meanwhile they block no REGISTER."""
+        """Send the session no new calls, and remove its registrations in batches. Conflicting REGISTERs wait."""
         if not session.registrations:
             return
         offers = self._offers_of(session)

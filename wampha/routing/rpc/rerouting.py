@@ -51,7 +51,7 @@ class FailedAttempts:
 
     @property
     def invoked(self) -> bool:
-        """Return True if any callee has received an INVOCATION for this call."""
+        """True if a callee got an INVOCATION for this call, or may have: it answered `unavailable` or was lost."""
         return any(reason >= NotTaken.UNAVAILABLE for reason in self._reasons.values())
 
     def error(self, procedure: str) -> WampError:

@@ -17,7 +17,7 @@ class UncarriedCalls:
     _calls: Calls
 
     def end(self, session: Session, uncarried: Uncarried) -> bool:
-        """End the call that the message answers or continues. Return False if the message does neither.
+        """Fail the call that this YIELD, ERROR or later CALL part belongs to. Return False for any other message.
 
         Raises ProtocolViolation if the message would also violate the protocol with a valid payload.
         """

@@ -134,7 +134,7 @@ class ClientHandler:
             end_call(self._session, error)
 
     def lost(self, ending: Ending = LOST) -> None:
-        """Handle a lost connection: detach a resumable session, and end any other session or login."""
+        """Handle a lost connection: keep a resumable session for its grace period; end any other session or login."""
         session = self._session
         if session is None or not session.resumable:
             if self._state in (State.AUTHENTICATING, State.RESUMING):
@@ -150,7 +150,7 @@ class ClientHandler:
         return SlowPolicy.DISCONNECT if self._realm is None else self._realm.slow_clients
 
     def slow_announcer(self) -> Callable[[str, Mapping[str, Any]], None] | None:
-        """Return a function that publishes events about this session, even after its end. None without a session."""
+        """Return a function that announces this session as slow, even after its end. None without a session."""
         if self._realm is None or self._session is None:
             return None
         return partial(self._session_manager.announce_slow, self._realm.name, self._session.id)
@@ -158,7 +158,7 @@ class ClientHandler:
     # ---- called by the router
 
     def settled(self) -> bool:
-        """Prepare the session for a drain. Return True once it has no work in progress or can migrate; poll this."""
+        """Return True once a draining session is idle or can migrate. If it cannot, remove its registrations."""
         if self._session_manager.resumes.may_move(self._session):
             return True
         return self._realm is None or self._session is None or self._realm.settled(self._session)
@@ -173,11 +173,11 @@ class ClientHandler:
         self.client.close_for_reconnect(ending.message or "", clean=clean)
 
     def dismiss(self, ending: Ending) -> None:
-        """End the session or login from the router's side, and notify the client at once."""
+        """End the session or login, and at once send GOODBYE or ABORT, or close so that the client reconnects."""
         self.expel(ending)()
 
     def expel(self, ending: Ending) -> Notify:
-        """End the session or login now. Return a function that notifies the client, to be called now or later."""
+        """End the session or login now. Return a function that sends GOODBYE or ABORT, or closes the connection."""
         if self._state in (State.CLOSED, State.EXPELLED):
             return lambda: None
         welcomed, clean = self.established, self._may_end_cleanly()
@@ -287,7 +287,7 @@ class ClientHandler:
         self.receive(message)
 
     def refused(self, refused: SessionRefused) -> None:
-        """Reject the client's HELLO and close the connection. Do nothing if the connection is already closed."""
+        """Reject the client's HELLO and close the connection. Most clients get no ABORT if the cause is temporary."""
         if self._state is State.CLOSED:
             return
         self._login = None
@@ -308,7 +308,7 @@ class ClientHandler:
         self._await_client()
 
     def _await_client(self) -> None:
-        """Give the client time to close the connection or send a new HELLO, then close the connection."""
+        """Start the timeout after GOODBYE. It closes the connection unless the client closes or sends HELLO first."""
         self._state = State.LEFT
         self._deadline = self._session_manager.goodbye_deadline(self._on_goodbye_timeout)
 

@@ -49,7 +49,7 @@ def added_details(grant: Grant, request: LoginRequest) -> dict[str, Any]:
 
 
 def connection_details(transport: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the HTTP headers, except secret and handshake ones. A None value erases an earlier connection's."""
+    """Return the HTTP headers without secret and handshake ones. With none left, the value None erases old ones."""
     headers = {
         name: value
         for name, value in (transport.get(_HEADERS) or {}).items()

@@ -31,7 +31,7 @@ _DRAINED_MAX: Final = 500  # sessions per event-loop iteration, about 15 ms; ove
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class SessionDrain:
-    """Closes connections in batches, then calls `done` once unless it was stopped."""
+    """Closes a stopping node's connections at a steady rate, then calls `done` once, unless `stop` came first."""
 
     _clock: Clock
     _answer_s: float  # time for each session's pending calls to finish
@@ -44,7 +44,7 @@ class SessionDrain:
     _timer: Cancellable | None = None
 
     def start(self, connections: Iterable[Connection], spread_s: float) -> None:
-        """Drain the connections within `spread_s`, or faster if they are few. The first batch starts at once."""
+        """Spread the drain over `spread_s`, but at `RATE_MIN` connections per second or more. Start at once."""
         self._waiting.extend(connections)
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))
         self._per_step = min(_DRAINED_MAX, math.ceil(rate * BEAT_S))

@@ -18,7 +18,7 @@ _EXPELLED_MAX: Final = 1000  # sessions that end per event-loop iteration, about
 
 
 class SessionEnder(Protocol):
-    """The methods of `SessionManager` that end a session without a connection, and invalidate its cookie."""
+    """The `SessionManager` methods that `SessionKiller` needs: end a detached session, and invalidate a cookie."""
 
     def end_session(self, session: Session, ending: Ending) -> None: ...
 

@@ -26,11 +26,11 @@ from wampha.routing.sessions.session_manager import SessionManager
 
 
 class AwaitLease:
-    """Wait until this node serves."""
+    """A login step: wait until this node holds a lease, before the session opens."""
 
 
 class AwaitPlace(NamedTuple):
-    """Wait until the limits on failed logins admit the attempt."""
+    """A login step: wait until the limits on failed logins let this attempt's credentials be checked."""
 
     early: bool = False  # or until it may start early (`LoginLimits.start_early`)
 
@@ -112,7 +112,7 @@ class Login:
             self._limits.end(attempt, failed=failed)
 
     def _on_admission(self, refused: SessionRefused | None) -> None:
-        """Continue an attempt that the login limits had queued, or reject it now: a delay could reveal its result."""
+        """Continue a queued attempt, or reject it if `refused` is set. A delay could reveal the check's result."""
         if refused is not None:
             self.stop()
             self._refuse(refused)
@@ -162,7 +162,7 @@ class Login:
             question.withdraw()
 
     def _advance(self, answer: Any) -> None:
-        """Pass the previous step's result to the login and start the next step, unless the client has left."""
+        """Pass a step's result to the login and start the next step. Stop the login if the client has left."""
         if not self._finished and self._connection.client.has_left():
             self._connection.lost()
             self._finished = True

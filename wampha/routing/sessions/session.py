@@ -195,23 +195,23 @@ class PendingRequest:
         self._withdraw = withdraw  # undoes the request; cleared on close to break a reference cycle
 
     def answer(self, message: Any) -> None:
-        """Close the request and send `message`. Do nothing if the request is already closed."""
+        """Send `message` as the reply and mark the request as finished. Do nothing if it is already finished."""
         if self.open:
             self._close()
             self.session.client.send(message)
 
     def refuse(self, error: WampError) -> None:
-        """Close the request and send ERROR. Do nothing if the request is already closed."""
+        """Send ERROR as the reply, but unlike `deny`, undo nothing. Do nothing if the request is already finished."""
         self.answer(refusal(self.code, self.request, error))
 
     def deny(self, error: WampError) -> None:
-        """Send ERROR and undo the request. Do nothing if the request is already closed."""
+        """Send ERROR and undo the pending subscription or registration. Do nothing if it is already finished."""
         if self.open:
             self.session.client.send(refusal(self.code, self.request, error))
             self.withdraw()
 
     def withdraw(self) -> None:
-        """Close and undo the request without answering it."""
+        """Undo the pending subscription or registration without a reply. Do nothing if it is already finished."""
         if self.open:
             undo = self._withdraw
             self._close()
@@ -231,7 +231,7 @@ def no_cleanup(_: PendingRequest) -> None:
 
 
 class BaseCall:
-    """The part of a call's state that the callee's node needs."""
+    """The state that `PendingCall` and `IncomingCall` share: the callee and its INVOCATION."""
 
     __slots__ = ("callee", "interrupted", "invocation", "invocation_details", "parts", "queued_in", "registration")
 

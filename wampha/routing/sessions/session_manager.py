@@ -161,7 +161,7 @@ class SessionManager:
         return StallTolerantTimer(self._clock, self._limits.goodbye_timeout_s, expired)
 
     def serving(self) -> bool:
-        """Return True if this node serves right now (protocol rule 1)."""
+        """Return True if this node holds a lease right now, and so may serve clients (protocol rule 1)."""
         return self._ledger.serving()
 
     def ended(self, connection: Connection, session: Session | None, ending: Ending) -> None:
@@ -285,7 +285,7 @@ class SessionManager:
     # ---- ending sessions
 
     def caller_dismissed(self, session: Session) -> None:
-        """End the session's pending calls with ERROR. Call this before sending GOODBYE."""
+        """End the pending calls that the session made with ERROR. Call this before sending GOODBYE."""
         self._calls.caller_dismissed(session)
 
     def log_out(self, session: Session) -> None:
@@ -343,11 +343,11 @@ class SessionManager:
         self.policy_reload.revise(changed)
 
     def node_gone(self, owner: Owner) -> None:
-        """Start the grace period in which clients can resume the sessions of a dead node here."""
+        """Start the grace period in which clients can resume the resumable sessions of a dead node."""
         self.resumes.node_gone(owner)
 
     def installed(self) -> None:
-        """Apply the logouts and node deaths of the log entries that a snapshot has replaced."""
+        """After a snapshot, catch up on what it skipped: end logged-out sessions, start dead nodes' grace periods."""
         for digest in self._cookies.logged_out():
             self.logged_out(digest)
         for owner in dict.fromkeys(lost.owner for lost in self._ledger.tables.session_table.locks):
@@ -362,7 +362,10 @@ class SessionManager:
                 self.end_session(session, LOGGED_OUT)
 
     def fenced(self, answers: Mapping[Session, Notify], reason: str) -> None:
-        """End all sessions, as this incarnation is dead. Each function in `answers` first fails a session's calls."""
+        """End all sessions, because this node's incarnation is dead.
+
+        `answers` has, for each session, a function that sends ERROR for the pending calls that the session made.
+        """
         ending, notifications = fenced(reason), list[Notify]()
         for connection in list(self._connections):
             session = connection.session

@@ -79,7 +79,7 @@ class SessionRegistry:
         self.session_updates.report(Come(*msgspec.structs.astuple(join)))
 
     def killed(self, session: int) -> Ending | None:
-        """Return the reason and message with which a session was recently killed on any node, or None."""
+        """Return the `Ending` of a session that was recently killed on any node, or None if it was not."""
         kill = self._kills.get(session)
         if kill is not None:
             return _killed(kill)
@@ -147,7 +147,7 @@ class SessionRegistry:
         return expelled
 
     def _remember(self, kill: Kill, sessions: Sequence[int]) -> dict[int, Ending]:
-        """Remember killed sessions. Return those on this node, even if the session table placed them elsewhere."""
+        """Remember killed sessions, so that they cannot be resumed. Return the endings for those open on this node."""
         short = msgspec.structs.replace(kill, of=SESSION, value=0, message=None)  # without texts of any length
         self._kills.update(dict.fromkeys(sessions[-LOST_MAX:], short))
         while len(self._kills) > LOST_MAX:
@@ -155,7 +155,7 @@ class SessionRegistry:
         return dict.fromkeys((each for each in sessions if each in self._sessions), _killed(kill))
 
     def _kill_again(self, member: SessionRow) -> None:
-        """End a killed session that another node resumed: an older release, or a node that missed the Kill."""
+        """Kill a session again that another node resumed after its kill: that node is older, or missed the kill."""
         if member.transport != DISCARDED:
             self.session_updates.report(msgspec.structs.replace(self._kills[member.id], value=member.id))
 
@@ -169,7 +169,7 @@ class SessionRegistry:
             self._session_killer.expel(present)
 
     def installed(self) -> None:
-        """End the local sessions that are missing from a newly installed snapshot."""
+        """End as killed the local sessions that a new snapshot lacks, except those whose join is not in the log yet."""
         self.session_updates.installed()
         if not self._dead():
             table = self._ledger.tables.session_table

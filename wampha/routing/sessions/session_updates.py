@@ -68,14 +68,14 @@ class SessionUpdates(LogWriter[_Entry]):
     # ---- queueing facts
 
     def report(self, *facts: AnyFact) -> None:
-        """Queue session updates for the next log entry, without waiting for the outcome."""
+        """Queue session updates for the log, without waiting for the outcome. They are proposed in batches."""
         if not self._waiting and not self._batch and self._clock.now() >= self._reported_at + INTERVAL_S:
             self._clock.call_later(0, self._report)  # otherwise the next tick sends the report
         for fact in facts:
             self._enqueue(_Entry(fact, None, 0.0))
 
     def report_now(self, fact: AnyFact, callback: OnMatched) -> None:
-        """Propose an update at once, and call `callback` when every node that may be serving has applied it.
+        """Propose an update without the batching delay. Call `callback` once all serving nodes have applied it.
 
         `callback` gets the ids of the sessions that a Kill, Modify or Revive matched. If the outcome is unknown it gets
         None, after `decide_timeout_s` at the latest. The update may still take effect then (protocol rules 20-24).
@@ -86,7 +86,7 @@ class SessionUpdates(LogWriter[_Entry]):
         self._report()
 
     def after(self, action: Callable[[], None], *, soon: bool = False) -> None:
-        """Call `action` once all updates queued so far are applied. It is never called if this incarnation ends.
+        """Call `action` once this node has applied all updates queued so far, but never if this incarnation ends.
 
         With `soon`, updates that do not fit into the current log entry do not wait for the next tick.
         """
@@ -120,7 +120,7 @@ class SessionUpdates(LogWriter[_Entry]):
     # ---- called by the ledger
 
     def met(self, change: SessionsMatched) -> None:
-        """Store the ids that a Kill, Modify or Revive matched for its callback, if this node proposed it."""
+        """Store the session ids that this node's Kill, Modify or Revive matched, to pass them to its callback later."""
         last = self._last
         if last is not None and (change.owner, change.report) == last[:2]:
             entry = last[2][change.place]
@@ -130,7 +130,7 @@ class SessionUpdates(LogWriter[_Entry]):
                 self.kill_lost(change, callback or (lambda met: None))
 
     def installed(self) -> None:
-        """Catch up after a snapshot. Callbacks of the updates in it get None if the matched sessions are unknown."""
+        """After a snapshot, finish the updates that it contains. A Kill, Modify or Revive gets None: result unknown."""
         self.settle()
         for entry in self._applied_entries:
             if entry.met is None:
@@ -173,7 +173,7 @@ class SessionUpdates(LogWriter[_Entry]):
             entry.finish(None)
 
     def stop(self) -> None:
-        """Stop reporting for good, because the incarnation leaves (protocol rules 5, 28)."""
+        """Drop all pending updates and stop proposing, because this node leaves the cluster (protocol rules 5, 28)."""
         super().stop()
         self.reset()
 
@@ -203,7 +203,7 @@ class SessionUpdates(LogWriter[_Entry]):
         return Report(self._ledger.owner, self._number, tuple(entry.fact for entry in batch))
 
     def _mark(self, number: int) -> None:
-        """Send all nodes a marker after the events published so far. The meta events of batch `number` wait for it."""
+        """Send other nodes a marker behind the events forwarded so far. This batch's `on_leave` events wait for it."""
         for owner in self._ledger.tables.up:
             if owner != self._ledger.owner:
                 self._outbox.forward(owner, SessionsReported(number))

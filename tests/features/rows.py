@@ -66,7 +66,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(WIRE, "black_and_white_lists"),
         ),
         NEITHER,
-        remark="`limits.publish_receivers_max` limits the lists",
+        remark="one PUBLISH may list `limits.publish_receivers_max` entries in total",
     ),
     Feature(
         "publisher_exclusion",
@@ -83,7 +83,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(WIRE, "publisher_identification_and_patterns"),
         ),
         NEITHER,
-        remark="on request, or if a permission sets `disclose.publisher`",
+        remark="if the publisher sends `disclose_me`, or a permission sets `disclose.publisher`",
     ),
     Feature(
         "publication_trustlevels",
@@ -132,7 +132,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(EVENTS, "a_binary_payload_is_the_only_argument_of_an_event_for_whom_it_is_new"),
         ),
         NEITHER,
-        remark="Autobahn's older passthru mode (`enc_*`); clients without it get one binary argument",
+        remark="Autobahn's older passthru mode (`enc_*`); receivers that lack it get the payload as `args[0]`",
     ),
     Feature(
         "payload_transparency",
@@ -432,7 +432,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             "autobahn_resumes_across_nodes",
         ),
         _of(RESUMING, "a_session_resumes_after_its_node_died_and_learns_what_was_lost"),
-        remark="an extension; see [resumable sessions](resumable-sessions.md)",
+        remark="an extension, announced in WELCOME's details; see [resumable sessions](resumable-sessions.md)",
     ),
     *(Feature(name, role, (), NOT_YET, announced=False) for role, name in _MISSING),
 )
@@ -464,7 +464,7 @@ TRANSPORTS: Final[tuple[Way, ...]] = (
     Way(
         "WebSocket, `wamp.2.json.batched`",
         r"json\.batched\]",
-        "ends messages with 0x1e, or with 0x18 for a client that does so",
+        "the router ends messages with 0x1e, or with 0x18 if the client uses 0x18",
         _BATCHED,
     ),
     Way("WebSocket, `wamp.2.msgpack.batched`", r"msgpack\.batched\]", tests=_BATCHED),

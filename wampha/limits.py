@@ -104,15 +104,15 @@ class Limits(BaseModel):
         10,
         ge=0,
         description="rate limit for failed logins of one authid from one address: after this many, that address must "
-        "wait. One failure expires every 6 s. After three times as many from all addresses together, each failing "
-        "address waits up to a minute; 0: no limit",
+        "wait. One failure expires every 6 s. After three times as many for that authid from all addresses, each "
+        "failing address waits up to a minute; 0: no limit",
     )
     address_failures_max: int = Field(
         100,
         ge=0,
         description="rate limit for failed logins from one address: after this many, the address must wait. One "
-        "failure expires per second. Authids that recently logged in from this address get the same number of "
-        "failures again; 0: no limit",
+        "failure expires per second. Authids that recently logged in from this address may fail as many times more; 0: "
+        "no limit",
     )
     cookies_max: int = Field(
         10_000,
@@ -125,8 +125,8 @@ class Limits(BaseModel):
         5.0,
         gt=0,
         le=60,
-        description="timeout for the response of an authenticator or authorizer, in seconds; a message waits equally "
-        "long for an authorizer that is not registered",
+        description="timeout for the response of an authenticator or authorizer, in seconds; also the time that a "
+        "message waits for an unregistered authorizer",
     )
     authenticator_wait_s: float | None = Field(
         None,
@@ -222,8 +222,8 @@ class Limits(BaseModel):
         1.5,
         ge=0,
         le=3,
-        description="seconds to queue calls from other nodes while this node briefly cannot serve; the default "
-        "equals a lease. Clients are disconnected after 3.5 s",
+        description="seconds to queue calls from other nodes while this node briefly cannot serve; the default is a "
+        "lease's duration. After 3.5 s, the node disconnects its clients",
     )
     calls_held_bytes_max: int = Field(
         8 * MIB,
@@ -235,7 +235,7 @@ class Limits(BaseModel):
         8 * KIB,
         ge=64,
         le=64 * KIB,
-        description="maximum size of the details added to a session, in bytes; every node stores them",
+        description="maximum size of the details that the meta API adds to a session, in bytes; every node stores them",
     )
     testament_bytes_max: int = Field(
         16 * KIB,

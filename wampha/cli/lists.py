@@ -100,7 +100,9 @@ def _show(
     if more:
         print_note(f"{more} more not shown. Narrow the search, or raise --limit.")
     if response.get("apart"):
-        print_note("This node has no contact with the cluster, so the list may be outdated. See `wampha status`.")
+        print_note(
+            "The queried node has no contact with the cluster, so the list may be outdated. See `wampha status`."
+        )
     if missing:
         print_note(f"The list may be incomplete: no response from {', '.join(missing)}.")
 

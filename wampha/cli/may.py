@@ -66,7 +66,7 @@ class _RoleEntry:
 @click.argument("uri")
 @click.option("-c", "--config", "path", required=True, type=click.Path(path_type=Path), help="the configuration file")
 @click.option("-r", "--realm", help="the realm, needed if several have the role; it may come from a realm template")
-@click.option("--match", type=click.Choice(MATCHES), help="how to match URI; default: * works as in the file")
+@click.option("--match", type=click.Choice(MATCHES), help="how to match URI; default: * works as in permissions")
 def may(*, role: str, action: str, uri: str, path: Path, realm: str | None, match: str | None) -> None:
     """Check if ROLE may perform an action on URI, and show the permission that decides.
 
@@ -188,7 +188,7 @@ def _decide(
     if not allowed:
         return False, reasons if match == EXACT else [
             *reasons,
-            "this applies to some of the URIs that match the pattern",
+            "the denial applies to some of the URIs that match the pattern",
         ]
     if action == "call" and pattern in CHANGING:
         try:

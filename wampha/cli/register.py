@@ -115,7 +115,7 @@ _POLICIES: Final = ["single", "first", "last", "random", "roundrobin"]
     default=60.0,
     show_default=True,
     type=click.FloatRange(0.1, 86400),
-    help="kill a command after this many seconds",
+    help="kill the --exec command after this many seconds",
 )
 @click.option("--reconnect/--no-reconnect", default=True, help="reconnect after a lost connection (default: yes)")
 @router_options

@@ -165,7 +165,7 @@ def _node_problems(nodes: Iterable[Status]) -> Iterable[str]:
             yield f"{name}: replication lags by {node['lag']} log entries"
         if node.get("late"):
             cause = "the leader responds late, by" if node.get("leading") else "the leader's responses arrive after"
-            effect = "which delays subscribing and registering; check this node's CPU and network"
+            effect = "which delays subscribing and registering; check the node's CPU and network"
             yield f"{name}: {cause} {node['late_s']:.2f} s, {effect}"
         if lost := node.get("log_lines_lost"):
             yield f"{name}: cannot write its log and has lost {lost} lines; check if the disk is full"
@@ -174,7 +174,7 @@ def _node_problems(nodes: Iterable[Status]) -> Iterable[str]:
                 if not node.get("waits_for"):  # otherwise `reasons` already reports the missing link
                     yield f"{name}: {link.get('refusal') or f'has no link to {peer}'}"
             elif link.get("behind"):
-                yield f"{name}: {peer} reads too slowly from its link to this node"
+                yield f"{name}: {peer} reads too slowly, so the data that {name} sends to it queues up"
         for component, details in sorted(node.get("components", {}).items()):
             if details.get("state") == "paused":
                 yield f"{name}: component {component} {details.get('last_end')} and will be restarted; see the log"

@@ -246,7 +246,7 @@ def _secret_value(options: dict[str, Any], name: str, option: str) -> str | None
     if value is not None and path is not None:
         raise click.UsageError(f"{option} and {option}-file cannot be used together")
     if value == "":
-        print_note(f"{option} is empty; is its variable set in this terminal?")
+        print_note(f"{option} is empty; is the shell variable that you passed set?")
     return value if path is None else _read_file(f"{option}-file", path).rstrip("\r\n")
 
 

@@ -301,7 +301,7 @@ class Streams:
         if incoming is not None:
             self.on_missing(peer, incoming)
         if outgoing is not None:
-            self._report_outgoing_loss(entry, outgoing, "the link reconnected, but they could not be resent")
+            self._report_outgoing_loss(entry, outgoing, "the link reconnected, but the frames could not be resent")
         entry.gap_counted = False
         if entry.link is not None:
             entry.link.flush()

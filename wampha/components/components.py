@@ -151,7 +151,7 @@ class Component(ChildOwner):
         self._group.counters.add("component_ends")
         if self._wants_name and not self._singletons.serving:
             self._log.warn(
-                "{component} cannot run here while this node does not serve; another node may run it",
+                "{component} cannot run here while this node serves no clients; another node may run it",
                 component=self.settings.name,
             )
         if self._wants_name and self._child.quick_exits >= TRIES and not self._singletons.is_only_node:
@@ -194,7 +194,7 @@ class Component(ChildOwner):
         """Open a new socket for the next run if the component has a role, and return the run's environment."""
         settings = self.settings
         if settings.run == ONE and not self._singletons.serving:
-            raise StartError("this node does not serve now, so another node may run the component")
+            raise StartError("this node serves no clients now, so another node may run the component")
         given = {NODE: self._group.node, COMPONENT: settings.name}
         if settings.realm and settings.role:
             self._close_socket()

@@ -245,8 +245,8 @@ class CookieStore(Section):
 
     type: Literal["memory"] = Field(
         "memory",
-        description="cookies are kept in memory on all nodes, and in `node.data_dir` if it is set; without it, they "
-        "are lost when all nodes stop",
+        description="cookies are kept in memory on all nodes, and in `node.data_dir` if set; without that directory, "
+        "they are lost when all nodes stop",
     )
 
 
@@ -298,7 +298,7 @@ class Auth(Section):
     scram: ScramAuth | None = Field(None, description="login with a password that is never sent (SCRAM)")
     cryptosign: CryptosignAuth | None = Field(None, description="login with an Ed25519 key pair")
     tls: TlsAuth | None = Field(None, description="login with a client certificate (mutual TLS)")
-    cookie: CookieAuth | None = Field(None, description="repeated login of browsers with a cookie")
+    cookie: CookieAuth | None = Field(None, description="login with a cookie that the browser got at an earlier login")
     reasons: Literal["wamp", "crossbar"] = Field(
         "wamp",
         description="error URI for wrong credentials. wamp: wamp.error.authentication_failed; crossbar: "

@@ -135,7 +135,7 @@ class ComponentSettings(Section):
     )
     authid: Authid | None = Field(None, description="the component's authid; default: its name")
     router: RouterSettings | None = Field(
-        None, description="instead of a role: the router to connect to, for a class that performs its own login"
+        None, description="instead of a role: the router that the class connects and logs in to by itself"
     )
     run: Literal["each", "one"] = Field(
         "each",

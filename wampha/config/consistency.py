@@ -42,7 +42,7 @@ _COOKIE_METHODS: Final = ("ticket", "wampcra", "scram", "cryptosign")  # logins 
 
 _REALMS: Final = ("realms", "realm_templates")
 
-_REPLICATED: Final = "cluster nodes replicate retained events, histories and login cookies instead"
+_REPLICATED: Final = "cluster nodes keep retained events, histories and login cookies by replication, not on disk"
 _NO_AUTH: Final = (
     "has no authentication method, so no client can join; add one, as in: auth: {anonymous: {role: guest}}"
 )
@@ -150,7 +150,7 @@ def _equivalent_patterns(found: list[Found]) -> Iterator[Problem]:
     for path, pattern in found:
         first = seen.setdefault(parse_stars(pattern), pattern)
         if first != pattern:
-            yield path, f'matches the same as "{first}"; a star stands for a whole component'
+            yield path, f'matches the same names as "{first}"; a star stands for a whole component'
 
 
 def _permissions(data: Any) -> Iterator[Problem]:
@@ -278,8 +278,8 @@ def _authenticators(document: Document) -> Iterator[Problem]:
     for path, uri in dynamic:
         yield (
             path,
-            f"no client can register {uri} on this node, because every login needs an authenticator; run it under "
-            "`components`, or give it a static ticket on another listener",
+            f"no client can register {uri} on this node, because every login needs an authenticator; run its provider "
+            "under `components`, or give the provider a static ticket on another listener",
         )
 
 

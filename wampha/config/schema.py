@@ -54,8 +54,8 @@ class Drain(Section):
         25.0,
         ge=1,
         le=3600,
-        description="shutdown timeout: the node stops after this many seconds, even if work remains; Kubernetes "
-        "kills it after 30",
+        description="shutdown timeout: the node stops after this many seconds, even if work remains; Kubernetes kills "
+        "a pod after 30",
     )
 
 
@@ -294,7 +294,7 @@ class ResumableSessions(Section):
         1 * MIB,
         ge=4 * KIB,
         le=64 * MIB,
-        description="bytes to queue for one disconnected session; beyond it, `slow_clients` applies, and "
+        description="bytes to queue for one disconnected session; beyond that, `slow_clients` applies, and "
         "`disconnect` ends the session",
     )
     sessions: int = Field(
@@ -375,7 +375,7 @@ class RealmTemplate(Realm):
         60.0,
         ge=0,
         le=86400,
-        description="seconds that a node keeps such a realm after its last session on that node has left",
+        description="seconds that a node keeps a realm from this template after the last local session has left",
     )
 
     @property

@@ -56,7 +56,7 @@ def _cluster(data: Any, count: int) -> Iterator[tuple[PathInFile, str]]:
             yield path, f"leaves no ports for the other workers (node.workers: {count}); use a lower port"
         for number in range(1, count):
             if (address := f"{host}:{int(port) + number}") in voters:
-                yield path, f"is followed by {address}, which a worker of this node needs but a voter uses"
+                yield path, f"makes a worker of this node use {address}, which is a voter's address"
 
 
 def _port(endpoint: str) -> int | None:

@@ -25,5 +25,5 @@ class Invariants:
         if engine.contradiction:
             return f"{engine.contradiction} (invariant 1)"
         if serving and applied < member.safe:
-            return f"this node serves and has applied {applied}, but the leader claimed {member.safe} (invariant 2)"
+            return f"this node serves at log index {applied}, but the leader assumed index {member.safe} (invariant 2)"
         return None

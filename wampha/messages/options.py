@@ -173,7 +173,7 @@ class OptionsReader:
         if self._message == "PUBLISH":
             self._truncate_lists(options)
         if tree_exceeds(options, self._depth_max):
-            raise TooDeep(f"{self._message} has options nested deeper than {self._depth_max}")
+            raise TooDeep(f"{self._message} has options nested deeper than {self._depth_max} levels")
         present = {key: value for key, value in options.items() if value is not None and value is not cbor2.undefined}
         for name, (expected, is_valid) in self._checks.items():
             if name in present and not is_valid(present[name]):

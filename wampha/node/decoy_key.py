@@ -68,8 +68,8 @@ class DecoyKey:
             dated = date + (_stretched("", msgspec.msgpack.encode(secrets)) if secrets else self.value)
             if settings.cluster is None:
                 self._log.warn(
-                    "Cannot keep {file}: {error}. After a restart, challenges may reveal which login names exist. "
-                    "Set node.data_dir or XDG_STATE_HOME to a writable directory.",
+                    "Cannot store {file}: {error}. After a restart, challenges may reveal which login names exist. Set "
+                    "node.data_dir or XDG_STATE_HOME to a writable directory.",
                     file=FILE,
                     error=error,
                 )

@@ -74,7 +74,7 @@ class Shutdown:
         drained = self._listeners.drain()
         confirmed = _as_deferred(self._links.confirm) if self._links else defer.succeed(None)
         if not (yield self._wait_until(drain_end + _CONFIRM_SHARE * (close_end - drain_end), confirmed)):
-            self._warn("{name} stops before other nodes confirmed its last messages, which may be lost")
+            self._warn("{name} stops before other nodes confirmed receiving its last messages, which may be lost")
         if not (yield self._wait_until(close_end, _as_deferred(self._ledger.leave), drained)):
             self._warn("{name} timed out leaving the cluster or closing a client connection, and stops anyway")
         self._listeners.force_close()

@@ -18,7 +18,7 @@ from wampha.state.session_updates import SESSION, Kill
 _TIMEOUT_S: Final = 8.0  # for the cluster to commit the kill; the command line waits for 10 s
 _ID: Final = re.compile(r"[0-9]{1,16}")  # session IDs are at most 2**53
 _NO_CONTACT: Final = text(
-    "This node does not know that session, but it has no contact with the cluster. See `wampha status`.",
+    "Session not found, but this node has no contact with the cluster, so the session may exist. See `wampha status`.",
     HTTPStatus.SERVICE_UNAVAILABLE,
 )
 _UNCONFIRMED: Final = text(

@@ -148,15 +148,19 @@ GAUGES: Final[tuple[Family, ...]] = (
     Family("wampha_raft_has_leader", "1 if this node follows a leader or is the leader", _from_status("has_leader")),
     Family("wampha_raft_is_leader", "1 if this node is the leader", _from_status("leading")),
     Family("wampha_raft_term", "current Raft term", _from_status("term")),
-    Family("wampha_raft_recovering", "1 if this voter has restarted and may not vote yet", _from_status("recovering")),
+    Family(
+        "wampha_raft_recovering",
+        "1 if this voter has restarted and waits for the leader to restore its vote",
+        _from_status("recovering"),
+    ),
     Family(
         "wampha_raft_applied_index", "index of the last Raft log entry that this node applied", _from_status("applied")
     ),
     Family("wampha_raft_log_entries", "Raft log entries in memory", _from_status("log_entries")),
-    Family("wampha_raft_commit_lag_entries", "committed entries that this node has not applied", _from_status("lag")),
+    Family("wampha_raft_commit_lag_entries", "committed Raft log entries not yet applied here", _from_status("lag")),
     Family(
         "wampha_raft_barrier_lag_entries",
-        "entries applied on this node, but not yet known to be applied on every node that may hold a lease",
+        "Raft log entries applied on this node, but not yet known to be applied on every node that may hold a lease",
         _from_status("barrier_lag"),
     ),
     Family(
@@ -166,7 +170,7 @@ GAUGES: Final[tuple[Family, ...]] = (
     ),
     Family(
         "wampha_raft_late",
-        "1 if the leader's responses (sent or received here) are late by a fifth of the election timeout or more",
+        "1 if the average ping time to the leader (on the leader: its timer delay) exceeds election_timeout_s / 5",
         _from_status("late"),
     ),
     Family(
@@ -178,7 +182,7 @@ GAUGES: Final[tuple[Family, ...]] = (
     Family("wampha_link_queue_bytes", "bytes queued for the peer", _from_links("queue_bytes"), ("peer",)),
     Family(
         "wampha_link_behind",
-        "1 if the queue for the peer is so long that clients are paused",
+        "1 if the queue for the peer is so long that clients who send to it are paused",
         _from_links("behind"),
         ("peer",),
     ),

@@ -63,7 +63,7 @@ def details_for_callee(details: Options, offer: Offer, caller: Originator, proce
     """
     features = offer.session.features
     if "progress" in details and not features.callee_streams:
-        raise FeatureNotSupported("The callee does not support progressive calls.")
+        raise FeatureNotSupported("The callee does not support progressive call invocations.")
     if details.get("ppt_scheme") and not features.callee_takes_passthru:
         raise FeatureNotSupported("The callee does not support payload passthru mode.")
     adapted = dict(details)

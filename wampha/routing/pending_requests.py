@@ -67,5 +67,5 @@ class PendingRequests:
         self._counters.add("wants_timed_out")
         limit = self._limits.decide_timeout_s
         pending_request.deny(
-            Unavailable(f"The cluster could not decide this within {limit:g} seconds; try again later.")
+            Unavailable(f"The cluster did not confirm this request within {limit:g} seconds; try again later.")
         )

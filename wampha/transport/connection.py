@@ -171,7 +171,7 @@ class ClientConnection:
     def failed(self) -> None:
         """Log the current exception and drop the connection, since the next message's start is no longer known."""
         self._log.failure("internal error while handling input from {client}", client=self.describe())
-        self.force_close("internal error while handling its input")
+        self.force_close("internal error while handling the client's input")
 
     def _hold(self, data: bytes) -> None:
         self._held += (data,)

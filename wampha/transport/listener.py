@@ -149,8 +149,8 @@ class ProtocolDetector(OpeningConnection):
         count = self._service.unexpected_proxies.due()
         if count:
             self._log.warn(
-                "refused {count} connection(s) that begin with a PROXY header, the last from {peer}; to accept it, "
-                "list its address in this listener's trusted_proxies, with header: proxy-protocol",
+                "refused {count} connection(s) that begin with a PROXY header, the last from {peer}; to accept that "
+                "proxy, list its address in this listener's trusted_proxies, with header: proxy-protocol",
                 count=count,
                 peer=address_of(self.transport),
             )

@@ -331,7 +331,7 @@ class LongPollConnection(ClientConnection):
 
         self._waiting_bytes += size
         if self._waiting_bytes > _WAITING_BYTES_MAX:
-            self.force_close(f"{self._waiting_bytes} bytes of its input are waiting to be handled")
+            self.force_close(f"the client sends too fast: {self._waiting_bytes} bytes are waiting to be handled")
         return count_off
 
     def handle_request(self, request: _Request) -> None:
@@ -390,7 +390,7 @@ class LongPollConnection(ClientConnection):
             self._age = 0
         self.transport.fetch(fetch)
         if self.transport.repeated > _REPEATED_MAX and self.phase is not Phase.GONE:
-            self.force_close(f"it requested the same messages {self.transport.repeated} times")
+            self.force_close(f"the client requested the same messages {self.transport.repeated} times")
 
     def forget(self, fetch: Fetch) -> None:
         self.transport.forget(fetch)
@@ -398,7 +398,7 @@ class LongPollConnection(ClientConnection):
     def unreached(self) -> None:
         """Disconnect the client, because a response with messages was lost and the client cannot notice that."""
         if self.phase is not Phase.GONE:
-            self.force_close("a response with messages did not reach it")
+            self.force_close("a response with messages did not reach the client")
 
     def leave(self) -> None:
         """Close at the client's request, and discard its queued messages."""
@@ -444,7 +444,9 @@ class LongPollConnection(ClientConnection):
             self._age += 1
             deadlines = self.service.deadlines
             if self._age * deadlines.tick_s > self._session_timeout_s and deadlines.may_abort():
-                self._force_close_for("clients_cut_silent", f"it has not polled for {self._session_timeout_s:g} s")
+                self._force_close_for(
+                    "clients_cut_silent", f"the client has not polled for {self._session_timeout_s:g} s"
+                )
 
     def probe(self, callback: Callable[[bool], None]) -> None:
         """Report the client as alive while its connection is open: long-poll cannot probe it."""

@@ -69,7 +69,7 @@ def test_empty_outdated_json_and_unknown_responses(monkeypatch: pytest.MonkeyPat
     done, _ = run(monkeypatch, answer, "topics")
     assert (done.stdout, done.stderr) == ("", "No topics found.\n")
     done, _ = run(monkeypatch, {**answer, "apart": True}, "topics")
-    assert "This node has no contact with the cluster" in done.stderr
+    assert "The queried node has no contact with the cluster" in done.stderr
     done, _ = run(monkeypatch, answer, "topics", "--json")
     assert done.stdout == '{"topics": [], "count": 0, "missing": []}\n'
     done, _ = run(monkeypatch, {"topics": [{}], "count": 1, "missing": []}, "topics")

@@ -77,7 +77,7 @@ def may(file: Path, *arguments: str) -> tuple[int, list[str]]:
             [
                 "no: guest may not subscribe to com.* in realm shop",
                 '  7: "com.*.admin" refuses it',
-                "  this applies to some of the URIs that match the pattern",
+                "  the denial applies to some of the URIs that match the pattern",
             ],
         ),
         (

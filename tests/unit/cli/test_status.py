@@ -150,7 +150,7 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
                 node("c", late_s=0.213, late=True),
             ),
             [
-                f"{late}, which delays subscribing and registering; check this node's CPU and network"
+                f"{late}, which delays subscribing and registering; check the node's CPU and network"
                 for late in ("b: the leader responds late, by 0.30 s", "c: the leader's responses arrive after 0.21 s")
             ],
         ),
@@ -160,7 +160,7 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
         ),
         (
             cluster(node("a", links={"b": {"up": False}, "c": {"up": True, "behind": True}}), node("b"), node("c")),
-            ["a: has no link to b", "a: c reads too slowly from its link to this node"],
+            ["a: has no link to b", "a: c reads too slowly, so the data that a sends to it queues up"],
         ),
         (
             cluster(node("a", slow={"clients": 2, "bytes": 9}), node("b"), node("c")),

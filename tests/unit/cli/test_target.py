@@ -87,7 +87,7 @@ def test_a_unix_socket_has_a_path() -> None:
 def test_an_empty_ticket_is_accepted_with_a_warning() -> None:
     got, result = run("--authid", "joe", "--ticket", "")
     assert got is not None and got.credentials.ticket == ""
-    assert "--ticket is empty; is its variable set in this terminal?" in result.stderr
+    assert "--ticket is empty; is the shell variable that you passed set?" in result.stderr
 
 
 def test_a_failure_at_the_default_url_suggests_the_url_option(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -865,7 +865,7 @@ def test_an_existing_output_file_is_not_overwritten(tmp_path: Path) -> None:
         ("[1, 2]", "not a Crossbar node configuration"),
         ("realms: []", "not a Crossbar node configuration"),
         ('{"workers": []}', "too little of this configuration is usable"),
-        ('{"workers": [{"type": "novel"}]}', "workers: none is a router, and none has a program that Wampha can run"),
+        ('{"workers": [{"type": "novel"}]}', "workers: no worker is a router or has a program that Wampha can run"),
         ('{"workers": 5}', "workers: has the wrong type"),
         ("[" * 100_000, "levels deep"),
         ('{"a":' * 100_000, "levels deep"),

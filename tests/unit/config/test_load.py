@@ -580,7 +580,7 @@ def test_data_dir_needs_a_standalone_node_with_one_worker(files: Files) -> None:
     alone = files.write(SMALLEST + "node: {name: a, data_dir: data}\n")
     assert load(alone, {}).node.data_dir == str(files.folder / "data")
     problem = files.problem(SMALLEST + CLUSTER.replace("{name: a}", "{name: a, data_dir: data}"))
-    assert "node.data_dir: works only on a standalone node; remove it: cluster nodes replicate" in problem
+    assert "node.data_dir: works only on a standalone node; remove it: cluster nodes keep" in problem
     problem = files.problem(SMALLEST + "node: {name: a, data_dir: data, workers: 2}\n")
     assert "node.data_dir: works only with a single worker" in problem
 

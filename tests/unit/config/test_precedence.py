@@ -76,7 +76,7 @@ def test_a_permission_for_the_same_uris_as_a_later_one_is_named(tmp_path: Path) 
 
 
 def test_templates_that_match_the_same_are_refused(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r'matches the same as "tenants\.\*\.eu"'):
+    with pytest.raises(ConfigError, match=r'matches the same names as "tenants\.\*\.eu"'):
         warnings(tmp_path, [ALL], [{"name": "tenants.*.eu"}, {"name": "tenants.*.eu*"}])
 
 

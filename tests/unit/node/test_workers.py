@@ -182,7 +182,7 @@ def test_a_process_learns_once_which_worker_it_is() -> None:
                     "voters": [{"name": name, "address": f"127.0.0.1:807{place}"} for place, name in enumerate("xab")],
                 }
             },
-            "cluster.advertise: is followed by 127.0.0.1:8072, which a worker of this node needs but a voter uses",
+            "cluster.advertise: makes a worker of this node use 127.0.0.1:8072, which is a voter's address",
         ),
     ],
 )

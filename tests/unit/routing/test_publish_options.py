@@ -113,7 +113,7 @@ def test_lists_are_bounded_together_and_longer_ones_are_refused() -> None:
     refusal = publisher.one()
     assert isinstance(refusal, Error)
     assert refusal.error == "wamp.error.invalid_argument"
-    assert refusal.payload.args() == ["The black and white lists of a publication may have 3 entries together."]
+    assert refusal.payload.args() == ["A publication's `exclude` and `eligible` lists are limited to 3 entries."]
     assert subscriber.take() == []
     assert node.counters["requests_refused"] == 1
     publisher.publish("t", exclude=[1, 2, 3, 4])

@@ -105,7 +105,7 @@ def _twisted(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     inner = text.removeprefix(_BEHIND_PROXY)
     if inner == text:
         return {"endpoint": text}
-    part.note("any client there can forge its address; list your proxies in trusted_proxies", missing=False)
+    part.note("any client of this endpoint can forge its address; list your proxies in trusted_proxies", missing=False)
     addresses = [UNIX] if inner.startswith("unix:") else ["0.0.0.0/0", "::/0"]
     return {"endpoint": inner, "trusted_proxies": {"addresses": addresses, "header": PROXY_PROTOCOL}}
 

@@ -35,7 +35,7 @@ _AUTHENTICATOR_TIMEOUTS: Final = {
     "hello_timeout_s": 70.0,
     "authenticator_wait_s": 10.0,
 }
-_NO_ROUTER: Final = "workers: none is a router, and none has a program that Wampha can run"
+_NO_ROUTER: Final = "workers: no worker is a router or has a program that Wampha can run"
 _REQUIRED: Final[Mapping[PathInFile, str]] = {
     ("realms",): "no router has a realm",
     ("listeners",): "no router has a usable transport",

@@ -67,7 +67,9 @@ def convert_permissions(stated: Iterable[Mapping[str, Any]]) -> Converted:
     if partly is not None:
         refusing = next(each for each in permissions.judge("register", *partly)[1] if "register" not in each.allow)
         name = with_stars(refusing.match, refusing.uri)
-        differences.append(f'cannot register a pattern that also matches "{name}", since it may not register that')
+        differences.append(
+            f'cannot register a pattern that also matches "{name}", since the role may not register that URI'
+        )
     return Converted(result, filtered, differences)
 
 

@@ -69,7 +69,7 @@ def _store(part: Part | None) -> dict[str, Any]:
     queues = [limit for each in part.parts("call-queue") if (limit := _queue(each)) is not None]
     if queues:
         result["call_queue_max"] = max(queues)
-        part.skip("call-queue", "the largest limit applies to all procedures of the realm")
+        part.skip("call-queue", "the largest of these queue limits applies to all procedures of the realm")
     part.close()
     return result
 

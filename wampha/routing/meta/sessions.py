@@ -118,7 +118,7 @@ class SessionApi:
         member = self._require_session(realm, session)
         built_in = delta.keys() & (member.details().keys() - member.more.keys())
         if built_in:
-            raise InvalidArgument(f"{call.procedure} does not change {', '.join(sorted(built_in))}.")
+            raise InvalidArgument(f"{call.procedure} cannot change built-in details: {', '.join(sorted(built_in))}.")
         try:
             delta = load(Family.MSGPACK, dump(Family.MSGPACK, delta))
             size = len(dump(Family.MSGPACK, {**member.more, **delta}))
@@ -127,7 +127,7 @@ class SessionApi:
         limit = self._limits.session_details_bytes_max
         if size > limit:
             self._counters.add("session_bounds_reached")
-            raise InvalidArgument(f"The details of a session may have {limit} bytes; these would have {size}.")
+            raise InvalidArgument(f"A session's added details are limited to {limit} bytes; these would have {size}.")
         modify = Modify(realm.name, session, delta)
         self._propose(
             call, modify, lambda affected: call.answer() if affected else call.refuse(_no_such_session(session))
@@ -174,7 +174,8 @@ def is_silent(change: SessionLeft) -> bool:
 def undecided(limits: Limits) -> WampError:
     """Return the error for a request that the cluster did not decide in time."""
     return Unavailable(
-        f"The cluster did not decide this within {limits.decide_timeout_s:g} seconds; it may still take effect."
+        f"The cluster did not confirm this request within {limits.decide_timeout_s:g} seconds; it may still take "
+        "effect."
     )
 
 
@@ -207,4 +208,4 @@ def _kill_command(realm: Realm, call: MetaCall, of: str, value: int | str) -> Ki
 
 
 def _no_such_session(session: int) -> NoSuchSession:
-    return NoSuchSession(f"There is no session {session} in this realm, or it is the caller's own.")
+    return NoSuchSession(f"There is no session {session} in this realm, or it is your own session.")

@@ -103,17 +103,17 @@ class TestamentApi:
     def _check_limits(self, session: Session, testament: Testament) -> None:
         limits, weight = self._limits, testament.weight
         if weight > limits.testament_bytes_max:
-            self._refuse(f"A testament may have {limits.testament_bytes_max} bytes; this one has {weight}.")
+            self._refuse(f"A testament is limited to {limits.testament_bytes_max} bytes; this one has {weight}.")
         loads = session.testaments.values()
         if sum(load.count for load in loads) >= limits.session_testaments_max:
-            self._refuse(f"A session may have {limits.session_testaments_max} testaments.")
+            self._refuse(f"A session is limited to {limits.session_testaments_max} testaments.")
         if sum(load.bytes for load in loads) + weight > limits.session_testaments_bytes_max:
-            self._refuse(f"A session's testaments may have {limits.session_testaments_bytes_max} bytes together.")
+            self._refuse(f"A session's testaments are limited to {limits.session_testaments_bytes_max} bytes together.")
         used = self._ledger.tables.session_table.load(session.realm)
         if used.count >= limits.realm_testaments_max:
-            self._refuse(f"A realm may have {limits.realm_testaments_max} testaments.")
+            self._refuse(f"A realm is limited to {limits.realm_testaments_max} testaments.")
         if used.bytes + weight > limits.realm_testaments_bytes_max:
-            self._refuse(f"A realm's testaments may have {limits.realm_testaments_bytes_max} bytes together.")
+            self._refuse(f"A realm's testaments are limited to {limits.realm_testaments_bytes_max} bytes together.")
 
     def _refuse(self, message: str) -> None:
         self._counters.add("testaments_refused")

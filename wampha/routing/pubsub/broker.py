@@ -104,8 +104,8 @@ class LatePublications:
             self._counters.add("publishes_refused_silently")
             return
         error = Unavailable(
-            f"This realm has no room for another retained event: {self._limits.retained_topics_max} topics with "
-            f"{self._limits.retained_bytes_max} bytes together may have one."
+            f"This realm has no room for another retained event: its limits are {self._limits.retained_topics_max} "
+            f"topics and {self._limits.retained_bytes_max} bytes in total."
         )
         self._counters.add("requests_refused")
         publication.publisher.client.send(replies.refusal(replies.PUBLISH, publish.request, error))

@@ -48,4 +48,4 @@ class ReceiverFilter:
 def check_lists(options: Options, entries_max: int) -> None:
     """Raise InvalidArgument if the lists have more than `entries_max` entries together."""
     if sum(len(options.get(name, ())) for name in RECEIVER_LISTS) > entries_max:
-        raise InvalidArgument(f"The black and white lists of a publication may have {entries_max} entries together.")
+        raise InvalidArgument(f"A publication's `exclude` and `eligible` lists are limited to {entries_max} entries.")

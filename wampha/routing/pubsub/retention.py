@@ -82,8 +82,8 @@ class Retention:
         if weight(event) > self._limits.kept_event_bytes_max:
             self._counters.add("events_too_large_to_keep")
             raise PayloadSizeExceeded(
-                f"An event that is retained or enters a history may have {self._limits.kept_event_bytes_max} bytes "
-                f"with its topic, details and lists; this one has {weight(event)}."
+                f"A retained or history event is limited to {self._limits.kept_event_bytes_max} bytes with its topic, "
+                f"details and receiver lists; this one has {weight(event)}."
             )
         return Entrusted(self._realm, event, publication.retained, rings)
 

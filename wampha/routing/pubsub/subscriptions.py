@@ -213,7 +213,7 @@ class Subscriptions:
     def _check_session_limit(self, session: Session) -> None:
         if len(session.subscriptions) + len(session.pending_requests) >= session.bounds.subscriptions:
             self._counters.add("session_bounds_reached")
-            raise Unavailable(f"This session may have {session.bounds.subscriptions} subscriptions.")
+            raise Unavailable(f"This session has reached its limit of {session.bounds.subscriptions} subscriptions.")
 
     def _check_realm_limit(self, match: str, topic: str) -> None:
         """Raise Unavailable if the topic is new and the realm is at its topic limit. Pending local topics count too."""
@@ -222,7 +222,7 @@ class Subscriptions:
         pending = len(self._subscriptions) - len(self.by_id)
         if len(routes) + pending >= topics_max and self._ledger.tables.route(self._realm, match, topic) is None:
             self._counters.add("realm_bounds_reached")
-            raise Unavailable(f"The realm may have {topics_max} topics and patterns that have subscribers.")
+            raise Unavailable(f"The realm has reached its limit of {topics_max} subscribed topics and patterns.")
 
     def _add_subscriber(
         self, session: Session, subscription: Subscription, *, retained: bool, moves: bool = False

@@ -138,7 +138,7 @@ class Recoveries:
         if met is None:
             self._decline(lost)
             connection.refused(
-                SessionUnavailable(Unavailable.uri, "The cluster did not decide in time; try resuming again.")
+                SessionUnavailable(Unavailable.uri, "The cluster did not confirm the resumption in time; try again.")
             )
             return
         here = lost.id in self._ledger.tables.session_table.owned(self._ledger.owner)  # else it was killed meanwhile

@@ -285,5 +285,5 @@ def _gap(resumption: Resumption, used: Key, lost: Sequence[int]) -> Options:
 def no_such_session() -> SessionRefused:
     """Build the one refusal for all invalid session ids and tokens, so that it reveals nothing about them."""
     return SessionRefused(
-        "wamp.error.no_such_session", "Cannot resume: unknown session id or invalid token. Open a new one."
+        "wamp.error.no_such_session", "Cannot resume: unknown session id or invalid token. Open a new session."
     )

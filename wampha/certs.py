@@ -52,7 +52,7 @@ class Authority:
 
     @classmethod
     def of(cls, directory: Path, days: int, *, nodes: bool) -> Authority:
-        """Read the CA for nodes or for clients from `directory`; create it if missing. Raises OSError or ValueError."""
+        """Load the node CA (if `nodes`) or client CA from `directory`, or create it. Raises OSError or ValueError."""
         file, name = (CA_OF_NODES, NODE_CA) if nodes else (CA, CLIENT_CA)
         if not (directory / f"{file}.pem").exists():
             created = cls.new(days, name)
@@ -64,7 +64,7 @@ class Authority:
         return authority
 
     def sign(self, name: str, hosts: Sequence[str], days: int) -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
-        """Issue a key and certificate for `name` and `hosts` (DNS names or IP addresses), for servers and clients."""
+        """Issue a key and a certificate that is valid for `name` and `hosts`, both as a TLS server and as a client."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([_NODE, *_name(name)]) if self.for_nodes else _name(name)
         builder = _builder(subject, self.certificate.subject, key, days)
@@ -91,7 +91,7 @@ def write(directory: Path, name: str, key: ec.EllipticCurvePrivateKey, certifica
 
 
 def write_new(path: Path, content: bytes) -> None:
-    """Create a file that only its owner can read, completely or not at all. Raises FileExistsError if it exists."""
+    """Create a file that only its owner can read, and delete it if writing fails. Raises FileExistsError."""
     _write(path, os.O_EXCL, 0o600, content)
 
 

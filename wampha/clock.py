@@ -13,7 +13,7 @@ _SOON: Final = 0.6  # replace the reactor's timer if it would fire within this f
 
 
 class MonotonicClock:
-    """A clock for measuring durations, without timers. It reads real time even in a simulation."""
+    """A clock for measuring durations, without timers. It reads `time.monotonic`, even in a simulation."""
 
     now: Final = staticmethod(time.monotonic)
 

@@ -65,7 +65,7 @@ class NoSuchRegistration(WampError):
 
 
 class NoSuchSession(WampError):
-    """The session does not exist, or the request cannot apply to it."""
+    """The session named in a request does not exist, or is not one that the request may apply to."""
 
     uri = "wamp.error.no_such_session"
 
@@ -105,7 +105,7 @@ class ConcurrencyReached(WampError):
 
 
 class Canceled(WampError):
-    """The call was canceled, or its callee or the callee's node is gone. kwargs `outcome` says if it may have run."""
+    """The call was canceled, or its callee or that node is gone. kwargs `outcome` says if the callee may have run."""
 
     uri = "wamp.error.canceled"
 
@@ -167,7 +167,7 @@ class LoginDenied(LoginFailed):
 class SessionUnavailable(SessionRefused):
     """The router cannot open a session now. The connection closes in a way that makes the client reconnect.
 
-    The router sends ABORT only to clients that retry after it.
+    The router sends ABORT only to client libraries that retry after it.
     """
 
 
@@ -180,7 +180,10 @@ class RetryLater(WamphaError):
 
 
 class NodeBehind(RetryLater):
-    """The send queue to the message's target node is full. `awaited` identifies that node (`state.commands.Owner`)."""
+    """A queue that the message needs is full: one to another node, or a local one for events to store.
+
+    `awaited` identifies that node (`state.commands.Owner`).
+    """
 
 
 class AwaitingAuthorization(RetryLater):
@@ -192,7 +195,7 @@ class TooFast(RetryLater):
 
 
 class LinkRefused(WamphaError):
-    """The peer on a link is not a member of this cluster, or not the expected node."""
+    """A link's handshake failed: the peer is not the expected member of this cluster, or is incompatible."""
 
 
 class ConfigError(WamphaError):

@@ -24,7 +24,7 @@ Fingerprints = dict[Path, tuple[int, ...] | None]
 
 @attrs.define(eq=False, repr=False, slots=False, kw_only=True)
 class FileWatch:
-    """A watcher that calls `changed` once for each change of a set of files."""
+    """A poller that calls `changed()` once when any of its files has changed and then stayed the same for a second."""
 
     _files: Callable[[], Iterable[Path]]  # returns the paths to watch, which may change
     _changed: Callable[[], Any]
@@ -37,7 +37,7 @@ class FileWatch:
     _stopped: bool = False
 
     def start(self) -> None:
-        """Start polling. For a file that has no fingerprint in `known`, the first poll reports no change."""
+        """Start polling. A file that is missing from `known` counts as unchanged in the first poll."""
         self._poll()
 
     def stop(self) -> None:
@@ -48,7 +48,7 @@ class FileWatch:
             self._next = None
 
     def report_again(self) -> None:
-        """Make the next polls call `changed` again. Call this if the changed files could not be read yet."""
+        """Treat all existing files as changed, so that `changed` runs again. Call this to retry a reload."""
         self._known = dict.fromkeys(self._known)
 
     def fingerprints(self, files: Iterable[Path]) -> Fingerprints:

@@ -401,7 +401,7 @@ def overridden(limits: Limits, *overrides: ConnectionLimits | None) -> Limits:
 
 
 class SessionLimits(NamedTuple):
-    """The effective limits of one session."""
+    """The limits of one session: its numbers of subscriptions, registrations and pending calls, and its rate."""
 
     subscriptions: int
     registrations: int

@@ -11,7 +11,7 @@ from wampha.routing.ports import Clock
 
 
 class Logger(logger.Logger):
-    """Twisted's logger, except that it keeps its own namespace when it is a class attribute."""
+    """Twisted's logger, except that as a class attribute it does not replace its namespace with the class's name."""
 
     def __get__(self, instance: object, owner: type | None = None) -> Self:
         return self
@@ -34,7 +34,7 @@ class LogRateLimit:
         self._unlogged = 0
 
     def due(self) -> int:
-        """Count one occurrence. If a line may be logged now, return the occurrences since the last one, or else 0."""
+        """Count one occurrence. Return 0 if it is too soon to log, or else the occurrences since the last line."""
         self._unlogged += 1
         now = self._clock.now()
         if now < self._silent_until:

@@ -17,7 +17,7 @@ _MMAP_BYTES: Final = 4 * MIB  # larger blocks get their own mapping, which is re
 
 
 def tune_collector() -> None:
-    """Collect cyclic garbage less often, and exclude the objects that imports created.
+    """Run the garbage collector less often, and exempt all objects that exist now from later collections.
 
     Routing creates almost no cycles, but every collection walks the tables. With 100,000 subscriptions, Python's
     default thresholds cost 40 % of the time of a SUBSCRIBE.
@@ -29,7 +29,7 @@ def tune_collector() -> None:
 
 @contextmanager
 def uncollected() -> Iterator[None]:
-    """Pause the garbage collector, which would repeatedly walk a large acyclic structure while it is built."""
+    """Pause the garbage collector in a `with` block. It would repeatedly walk a large structure that is being built."""
     was_enabled = gc.isenabled()
     gc.disable()
     try:

@@ -66,12 +66,12 @@ class Distribution:
         self.sum += value
 
     def add_batch(self, total: float, count: int) -> None:
-        """Add `count` values of which only the sum is known. Each counts as their mean."""
+        """Add `count` values whose sum is `total`. All go into the bucket of their mean."""
         self.counts[bisect_left(self.bounds, total / count)] += count
         self.sum += total
 
     def reading(self) -> tuple[list[int], float]:
-        """Return the count of each bucket, and the sum of all values."""
+        """Return the count of each bucket (not cumulative), and the sum of all values."""
         return self.counts, self.sum
 
 

@@ -29,7 +29,7 @@ def unacknowledged(connection: socket) -> int:
 
 
 def over_tls(transport: Any) -> bool:
-    """Return True for Twisted's TLS layer, which keeps its protocol in `wrappedProtocol` and has no half-close."""
+    """Return True if the transport is Twisted's TLS wrapper. It has `wrappedProtocol`, and no half-close."""
     return isinstance(transport, TLSMemoryBIOProtocol)
 
 
@@ -50,7 +50,7 @@ def has_been_closed(transport: Any) -> bool:
 
 
 def has_unread_data(transport: Any) -> bool:
-    """Return True if the socket has unread data, so that this node is the slow side, not the peer. False if unknown."""
+    """Return True if the kernel has received data, or a close, that this process has not read. False if unknown."""
     return _has_event(transport, select.POLLIN)
 
 
@@ -64,7 +64,7 @@ def _has_event(transport: Any, event: int) -> bool:
 
 
 def close_system_socket(transport: Any) -> None:
-    """Close the TCP connection with a FIN, bypassing TLS. Linux retransmits a FIN for two minutes, unlike a reset."""
+    """Close the TCP connection without a TLS shutdown. Use a FIN, not a reset: Linux resends it for two minutes."""
     while over_tls(transport):
         transport = transport.transport
     transport.loseConnection()

@@ -114,7 +114,7 @@ def makeService(options: Options) -> Service:  # noqa: N802 - the name that twis
 
 
 def _check_writable(twistd: Mapping[str, Any]) -> None:
-    """Exit with 1 if `twistd` cannot write its PID file or log file. Both default to the current directory."""
+    """Exit with 1 if `twistd` cannot write its PID file or a daemon's log file, by default in the working directory."""
     files = {"pidfile": twistd.get("pidfile")}
     if not (twistd.get("nodaemon", True) or twistd.get("syslog")):
         files["logfile"] = twistd.get("logfile") or "twistd.log"
@@ -126,7 +126,7 @@ def _check_writable(twistd: Mapping[str, Any]) -> None:
 
 
 def _worker() -> WorkerProcess | None:
-    """Return this process's worker state if a multi-process node started it, otherwise None."""
+    """Return a WorkerProcess if this process is a worker of a multi-process node, otherwise None."""
     if "WAMPHA_WORKER" not in os.environ:
         return None
     from wampha.node.workers.plan import Worker  # noqa: PLC0415 - most nodes are one process
@@ -264,11 +264,11 @@ class NodeService(Service):
             self._notifier.start()
 
     def _log_lines_lost(self) -> int:
-        """Count lost log lines. For a worker, include those that the parent process could not write."""
+        """Return the number of log lines that could not be written. For a worker, include those lost by its parent."""
         return self._logs.lost + (self._worker.worker.log_lines_lost if self._worker else 0)
 
     def _install_signal_handlers(self, reactor: Any) -> None:
-        """Install the handlers for SIGUSR1, SIGUSR2 and SIGHUP. They take effect once the reactor runs."""
+        """Handle SIGUSR1 (debug log), SIGUSR2 (status) and SIGHUP. A signal before the reactor runs is queued."""
         if signal.getsignal(signal.SIGUSR1) is signal.SIG_DFL:  # with --logfile, twistd uses SIGUSR1 to rotate the log
             signal.signal(signal.SIGUSR1, lambda *_: reactor.callFromThread(self._toggle_debug))
         signal.signal(signal.SIGUSR2, lambda *_: reactor.callFromThread(self._log_status))
@@ -291,7 +291,7 @@ class NodeService(Service):
         return reloaded
 
     def _on_files_changed(self) -> None:
-        """Reload after the watched files changed. If they were unreadable, make the watcher trigger another reload."""
+        """Reload after the watched files changed. If the node was too busy to read them, retry after a later poll."""
 
         def retry_if_unread(reloaded: ReloadResult) -> None:
             if not reloaded.was_read and self._watch is not None:
@@ -300,7 +300,7 @@ class NodeService(Service):
         self._reload().addCallback(retry_if_unread)
 
     def _reload_with_result(self) -> defer.Deferred[dict[str, Any]]:
-        """Reload, and return the result as a dict for the admin socket or the parent process."""
+        """Reload only this process, and return the result as a dict for the admin socket or the parent process."""
         return self._reload().addCallback(lambda reloaded: reloaded.as_dict())
 
     def _watch_files(self, reactor: Any) -> None:
@@ -338,14 +338,14 @@ class NodeService(Service):
         return admin
 
     def drain(self) -> None:
-        """Stop the node, with all its workers. It uses SIGTERM, so `wampha drain` and the signal share one path."""
+        """Stop the whole node gracefully by sending SIGTERM to this process, or to its parent if it is a worker."""
         if self._worker:
             self._worker.stop_node()
         else:
             os.kill(os.getpid(), signal.SIGTERM)
 
     def reload(self) -> defer.Deferred[dict[str, Any]]:
-        """Reload the configuration in all workers. The Deferred gives the result as a dict for the admin socket."""
+        """Reload this process, or all workers if there are several. The Deferred fires with the result as a dict."""
         return self._worker.commands.reload() if self._worker else self._reload_with_result()
 
     def _log_status(self) -> None:

@@ -53,7 +53,7 @@ class Threads:
         stop_all((self,))
 
     def shut_down(self) -> Iterable[Thread]:
-        """Drop queued tasks and return the threads, which exit after their current task."""
+        """Refuse new tasks and drop queued ones, without waiting. Return the threads, so the caller can join them."""
         self._stopped = True
         while not self._tasks.empty():
             try:
@@ -103,7 +103,7 @@ class Threads:
 
 
 def stop_all(pools: Iterable[Threads]) -> None:
-    """Stop all pools in parallel, and wait at most `END_S` seconds in all for their running tasks."""
+    """Stop all pools, waiting at most `END_S` seconds in total. Interrupt tasks that still run after half of that."""
     threads = [thread for pool in pools for thread in pool.shut_down()]
     now = time.monotonic()
     _join(threads, now + END_S / 2)
@@ -119,7 +119,7 @@ def _join(threads: Iterable[Thread], until: float) -> None:
 
 
 def _interrupt(thread: Thread) -> None:
-    """Raise SystemExit in a thread when it next runs Python code. A thread blocked in a system call stays.
+    """Raise SystemExit in a thread when it next runs Python code. This does not wake it from a system call.
 
     A process aborts if it exits while a thread is inside a Rust library, such as the one that validates settings.
     """

@@ -35,7 +35,10 @@ class CertificateError(WamphaError):
 
 
 def context(method: int, minimum_version: int, files: Any) -> SSL.Context:
-    """Build a TLS context from the `tls` settings in `files`, without session resumption. Raises CertificateError."""
+    """Build a TLS context with the certificate and key that the `tls` section `files` names.
+
+    It verifies no peer, and has no session resumption. Raises CertificateError.
+    """
     tls_context = SSL.Context(method)
     tls_context.set_min_proto_version(minimum_version)
     tls_context.set_options(_OPTIONS)
@@ -79,7 +82,7 @@ def files_of(named: str | Sequence[str] | None) -> Sequence[str]:
 
 
 def digests(files: Any) -> dict[str, bytes]:
-    """Hash the files of each setting in a `tls` section, to detect changes. Raises CertificateError."""
+    """Return a hash of the file contents for each file setting of a `tls` section. Raises CertificateError."""
     named = {key: paths for key in _FILES if (paths := files_of(getattr(files, key, None)))}
     return {key: hashlib.sha256(b"\n".join(read(key, path) for path in paths)).digest() for key, paths in named.items()}
 
@@ -92,10 +95,10 @@ class Expiry(NamedTuple):
 
 
 def expires(files: Any) -> Expiry:
-    """Return the earliest expiry among the certificates that a `tls` section presents.
+    """Return the earliest expiry among the certificates that a `tls` section presents, including intermediates.
 
-    For links between nodes, the CA certificate in `ca` that expires last counts too. An unreadable file counts as never
-    expiring, because OpenSSL has already accepted the files and they stay in use.
+    For links between nodes, also include the CA certificate in `ca` that expires last. Ignore an unreadable file,
+    because OpenSSL has already loaded the files and they stay in use.
     """
     presented = [each for path in (files.certificate, *getattr(files, _CHAIN, ())) for each in _expiries(path)]
     trusted = [each for path in files_of(getattr(files, "ca", None)) for each in _expiries(path)]
@@ -112,7 +115,7 @@ def _expiries(path: str) -> list[Expiry]:
 
 
 def out_of_date(path: str, now: float) -> str | None:
-    """Return a message if a certificate in the file is expired or not yet valid at `now` (seconds since 1970)."""
+    """Return a message if a certificate in the file is expired or not yet valid at Unix time `now`, or else None."""
     with contextlib.suppress(OSError, ValueError):
         for each in x509.load_pem_x509_certificates(Path(path).read_bytes()):
             if now >= each.not_valid_after_utc.timestamp():

@@ -62,7 +62,7 @@ def skip_cancelled_timers(reactor: Any) -> bool:
 
 
 def use_fast_polling(reactor: Any) -> bool:
-    """Handle socket events without Twisted's unused log context, and without its whole main loop for each message.
+    """Speed up the reactor: skip Twisted's log context, and poll again at once while no timer or call is due.
 
     Return False, and change nothing, if this is not the epoll reactor.
     """
@@ -110,7 +110,7 @@ class NewConnections:
         self._pollers: _Pollers | None = None
 
     def watch(self, reactor: Any) -> bool:
-        """Wrap the reactor's poller. Return False, and change nothing, if it is not epoll."""
+        """Add the second poller, for new connections, to the reactor. Return False if it does not use epoll."""
         poller = getattr(reactor, "_poller", None)
         if not isinstance(poller, select.epoll):
             return False
@@ -118,7 +118,7 @@ class NewConnections:
         return True
 
     def watch_port(self, port: Any) -> None:
-        """Treat the connections that a Twisted port accepts as new, and accept only a few per iteration.
+        """Send a Twisted port's connections to the poller for new ones, and accept only a few per iteration.
 
         Twisted would raise the number of accepted connections by 20 in each iteration while connections are waiting.
         """
@@ -153,7 +153,7 @@ class _Pollers:
         established.register(*self._new_ready)
 
     def register(self, descriptor: int, events: int) -> None:
-        """Register a file descriptor. A new connection that resumes after a pause counts as established."""
+        """Register a descriptor: as new while a port is accepting, otherwise as established, as after a pause."""
         if self.accepting:
             self._new.register(descriptor, events)
             self._reads_left[descriptor] = _READS
@@ -217,12 +217,12 @@ _DIRECT: Final = (tcp.Server, tcp.Client, unix.Server, unix.Client) if twisted_b
 
 
 def is_direct(transport: Any) -> bool:
-    """Return True if the transport is a stream socket without TLS, as `write_direct` and `buffered_bytes` require."""
+    """Return True for a TCP or Unix socket transport without TLS, as `write_direct` and `buffered_bytes` require."""
     return isinstance(transport, _DIRECT) and not transport.TLS
 
 
 def write_direct(transport: Any, data: bytes) -> None:
-    """Send straight to the socket if Twisted's buffer is empty, and buffer the rest. `is_direct` must be true."""
+    """Send at once if Twisted's write buffer is empty. Buffer whatever was not sent. `is_direct` must be true."""
     if not transport._tempDataLen and not transport.dataBuffer and transport.connected:
         try:
             sent = transport.socket.send(data)
@@ -260,7 +260,7 @@ def stop_listening(port: Any) -> defer.Deferred[Any]:
 
 
 class TlsTransport(TLSMemoryBIOProtocol):
-    """Twisted's TLS layer, without the traceback of its closing error, which would keep the connection in memory."""
+    """Twisted's TLS layer, except that it drops the traceback of its closing error, which would keep it in memory."""
 
     def _tlsShutdownFinished(self, reason: Failure | None) -> None:  # noqa: N802 - Twisted's name
         if reason is not None and reason.value is not None:

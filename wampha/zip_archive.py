@@ -62,7 +62,7 @@ class _Version(NamedTuple):
     status: os.stat_result
 
     def check(self, descriptor: int) -> None:
-        """Raise OSError if the open archive was overwritten after its file list was read."""
+        """Raise OSError if the open archive was overwritten in place. Renaming or replacing the file is no error."""
         before, now = self.status, os.fstat(descriptor)
         if (now.st_size, now.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
             raise OSError(errno.EIO, _DAMAGED)
@@ -88,7 +88,7 @@ class _ListReader(io.FileIO):
 
 
 class ZipArchive:
-    """An open archive. It closes when it is garbage-collected, and files opened from it stay readable."""
+    """An open archive. It closes when it is garbage-collected; readers from `open` keep working after that."""
 
     def __init__(self, path: str, directory: str = "", digests: Collection[str] = ()) -> None:
         """Open an archive and read its file list. Raises ArchiveError.
@@ -158,7 +158,7 @@ class ZipArchive:
 
     @property
     def unreadable(self) -> str:
-        """A warning about files that are encrypted or use an unsupported compression. It follows the archive's name."""
+        """The end of a warning, "has files that...", about encrypted or unsupported files. There must be one."""
         more = f" and {len(self.left_out) - 1} more" if len(self.left_out) > 1 else ""
         return (
             "has files that are encrypted or compressed with a method other than Deflate, "
@@ -185,7 +185,7 @@ class ZipArchive:
 
 
 class Unpacked:
-    """A file from an archive, inflated into a temporary file for fast seeking. Garbage collection deletes it."""
+    """A file from an archive, inflated into a temporary file for fast seeking. Garbage collection deletes that."""
 
     def __init__(self, archive: ZipArchive, path: str) -> None:
         """Inflate the archived file into a temporary file. This blocks, and raises OSError, as on a full disk."""
@@ -223,7 +223,7 @@ def _split_path(path: str) -> list[str]:
 
 
 def _decoded_name(info: ZipInfo) -> str:
-    """Return an entry's name. Many tools write UTF-8 but omit ZIP's UTF-8 flag, so Python assumes code page 437."""
+    """Return an entry's name, as UTF-8 if valid. Many tools omit ZIP's UTF-8 flag, so Python assumes code page 437."""
     if not info.flag_bits & _UTF_8:
         try:
             return info.filename.encode("cp437").decode()

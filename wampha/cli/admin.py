@@ -49,7 +49,7 @@ def socket_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def socket_path(path: Path | None, config: Path | None, alternative: str = "") -> Path:
-    """Return the admin socket that --socket or --config selects.
+    """Return the admin socket in the `node.run_dir` of `config`, or else `path`, or else the default socket.
 
     Raises CommandFailed if the configuration has no `node.run_dir`. The message then suggests `alternative`, if given.
     """
@@ -68,7 +68,7 @@ def socket_path(path: Path | None, config: Path | None, alternative: str = "") -
 
 
 def _read_config(config: Path, needed: tuple[str, str]) -> dict[str, Any]:
-    """Read a configuration file without validating it. Raises CommandFailed if the setting `needed` has an error."""
+    """Read YAML without validating it. Raises CommandFailed if the file or the setting `needed` is unreadable."""
     from wampha.config.yaml_document import read  # noqa: PLC0415 - slow, and --socket does not need it
     from wampha.errors import ConfigError  # noqa: PLC0415
 
@@ -121,7 +121,7 @@ def drain(path: Path | None, config: Path | None, wait: bool, timeout: float) ->
 
 
 def _wait(address: Path, timeout_s: float, sessions: int) -> None:
-    """Wait until the node stops. Show a progress bar as its `sessions` end, unless that number is 0."""
+    """Wait until the node stops, or raise CommandFailed. Show a progress bar if it had `sessions` at the start."""
     deadline = time.monotonic() + timeout_s
     with click.progressbar(length=sessions, label="sessions", file=sys.stderr, hidden=not sessions) as bar:
         while _listens(address):
@@ -134,7 +134,7 @@ def _wait(address: Path, timeout_s: float, sessions: int) -> None:
 
 
 def _listens(path: Path) -> bool:
-    """Return True if the admin socket accepts connections, so the node still runs. A killed node leaves the file."""
+    """Return True if the admin socket accepts connections. The file alone proves nothing: a killed node leaves it."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(TIMEOUT_S)
         try:
@@ -163,7 +163,7 @@ def reload(path: Path | None, config: Path | None) -> None:
 
 
 def format_reload(response: str) -> str:
-    """Format a reload response for a terminal. Return any other response unchanged."""
+    """Convert the JSON result of a reload to readable lines. Return any other text unchanged."""
     try:
         result = msgspec.json.decode(response, type=_Reloaded)
     except msgspec.DecodeError:

@@ -137,7 +137,7 @@ def _request(
     *,
     headers: Mapping[str, str] = MappingProxyType({}),
 ) -> _Response:
-    """Send one request. If it fails, raise CommandFailed with the message "FAILURE: CAUSE; ADVICE"."""
+    """Send a request and close the connection. Raise CommandFailed if no HTTP response arrives; return any status."""
     try:
         connection.request(method, request, headers={**headers, PROGRAM_HEADER: "cli"})
         response = connection.getresponse()

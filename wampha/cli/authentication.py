@@ -20,7 +20,7 @@ _ARGON2ID: Final = ("argon2id13", "argon2id-13")  # the name in the specificatio
 
 
 class LoginError(Exception):
-    """The router's challenge or signature is unacceptable. The message says why."""
+    """The client rejects the router's CHALLENGE or WAMP-SCRAM server signature. The message says why."""
 
 
 class Login:
@@ -90,7 +90,7 @@ class Login:
         return self._key().sign(challenge).hex() + extra["challenge"], {}
 
     def _scram(self, extra: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
-        """Compute the client proof as in RFC 5802 and WAMP's advanced profile."""
+        """Return the client proof and extra for AUTHENTICATE (RFC 5802). Store the server signature to expect."""
         if not extra["nonce"].startswith(self._nonce):
             raise ValueError("the nonce does not start with the client's nonce")
         salted = self._salted(extra)

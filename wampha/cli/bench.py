@@ -28,7 +28,7 @@ class Benchmark:
     """Sends `count` numbered messages, at most `window` at a time, and records the latency of each."""
 
     def __init__(self, unit: str, count: int, window: int, *, receivers: int = 1, progress: bool = False) -> None:
-        """A message is complete when `receivers` sessions have it. `progress` shows a bar named `unit` on stderr."""
+        """A message is complete when it has reached `receivers` sessions. `progress` shows a bar labelled `unit`."""
         self.unit: Final = unit
         self._count: Final = count
         self._window: Final = window
@@ -55,7 +55,7 @@ class Benchmark:
         self._ended = perf_counter()
 
     def arrived(self, number: int) -> None:
-        """Record that one receiver got this message, and send more if the window has room."""
+        """Record that one receiver got this message. After the last one, record the latency and send the next."""
         if number not in self._missing:
             return
         self._missing[number] -= 1
@@ -190,7 +190,7 @@ Scenario = Callable[[list[Session]], Coroutine[Any, Any, None]]
 
 
 def _run_scenario(target: Target, number: int, benchmark: Benchmark, scenario: Scenario) -> None:
-    """Open `number` sessions across the target's URLs and run the scenario. Abort if a session is lost."""
+    """Open `number` sessions, round robin over the URLs, and run the scenario. Fail if any session ends early."""
 
     async def work(reactor: Any) -> None:
         sessions: list[Session] = []

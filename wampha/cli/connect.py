@@ -34,7 +34,7 @@ _SERIALIZERS: Final[dict[str, Any]] = {"json": JsonSerializer, "msgpack": MsgPac
 
 
 class _ReportsClose:
-    """A mixin that reports a closed connection and its cause to the session. Autobahn reports only to open sessions."""
+    """A mixin that calls `Session.lost` with the cause of any close. Autobahn reports none during the handshake."""
 
     factory: Any
     wasNotCleanReason: str | None = None  # noqa: N815 - Autobahn's name
@@ -66,7 +66,7 @@ class _WebSocket(_ReportsClose, WampWebSocketClientProtocol):  # type: ignore[mi
     data: bytes
 
     def _rejection_reason(self) -> str:
-        """Return the first line of a plain-text response body, where nodes put the reason, if it has arrived."""
+        """Return the first line of a failed upgrade's plain-text body, where nodes put the reason, or a default."""
         body = self.data.partition(b"\r\n\r\n")[2].decode("utf-8", "replace").strip()
         if not body or not self.http_headers.get("content-type", "").startswith("text/plain"):
             return _NO_REASON  # proxies send an HTML page
@@ -104,7 +104,7 @@ def _factory(url: Url, target: Target, session: Session) -> Any:
 async def connect(reactor: Any, target: Target) -> Session:
     """Try the target's URLs in order and return the first session that joins.
 
-    Raises CommandFailed: REFUSED if a router denies the login, or UNREACHABLE with the error for each URL.
+    Raises CommandFailed: REFUSED at once if a router refuses permanently, or UNREACHABLE if all URLs failed.
     """
     failures = []
     for url in target.urls:
@@ -188,7 +188,7 @@ def _tls_creator(host: str, tls: TlsOptions) -> Any:
 
 @implementer(IOpenSSLClientConnectionCreator)
 class _WithoutAuthority:
-    """TLS that accepts only the `expected` server certificate, or any certificate if that is None."""
+    """A TLS connection creator that uses no CA. It accepts only the `expected` certificate, or any if that is None."""
 
     def __init__(self, host: str, own: Any, expected: Any) -> None:
         given = {} if own is None else {"privateKey": own.privateKey.original, "certificate": own.original}

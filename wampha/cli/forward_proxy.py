@@ -53,7 +53,7 @@ class ForwardProxy(NamedTuple):
 
     @property
     def headers(self) -> dict[str, str]:
-        """Return the Proxy-Authorization header, if the proxy's URL has a login."""
+        """Return a Basic Proxy-Authorization header if the proxy's URL has a user, or else no headers."""
         if not self.login:
             return {}
         return {"Proxy-Authorization": f"Basic {base64.b64encode(self.login.encode()).decode()}"}
@@ -83,7 +83,7 @@ def host_and_port(host: str, port: int) -> str:
 
 
 def proxy_for(scheme: str, host: str, port: int) -> ForwardProxy | None:
-    """Return the proxy to use for this server, or None. Raises ProxyFailed if the variable's value is invalid."""
+    """Return the proxy that the environment sets for this server, or None. Raises ProxyFailed if it is unusable."""
     if not any(name.lower().endswith("_proxy") for name in os.environ):
         return None
     from urllib.request import getproxies_environment  # noqa: PLC0415 - takes 30 ms, and is rarely needed

@@ -1,4 +1,4 @@
-"""`wampha sessions`, `wampha topics` and `wampha procedures`: list them through any node's admin socket."""
+"""`wampha sessions`, `wampha topics` and `wampha procedures`: cluster-wide lists from any node's admin socket."""
 
 from __future__ import annotations
 
@@ -137,7 +137,6 @@ def _name_sessions(sessions: Sequence[Json], count: int) -> str:
 
 
 def _address(peer: str) -> str:
-    """Strip the prefix tcp4: or tcp6: from a peer address."""
     kind, _, address = peer.partition(":")
     return address if kind in ("tcp4", "tcp6") else peer
 

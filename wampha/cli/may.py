@@ -148,7 +148,7 @@ def _find_realm(settings: Settings, name: str) -> PathInFile:
 
 
 def _reserved(settings: Settings, entry: _RoleEntry, realm: str | None, match: str, pattern: str) -> str | None:
-    """Return the URI of a matching authenticator or authorizer that this role may not register, or None."""
+    """Return an authenticator's or authorizer's URI that the pattern matches and only other roles may register."""
     realms, templates = rules_of(settings, settings.components)
     index = int(entry.path[1])
     rules = realms[index] if entry.path[0] == "realms" else templates[index].rules
@@ -171,7 +171,7 @@ def _check_uri(realm: Realm, match: str, pattern: str) -> None:
 def _decide(
     entry: _RoleEntry, document: Document | None, action: str, match: str, pattern: str
 ) -> tuple[bool, Sequence[str]]:
-    """Return True if the action is allowed, together with the lines that explain the decision."""
+    """Return (allowed, lines that explain why) for an action, from the role's static permissions."""
     if action in ("register", "publish") and is_reserved(pattern):
         return False, ["URIs that start with wamp. or wampha. are reserved for the router"]
     configured = [Permission.of(each) for each in entry.role.permissions]

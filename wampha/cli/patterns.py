@@ -13,14 +13,14 @@ _WILDCARDS: Final = ("*", ">", "#", "+")  # as used in wampha's configuration, N
 
 
 def match_option(argument: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Return the --match option for the URI in the named argument."""
+    """Return the --match option (exact, prefix or wildcard). `argument` is the URI's name in the help text."""
     meaning = f"how to match {argument}; with wildcard, an empty component matches anything, as in com..hello"
     choices = click.Choice(["exact", "prefix", "wildcard"])
     return click.option("--match", type=choices, default="exact", show_default=True, help=meaning)
 
 
 def warn_about_wildcards(uri: str, match: str | None) -> None:
-    """Warn if `uri` has wildcard characters, and suggest --match. `match` is None if the command takes no pattern."""
+    """Warn that `*`, `>`, `#` and `+` are not wildcards in WAMP. `match` is None if the command has no --match."""
     components = uri.replace("/", ".").split(".")
     if not any(component in _WILDCARDS for component in components):
         return

@@ -22,7 +22,7 @@ class RunningNode(NamedTuple):
 
 
 def claim(directory: Path, reactor: Any) -> Callable[[], None]:
-    """Write and lock `node.pid` as soon as no other process holds it. Return a function that removes the file.
+    """Lock and write `node.pid`, retrying in the background while it is locked. Return a function that removes it.
 
     A file left by a killed process is overwritten. Write errors are ignored, so a read-only directory works too.
     """
@@ -74,7 +74,7 @@ class _Claim:
 
 
 def _namespace() -> str:
-    """Return this process's PID namespace, which differs between containers."""
+    """Return the id of this process's PID namespace, which differs between containers, or "" outside Linux."""
     try:
         return str(_NAMESPACE.readlink())
     except OSError:  # not on Linux

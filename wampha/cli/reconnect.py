@@ -27,7 +27,7 @@ class Backoff:
         self._next_s = FIRST_DELAY_S
 
     def next_s(self) -> float:
-        """Return 50 to 100 % of the current delay in seconds, and double the delay for the next call."""
+        """Return a random 50 to 100 % of the current delay in seconds, then double the delay, up to 15 s."""
         pause, self._next_s = self._next_s, min(self._next_s * _GROWTH, LONGEST_DELAY_S)
         return pause * (1 + random.random()) / 2
 
@@ -48,7 +48,10 @@ class ReconnectingSession:
     _ending: bool = attrs.field(init=False, default=False)
 
     async def run(self) -> None:
-        """Stay connected until `end` is called or this task is cancelled. Raises CommandFailed if it gives up."""
+        """Stay connected until `end` is called or this task is cancelled.
+
+        Raises CommandFailed if the first connection fails, a later one is refused, or one ends without `reconnect`.
+        """
         await self._connect()
         while True:
             assert self._session is not None

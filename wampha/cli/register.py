@@ -166,7 +166,7 @@ def register(
 
 
 class _Callee:
-    """Answers invocations. It runs at most `concurrency` commands at once and queues the other calls."""
+    """Answers invocations with an echo, or by running at most `concurrency` commands at once and queueing the rest."""
 
     def __init__(self, procedure: str, command: str | None, concurrency: int, timeout_s: float) -> None:
         self.reactor: Any = None
@@ -188,7 +188,7 @@ class _Callee:
         print_note(f"registered {self._procedure}")
 
     def kill_all(self) -> None:
-        """Kill all running commands and drop the queued calls."""
+        """Kill all running shell commands, and drop the queued calls without an answer."""
         self._queue.clear()
         for job in self._running.values():
             job.kill("the callee is shutting down")
@@ -210,7 +210,6 @@ class _Callee:
             self._start_queued()
 
     def _start_queued(self) -> None:
-        """Start commands for the oldest queued calls, up to the concurrency limit."""
         while self._queue and len(self._running) < self._concurrency:
             session, invocation = self._queue.popleft()
             name = invocation.procedure or self._procedure
@@ -249,7 +248,7 @@ def _error(invocation: Any, uri: str, message: str) -> Any:
 
 
 def _yield(session: Session, invocation: Any, **result: Any) -> None:
-    """Send a result. Send an error instead if the result cannot be serialized, such as a lone surrogate."""
+    """Send YIELD, or ERROR if the result is too large or cannot be serialized. Print a note if the session is lost."""
     try:
         session.send(wamp.Yield(invocation.request, **result))
     except CommandFailed as failed:

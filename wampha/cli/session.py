@@ -38,7 +38,7 @@ class SessionLost(Exception):
 
 
 class JoinRefused(Exception):
-    """The session could not join: the router sent ABORT, or authentication failed."""
+    """The session could not join: the router sent ABORT, or the client rejected its challenge or signature."""
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(f"{reason}: {message}" if message else reason)
@@ -72,7 +72,7 @@ def _roles() -> dict[str, Any]:
 
 
 class Session:
-    """A session that joins when its transport opens. `joined` fires then, or fails with SessionLost or JoinRefused."""
+    """Sends HELLO once connected. `joined` fires on WELCOME, or fails with SessionLost or JoinRefused."""
 
     _authid = _session_id = None  # Autobahn's transports read these for their trace logs
 
@@ -116,7 +116,7 @@ class Session:
         transport.send(wamp.Hello(self._target.realm, _roles(), **self._login.offer()))
 
     def onMessage(self, message: Any) -> None:  # noqa: N802 - Autobahn's name
-        """Dispatch a message. If its handler raises CommandFailed, fail all pending Deferreds and leave the realm."""
+        """Dispatch a message. If its handler raises CommandFailed, fail pending requests and `until_ended`; leave."""
         handler = self._handlers.get(type(message))
         if handler is not None:
             try:
@@ -154,7 +154,7 @@ class Session:
 
     @property
     def opened(self) -> bool:
-        """Return True if the transport's handshake ever completed."""
+        """Return True if the WebSocket or RawSocket handshake completed, even if the connection has closed since."""
         return self._opened
 
     @property
@@ -237,7 +237,7 @@ class Session:
             timer.cancel()
 
     def until_ended(self) -> defer.Deferred[str]:
-        """Return a Deferred that fires with the reason when the session ends, or fails with a handler's error."""
+        """Return a Deferred that fires with the reason when the connection closes, or fails with a handler's error."""
         pending: defer.Deferred[str] = defer.Deferred()
         if self._ended:
             pending.callback(self._end_reason or "")

@@ -35,7 +35,7 @@ Status = Mapping[str, Any]
 
 
 def lines(status: Status, earlier: Status | None, width: int | None = None) -> list[str]:
-    """Format the status as lines, dropping columns to fit `width`. Rates need an `earlier` status to compare with."""
+    """Format the whole status report, dropping table columns to fit `width`. Rates stay empty without `earlier`."""
     before = {node["name"]: node for node in (earlier or {}).get("nodes", ())}
     rows = [_row(node, before.get(node["name"]), status.get("leader")) for node in status["nodes"]]
     not_ready = joining_nodes(status)
@@ -71,7 +71,7 @@ def _row(node: Status, before: Status | None, leader: str | None) -> list[str]:
 
 
 def _rate(node: Status, before: Status | None, count: Any) -> str:
-    """Format the growth per second of `count(node)` since the status `before`. Return "" if the node has restarted."""
+    """Format the growth per second of `count(node)` since the status `before`; "" without one, or after a restart."""
     if before is None or before.get("started_s") != node.get("started_s"):
         return ""
     seconds = node["uptime_s"] - before["uptime_s"]
@@ -100,7 +100,7 @@ def _table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
 
 
 def _fitting_columns(widths: Sequence[int], width: int | None) -> list[int]:
-    """Return the indexes of the columns that fit into `width` characters."""
+    """Return the indexes of the columns to show, after dropping optional ones until the rest fit into `width`."""
     columns = list(range(len(widths)))
     for name in _DROP_ORDER:
         if width is None or sum(widths[column] + 2 for column in columns) - 2 <= width:
@@ -272,7 +272,7 @@ def _watch(printer: Printer, where: str | Path, as_json: bool, interval: float) 
 
 
 def _interpret(found: Status, earlier: Status | None, width: int | None = None) -> tuple[list[str], bool]:
-    """Return the formatted status, and True if it has problems. Raises CommandFailed for an unknown format."""
+    """Return the report's lines, and True if the cluster has problems. Raises CommandFailed for an unknown format."""
     try:
         return lines(found, earlier, width), bool(problems(found))
     except (KeyError, TypeError, ValueError, AttributeError) as error:
@@ -294,7 +294,6 @@ def _show(printer: Printer, found: Status, earlier: Status | None, as_json: bool
 
 
 def _frame(printer: Printer, text: list[str]) -> str:
-    """Join the lines for --watch. On a terminal, clear the screen first."""
     return (_CLEAR if printer.on_terminal else "") + "\n".join([*text, ""])
 
 

@@ -44,7 +44,6 @@ class Url:
 
     @property
     def websocket(self) -> bool:
-        """Return True for WebSocket and False for RawSocket."""
         return self.scheme in ("ws", "wss")
 
     @classmethod

@@ -46,7 +46,7 @@ def parse_args(texts: Iterable[str]) -> list[Any]:
 
 
 def parse_kwargs(pairs: Iterable[str]) -> dict[str, Any]:
-    """Parse `--kwarg key=value` options. Raises click.UsageError for a malformed or repeated key."""
+    """Parse `--kwarg key=value` options. Values are JSON, or else strings. Raises click.UsageError for a bad key."""
     kwargs: dict[str, Any] = {}
     for pair in pairs:
         key, equals, text = pair.partition("=")
@@ -59,7 +59,7 @@ def parse_kwargs(pairs: Iterable[str]) -> dict[str, Any]:
 
 
 def _parse_typed(text: str) -> Any:
-    """Parse a command-line argument. Warn if it looks like JSON whose quotes the shell has removed."""
+    """Parse an argument as JSON, or keep the string. Warn if it looks like JSON whose quotes the shell removed."""
     value = parse_argument(text)
     if value is text and text[:1] + text[-1:] in ("{}", "[]"):
         print_note(f"{text} is not valid JSON and is sent as a string; quote JSON for the shell, as in '{{\"a\": 1}}'")

@@ -43,7 +43,7 @@ def _problem(procedure: AuthProcedure, realm: str) -> str | None:
 
 
 def _shared_secrets(settings: Settings) -> Iterator[tuple[PathInFile, str]]:
-    """Warn about HTTP bridges that share a secret. Signatures omit the path, so each accepts the other's requests."""
+    """Warn if HTTP bridges with different roles or realms share a secret, since signatures do not cover the path."""
     first: dict[tuple[str, str], BridgePath] = {}
     for index, listener in enumerate(settings.listeners):
         for at, path in enumerate(listener.paths):

@@ -48,7 +48,7 @@ def _check_cookie_name(name: str) -> str:
 
 
 def _normalize_kdf(kdf: str) -> str:
-    """Normalize the name of a key derivation function, so that both of its spellings give equal settings."""
+    """Convert `argon2id13` to `argon2id-13`, so that both spellings give equal settings."""
     return "argon2id-13" if kdf == "argon2id13" else kdf
 
 

@@ -19,7 +19,7 @@ from wampha.config.section import Authid, Name, RealmName, RoleName, Section, Ur
 
 
 def _split_command(command: Any) -> Any:
-    """Split a command string into words as a shell would. Raise ValueError for invalid quoting."""
+    """Split a command string into words as a shell would; return a list unchanged. Raise ValueError for bad quotes."""
     if not isinstance(command, str):
         return command
     try:
@@ -234,7 +234,7 @@ def startup_problems(program: Program) -> Iterator[tuple[str, str]]:
 
 
 def _import_problem(name: str, directories: Sequence[str]) -> str | None:
-    """Explain why Python would not find a class or function. Return None if it would, or if only an import can tell."""
+    """Explain why Python would not find `module.name`, without importing it. Return None if it would, or if unsure."""
     module, _, wanted = name.rpartition(".")
     search_path: Sequence[Path] = [Path(directory) for directory in directories]
     source: Path | None = None
@@ -271,7 +271,7 @@ def _find_module(module: str, directories: Sequence[Path]) -> tuple[Path | None,
 
 
 def _find_installed(module: str) -> tuple[Path | None, Sequence[Path]] | None:
-    """Like `_find_module`, but search the packages installed in the node's own Python."""
+    """Find a top-level module on the node's own `sys.path`. Return its file and submodule directories, or None."""
     try:
         spec = importlib.util.find_spec(module)
     except ValueError:  # already loaded, but without a spec
@@ -282,7 +282,7 @@ def _find_installed(module: str) -> tuple[Path | None, Sequence[Path]] | None:
 
 
 def _defined_names(tree: ast.Module) -> Iterator[str]:
-    """Yield the names that a module may define, and `*` for a star import."""
+    """Yield every name that a module defines, assigns or imports in any scope, and `*` for a star import."""
     for node in ast.walk(tree):
         if isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
             yield node.name

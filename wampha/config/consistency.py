@@ -79,14 +79,14 @@ def report(document: Document) -> None:
 
 
 def missing_roles(settings: Settings) -> list[str]:
-    """Return a message for each setting that refers to a role or realm that does not exist."""
+    """Return a message for each component, login method or HTTP bridge that names an unknown role or realm."""
     data = settings.model_dump(by_alias=True, exclude_none=True)
     found = [each for rule in (_roles, _components, _bridges) for each in rule(data)]
     return [f"{_named_path(settings, path)}: {message}" for path, message in found if message != _NO_AUTH]
 
 
 def _named_path(settings: Settings, path: PathInFile) -> str:
-    """Format a setting's path with a listener's endpoint or component's name, since a reload may shift list indexes."""
+    """Format a setting's path with the endpoint or component name instead of the list index, which a reload shifts."""
     section, index, *rest = path
     entry = getattr(settings, str(section))[index]
     return f"{section}[{getattr(entry, 'endpoint', None) or entry.name}]{format_path(('', *rest))}"  # "" adds a dot
@@ -123,7 +123,7 @@ def _string(data: Any, *steps: str | int) -> str | None:
 
 
 def _names(data: Any) -> Iterator[Problem]:
-    """Reject duplicate names, addresses and protocols."""
+    """Reject duplicate names of realms, templates, roles, components and voters, voter addresses, and protocols."""
     for section in _REALMS:
         yield from _duplicates(_strings(data, section, EACH, "name"))
     yield from _equivalent_patterns(_strings(data, "realm_templates", EACH, "name"))
@@ -145,7 +145,7 @@ def _duplicates(found: list[Found]) -> Iterator[Problem]:
 
 
 def _equivalent_patterns(found: list[Found]) -> Iterator[Problem]:
-    """Reject a pattern that matches the same names as an earlier one with a different spelling."""
+    """Reject a realm template's pattern that is spelled differently from an earlier one but matches the same names."""
     seen: dict[tuple[str, str], str] = {}
     for path, pattern in found:
         first = seen.setdefault(parse_stars(pattern), pattern)
@@ -154,7 +154,7 @@ def _equivalent_patterns(found: list[Found]) -> Iterator[Problem]:
 
 
 def _permissions(data: Any) -> Iterator[Problem]:
-    """Allow one permission per pattern in a role, so that their order never matters."""
+    """Reject two permissions of one role with the same `uri` and `match` as written."""
     for role, _ in _of_realms(data, "roles", EACH, "permissions"):
         seen = set()
         for path, uri in _strings(data, *role, EACH, "uri"):
@@ -165,7 +165,7 @@ def _permissions(data: Any) -> Iterator[Problem]:
 
 
 def _roles(data: Any) -> Iterator[Problem]:
-    """Require an authentication method on each listener, and reject unknown roles and realms."""
+    """Reject unknown roles and realms, and any WAMP listener or path that has no authentication method."""
     roles = sorted({str(role) for _, role in _of_realms(data, "roles", EACH, "name")})
     for path, role in _assigned(data, "role"):
         if role not in roles:
@@ -197,7 +197,7 @@ def _has_auth(entry: dict[str, Any]) -> bool:
 
 
 def _components(data: Any) -> Iterator[Problem]:
-    """Reject a component whose role exists only in other realms. `_roles` reports unknown roles and realms."""
+    """Reject a component whose role is missing in its realm but exists in another. `_roles` reports unknown names."""
     for path, name in _strings(data, "components", EACH, "realm"):
         role = _string(data, *path[:-1], "role")
         for realm, given in _strings(data, "realms", EACH, "name"):
@@ -214,7 +214,7 @@ def _suggest(written: str, kind: str, names: list[str]) -> str:
 
 
 def _cookies(data: Any) -> Iterator[Problem]:
-    """Check that cookie login has another method for the first login, a transport with cookies, and TLS if needed."""
+    """Check that cookies have a method for the first login, a suitable transport, and TLS if their settings need it."""
     for path, cookie in _of_auths(data, "cookie"):
         _, auth = next(select(data, *path[:-1]))
         is_login = not isinstance(cookie, dict) or cookie.get("login") is not False
@@ -253,7 +253,7 @@ def _stars(document: Document) -> Iterator[Problem]:
 
 
 def _grants(document: Document) -> Iterator[Problem]:
-    """Warn about roles that allow nothing."""
+    """Warn about roles that have no authorizer, and no permission that allows anything."""
     for path, role in _of_realms(document.data, "roles", EACH):
         if not isinstance(role, dict) or role.get("authorizer") is not None:
             continue
@@ -264,7 +264,7 @@ def _grants(document: Document) -> Iterator[Problem]:
 
 
 def _authenticators(document: Document) -> Iterator[Problem]:
-    """Warn if all logins need a dynamic authenticator, because its own client could then never log in."""
+    """Warn if every login needs a dynamic authenticator and the node has no components: no client could register it."""
     dynamic: list[Found] = []
     for path, auth in _of_auths(document.data):
         for method, section in auth.items() if isinstance(auth, dict) else ():
@@ -297,21 +297,20 @@ def _shadowed_permissions(document: Document) -> Iterator[Problem]:
 
 
 def _proxies(document: Document) -> Iterator[Problem]:
-    """Warn if every address counts as a trusted proxy."""
+    """Warn if a listener's trusted proxies cover all of IPv4 or all of IPv6."""
     for path, addresses in select(document.data, "listeners", EACH, "trusted_proxies", "addresses"):
         if isinstance(addresses, tuple) and covers_all_addresses(each for each in addresses if isinstance(each, str)):
             yield path, "trusts all addresses, so any client can forge its address; list only your proxies"
 
 
 def _data_dir(data: Any) -> Iterator[Problem]:
-    """Reject node.data_dir in a cluster."""
     if any(cluster is not None for _, cluster in select(data, "cluster")):
         for path, _ in _strings(data, "node", "data_dir"):
             yield path, f"works only on a standalone node; remove it: {_REPLICATED}"
 
 
 def _secret_files(document: Document) -> Iterator[Problem]:
-    """Warn about secrets in world-readable files."""
+    """Warn if a secret comes from a `{file: ...}` that all users can read."""
     for path, name in document.world_readable.items():
         if path and path[-1] in SECRETS:
             yield path, world_readable_warning(name)
@@ -322,7 +321,7 @@ def world_readable_warning(name: str) -> str:
 
 
 def _listeners(data: Any) -> Iterator[Problem]:
-    """Require a listener, unless the node runs components or belongs to a cluster."""
+    """Reject an empty list of listeners, unless the node runs components or belongs to a cluster."""
     if isinstance(data, dict) and data.get("listeners") == () and not (data.get("components") or data.get("cluster")):
         yield (
             ("listeners",),
@@ -332,7 +331,7 @@ def _listeners(data: Any) -> Iterator[Problem]:
 
 
 def _endpoints(data: Any) -> Iterator[Problem]:
-    """Reject endpoints that bind the same port or socket path."""
+    """Reject two endpoints with the same port and interface, or the same socket path. Port 0 may repeat."""
     taken: dict[BindAddress, str] = {}
     for path, endpoint in [
         *_strings(data, "cluster", "listen"),
@@ -348,7 +347,7 @@ def _endpoints(data: Any) -> Iterator[Problem]:
 
 
 def _paths(data: Any) -> Iterator[Problem]:
-    """Reject duplicate paths in a listener."""
+    """Reject duplicate HTTP paths in a listener, ignoring leading and trailing slashes."""
     for paths, _ in select(data, "listeners", EACH, "paths"):
         seen: dict[str, str] = {}
         for at, path in _strings(data, *paths, EACH, "path"):
@@ -391,7 +390,7 @@ def _voters(data: Any) -> Iterator[Problem]:
 
 
 def _own_address(data: Any) -> Iterator[Problem]:
-    """Check this node's name and address against the voter list, to catch a misspelled or copied name."""
+    """Reject a voter whose `advertise` differs from the voter list, and another name with a voter's address."""
     name, advertise = _string(data, "node", "name"), _string(data, "cluster", "advertise")
     voters = {_string(voter, "name"): _string(voter, "address") for _, voter in select(data, "cluster", "voters", EACH)}
     if name is None or advertise is None:
@@ -405,7 +404,7 @@ def _own_address(data: Any) -> Iterator[Problem]:
 
 
 def _secret(data: Any) -> Iterator[Problem]:
-    """Require a secret or TLS beyond loopback. Without them, anyone who can reach a node could join the cluster."""
+    """Require cluster.secret or cluster.tls if any cluster address is not local. Otherwise anyone could join."""
     if any(given is not None for key in ("secret", "tls") for _, given in select(data, "cluster", key)):
         return
     binds = [_bind_address(endpoint) for _, endpoint in _strings(data, "cluster", "listen")]
@@ -427,7 +426,7 @@ def _is_loopback(address: str) -> bool:
 
 
 def _drain(data: Any) -> Iterator[Problem]:
-    """Require a deadline that covers the whole drain. Otherwise the last clients would be disconnected all at once."""
+    """Require `deadline_s` >= `spread_s` + `answer_s` + 5, or the last clients would be disconnected all at once."""
     times = {name: _number(data, Drain, "node", "drain", name) for name in ("spread_s", "answer_s", "deadline_s")}
     needed = times["spread_s"] + times["answer_s"] + DRAIN_END_S
     if times["deadline_s"] < needed:
@@ -435,7 +434,7 @@ def _drain(data: Any) -> Iterator[Problem]:
 
 
 def _limits(data: Any) -> Iterator[Problem]:
-    """Check that each queue and frame limit is large enough for what it must hold."""
+    """Check the size limits against each other. For example, a client's queue must hold the largest message."""
     message, queue = _limit(data, "message_bytes_max"), _limit(data, "client_queue_bytes_max")
     for within in ((), ("paths", EACH)):
         for path, own in select(data, "listeners", EACH, *within, "limits", "message_bytes_max"):
@@ -456,7 +455,7 @@ def _limits(data: Any) -> Iterator[Problem]:
 
 
 def _histories(data: Any) -> Iterator[Problem]:
-    """Allow one history per pattern in a realm, and limit their total size."""
+    """Reject two event histories for one pattern in a realm, and a realm whose `bytes_max` values total too much."""
     for realm, _ in _of_realms(data, "history"):
         seen = set()
         room = HISTORIES_BYTES_MAX

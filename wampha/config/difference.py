@@ -43,7 +43,7 @@ _Value = TypeVar("_Value")
 
 
 class Difference(NamedTuple):
-    """A changed setting. It omits the value, which may be a secret."""
+    """The path of a setting that was added, removed or changed. It omits the value, which may be a secret."""
 
     path: Path
     how: str = ""  # "added", "removed", or "" for a changed value
@@ -59,7 +59,7 @@ class Difference(NamedTuple):
 
 
 def differences(before: Settings, after: Settings) -> list[Difference]:
-    """List all changed settings, in key order."""
+    """List the settings that were added, removed or changed, including those that need a restart."""
     return list(_compare(before, after, ()))
 
 
@@ -259,7 +259,7 @@ class _Key(NamedTuple):
 
 
 def _keys(section: BaseModel, first: bool) -> Iterable[_Key]:
-    """Return the section's settings that nodes compare. With `first`, only those that Wampha's first release knew."""
+    """Return the settings that nodes hash to compare configurations; with `first`, those of Wampha's first release."""
     keys = _keys_of(type(section), first)
     if keys.optional:
         return [each for each in keys.all if each.omit_if is _NOTHING or getattr(section, each.name) != each.omit_if]
@@ -284,7 +284,7 @@ def _keys_of(section: type[BaseModel], first: bool) -> _Keys:
 
 
 def _secrets(value: Any, first: bool, path: str = "") -> Iterator[tuple[str, str]]:
-    """Yield (path, value) for each secret."""
+    """Yield (path, value) for each secret in nested settings, in a fixed order."""
     if isinstance(value, BaseModel):
         for each in _keys(value, first):
             part = getattr(value, each.name)

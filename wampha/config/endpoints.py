@@ -34,7 +34,7 @@ class BindAddress:
 
     @property
     def is_local(self) -> bool:
-        """True if only this machine can reach the address."""
+        """True for a Unix socket or a loopback interface."""
         return self.path is not None or is_loopback(self.interface)
 
 
@@ -114,7 +114,7 @@ def _unknown_kind(endpoint: str, kind: str) -> str:
 
 
 def _ipv6_advice(endpoint: str) -> str | None:
-    """Return advice if the endpoint has an IPv6 address with unescaped colons."""
+    """Suggest the corrected endpoint if its IPv6 `interface` has unescaped colons. Otherwise return None."""
     found = _BARE_IPV6.fullmatch(endpoint)
     try:
         address = str(ipaddress.IPv6Address(found["address"])) if found else ""
@@ -127,7 +127,7 @@ def _ipv6_advice(endpoint: str) -> str | None:
 
 
 def _parser_message(error: Exception) -> str:
-    """Translate an exception from Twisted's parser, which passes the endpoint's parts as function arguments."""
+    """Reword an exception from Twisted's endpoint parser for the user. A TypeError means a wrong parameter."""
     if isinstance(error, TypeError):
         if wrong := re.search(r"keyword argument '(\w+)'", str(error)):
             return f'it has no parameter "{wrong[1]}"'

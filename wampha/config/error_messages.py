@@ -26,14 +26,14 @@ _Formatter = Callable[[ErrorDetails, Mapping[str, Any], PathInFile], str]
 
 
 def in_file(location: PathInFile) -> PathInFile:
-    """Convert a pydantic error location to a path in the file, by removing the type tags of `paths` entries."""
+    """Convert a pydantic error location to a path in the file: drop the `type` that pydantic adds after `paths[N]`."""
     return tuple(
         step for at, step in enumerate(location) if not (isinstance(step, str) and location[:at][-2:-1] == (_BY_TYPE,))
     )
 
 
 def report(document: Document, errors: Iterable[ErrorDetails]) -> None:
-    """Add each validation error to the document, at its position in the file."""
+    """Add the validation errors to the document, except follow-up errors. Raise ConfigError at once for YAML typos."""
     found = [(error["type"], tuple(error["loc"]), error) for error in errors]
     typos = [(kind, path, typo) for kind, path, error in found if (typo := _typo(kind, path, error["input"]))]
     for kind, path, message in typos:
@@ -53,14 +53,14 @@ def report(document: Document, errors: Iterable[ErrorDetails]) -> None:
 
 
 def _typo(kind: str, path: PathInFile, given: Any) -> str | None:
-    """Explain a typo that made YAML see a different key, or a string instead of a section."""
+    """Explain an invisible character in a key, or a typo like `key=value` in place of a section. Else return None."""
     if kind == "extra_forbidden" and (invisible := re.search(f"[{INVISIBLE}]", str(path[-1]))):
         return f"this key contains a {character_name(invisible[0])}; remove it, or replace it with a plain space"
     return explain_typo(given) if kind in _SECTIONS and isinstance(given, str) else None
 
 
 def _intended_key(path: PathInFile) -> PathInFile | None:
-    """Return the path of the known key that is most similar to an unknown one."""
+    """Return the path of the known key that an unknown key probably misspells, or None if none is similar."""
     near = _nearest(str(path[-1]), known_keys(path[:-1]))
     return (*path[:-1], near) if near else None
 
@@ -185,7 +185,7 @@ def _describe(value: Any) -> str:
 
 
 def _accepting_sections(path: PathInFile) -> list[str]:
-    """Return the nested sections that accept an unknown key, which is then probably indented too little."""
+    """Return the subsections where an unknown key would be valid, as it may lack indentation. [] if more than two."""
     here = _model_at(path[:-1])
     sections = [("", here)] if here else []
     accepting: list[str] = []
@@ -214,7 +214,7 @@ def _keys(model: type[BaseModel]) -> list[str]:
 
 
 def _model_at(path: PathInFile) -> type[BaseModel] | None:
-    """Return the model of the section at `path`, or None if it is unknown or depends on a missing type."""
+    """Return the pydantic model of the section at `path`, or None if the path leads to no single model."""
     models: list[Any] = [Settings]
     user_key = False  # True if the next step is a user-defined name, such as an authid
     for step in path:

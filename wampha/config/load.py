@@ -136,7 +136,7 @@ def development() -> Settings:
 
 
 def _resolve_paths(document: Document, directory: Path) -> Any:
-    """Return the document's data with all file paths resolved against `directory`, and record the certificate files."""
+    """Return the data with relative paths resolved against `directory`. Add TLS files to `document.files`."""
     data = document.data
     for section, given in consistency.select(data, "listeners", consistency.EACH, "paths", consistency.EACH):
         if isinstance(given, dict):
@@ -209,7 +209,7 @@ def _certificates_of(router: Any) -> Iterator[Path]:
 
 
 def _check_directories(document: Document, settings: Settings, private: PrivateFiles) -> None:
-    """Warn if a static path's directory is missing, or contains private files such as keys or the configuration."""
+    """Warn if a `static` path's directory is missing, or contains private files such as keys or the configuration."""
     for section, path in _paths(settings):
         if isinstance(path, StaticPath):
             key = (*section, "directory")
@@ -250,7 +250,7 @@ def _check_certificates(document: Document, settings: Settings) -> None:
 
 @contextlib.contextmanager
 def _reported(document: Document, section: PathInFile) -> Iterator[None]:
-    """Turn a CertificateError into a problem at the corresponding key of `section`."""
+    """Catch a CertificateError in the `with` block, and record it in the document at its key in `section`."""
     try:
         yield
     except CertificateError as error:
@@ -281,7 +281,7 @@ def _validate(document: Document) -> Settings | None:
 
 
 def _parse_strings(data: Any, errors: Iterable[ErrorDetails]) -> Any:
-    """Return the data with strings parsed as numbers or booleans wherever the schema expects those."""
+    """Return the data with strings parsed as numbers or booleans wherever `errors` say that the schema needs those."""
     for error in errors:
         if error["type"] in _TYPE_ERRORS and isinstance(error["input"], str):
             data = _replaced(data, error_messages.in_file(error["loc"]), parse_scalar(error["input"]))
@@ -309,7 +309,7 @@ class ConfigFile:
         self._read: Final = read
 
     def read(self) -> Loaded:
-        """Load the file, and record the files to watch (`files`) and never to serve (`private`). Raises ConfigError."""
+        """Load the file, or raise ConfigError. Either way, update `files` (to watch) and `private` (never served)."""
         try:
             loaded = self._read(self._path)
         except ConfigError as error:

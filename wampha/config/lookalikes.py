@@ -26,7 +26,7 @@ _ENVIRONMENT: Final = "environment"  # its values may contain line breaks and ot
 
 
 def report(document: Document, *, variables: bool = True) -> None:
-    """Warn about each suspicious string. In an invalid document, report it as an error, since it may be the cause.
+    """Warn about each suspicious string. If the document already has errors, add an error, as it may be the cause.
 
     With `variables=False`, skip variable and wildcard syntax, which Crossbar also takes literally.
     """
@@ -53,7 +53,7 @@ def _strings(data: Any, path: PathInFile) -> Iterator[tuple[PathInFile, str]]:
 
 
 def _variable(path: PathInFile, text: str) -> str | None:
-    """Warn about shell-style variable syntax. Never quote a secret, even a bad one."""
+    """Return a warning if a value like `$NAME` looks like a variable, or None. The warning never quotes a secret."""
     if path and path[-1] in SECRETS:
         if _WHOLE.fullmatch(text) is None:
             return None
@@ -66,7 +66,7 @@ def _variable(path: PathInFile, text: str) -> str | None:
 
 
 def _wildcard(path: PathInFile, text: str) -> str | None:
-    """Warn about NATS, MQTT or SQL wildcards, which are ordinary characters in a WAMP URI."""
+    """Return a warning if a `uri` has `>`, `+` or `%` as a component: a wildcard in NATS, MQTT or SQL, but not here."""
     components = text.split(".")
     if path[-1:] != ("uri",) or _FOREIGN_WILDCARDS.isdisjoint(components):
         return None

@@ -25,7 +25,7 @@ _Found = tuple[PathInFile, str]
 
 
 def report(document: Document, settings: Settings) -> None:
-    """Warn about each permission or template that now wins over one that won at commit 0d2ede2."""
+    """Warn about each permission or realm template that now overrides one that had precedence in older releases."""
     found = _differences(document, settings)
     for path, message in islice(found, _WARNINGS_MAX):
         document.warn(path, message)
@@ -105,7 +105,7 @@ def _of_templates(document: Document, templates: Sequence[RealmTemplate]) -> Ite
 
 
 def _indexed(patterns: Sequence[_Pattern]) -> PatternIndex[int]:
-    """Build an index from each pattern to its position in the list. The last of equal patterns wins."""
+    """Build an index from each pattern to its position in the list. A repeated pattern gets its last position."""
     index: PatternIndex[int] = PatternIndex()
     for (match, uri), number in {pattern: number for number, pattern in enumerate(patterns)}.items():
         index.add(match, uri, number)
@@ -113,7 +113,7 @@ def _indexed(patterns: Sequence[_Pattern]) -> PatternIndex[int]:
 
 
 def _describe_override(document: Document, path: PathInFile, number: int, other: int, key: str) -> str:
-    """Describe which list entry now wins over which other one, quoting the file."""
+    """Return a message that entry `number` of the list at `path` now overrides entry `other`, quoting their `key`."""
     _, entries = next(select(document.data, *path))
     line = document.line((*path, other))
     return f'"{entries[number][key]}" now overrides "{entries[other][key]}" in line {line}, which won at commit 0d2ede2'

@@ -34,7 +34,7 @@ _Identity = tuple[int, int]  # device and inode
 
 @dataclass(frozen=True)
 class PrivateFiles:
-    """Paths that are never served. They need not exist."""
+    """The files and directories that the web server must never serve. They need not exist yet."""
 
     files: frozenset[str] = frozenset()  # with their rotated and backup copies
     guesses: frozenset[str] = frozenset()  # strings given to programs, which may name a file later
@@ -51,7 +51,7 @@ class PrivateFiles:
 
     @classmethod
     def of(cls, settings: Settings) -> PrivateFiles:
-        """Return the private files that `settings` name. The loader adds the configuration and its included files."""
+        """Return the TLS keys, state directories and program files that `settings` name, without the configuration."""
         node, cluster = settings.node, settings.cluster
         files = [os.path.join(node.data_dir, "journal")] if node.data_dir else []
         files += [each.tls.key for each in (*settings.listeners, cluster) if each and each.tls]
@@ -79,7 +79,7 @@ class PrivateFiles:
 
 
 def _of_program(program: Any) -> PrivateFiles:
-    """Return the modules of a component or web program, and the files that its settings name."""
+    """Return the code of a component or web program, and files named in its command, `environment` or `extra`."""
     directory = program.directory or "."
     command = getattr(program, "command", None) or ()
     file = getattr(program, "file", None)
@@ -106,7 +106,7 @@ def _of_program(program: Any) -> PrivateFiles:
 
 
 def _strings(value: Any) -> Iterator[str]:
-    """Yield the strings in nested data that could be paths."""
+    """Yield the strings in nested values that could be paths: printable, and not too long."""
     if isinstance(value, str):
         if len(value) <= _NAME_LENGTH and value.isprintable():
             yield value
@@ -126,7 +126,7 @@ class PrivateFilter:
         self._directories: Final = _identities(private.directories)
 
     def hides(self, place: str, status: os.stat_result) -> bool:
-        """Return True if a file or directory is private. `place` is in the root, with all links resolved."""
+        """Return True if the file or directory at `place`, a real path in the served directory, must not be served."""
         path = Path(place)
         if path == self._root:
             return False
@@ -150,7 +150,7 @@ class PrivateFilter:
         return bool(self._directories & _identities(served if _STATE.fullmatch(served[-2].name) else served[:-1]))
 
     def _has_private_name(self, path: Path) -> bool:
-        """Return True for a private file's name, or a backup's in the same directory. Rotated logs count anywhere."""
+        """Return True if the path is a private file or a backup beside it (`key.pem~`), or a rotated private log."""
         name = _NUMBERED.sub("", path.name)
         for end in (len(name), *(found.start() for found in _COPY.finditer(name))):
             original, rest = name[:end], name[end:]

@@ -168,7 +168,7 @@ class Disclose(Section):
 
 
 def _read_stars(given: Any) -> Any:
-    """If a section has stars in `uri` and no `match`, derive `match` and remove the stars."""
+    """If a permission or history has stars in `uri` and no `match`, set `match` and remove the stars."""
     if not isinstance(given, Mapping) or "match" in given or not isinstance(given.get("uri"), str):
         return given
     match, uri = parse_stars(given["uri"])
@@ -176,7 +176,7 @@ def _read_stars(given: Any) -> Any:
 
 
 def _check_pattern(uri: str, match: str) -> str:
-    """Validate a pattern like `check_uri`. If the user seems to have forgotten `match`, suggest the star syntax."""
+    """Return a valid URI or pattern, or raise ValueError. For an exact `a.` or `a..c`, suggest `a.*` or `a.*.c`."""
     if match == EXACT and uri.endswith(".") and len(uri) > 1:
         raise ValueError(
             f'{uri!r} is not a valid URI, since it ends with a dot; to match it as a prefix, write "{uri}*"'
@@ -447,7 +447,7 @@ class ListenerSettings(Section):
 
     @property
     def websocket_paths(self) -> tuple[str, ...]:
-        """The paths that accept WebSocket: those of type websocket, or else the default paths that are still free."""
+        """The paths of type websocket. Without any: the unused ones of / and /ws, if WebSocket and `auth` are on."""
         named = tuple(section.path for section in self.paths if section.type == "websocket")
         if named or "websocket" not in self.protocols or not self.has_auth:
             return named

@@ -15,7 +15,7 @@ _AUTO_WORKERS: Final = 2  # assumed for `workers: auto`
 
 
 def report(document: Document) -> None:
-    """Report settings that prevent several workers. Call this only if the document sets node.workers."""
+    """Record an error for each setting that rules out several workers. Call this only if node.workers is not 1."""
     _, given = next(select(document.data, *KEY))
     count = int(given) if str(given).isdecimal() else _AUTO_WORKERS
     for path, message in (
@@ -60,7 +60,7 @@ def _cluster(data: Any, count: int) -> Iterator[tuple[PathInFile, str]]:
 
 
 def _port(endpoint: str) -> int | None:
-    """Return an endpoint's TCP port, or None for other endpoint types."""
+    """Return an endpoint's TCP port, None for a Unix or systemd socket, or a dummy port if it is invalid."""
     try:
         address = bind_address(endpoint)
     except ValueError:

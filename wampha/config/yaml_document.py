@@ -76,7 +76,7 @@ class Document:
     unread: set[PathInFile] = field(default_factory=set)  # unreadable values, which `data` omits
 
     def report(self, path: PathInFile, message: str, *, at_key: bool = False) -> None:
-        """Record an error at the value (or key) at `path`. If it is missing, use the enclosing section's position."""
+        """Record an error at the value (or key) at `path`, or at its section if it is missing. Keep only the first."""
         self.report_at(self._position(path, at_key), path, message)
 
     def warn(self, path: PathInFile, message: str) -> None:
@@ -301,7 +301,7 @@ class _Reader:
         return [entry for name, entry in found.items() if name not in given]
 
     def _check_limits(self, path: PathInFile) -> None:
-        """Count a value, and enforce the depth and size limits, which also stop recursive aliases."""
+        """Count a value. Raise ConfigError if there are too many values or levels, as with recursive aliases."""
         self._count += 1
         if len(path) > DEPTH_MAX or self._count > VALUES_MAX:
             self._document.report(
@@ -324,13 +324,13 @@ class _Reader:
         return None
 
     def _variables(self, text: str) -> str:
-        """Expand each `${NAME}` in `text`. If there is none, treat `text` as a variable's name."""
+        """Expand each `${NAME}` in `text`, or else return the variable named `text`. Raises KeyError if unset."""
         if _VARIABLE.search(text) is None:
             return self._environment[text]
         return _VARIABLE.sub(lambda found: self._environment[found[1]], text)
 
     def _file(self, name: str, path: PathInFile) -> str:
-        """Return a referenced file's content without its final newline. `name` is relative to the configuration."""
+        """Return a referenced file's text without its final newline. Record the file, and if all users can read it."""
         self._document.files.add(self._directory / name)
         with (self._directory / name).open("rb") as file:
             content = file.read(REFERENCE_BYTES_MAX + 1)
@@ -358,7 +358,6 @@ def _reference(node: yaml.MappingNode) -> tuple[str, str] | None:
 
 
 def _merges(node: yaml.MappingNode) -> list[yaml.Node]:
-    """Return the values of a mapping's `<<` keys."""
     return [value for key, value in node.value if key.tag == _MERGE]
 
 
@@ -373,6 +372,6 @@ def scalar(node: yaml.ScalarNode) -> Any:
 
 
 def parse_scalar(text: str) -> Any:
-    """Parse a string as an unquoted YAML scalar."""
+    """Convert a string to a number, boolean or None if YAML would do so without quotes. Otherwise return it."""
     rules: Any = yaml.SafeLoader("")
     return scalar(yaml.ScalarNode(rules.resolve(yaml.ScalarNode, text, (True, False)), text))

@@ -74,7 +74,7 @@ def explain(text: str, error: yaml.MarkedYAMLError) -> Mistake:
 
 
 def explain_typo(text: str) -> str | None:
-    """Explain a common typo in a line that YAML read as a string. Return None if none matches."""
+    """Explain a typo such as `key:value` or `key=value` that made YAML read a line as a string, or return None."""
     found = _STRUCTURE.match(text)
     return None if found is None else _TYPOS[str(found.lastgroup)](found[str(found.lastgroup)])
 

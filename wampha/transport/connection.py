@@ -92,7 +92,7 @@ class ClientConnection:
         raise NotImplementedError
 
     def ping(self) -> bool:
-        """Queue a ping if the client supports pings. Return True if so."""
+        """Queue a ping if the client supports pings. Return True if one was queued."""
         raise NotImplementedError
 
     def close_normally(self) -> None:
@@ -112,11 +112,11 @@ class ClientConnection:
         raise NotImplementedError
 
     def recall_written(self, unwanted: Unwanted) -> int:
-        """Remove unwanted messages from the transport, and return their number. A socket allows none, so return 0."""
+        """Remove unsent messages that `unwanted` selects from the transport. Return their number: 0 for a socket."""
         return 0
 
     def on_invalid_message(self, body: bytes) -> None:
-        """Let the transport prepare its own error report for an invalid message. The caller then ends the session."""
+        """Let the transport choose its close code or HTTP error for an unparsable message. The session ends next."""
 
     # ---- opening
 
@@ -179,7 +179,7 @@ class ClientConnection:
         self.transport.pauseProducing()
 
     def resume(self) -> int:
-        """Handle the held input in order and resume reading, unless backpressure applies. Return the bytes handled."""
+        """Handle the held input in order, resume reading, and return its size. Return 0 while backpressure applies."""
         if self.blocked and self.phase is Phase.OPEN:
             return 0
         held, self._held = self._held, ()
@@ -206,7 +206,7 @@ class ClientConnection:
         self._missing = missing
 
     def route(self, body: bytes) -> None:
-        """Parse one message and pass it to the router. A long one is routed later, so that other clients are served."""
+        """Parse one message and pass it to the router. Above 1 MiB, pass it in a later event-loop iteration."""
         assert self._client_handler is not None and self._serializer is not None
         if len(body) > OPENING_BYTES and (self._refuses(body) or self._defers(body)):
             return
@@ -226,7 +226,7 @@ class ClientConnection:
         self._client_handler.violated(violation)
 
     def _defers(self, body: bytes) -> bool:
-        """Parse a long message, route it in a later event-loop iteration, and return True; False if it is short."""
+        """Return False for a message of up to 1 MiB. Parse a longer one, pause input, and route it later."""
         assert self._serializer is not None
         if len(body) <= LONG_MESSAGE:
             return False
@@ -240,7 +240,10 @@ class ClientConnection:
         return True
 
     def _refuses(self, body: bytes) -> bool:
-        """Abort and return True if HELLO, AUTHENTICATE, ABORT, GOODBYE or a message outside a session is too long."""
+        """Send ABORT and return True if a message exceeds `opening_bytes_max`.
+
+        That limit applies to HELLO, AUTHENTICATE, ABORT and GOODBYE, and to any message outside a session.
+        """
         assert self._client_handler is not None and self._serializer is not None
         bytes_max = opening_bytes_max(self.service.limits)
         if len(body) <= bytes_max:
@@ -320,22 +323,22 @@ class ClientConnection:
     # ---- slow clients
 
     def slow_policy(self) -> SlowPolicy:
-        """Return the realm's policy for slow clients. Without a session, nothing may be dropped."""
+        """Return the realm's policy for slow clients. Without a session, the policy is to disconnect."""
         return SlowPolicy.DISCONNECT if self._client_handler is None else self._client_handler.slow_policy()
 
     def slow_announcer(self) -> Callable[[str, Mapping[str, Any]], None] | None:
-        """Return a function that publishes meta events about the session, or None without a session."""
+        """Return a function that publishes meta events about this client being slow, or None without a session."""
         return None if self._client_handler is None else self._client_handler.slow_announcer()
 
     def on_drained(self) -> None:
-        """Count it as a sign of life that a slow client has emptied the transport's buffer."""
+        """Restart the silence timer: a slow client has read all that the transport had buffered, so it is alive."""
         if self.phase is Phase.OPEN:
             self._age = 0
 
     # ---- deadlines
 
     def tick(self, frozen: bool) -> None:
-        """Advance and check the current phase's timeout. While input is paused, time counts only in CLOSING."""
+        """Advance the opening, silence or closing timeout. Paused input or a missing lease stops the first two."""
         if (frozen or self._held) and self.phase is not Phase.CLOSING:
             return
         self._age += 1
@@ -369,9 +372,9 @@ class ClientConnection:
             self._age -= 1  # try again on the next tick
 
     def probe(self, callback: Callable[[bool], None]) -> None:
-        """Check if the client's TCP stack responds, and pass the result to `callback`.
+        """Check if the client's TCP stack responds. Call `callback` with False if not, or if the connection is closing.
 
-        If the result is False, the session has already ended. Concurrent calls share one `liveness.TcpProbe`.
+        On False, the session has already ended. Concurrent calls share one `liveness.TcpProbe`.
         """
         if self._probe_callbacks is not None:
             self._probe_callbacks.append(callback)
@@ -387,7 +390,7 @@ class ClientConnection:
             callback(False)
 
     def on_probe_result(self, responds: bool) -> None:
-        """Disconnect the client if it did not respond, and call the probe's callbacks."""
+        """Disconnect the client if it did not respond. Then pass the result to the callbacks given to `probe`."""
         deadlines = self.service.deadlines
         if self.phase is Phase.OPEN and not responds:
             if not deadlines.may_abort():
@@ -416,7 +419,7 @@ class ClientConnection:
     # ---- closing
 
     def finish(self) -> None:
-        """Close after the queued data, within `goodbye_timeout_s`. Further calls do nothing."""
+        """Close once the queued data is sent, or by force after `goodbye_timeout_s`. Further calls do nothing."""
         if self.phase.value < Phase.CLOSING.value:
             self.closing()
             self.close_normally()
@@ -484,7 +487,7 @@ class ClientConnection:
         return None if self.service.proxies is None else forwarded_client(self.transport)
 
     def certificate(self) -> Certificate | None:
-        """Return the client's verified TLS certificate, or None. A TLS-terminating proxy's certificate is ignored."""
+        """Return the client's verified TLS certificate, or None. Behind a TLS-terminating proxy it is always None."""
         client = self.forwarded_client
         return client_certificate(self.transport) if client is None or client.encrypted is None else None
 

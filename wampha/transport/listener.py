@@ -139,7 +139,7 @@ class ProtocolDetector(OpeningConnection):
             )
 
     def _audit_disabled(self, data: bytes) -> None:
-        """Audit that the client's transport is disabled on this listener, since client libraries do not show why."""
+        """Write an audit record if the client tries WebSocket or RawSocket and this listener has that disabled."""
         wanted = RAWSOCKET if data[0] == MAGIC else WEBSOCKET if b"websocket" in data.lower() else None
         if wanted is not None:
             cause = f"This listener does not accept {wanted}: add it to the listener's `protocols`."
@@ -156,7 +156,7 @@ class ProtocolDetector(OpeningConnection):
             )
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
-        """Forget a connection that closed before its first byte, and report a failed TLS handshake."""
+        """Stop counting a connection that closed before a protocol took it over. Report a failed TLS handshake."""
         if isinstance(reason.value, SSL.Error):
             self._service.failed_handshakes.add(address_of(self.transport), reason.value)
         self._service.deadlines.discard(self)
@@ -198,7 +198,7 @@ class _UniversalFactory(Factory):
         return "the port for clients is"
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:  # noqa: N802 - Twisted's name
-        """Accept a connection. If the node is suspended or full, close it, so that the client tries another node."""
+        """Accept a connection. If the node is suspended or out of descriptors, close it, so the client fails over."""
         if self._is_suspended():
             return self._refused()
         full = not self._descriptors.has_place()
@@ -216,7 +216,7 @@ class _UniversalFactory(Factory):
         return False
 
     def _refused(self) -> Protocol | None:
-        """Return a protocol that drops the connection. Without TLS, return None: Twisted closes it without a reset."""
+        """With TLS, return a protocol that drops the connection. Otherwise return None, so that Twisted closes it."""
         return _Refused() if self._encrypted else None
 
 
@@ -320,7 +320,7 @@ class Listener:
     def refuse_opening(self) -> None:
         """Drop all connections that are still in their opening handshake, so that their clients try another node.
 
-        A large number is spread over several event-loop iterations.
+        This drops at most 300 per event-loop iteration.
         """
         self._refuse_some(deque(each for each in self._connections() if cast(Any, each).opening))
 
@@ -338,7 +338,7 @@ class Listener:
             cast(Any, connection).force_close()
 
     def drain(self) -> defer.Deferred[None]:
-        """Close all connections after their queued data, within `goodbye_timeout_s`. Then fire the Deferred."""
+        """Close each connection after its queued data, or after `goodbye_timeout_s`. Fire when all are closed."""
         drained: defer.Deferred[None] = defer.Deferred()
         self._drained.append(drained)
         for connection in self._connections():

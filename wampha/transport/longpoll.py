@@ -55,7 +55,7 @@ class Fetch(Protocol):
 
     @property
     def mark(self) -> str:
-        """Return the request's unique token, which a browser's automatic retry repeats; empty for other clients."""
+        """Return the token of a browser's request, which its automatic retry repeats; empty for other clients."""
 
     def answer(self, body: bytes, kind: str, done: Callable[[bool], None]) -> None:
         """Respond with `body`, the messages in the serializer named `kind`. An empty body makes the client poll again.
@@ -119,7 +119,7 @@ class Mailbox:
             self._answer_soon()
 
     def _repeat(self) -> None:
-        """Queue the last response's messages again if the browser has retried that request, and so has missed them."""
+        """Queue the last response's messages again if the waiting request is a browser's retry: it missed them."""
         if self._fetch is None or self._sending is not None:
             return
         last_sent, self._last_sent = self._last_sent, []
@@ -151,7 +151,7 @@ class Mailbox:
         return fetch
 
     def _answer_soon(self) -> None:
-        """Answer in a later event-loop iteration: the router is still busy, and the next request may follow at once."""
+        """Schedule the response for a later event-loop iteration, so that no HTTP code runs inside the router."""
         if self._answering is None:
             self._answering = self._reactor.callLater(0, self._answer)
 
@@ -173,7 +173,7 @@ class Mailbox:
             lost()
 
     def _take(self) -> list[bytes]:
-        """Remove and return the messages for the next response."""
+        """Remove and return the messages for the next response: one, or about 64 KiB if the client uses batching."""
         messages = [self._messages.popleft()]
         size = len(messages[0])
         while self._separator is not None and self._messages and size < _FULL_BYTES:
@@ -209,7 +209,7 @@ class Mailbox:
             self._producer.resumeProducing()
 
     def recall(self, unwanted: Unwanted) -> int:
-        """Remove the queued messages that `unwanted` selects, unless they were sent before. Return their number."""
+        """Remove the queued messages that `unwanted` selects, except those queued for a retry. Return their number."""
         before, again = len(self._messages), self._again - len(self._sending or ())
         for number in range(before):
             message = self._messages.popleft()
@@ -226,7 +226,7 @@ class Mailbox:
     # ---- the transport interface for the outbox
 
     def write(self, data: bytes) -> None:
-        """Queue length-prefixed messages."""
+        """Split `data` at its length prefixes and queue the messages. Above 64 KiB, pause the outbox."""
         if self._closed:
             return
         at = 0
@@ -306,7 +306,7 @@ class LongPollConnection(ClientConnection):
     # ---- requests
 
     def send(self, body: bytes, sent: Sent) -> None:
-        """Accept a message or batch from the client. Later, call `sent` once, with an error message or None."""
+        """Queue a message or batch from the client. Once it is handled, call `sent` with None or an error message."""
         sent = self._count(len(body) + _REQUEST_BYTES, sent)
         batching = BINARY if self._subprotocol.serializer.BINARY else TEXT
         messages = iter((body,)) if self._subprotocol.batching is None else batching.split(body)
@@ -323,7 +323,7 @@ class LongPollConnection(ClientConnection):
             self.handle_request(request)
 
     def _count(self, size: int, sent: Sent) -> Sent:
-        """Count `size` input bytes as unhandled until the returned callback runs. Disconnect above the limit."""
+        """Count `size` input bytes as unhandled until the returned wrapper of `sent` runs. Disconnect above 64 MiB."""
 
         def count_off(problem: str | None) -> None:
             self._waiting_bytes -= size
@@ -401,7 +401,7 @@ class LongPollConnection(ClientConnection):
             self.force_close("a response with messages did not reach the client")
 
     def leave(self) -> None:
-        """Close at the client's request, and discard its queued messages."""
+        """Close at the client's request, and discard the messages that it has not fetched."""
         if self.phase is Phase.OPEN:
             self.ending = Ending(EndReason.LOST, message="It closed the connection")
         self.closing()
@@ -449,7 +449,7 @@ class LongPollConnection(ClientConnection):
                 )
 
     def probe(self, callback: Callable[[bool], None]) -> None:
-        """Report the client as alive while its connection is open: long-poll cannot probe it."""
+        """Call `callback` at once, with True if the connection is open. Long-poll has no way to probe a client."""
         if self.phase is not Phase.OPEN:
             self.ended()
         callback(self.phase is Phase.OPEN)
@@ -477,7 +477,7 @@ class LongPollConnection(ClientConnection):
         return self._certificate
 
     def connection_details(self) -> Mapping[str, Any]:
-        """Return the details with the framing "null", because Autobahn|Python cannot parse "longpoll"."""
+        """Return the details with `channel_framing` set to "null", because Autobahn|Python cannot parse "longpoll"."""
         return {**super().connection_details(), "channel_framing": "null"}
 
 

@@ -1,8 +1,7 @@
 r"""Refuse request paths that another server could resolve to a place outside their configured prefix.
 
 Each prefix is an entry of a listener's `paths`. Servers read a path in different ways. Some decode `%2F`, treat `\` as
-`/`,
-merge `//`, drop `;parameters` or resolve `..`. A backend gets the path as the client wrote it, so the path must be
+`/`, merge `//`, drop `;parameters` or resolve `..`. A backend gets the path as the client wrote it, so the path must be
 harmless under every such reading.
 """
 
@@ -31,9 +30,9 @@ def check_form(path: bytes) -> None:
 def check_below(
     segments: Sequence[bytes], sections: Iterable[Sequence[bytes]], exact: Iterable[Sequence[bytes]]
 ) -> None:
-    """Raise Refused if the decoded `segments` after a configured path could leave it or reach a longer one.
+    """Raise Refused if a backend could resolve the `segments` after a route's prefix outside it or to a longer route.
 
-    `sections` and `exact` are the longer paths, relative to the first. Only `sections` cover the paths below them.
+    `sections` (prefixes) and `exact` (single paths) are the routes below this one, relative to it.
     """
     depth = 0  # the lowest of all readings: only the first piece of a segment surely leads down
     for segment in segments:

@@ -15,7 +15,7 @@ METHOD: Final = "anonymous"
 
 
 class Anonymous:
-    """Admits every client with one fixed role."""
+    """Logs a client in without credentials, always with the configured role."""
 
     def __init__(self, role: str, authid: str | None = None) -> None:
         """All clients get `authid`. If it is None, each gets a random one."""
@@ -34,7 +34,7 @@ class Anonymous:
 
 
 class Presented(SourceMethod[Any]):
-    """Admits the clients that an authenticator approves. The router itself checks no credentials."""
+    """The `anonymous` method with an authenticator, which approves the client and chooses its role."""
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         """Call the authenticator with a random authid, which the client keeps unless the response names another."""

@@ -25,7 +25,7 @@ _DIGEST_BYTES: Final = 16
 
 @attrs.define(eq=False, repr=False)
 class Cookie:
-    """Admits a browser whose cookie comes from an earlier login with another of the listener's methods."""
+    """Admits a browser whose cookie comes from an earlier `ticket`, `wampcra`, SCRAM or `cryptosign` login."""
 
     _sources: Mapping[str, PrincipalSource[Any]]  # for each method that supports cookie logins
     _reports_first_method: bool = False  # WELCOME names the original method and provider `cookie`, like Crossbar.io
@@ -51,13 +51,13 @@ class Cookie:
         return grant.within(principal.realm)
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return nothing: the method of the original login checks whether these sessions stay valid."""
+        """Return no digests: a reload or resume rechecks a cookie session with the method of the original login."""
         return ()
 
 
 @attrs.define(eq=False, repr=False)
 class CookieFirst:
-    """A method that tries the cookie, and falls back to the next method that the client offered."""
+    """Tries the cookie, then the client's next method if the cookie is rejected (not if it cannot be checked now)."""
 
     _cookie: Method
     other: Method

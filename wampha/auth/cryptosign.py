@@ -76,7 +76,7 @@ class KeyHolders(Principals[KeyHolder]):
         self._owners: Final = {each: authids[0] for each, authids in owners.items() if len(authids) == 1}
 
     def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[KeyHolder]]:
-        """Find the principal by authid or, without one, as the only owner of the client's key. Else return a decoy."""
+        """Find the principal by authid or, if HELLO has none, as its key's only owner. Return a decoy if none fits."""
         authid = request.authid or self._owners.get(str(request.extra.get("pubkey")).lower())
         named = msgspec.structs.replace(request, authid=authid or "?")
         return (yield from super().find(named, method, **more))

@@ -97,7 +97,7 @@ class Decoys(Generic[S]):
             del self._users[shape], self._ranks[shape]
 
     def like(self, authid: str) -> S | None:
-        """Pick the template that an unknown name imitates, by rendezvous hashing. None if no principal is known."""
+        """Pick the template that an unknown name imitates, by rendezvous hashing. None if no principal was added."""
         mixer, ranks = int.from_bytes(self.noise("shape", authid, 8)) | 1, self._ranks
         return min(
             ranks, key=lambda each: (ranks[each][0] * mixer % 2**64, ranks[each][1] * mixer % 2**64), default=None

@@ -49,5 +49,5 @@ def matches_digest(digest: bytes) -> DigestMatcher:
 
 
 def matches_evidence(secret: str, proof: bytes) -> DigestMatcher:
-    """Return a function that checks whether a digest, together with `secret`, produces the evidence `proof`."""
+    """Return a function that checks whether the HMAC of its argument, keyed with `secret`, equals `proof`."""
     return lambda other: hmac.compare_digest(evidence(secret, other), proof)

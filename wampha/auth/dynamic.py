@@ -127,12 +127,12 @@ class Dynamic(Generic[P]):
         return DYNAMIC_DIGEST
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return one constant hash for all principals: sessions stay valid while the method uses an authenticator."""
+        """Return one constant hash, so sessions stay valid after a reload or resume without an authenticator call."""
         return (DYNAMIC_DIGEST,)
 
 
 def _refusal(result: ProcedureResult, cause: str) -> SessionRefused:
-    """Convert an authenticator's error into the refusal that the client gets."""
+    """Convert an authenticator's error to a refusal. A deliberate error keeps its URI; a crash's details are hidden."""
     uri, text = str(result.error), None if result.text is None else result.text[:_TEXT_MAX]
     if not result.final:
         return login_unavailable(cause)

@@ -53,7 +53,7 @@ class ListenerAuth:
         self.edition = 1  # incremented whenever the methods are replaced
 
     def replace(self, other: ListenerAuth) -> None:
-        """Take over the methods of `other`. They apply to every later HELLO."""
+        """Take over the methods of `other` after a reload. Running logins are rechecked before WELCOME."""
         self._methods = other._methods
         self.authenticators, self._redirecting, self._reasons = other.authenticators, other._redirecting, other._reasons
         self.edition += 1
@@ -77,11 +77,11 @@ class ListenerAuth:
         return next((name for name in names if name != cookie.METHOD), names[0] if names else "")
 
     def reason(self, refused: SessionRefused) -> str:
-        """Return the reason URI for ABORT, as the listener renames it. An authenticator's own URI stays unchanged."""
+        """Return the reason URI for ABORT, or Crossbar.io's if so configured. An authenticator's URI stays as it is."""
         return refused.reason if isinstance(refused, LoginDenied) else self._reasons.get(refused.reason, refused.reason)
 
     def matching_digest(self, proved: Proved, realm: str, matches: DigestMatcher) -> bytes | None:
-        """Return the principal's current credential hash that `matches` accepts; None if the login is now invalid."""
+        """Return the principal's current credential hash that `matches` accepts; None if it is gone or has changed."""
         method = self._methods.get(proved.method)
         digests = () if method is None else method.current_digests(proved.name, realm)
         return next(filter(matches, digests), None)

@@ -53,7 +53,7 @@ class Principal(Shaped, Protocol):
 
     @classmethod
     def decoy(cls, authid: str, decoys: Decoys[Self]) -> Self:
-        """Make up a principal for an unknown authid. No client has its credentials."""
+        """Make up a principal for an unknown authid, so that its login looks real until it is rejected."""
 
     @classmethod
     def from_response(cls, response: AuthenticatorResponse) -> Self:
@@ -123,7 +123,7 @@ class Principals(Generic[P]):
             self._decoys.add(authid, principal)
 
     def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
-        """Return the principal or a decoy. Raise SessionRefused if the request has no authid."""
+        """Return the principal, or a decoy for an unknown authid. Raise SessionRefused if the request has no authid."""
         if not request.authid:
             raise authid_missing()
         known = self._by_authid.get(request.authid)
@@ -139,7 +139,7 @@ class Principals(Generic[P]):
         return () if principal is None else principal.current_digests()
 
     def known(self, authid: str, realm: str) -> P | None:
-        """Return the principal with this authid, if it may join the realm."""
+        """Return the principal with this authid, or None if there is none or it is bound to another realm."""
         principal = self._by_authid.get(authid)
         if principal is None or principal.realm not in (None, realm):
             return None

@@ -1,7 +1,7 @@
 """The `wamp-scram` or `scram` method (advanced profile, "Salted Challenge Response Authentication Mechanism").
 
-The router stores keys that can verify a client's proof, but cannot create one. It accepts both forms of the `c=`
-attribute that are in use: that of RFC 5802, and the bare channel binding that Autobahn|Python writes.
+The router stores keys that can verify a client's proof, but cannot create one. Without a channel binding, it accepts
+both the `c=` attribute of RFC 5802 and the empty one that Autobahn|Python writes.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ class _Binding(NamedTuple):
         return cls(kind, request.connection.channel_data(kind))
 
     def matches(self, extra: Mapping[str, Any]) -> bool:
-        """Return True if the `extra` of AUTHENTICATE has the same binding type and data."""
+        """Return True if the `extra` of AUTHENTICATE names this binding's type and data."""
         data = extra.get("cbind_data")
         expected = base64.b64encode(self.data)
         received = data.encode(errors="replace") if isinstance(data, str) else b""

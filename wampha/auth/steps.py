@@ -56,7 +56,7 @@ def check_binding(binding: object, accepted: Sequence[str]) -> None:
 
 
 def no_channel(binding: str) -> bytes:
-    """Raise SessionRefused, because a connection without TLS has no channel binding data."""
+    """Raise SessionRefused: a client without a connection, such as a detached session, has no channel binding data."""
     raise binding_unavailable("the connection does not use TLS")
 
 
@@ -98,7 +98,7 @@ class LoginRequest(msgspec.Struct, frozen=True, kw_only=True):
     edition: int = 0  # `ListenerAuth.edition` when the login began
 
     def returned_extra(self) -> Mapping[str, Any]:
-        """Return the client's own `authextra` for WELCOME. Crossbar.io echoes it for some methods."""
+        """Return HELLO's `authextra` to echo in WELCOME, as Crossbar.io does for some methods; {} if too large."""
         return portable_authextra(self.extra)
 
 
@@ -122,15 +122,15 @@ class Authenticate(msgspec.Struct, frozen=True):
 
 
 class Compute(msgspec.Struct, frozen=True):
-    """Run a function in another thread. It must not take a lock or raise."""
+    """A login step that runs a slow function in another thread. The function must not take a lock or raise."""
 
     run: Callable[[], Any]
-    # The delay reveals that the first comparison failed, so a client that leaves now counts as a failed login.
+    # The delay reveals that the first comparison failed, so a client that leaves meanwhile counts as a failed login.
     telltale: bool = False
 
 
 class CallProcedure(msgspec.Struct, frozen=True):
-    """Call an authenticator or authorizer."""
+    """A request to call an authenticator or authorizer, on any node."""
 
     realm: str
     procedure: str
@@ -138,7 +138,7 @@ class CallProcedure(msgspec.Struct, frozen=True):
 
 
 class ProcedureResult(msgspec.Struct, frozen=True):
-    """The first result of an authenticator or authorizer, or the URI of its error."""
+    """The outcome of an authenticator or authorizer call: its first return value, or the URI of its error."""
 
     value: Any = None
     error: str | None = None
@@ -147,7 +147,7 @@ class ProcedureResult(msgspec.Struct, frozen=True):
 
 
 class Proved(msgspec.Struct, frozen=True):
-    """The credentials with which a session logged in. A reload or resume checks that they are still valid."""
+    """The method, name and credential hash of a session's login. A reload or resume rechecks them."""
 
     method: str  # for a cookie login, the method of the original login
     name: str  # the principal's name for that method
@@ -191,7 +191,7 @@ class Method(Protocol):
         """Return the steps of one client's login. They start when the generator is first resumed."""
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return the hashes of role and credentials that keep this principal's sessions valid as now configured."""
+        """Return the principal's current hashes of role and credentials. A session needs one of them to stay."""
 
 
 def login_failed(cause: str = "") -> SessionRefused:

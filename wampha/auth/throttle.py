@@ -22,7 +22,7 @@ _IPV6_PREFIX_GROUPS: Final = 4  # a /64 network counts as one address
 
 
 class SharedCounts(Protocol):
-    """Login slots in use, summed over a node's workers. To take one, publish the new count, then read the others."""
+    """Counts a node's running login attempts across workers. To start one, publish the count, then read the others."""
 
     def publish(self, key: bytes, count: int) -> None:
         """Set this worker's count."""
@@ -51,7 +51,7 @@ class Throttle:
         self._full_at: Final[dict[Hashable, float]] = {}  # when each bucket is full again; oldest failure first
 
     def wait_s(self, key: Hashable, now: float, *, known: bool = False) -> int:
-        """Return the whole seconds until the next attempt. A `known` client logged in recently: it gets two bursts."""
+        """Return whole seconds until an attempt is allowed, or 0. A `known` client (recent login) gets two bursts."""
         if not self._burst or key not in self._full_at:
             return 0
         return max(0, math.ceil((1 - self.left(key, now, known=known)) * self._refill_s))
@@ -70,7 +70,7 @@ class Throttle:
             del self._full_at[next(iter(self._full_at))]
 
     def forget(self, now: float) -> None:
-        """Drop refilled buckets, oldest first, up to the first one that is not full."""
+        """Free memory by dropping full buckets, oldest failure first. Stop at the first one that is not full."""
         for key, full_at in list(self._full_at.items()):
             if full_at > now:
                 return

@@ -59,7 +59,7 @@ class Ticket(SourceMethod[TicketHolder]):
     """Admits a client that sends its principal's ticket."""
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
-        """Ask the client for its ticket. Compare it here, unless an authenticator does that."""
+        """Ask the client for its ticket. Compare it with the configured one, or pass it to the authenticator."""
         static = self.source.provider == STATIC
         if static and not request.authid:
             raise authid_missing()

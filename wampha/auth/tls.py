@@ -53,7 +53,7 @@ class Tls:
 
 
 class PresentedCertificate(SourceMethod[Any]):
-    """Admits a client if an authenticator approves its certificate, which it gets in `details.transport`."""
+    """The `tls` method with an authenticator, which decides by the client's certificate in `details.transport`."""
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         """Call the authenticator. The authid is the one it returns, else the common name, else the fingerprint."""

@@ -89,7 +89,7 @@ def _is_malformed(family: Family, parts: Parts, error: Exception) -> bool:
 
 
 def _normalized(family: Family, data: bytes, values: list[Any]) -> Payload:
-    """Return the payload in a form that receivers with the same serializer can decode."""
+    """Build a payload without null args or kwargs, with map keys that clients accept. JSON with NaN becomes CBOR."""
     absent = [validation.is_absent(value) for value in values]
     values = [[] if absent[0] else values[0], *(value for value in values[1:] if not validation.is_absent(value))]
     if family is MSGPACK:  # Python's msgpack accepts only string and binary keys

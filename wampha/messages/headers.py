@@ -24,7 +24,7 @@ _decode_json: Final = json.JSONDecoder().raw_decode
 
 
 class Header(NamedTuple):
-    """The request id, subscription or registration, and URI of an EVENT or INVOCATION, which decide who may get it."""
+    """The ids and URI of an EVENT or INVOCATION: enough to recheck if its receiver may still get it."""
 
     request: int  # the request id of an INVOCATION; 0 for an EVENT
     id: int  # the subscription or registration

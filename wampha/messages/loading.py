@@ -90,7 +90,7 @@ def load_msgpack(data: bytes, extension: Any = msgpack.ExtType) -> Any:
 
 
 def load_cbor(data: bytes, depth_max: int) -> Any:
-    """Decode exactly one CBOR item, converting unusual map keys. Trailing bytes raise ValueError."""
+    """Decode one CBOR item. Map keys other than strings and binary become JSON text. Extra bytes raise ValueError."""
     try:
         return load_item(data, depth_max)
     except cbor2.CBORError as error:
@@ -137,7 +137,7 @@ def reason_of(error: BaseException) -> str:
 
 
 def portable(value: Any) -> Any:
-    """Reduce a value to JSON's types plus binary, which all serializers can write. Raises `Untranscodable`."""
+    """Return the value with only JSON's types and binary, which all serializers can write. Raises `Untranscodable`."""
     if _is_portable(value):  # the common case
         return value
     shared = load(JSON, dump(JSON, value))

@@ -58,7 +58,7 @@ def read(message: list[Any]) -> Any:
 
 
 def is_impersonal(opening: Any) -> bool:
-    """Return True for a HELLO without authid, authextra or resume data, which is safe to cache."""
+    """Return True for a HELLO without authid, authextra or resume data. Clients can share one parsed copy of it."""
     return type(opening) is autobahn_message.Hello and not (
         opening.authid or opening.authextra or opening.resume_token or opening.resume_session
     )

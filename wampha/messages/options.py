@@ -167,7 +167,7 @@ class OptionsReader:
         return options
 
     def checked(self, options: Any) -> Options:
-        """Check the types and depth of decoded options. Cut overlong receiver lists to their limit plus one entry."""
+        """Check types and depth, and return the options without nulls and keys that only a router may set."""
         if not is_map(options):
             raise ValueError("options must be a map with string keys")
         if self._message == "PUBLISH":
@@ -183,7 +183,7 @@ class OptionsReader:
         return kept or NO_OPTIONS
 
     def _truncate_lists(self, options: dict[str, Any]) -> None:
-        """Shorten `exclude` and `eligible` lists that the broker will reject as too long, so checking them is cheap."""
+        """Cut overlong `exclude` and `eligible` lists to the limit plus one: cheap to check, and still rejected."""
         for name in RECEIVER_LISTS.intersection(options):
             entries = options[name]
             if type(entries) is list and len(entries) > self._receivers_max:

@@ -51,7 +51,7 @@ class Payload(msgspec.Struct, frozen=True, gc=False):
         return elements
 
     def readable(self, *, takes_binary: bool) -> Payload:
-        """If a binary value or string replaces args (`enc_algo`), return a payload with it as the only argument.
+        """Wrap a binary value or string that replaces args (`enc_algo`) in a list. Return other payloads as they are.
 
         With `takes_binary`, a binary value stays as it is. A string is always wrapped, because even receivers that
         accept binary would end their session.

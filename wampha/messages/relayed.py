@@ -40,7 +40,7 @@ class Forward(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Invoke(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """A call for a callee whose home is the receiving node."""
+    """A call for a callee whose session is on the receiving node."""
 
     call: int
     realm: str
@@ -69,7 +69,7 @@ PROGRESS: Final = CallEnd.PROGRESS
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """A call's result, error or progressive result, sent to the caller's node."""
+    """A call's result, progressive result, error or failed delivery, sent to the caller's node."""
 
     call: int
     answer: CallEnd
@@ -112,7 +112,7 @@ class QueryReply(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class SessionsReported(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """A marker on the data link: all events from before the sender's session update `number` in the log were sent."""
+    """A marker behind the events published before the sender's session update `number`, whose meta events await it."""
 
     number: int
 

@@ -76,7 +76,7 @@ class Wire:
             raise
 
     def _read_fallback(self, data: bytes, error: Exception) -> Any:
-        """Parse a message that the fast reader rejected, such as HELLO. Cache a HELLO that identifies no client."""
+        """Parse a message that the fast reader rejected, such as HELLO. Cache a short HELLO that names no user."""
         message = self._fallback.read(data, error)
         if len(data) <= _HELLO_BYTES_MAX and is_impersonal(message):
             if len(self._hellos) >= _HELLOS_MAX:

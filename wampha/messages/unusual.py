@@ -54,7 +54,7 @@ class FallbackReader:
         self._opening_bytes_max: Final = opening_bytes_max(limits)
 
     def refuse_elements(self, data: bytes) -> Any:
-        """Reject a message with too many elements. If its payload is the cause, return its header as `Uncarried`."""
+        """Handle a message with too many elements: return `Uncarried` if the payload is the cause, else raise."""
         reason = f"the message has more than {self._elements_max} lists, maps, keys and scalars"
         parts = self._split(data)
         if parts is None or validation.exceeds(self._family, parts.header, self._elements_max):
@@ -91,7 +91,6 @@ class FallbackReader:
             return None
 
     def _header(self, parts: Parts) -> Any:
-        """Parse the header as a message without payload."""
         try:
             return self._fast.read(parts.header)
         except ProtocolViolation:

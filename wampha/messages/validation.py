@@ -113,7 +113,7 @@ SESSION_FORMS: Final[Mapping[int, str]] = {1: "HELLO", 3: "ABORT", 5: "AUTHENTIC
 
 
 def check(message: Any) -> None:
-    """Raise ProtocolViolation unless the decoded message has a type and layout that clients may send."""
+    """Raise ProtocolViolation for a type or layout that clients may not send. Autobahn checks `SESSION_FORMS` later."""
     if type(message) is not list or not message or type(message[0]) is not int:
         raise ProtocolViolation("a WAMP message must be a list that begins with an integer, the message type")
     code = message[0]
@@ -203,7 +203,7 @@ def count_of(byte: bytes, data: bytes) -> int:
 
 
 def json_structure(data: bytes) -> bytes:
-    """Return the JSON text with all strings removed. Most long texts are mainly strings, so little remains."""
+    """Return the JSON text without its strings, to count brackets and commas. Of most long texts, little remains."""
     return data if b'"' not in data else b"".join(_outside_strings(data))
 
 

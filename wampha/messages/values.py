@@ -9,7 +9,7 @@ same format, a payload is unchanged. Otherwise it is converted as follows (see a
 | NaN, infinities                                 | null                   | as it is       | as it is       |
 | integers beyond 64 bits                         | as it is               | text           | as it is       |
 | a string that begins with NUL                   | binary, its UTF-8      | as it is       | as it is       |
-| a lone surrogate                                 | as it is, as an escape | U+FFFD         | U+FFFD         |
+| a lone surrogate                                | as it is, as an escape | U+FFFD         | U+FFFD         |
 | undefined, simple values                        | null                   | nil            | null           |
 | dates, decimals, fractions, UUIDs, IP addresses | text                   | text           | as they are    |
 | sets                                            | list                   | list           | as they are    |
@@ -52,7 +52,7 @@ class Untranscodable(WamphaError):
 
 
 def dump(family: Family, value: Any) -> bytes:
-    """Serialize a value that was decoded from any format in the format `family`. Raises `Untranscodable`."""
+    """Serialize a value in the format `family`, converting types that the format lacks. Raises `Untranscodable`."""
     try:
         if family is Family.JSON:
             return _json_encode(for_json(value))

@@ -179,7 +179,7 @@ class PatternIndex(Generic[T]):
         return matches
 
     def matching(self, uri: str) -> tuple[T, ...]:
-        """Return the values of all patterns that match a rarely used URI, most specific first, without caching."""
+        """Like `match`, but without caching, so that rarely used URIs don't fill the cache."""
         return tuple(self._search(uri))
 
     def first(self, uri: str) -> T | None:

@@ -48,12 +48,12 @@ class UriRules:
         self._known: Final[set[str]] = set()
 
     def adapt(self, *, strict: bool) -> None:
-        """Switch between strict and loose URI rules."""
+        """Use strict URI rules (only a-z, 0-9, _ and dots) or loose ones from now on."""
         self._grammar = _GRAMMARS[strict]
         self._known.clear()
 
     def check(self, uri: str) -> None:
-        """Raise InvalidUri unless this is a valid concrete topic or procedure."""
+        """Raise InvalidUri unless the syntax and length fit a concrete topic or procedure. Reserved URIs pass."""
         if uri in self._known:
             return
         self.check_pattern(EXACT, uri)
@@ -158,5 +158,5 @@ class Ids:
         return self._getrandbits(_BITS) % bound
 
     def secret(self) -> str:
-        """Return a random 64-character secret."""
+        """Return 256 random bits as 64 hexadecimal characters."""
         return f"{self._getrandbits(_SECRET_BITS):064x}"

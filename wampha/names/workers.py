@@ -46,5 +46,5 @@ def has_workers(names: Iterable[str]) -> bool:
 
 
 def nodes_in(names: Iterable[str]) -> list[str]:
-    """Return the names of the nodes that these members belong to, in order and without duplicates."""
+    """Return the names of the nodes that these members belong to, each once, in order of first appearance."""
     return list(dict.fromkeys(map(node_of, names)))

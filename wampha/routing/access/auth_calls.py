@@ -79,7 +79,7 @@ class AuthCall:
 
     @property
     def cause(self) -> str:
-        """The procedure's latest answer to this open call, as text for the log. Empty if the call has ended."""
+        """Text for the log: the error that last queued this call, or that no answer came. Empty once it has ended."""
         return f"{self.ask.procedure} answered {self.error or 'nothing'}" if self.open else ""
 
     def __repr__(self) -> str:
@@ -87,7 +87,7 @@ class AuthCall:
         return f"<AuthCall {self.ask.procedure} {state}>"  # the arguments may contain a ticket
 
     def withdraw(self) -> None:
-        """End the call without a result. Does nothing if the call has ended."""
+        """End the call without running `on_result`. The procedure is not canceled. Does nothing if it has ended."""
         self.open = False
         self._on_result = _ignore  # breaks the reference cycle with the caller
         self.dequeue()
@@ -140,7 +140,7 @@ class AuthCalls:
         self._internal_sessions.ask(call.ask, partial(self._answered, call))
 
     def retry(self, serving: bool = False) -> None:
-        """Retry the queued calls of procedures that have a new callee. Called when `Ledger.safe` advances.
+        """Retry the queued calls of procedures that have a new callee. Called when the log advances.
 
         With `serving`, this node has just resumed serving: retry the calls of all procedures that have any callee.
         """

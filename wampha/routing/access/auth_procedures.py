@@ -32,7 +32,7 @@ Roles = Mapping[str, Permissions | Authorizer]
 
 @dataclass(frozen=True, slots=True)
 class AuthProcedure:
-    """An authenticator or authorizer, as seen from one realm or realm template."""
+    """An authenticator or authorizer, with the roles of one realm or realm template that may register it."""
 
     uri: str
     realm: str | None  # the only realm in which the router calls it; None: every realm with these rules
@@ -135,12 +135,12 @@ class ReservedProcedures:
         self._component_uris: set[str] = set()  # URIs that a component has registered, on any node
 
     def adapt(self, procedures: Iterable[AuthProcedure]) -> None:
-        """Replace the reserved procedures. A reservation lasts while a reload restarts its component."""
+        """Apply a new configuration. A URI stays reserved for components while a reload restarts its component."""
         self.procedures = [each for each in procedures if each.realm in (None, self._realm)]
         self._component_uris &= {each.uri for each in self.procedures if each.has_components and not each.is_named}
 
     def learn(self) -> bool:
-        """Reserve the authenticators and authorizers that components registered. Return True if any is new."""
+        """Reserve for components the authenticators and authorizers that one serves. Return True if any is new."""
         known = len(self._component_uris)
         for each in self.procedures:
             if not each.is_named and each.uri not in self._component_uris and COMPONENT in self._authmethods(each.uri):
@@ -148,7 +148,7 @@ class ReservedProcedures:
         return len(self._component_uris) > known
 
     def displaces(self, session: Any, match: str, uri: str) -> bool:
-        """Return True if a component is registering an authenticator or authorizer that only ordinary clients hold."""
+        """Return True if a component's REGISTER must evict ordinary clients from an authenticator or authorizer."""
         if match != EXACT or session.grant.authmethod != COMPONENT:
             return False
         methods = (

@@ -59,7 +59,7 @@ class Decision:
         self._waiting: list[Callable[[], None]] = []
 
     def then(self, call: Callable[[], None]) -> None:
-        """Run `call` once when the decision is made. Use this only while `made` is False."""
+        """Run `call` once when the authorizer has answered or failed. Use this only while `made` is False."""
         self._waiting.append(call)
 
     def make(self) -> None:
@@ -107,14 +107,14 @@ class Authorization:
         return self._require(_Key(action, EXACT, uri), options)
 
     def may_receive(self, _: str) -> bool:
-        """Return True, because the authorizer has approved the whole subscription."""
+        """Return True without asking the authorizer: it decides once for a whole subscription, not for each topic."""
         return True
 
     def require_pattern(self, action: str, match: str, pattern: str, options: Options = NO_OPTIONS) -> None:
         self._require(_Key(action, match, pattern), options)
 
     def require_explicit(self, action: str, uri: str) -> None:
-        """Like `require`. An authorizer's approval always counts as explicit."""
+        """Like `require`: an authorizer's approval is enough, even for meta procedures that change something."""
         self._require(_Key(action, EXACT, uri))
 
     def purge(self) -> None:

@@ -75,14 +75,14 @@ class KnownCookies:
         return len({each.authenticators[method] for each in self._listener_auths if method in each.authenticators}) <= 1
 
     def is_logged_in(self, cookie: str) -> bool:
-        """Return True if a user has logged in with this cookie and not logged out.
+        """Return True if a user has logged in with this cookie, and it is neither expired nor logged out.
 
         Paths that allow cookie logins replace every other cookie with a new one, which prevents session fixation.
         """
         return self._ledger.tables.cookies.identity(digest_of(cookie)) is not None
 
     def on_login(self, session: Session, request: LoginRequest, grant: Grant, listener_auth: ListenerAuth) -> None:
-        """Link a new session to its cookie, and remember the cookie if the user gave credentials."""
+        """Link a new session to its cookie, and store a new cookie in the cluster. Invalidate another user's cookie."""
         assert request.cookie is not None, "the client has a cookie"
         if is_cookie_login(grant):
             assert request.identity is not None, "a cookie login has an identity"
@@ -154,7 +154,7 @@ class KnownCookies:
             self._link(session, _CookieLogin(digest, Identity(session.realm, session.authid, "", b""), 2))
 
     def on_resume(self, session: Session, cookie: BrowserCookie | None) -> None:
-        """Link a resumed session that has no cookie yet to the cookie of its new connection."""
+        """Link a resumed session without a cookie to its new connection's cookie, if that has its realm or its user."""
         if cookie is None or session.id in self._by_session:
             return
         identity, proved = self._ledger.tables.cookies.identity(digest_of(cookie.value)), session.grant.proved
@@ -176,14 +176,14 @@ class KnownCookies:
             del self._sessions[login.digest]
 
     def log_out(self, session: Session) -> None:
-        """Invalidate the cookie of a session that is about to end."""
+        """Invalidate, in the whole cluster, the cookie of a session that is about to end. Do nothing if it has none."""
         login = self._by_session.get(session.id)
         if login is not None:
             self._audit.record("logged_out", audit_fields(session))
             self._forget(login)
 
     def log_out_users(self, realm: str, users: Collection[tuple[str, str]]) -> None:
-        """Forget the cookies of these users, given as (authmethod, name), except cookies bound to another realm."""
+        """Invalidate the cookies of these users, given as (authmethod, name), except cookies bound to another realm."""
         cookies = self._ledger.tables.cookies
         for cookie in list(cookies):
             identity = cookie.identity
@@ -226,7 +226,7 @@ class KnownCookies:
     # ---- time
 
     def on_tick(self) -> None:
-        """Propose unconfirmed logouts again. On the leader, also end the period: cookie lifetimes count in periods."""
+        """Propose unconfirmed logouts again. As the leader, advance the cookies' expiry clock every `PERIOD_S`."""
         ledger = self._ledger
         if not ledger.serving():
             return

@@ -28,7 +28,7 @@ class AdoptableKey(Protocol):
 
 
 class DecoyExchange:
-    """Offers this node's decoy key to the other nodes, and adopts an older key from them."""
+    """Exchanges decoy keys with the other nodes, so that all give an unknown name the same challenge."""
 
     def __init__(
         self, dated: bytes, key: AdoptableKey, *, ledger: Ledger, queries: ClusterQueries, clock: Clock

@@ -26,7 +26,7 @@ _GRANT: Final = Grant(ROUTER_AUTHID, "trusted", "internal", "internal")  # Cross
 
 
 class InternalSession(Unconnected):
-    """The router's session in one realm. It calls procedures on any node, and acts as its own `Client`."""
+    """The router's session in one realm. It calls authenticators and authorizers, and is its own `Client`."""
 
     def __init__(self, realm: Realm, session_id: int) -> None:
         """Callees see `session_id` as the caller."""
@@ -40,7 +40,7 @@ class InternalSession(Unconnected):
     def call(
         self, procedure: str, args: Sequence[Any], timeout_s: float, on_result: Callable[[ProcedureResult], None]
     ) -> None:
-        """Call a procedure, and pass its first result or its error to `on_result`.
+        """Call a procedure, and pass its first return value or its error to `on_result`.
 
         `on_result` runs exactly once: possibly at once, and within `timeout_s` even if the callee or its node dies.
         """

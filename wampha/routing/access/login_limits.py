@@ -72,12 +72,12 @@ class LoginLimits:
     # ---- attempts
 
     def check(self, identity: bytes | None, address: str) -> None:
-        """Raise SessionUnavailable if too many logins have failed."""
+        """Raise SessionUnavailable if too many recent logins have failed for this account or from this address."""
         if wait_s := self._wait_s(identity, address):
             raise self._rejection(wait_s)
 
     def admit(self, attempt: Attempt, wake: _Wake) -> None:
-        """Reserve a slot in each of the attempt's buckets, or queue it: `wake` later gets None or the rejection."""
+        """Reserve a slot in each bucket, or queue the attempt. Only if queued, `wake` later gets None or an error."""
         queue = attempt.address, attempt.authenticator
         if attempt.identity in self._waiting.get(queue, ()) or self._take(attempt) is not None:
             attempt.wake = wake
@@ -139,7 +139,7 @@ class LoginLimits:
         return SessionUnavailable(Unavailable.uri, f"Too many attempts have failed; try again in {wait_s} s.")
 
     def _take(self, attempt: Attempt) -> Throttle | None:
-        """Take a slot in each of the attempt's buckets and return None. If one is full, take none and return it."""
+        """Take a slot in each bucket and return None. If one has no free slot, take none and return its throttle."""
         identity, address, now = attempt.identity, attempt.address, self._clock.now()
         pair, at = (address, identity), b"%b %b" % (attempt.authenticator, address.encode())
         known = pair in self._known

@@ -3,7 +3,7 @@
 Everything is denied unless a permission allows it. The narrowest matching permission decides: `com.shop.admin` before
 `com.*.admin` before `com.*` before `*`. If neither of two covers the other, like `com.*.read` and `com.secret.*`, both
 must allow the action and the disclosure, and the lower trustlevel applies. A role may subscribe to or register a
-pattern if it may do so for every URI that the pattern matches.
+pattern if it may do so for every URI that the pattern matches; `filtered` relaxes this for subscriptions.
 """
 
 from __future__ import annotations
@@ -67,13 +67,13 @@ class Rights(Protocol):
         """Raise NotAuthorized unless the session may perform `action`, one of `ACTIONS`, on this exact URI."""
 
     def require_pattern(self, action: str, match: str, pattern: str, options: Options = NO_OPTIONS) -> None:
-        """Raise NotAuthorized unless the session may perform `action` on every URI that the pattern matches."""
+        """Raise NotAuthorized unless the session may subscribe to or register (`action`) this pattern."""
 
     def require_explicit(self, action: str, uri: str) -> None:
-        """Raise NotAuthorized unless a permission that starts with `wamp.` or `wampha.` allows `action`."""
+        """Raise NotAuthorized unless an authorizer, or a permission for a `wamp.` or `wampha.` URI, allows `action`."""
 
     def may_receive(self, topic: str) -> bool:
-        """Return True if the session may receive events on this exact topic."""
+        """Return True if a subscriber may get events on this exact topic. Never calls an authorizer."""
 
 
 class Permissions:
@@ -160,7 +160,7 @@ class Permissions:
         return True, deciding
 
     def require_explicit(self, action: str, uri: str) -> None:
-        """Raise NotAuthorized unless a permission that starts with `wamp.` or `wampha.` allows `action`.
+        """Raise NotAuthorized unless a permission whose URI starts with `wamp.` or `wampha.` allows `action`.
 
         A general permission is not enough: a role that may call everything may still not kill other sessions.
         """

@@ -72,7 +72,7 @@ class PolicyReload:
         self._start()
 
     def arrive(self, realm: Realm, session: Session, resume: Callable[[], None]) -> None:
-        """Apply this node's configuration to a migrated session. `resume` sends WELCOME and its queued messages."""
+        """Recheck a migrated session and its queue, then call `resume`. End the session if it is no longer allowed."""
         end = self._update_permissions(realm, session) or self._check_principal(session)
         recall(session, realm.dealer.callees, unregistered=False)
         resume()

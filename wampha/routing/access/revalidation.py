@@ -44,12 +44,12 @@ class Revalidation:
 
     @staticmethod
     def is_valid(session: Session) -> bool:
-        """Return True if the role, realm and credentials of the session's principal are unchanged since the login."""
+        """Return False if the configuration no longer accepts the session's login. Never calls an authenticator."""
         return session.listener_auth is None or is_grant_valid(session.grant, session.realm, session.listener_auth)
 
 
 def check_resume(session: Session, listener_auth: ListenerAuth) -> None:
-    """Raise SessionRefused unless a session of this node may be resumed at this listener or path."""
+    """Raise SessionRefused if the client resumes a local session at a listener or path that would reject its login."""
     proved = session.grant.proved
     if proved is None or session.listener_auth in (None, listener_auth):
         return
@@ -61,7 +61,7 @@ def check_resume(session: Session, listener_auth: ListenerAuth) -> None:
 def readmit(
     grant: Grant, realm: str, token: str, sent: Evidence | None, listener_auth: ListenerAuth
 ) -> tuple[Grant, ListenerAuth | None]:
-    """Return the grant of a session from another node, and the listener that revalidates it. Raises SessionRefused.
+    """Recheck the login of a session from another node. Return its grant and listener, or raise SessionRefused.
 
     `sent` ties the resume token to the original login. An older node sends none; then nothing is checked.
     """
@@ -82,12 +82,12 @@ def authenticator_digest(session: Session) -> bytes:
 
 
 def is_grant_valid(grant: Grant, realm: str, listener_auth: ListenerAuth) -> bool:
-    """Return True if the login behind this grant would still succeed at this listener."""
+    """Return True if this listener has the grant's method, and the same principal or an authenticator (not called)."""
     proved = grant.proved
     return proved is None or listener_auth.matching_digest(proved, realm, matches_digest(proved.standing)) is not None
 
 
 def evidence_of(grant: Grant, token: str) -> Evidence | None:
-    """Return the login's method, name and an HMAC that ties them to the token. None if it is never revalidated."""
+    """Return what another node needs to recheck the login: method, name and an HMAC. None if it is never rechecked."""
     proved = grant.proved
     return None if proved is None else Evidence(proved.method, proved.name, evidence(token, proved.standing))

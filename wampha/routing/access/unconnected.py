@@ -11,7 +11,7 @@ from wampha.routing.ports import Client
 
 
 class Unconnected(Client):
-    """The connection methods of `routing.ports.Client`, as no-ops. Subclasses implement `send`."""
+    """A `routing.ports.Client` without a connection: never slow, and always alive. Subclasses implement `send`."""
 
     @property
     def slow(self) -> bool:

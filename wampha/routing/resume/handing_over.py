@@ -57,7 +57,7 @@ class FlushBarrier:
         cluster_queries.answer(Passed, lambda _: True, answers=bool)
 
     def wait(self, wanted: Callable[[], bool], done: Callable[[], None]) -> None:
-        """Call `done` later, once all earlier messages have arrived. Give up as soon as `wanted()` is False."""
+        """Call `done` once all that other nodes sent so far has arrived. Never call it if `wanted()` becomes False."""
         self._ask(tuple(self._ledger.tables.up), wanted, done)
 
     def _ask(self, nodes: tuple[Owner, ...], wanted: Callable[[], bool], done: Callable[[], None]) -> None:
@@ -152,7 +152,7 @@ class HandOffs:
         return len(self._hand_offs)
 
     def moved_to(self, session: int) -> Owner | None:
-        """Return the node that a session migrated to from here, or None if it is unknown or dead."""
+        """Return the node that a session migrated to from here. None if none is recorded or that node is dead."""
         owner = self._moved.get(session)
         return owner if owner in self._ledger.tables.up else None
 
@@ -276,7 +276,7 @@ class HandOffs:
         hand_off.timer = StallTolerantTimer(self._clock, _SILENCE_S, self._give_up, hand_off)
 
     def _give_up(self, hand_off: _HandOff) -> None:
-        """End a migration whose new node is done or silent. If the session has not left yet, try to keep it here."""
+        """End a migration. A session that is still here stays detached, or ends if it has lost a registration."""
         stage, resumption = hand_off.stage, hand_off.resumption
         self._forget(hand_off)
         session = resumption.session
@@ -291,7 +291,7 @@ class HandOffs:
             self._coordinator.end(session, LOST_IN_MIGRATION)
 
     def _end_if_lost(self, session: int, home: Owner) -> None:
-        """Report the session's end if the table still places it here: it was lost while migrating."""
+        """Report the session's end if the replicated table still places it here, so the new node never took it over."""
         table = self._ledger.tables.session_table
         listed = session in table.owned(home) or session in table.killed(home)
         if listed and home == self._ledger.owner and session not in self._sessions:

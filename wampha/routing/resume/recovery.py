@@ -84,7 +84,7 @@ class Recoveries:
         self._deaths.setdefault(owner, self._clock.now())
 
     def can_recover(self, hello: Any, rules: ResumptionRules) -> bool:
-        """Return True if HELLO's token belongs to a dead node's session that can still be recovered."""
+        """Return True if HELLO's token fits a dead node's session, within the grace period and without a logout."""
         lost = self._ledger.tables.session_table.locks.lost(hello.realm, hello.resume_session)
         if lost is None or not hmac.compare_digest(lost.digest, digest_of(hello.resume_token)):
             return False
@@ -130,7 +130,7 @@ class Recoveries:
         self._session_updates.report_now(last, lambda met: callback(None if met is None else ended))
 
     def _decline(self, lost: LostSession) -> None:
-        """End a session that the cluster may have assigned to this node although its recovery failed."""
+        """Report the session's end to the cluster, which may have assigned it here before the recovery failed."""
         self._session_updates.report(End(lost.id))
 
     def _decided(self, recovery: Recovery, met: tuple[int, ...] | None) -> None:

@@ -112,7 +112,7 @@ class ResumeCoordinator:
         return self._resumptions.status()
 
     def open(self, connection: Connection, realm: Realm) -> Resumption:
-        """Create the state for a new resumable session. Pass it to `opened` once the session exists."""
+        """Create the state for a new resumable session. Pass it to `opened` once the `Session` exists."""
         assert realm.resumption is not None, "the realm allows resumable sessions"
         return self._resumptions.open(connection, realm.resumption, realm.slow_clients)
 
@@ -158,7 +158,7 @@ class ResumeCoordinator:
         self._resumptions.by_session[session].proved()
 
     def lost(self, connection: Connection, session: Session, proved: bool, ending: Ending = LOST) -> None:
-        """Detach a disconnected session, or end it if too many are detached. `proved`: its client got WELCOME."""
+        """Keep a disconnected session for resuming, or end it if too many wait. `proved`: its client got WELCOME."""
         resumption = self._resumptions.by_session[session]
         self._connections.pop(connection, None)
         if proved:
@@ -176,7 +176,7 @@ class ResumeCoordinator:
         return session is not None and session.resumable and len(self._ledger.tables.up) > 1
 
     def awaits_migrations(self) -> bool:
-        """Return True if a drain should wait, because other nodes may still fetch sessions from this one."""
+        """Return True if a drain should wait: sessions are detached or migrating, and another node could take them."""
         return len(self._ledger.tables.up) > 1 and bool(self._resumptions.detached() or self._hand_offs.under_way)
 
     def end(self, session: Session, ending: Ending) -> None:
@@ -207,7 +207,7 @@ class ResumeCoordinator:
         return session in self._takeovers
 
     def _ending(self, hello: Any) -> Ending | None:
-        """Return why the session of another node must not continue here: it was killed, or its user logged out."""
+        """Return why a session from another node must not be resumed (a kill or a logout), or None."""
         logged_out = self._cookies.is_logged_out(cookie_of(hello.resume_token))
         return self._session_registry.killed(hello.resume_session) or (LOGGED_OUT if logged_out else None)
 
@@ -222,7 +222,7 @@ class ResumeCoordinator:
         return ending is None
 
     def supersede(self, resumption: Resumption) -> None:
-        """Close the session's old connection, if any. The client has reconnected, so that one is dead."""
+        """Close the session's old connection, if any, because its client resumes on a new one. The session stays."""
         previous = resumption.session.connection
         if previous is not None:
             self._connections.pop(previous, None)
@@ -259,7 +259,7 @@ class ResumeCoordinator:
             self.lost(connection, session, proved=False)
 
     def on_migrated(self, takeover: Takeover, used: Key) -> None:
-        """Make a migrated session a local one, and resume it unless it was expelled meanwhile."""
+        """Make a migrated session a local one and resume it. If it was killed or logged out meanwhile, end it."""
         session, connection = takeover.resumption.session, takeover.connection
         self._resumptions.begin(takeover.resumption, session)
         self._sessions[session.id] = session
@@ -281,7 +281,7 @@ class ResumeCoordinator:
             self._resume(session, resumption, used, recovery.connection, node_lost=True)
 
     def migrate_out(self, session: Session) -> None:
-        """Remove a session that migrates to another node. End its calls, and reroute its unsent invocations."""
+        """Remove a session that moves to another node. Fail the calls it made, and reroute its unsent invocations."""
         session.open = False
         del self._sessions[session.id]
         self._session_registry.migrated_out(session)

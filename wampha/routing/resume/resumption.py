@@ -4,7 +4,7 @@ A resumable session becomes *detached* when its connection ends without GOODBYE 
 registrations and calls, and its messages are queued (`session_outbox.py`). A client resumes it with its id and token
 within the grace period. This is not part of the specification; see docs/guide/resumable-sessions.md.
 
-Each WELCOME has a new token that works once. The router keeps only the token's hash.
+Each WELCOME has a new token, and the client's next message invalidates the old one. The router keeps only their hashes.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ _NO_KEY: Final = Key(b"", 0, 0)
 
 @attrs.define(eq=False, repr=False)
 class Resumption:
-    """The additional state of a resumable session. Set `session_outbox` and `session` before using it."""
+    """A resumable session's tokens, queue and grace timer. Set `session_outbox` and `session` before using it."""
 
     _resumptions: Resumptions
     rules: ResumptionRules
@@ -64,7 +64,7 @@ class Resumption:
     dropped: int = 0  # dropped events that the node's counter already includes
 
     def opened_by(self, digest: bytes) -> Key | None:
-        """Return the record of the valid token with this hash, or None. The caller must check for a migration."""
+        """Return the record of the valid token with this hash, or None. The caller must check `session.moving`."""
         if self.session_outbox.ended:
             return None
         keys = [self.key] if self.session.connection or self.former is None else [self.key, self.former]
@@ -150,7 +150,7 @@ class Resumptions:
         return resumption, key
 
     def detach(self, resumption: Resumption) -> bool:
-        """Start the grace period of a disconnected session. Return False if too many are detached: then end it."""
+        """Start a session's grace period. Return False if too many sessions are detached; the caller must end it."""
         realm = resumption.session.realm
         others = self._of_realm.get(realm, 0)
         if others >= resumption.rules.sessions_max or len(self._detached) >= self._limits.detached_sessions_max:
@@ -178,7 +178,7 @@ class Resumptions:
     # ---- migrating
 
     def freeze(self, resumption: Resumption) -> None:
-        """Freeze the session for a migration: refuse to resume it here, and stop its grace period."""
+        """Detach a session that migrates away, stop its grace period, and refuse to resume it on this node."""
         if resumption not in self._detached:
             self._mark_detached(resumption)
         self._stop_grace(resumption)
@@ -196,7 +196,7 @@ class Resumptions:
         resumption.session_outbox.discard_invocations()
 
     def arrive(self, rules: ResumptionRules, policy: SlowPolicy, digest: bytes, sent: int) -> Resumption:
-        """Create a migrating session's state. `digest` is its token's hash; `sent` counts messages since that token."""
+        """Create the state of a session from another node. `sent` counts messages since its token (`digest`)."""
         resumption = Resumption(self, rules)
         resumption.session_outbox = SessionOutbox(client=None, policy=policy, owner=resumption, clock=self._clock)
         resumption.former = Key(digest, -sent, 0)
@@ -240,7 +240,7 @@ class Resumptions:
     # ---- memory
 
     def held(self, resumption: Resumption) -> None:
-        """Update the totals after a session's queue has changed. Shrink the largest queues above the node's limit."""
+        """Update the totals after a queue has changed. If they exceed the node's limit, halve the largest queues."""
         session_outbox = resumption.session_outbox
         self._counters.add("resumable_events_dropped", session_outbox.dropped - resumption.dropped)
         resumption.dropped = session_outbox.dropped
@@ -269,7 +269,7 @@ class Resumptions:
 
 
 def _gap(resumption: Resumption, used: Key, lost: Sequence[int]) -> Options:
-    """Build `x_gap`, which describes the messages that the client may have missed and its calls that are still open."""
+    """Build `x_gap`: counts of sent, dropped and queued messages; open calls and invocations; lost registrations."""
     session, session_outbox = resumption.session, resumption.session_outbox
     waiting = session_outbox.unsent_invocations()
     return {

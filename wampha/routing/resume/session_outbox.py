@@ -49,7 +49,7 @@ class WaitingMessages:
         return (message for _, message, _ in self._others)
 
     def add(self, message: Any, room_bytes: int) -> bool:
-        """Queue a message. Drop events by the slow-client policy to fit `room_bytes`; return False if that fails."""
+        """Queue a message, dropping events by the slow-client policy. Return False if it still exceeds `room_bytes`."""
         size = _size(message)
         is_event = type(message) is Event
         if self._policy is SlowPolicy.DROP_NEWEST and is_event and self.held_bytes + size > room_bytes:
@@ -198,7 +198,7 @@ class SessionOutbox:
         raise AssertionError("a session outbox gets frames only through `queue`")
 
     def flush(self) -> None:
-        """Send or queue the events that were delivered in this event-loop iteration."""
+        """Send the events batched in this event-loop iteration, or queue them if detached or replaying."""
         if not self.queue:
             return
         frames = [item for item in self.queue if type(item) is bytes]
@@ -211,10 +211,10 @@ class SessionOutbox:
             self._put(message)
 
     def recall(self, unwanted: Unwanted) -> int:
-        """Remove unwanted messages here and from the connection's queues. They no longer count as sent."""
+        """Remove unwanted EVENTs and INVOCATIONs from this queue and the connection's. Return their number."""
         self.flush()
         unsent = 0 if self._client is None else self._client.recall(unwanted)
-        self.sent -= unsent
+        self.sent -= unsent  # recalled messages no longer count as sent
         held = self.held
         if held:
             self._waiting_messages.remove(lambda each: (header := header_of(each)) is not None and unwanted(header))
@@ -295,7 +295,7 @@ class SessionOutbox:
         self._owner.held()
 
     def prepend(self, messages: Iterable[Any]) -> None:
-        """Put the messages from the session's old node before the queued ones, and remove duplicate events."""
+        """Put the old node's messages before the queued ones. Keep only the first copy of an event that both have."""
         self.flush()
         own = [self._waiting_messages.take() for _ in range(len(self._waiting_messages))]
         before = set()

@@ -97,7 +97,7 @@ class Takeovers:
         return session in self._takeovers
 
     def begin(self, connection: Connection, hello: Any, realm: Realm, moved_to: Owner | None) -> None:
-        """Start to fetch the session from its node. Raises SessionRefused, or resumes or refuses it later."""
+        """Start to fetch the session from its node. Raise SessionRefused now, or resume or refuse the client later."""
         owner = moved_to or self._find_node(home_of(hello.resume_token))
         if owner is None or owner == self._ledger.owner:
             self._counters.add("resumptions_refused")

@@ -48,7 +48,7 @@ def hidden_variables(inherited: Collection[str] | None) -> Variables:
 
 
 def python_command(module: str) -> tuple[str, ...]:
-    """Return the command that runs a wampha module.
+    """Return the command line that runs `module` with this Python interpreter.
 
     It keeps the current directory off `sys.path`, where its files could shadow standard modules. The exception is a
     source checkout, since wampha may be importable only from there.
@@ -110,7 +110,7 @@ class ProcessRun(ProcessProtocol):
     def begin(self, stdin: str, output: Output, on_exit: Callable[[str], None], *, exclusive: bool) -> None:
         """Write `stdin` to the process and close its input. On exit, call `on_exit` with a description of the exit.
 
-        An `exclusive` process is killed soon after this node stops serving, before another node starts its own.
+        The guard kills an `exclusive` process if this node does not serve for 2.5 s, before another node starts one.
         """
         if exclusive:
             self._guard.mark_exclusive(self.pid)
@@ -140,7 +140,7 @@ class ProcessRun(ProcessProtocol):
             os.kill(self.pid, number)
 
     def processExited(self, reason: Failure) -> None:  # noqa: N802 - Twisted's name
-        """Kill the rest of the process group, which could interfere with the next run."""
+        """Kill the exited process's remaining descendants (its group), which could interfere with the next run."""
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.pid, signal.SIGKILL)
         self._close_timer = self._clock.call_later(_PIPES_TIMEOUT_S, self.transport.loseConnection)
@@ -208,7 +208,7 @@ class Guard(ProcessProtocol):
             self._spawn()
 
     def mark_exclusive(self, group: int) -> None:
-        """Have the guard also kill a process group soon after this node stops serving, before another node runs it."""
+        """Have the guard also kill a process group if this node does not serve for 2.5 s, before another takes over."""
         self._exclusive.add(group)
         if self._running:
             self._send(f"!{group}")
@@ -230,7 +230,7 @@ class Guard(ProcessProtocol):
             self._send(f"-{group}")
 
     def stop(self) -> defer.Deferred[None]:
-        """Stop the guard. The Deferred fires when it has exited."""
+        """Stop the guard, which first kills the remaining groups and deletes the directories. Fires on its exit."""
         gone: defer.Deferred[None] = defer.Deferred()
         if self._running:
             self._ended = gone

@@ -48,8 +48,8 @@ class Component(ChildOwner):
         self._singletons: Final = group.singletons
         self._child = self._make_child()
         self._may_run = False  # it may run on this node
-        self._wants_name = False  # this node has asked for the component's name
-        self._retry_timer: Cancellable | None = None  # asks for the name again after this node gave it up
+        self._wants_name = False  # this node has requested, or holds, the component's cluster-wide lock
+        self._retry_timer: Cancellable | None = None  # requests the lock again after this node gave it up
         self._old_processes = 0  # processes with earlier settings that have not exited yet
         self._socket: ComponentSocket | None = None
         self._watch: FileWatch | None = None
@@ -92,7 +92,7 @@ class Component(ChildOwner):
 
     @property
     def on_standby(self) -> bool:
-        """Return True if this is a class or function component that may fail over to this node at any time."""
+        """Return True for a `run: one` class or function component that waits to take over from another node."""
         return self._wants_name and not self._may_run and self.settings.command is None
 
     def status(self) -> dict[str, Any]:
@@ -191,7 +191,10 @@ class Component(ChildOwner):
         )
 
     def environment(self) -> Variables:
-        """Open a new socket for the next run if the component has a role, and return the run's environment."""
+        """Return the next run's environment changes, and open its socket if the component has a role.
+
+        Raises StartError for a `run: one` component while this node does not serve.
+        """
         settings = self.settings
         if settings.run == ONE and not self._singletons.serving:
             raise StartError("this node serves no clients now, so another node may run the component")

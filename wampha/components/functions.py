@@ -18,7 +18,7 @@ _INVOCATION_POLICY: Final = "roundrobin"  # every node may run this component, a
 
 
 def callback_session(config: ComponentConfig, callbacks: Mapping[str, Function]) -> Any:
-    """Return a session that passes its events to `callbacks`. An error in a callback is logged and ignored."""
+    """Return a session that calls `callbacks` on session events, such as `join`. Their errors are only logged."""
     session: Any = cast(Any, ApplicationSession)(config)
     for event, function in callbacks.items():
         session.on(event, function)
@@ -62,7 +62,10 @@ def _call(function: Function, *args: Any) -> Any:
 
 
 def _serializable(answer: Any) -> Any:
-    """Make a function's result serializable. Unknown types become strings, so that it can return a database row."""
+    """Make a dict's values serializable: unknown types, as from a database, become strings.
+
+    Return a str, bool or None unchanged. Raises TypeError for any other result.
+    """
     if not isinstance(answer, str | bool | dict | None):  # None denies the request
         raise TypeError(f"the function must return a str, bool, dict or None, not {type(answer).__name__}")
     return msgspec.to_builtins(answer, enc_hook=str)

@@ -27,7 +27,7 @@ class Output(Protocol):
         """Return the last non-empty lines."""
 
     def add(self, descriptor: int, data: bytes, pause: Callable[[float], None]) -> None:
-        """Handle output from a descriptor of the child. `pause(seconds)` suspends reading."""
+        """Handle data from the child's stdout (1) or stderr (2). Call `pause(seconds)` to stop reading for a while."""
 
     def end(self) -> None:
         """Flush incomplete lines after the process has exited."""
@@ -48,7 +48,7 @@ class OutputLog:
         self.last: Final[deque[str]] = deque(maxlen=LAST_LINES)
 
     def add(self, descriptor: int, data: bytes, pause: Callable[[float], None]) -> None:
-        """Log the complete lines. Above the byte limit, pause reading for the rest of the period."""
+        """Log complete lines, up to a limit per period. Above the byte limit, pause reading until the period ends."""
         self._roll_period()
         self._bytes += len(data)
         *lines, rest = (self._unfinished.pop(descriptor, b"") + data).split(b"\n")

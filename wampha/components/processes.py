@@ -68,7 +68,7 @@ class ChildProcesses:
     def __init__(self, reactor: Any, lease: Lease | None = None, files: Sequence[int] = ()) -> None:
         """`reactor` provides IReactorProcess and IReactorTime. Call all methods in its thread.
 
-        Children that may run on only one node die soon after `lease` is lost. All inherit the descriptors in `files`.
+        `exclusive` children are killed if `lease` stays lost for 2.5 s. All children inherit the `files` descriptors.
         """
         self.clock: Final = ReactorClock(reactor)
         self._launcher: Final = Launcher(reactor, self.clock, lease, files)
@@ -82,7 +82,7 @@ class ChildProcesses:
         self._children.append(child)
 
     def keep_spare(self, command: Sequence[str]) -> None:
-        """Keep one process of `command` started and waiting for its input. An empty command kills the spare."""
+        """Start a spare process of `command` after `SPARE_S`, for `launch` to use. An empty command kills the spare."""
         self._spare_command = tuple(command)
         if not command and self._spare is not None:
             self._spare.signal(signal.SIGKILL)
@@ -124,7 +124,7 @@ class ChildProcesses:
         return child.stop()
 
     def stop(self) -> defer.Deferred[None]:
-        """Stop all children. The Deferred fires when they have exited, shortly after the longest `stop_s` at most."""
+        """Stop all children, the spare and the guard. The Deferred fires on exit, within about the longest `stop_s`."""
         self.keep_spare(())
         ends = [child.stop() for child in self._children]
         if self._spare is not None:  # Twisted logs an error if the reactor stops before it has seen the exit
@@ -182,7 +182,7 @@ class ChildProcess:
         return self._run.pid if self._run else None
 
     def start(self) -> None:
-        """Start the child and keep it running. If it is still stopping, restart it once it has exited."""
+        """Start the child and restart it as needed. Do nothing if started; if stopping, start after it has exited."""
         if self._wanted:
             return
         self._wanted = True
@@ -193,7 +193,7 @@ class ChildProcess:
             self._start_run()
 
     def stop(self, within_s: float | None = None) -> defer.Deferred[None]:
-        """Send SIGTERM, and SIGKILL after `within_s` (default: `stop_s`). The Deferred fires on exit."""
+        """Send SIGTERM, and SIGKILL after `within_s` (default: `stop_s`); don't restart. The Deferred fires on exit."""
         gone: defer.Deferred[None] = defer.Deferred()
         was_wanted, self._wanted = self._wanted, False
         self._finished = False
@@ -270,7 +270,6 @@ class ChildProcess:
             gone.callback(None)
 
     def _schedule_restart(self, how: str) -> None:
-        """Log how the run ended, and schedule a restart with backoff."""
         ran_s = self._clock.now() - self._started_at
         self.quick_exits += 1
         if ran_s >= STABLE_S:

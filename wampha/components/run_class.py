@@ -72,8 +72,8 @@ class LaunchConfig(TypedDict):
 class Protocol(WampRawSocketClientProtocol):
     """A RawSocket client that uses TCP keepalive, since it sends no pings to detect a dead router.
 
-    It also raises SerializationError for a value that it cannot send. The session then returns an error to the caller,
-    which would otherwise wait for ever.
+    It also raises SerializationError for a value that it cannot serialize. If that is a procedure's result, the caller
+    then gets an error instead of waiting for ever.
     """
 
     transport: Any
@@ -129,7 +129,7 @@ class Runner:
         connected.addCallbacks(self._connected, self._connect_failed, callbackArgs=(name,), errbackArgs=(name,))
 
     def _connected(self, protocol: Any, name: str) -> None:
-        """Exit if the connection closes before a session exists, for example in the TLS or WebSocket handshake."""
+        """Arrange to exit if the connection closes before a session exists, as in the TLS or WebSocket handshake."""
 
         def closed(_: Any) -> None:
             if self._session is None:

@@ -27,7 +27,7 @@ _PATH_BYTES: Final = 90  # for the directory; systems allow 104 to 108 bytes, in
 
 
 class Identity(ListenerAuth):
-    """Logs in every client with one fixed identity, whichever authentication methods it offers."""
+    """Logs in any client that asks for `realm` with one fixed identity, whichever authentication methods it offers."""
 
     resumes = False  # a detached session would hold registrations that the component's next run needs
 
@@ -45,7 +45,7 @@ class _FixedLogin:
         self._grant: Final = grant
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
-        """Admit the client at once. Refuse it if it asks for another realm than the component's."""
+        """Admit the client without credentials if it asks for the component's realm. Otherwise raise SessionRefused."""
         if request.realm != self._realm:
             raise SessionRefused(
                 "wamp.error.no_such_realm", f"This component may join {self._realm!r}, not {request.realm!r}."
@@ -116,7 +116,7 @@ class ComponentSocket:
 def private_directory(parent: str | None = None) -> str:
     """Create a directory that only this user can enter, and return its path. Raises OSError.
 
-    Create it in `parent`, or in the temporary directory if `parent` is None or too long for socket paths.
+    Create it in `parent`, else the temporary directory, else /tmp: the first that is short enough for socket paths.
     """
     if parent is None or not _fits(parent):
         parent = tempfile.gettempdir()

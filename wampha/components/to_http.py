@@ -100,7 +100,7 @@ def _text(body: bytes, headers: Headers) -> str:
 
 
 class Forwarder(ApplicationSession):
-    """Sends each event of the configured topics to a URL, as JSON: `{"args": [...], "kwargs": {...}}`.
+    """Sends each event of the configured topics to a URL, without retries, as JSON: `{"args": [], "kwargs": {}}`.
 
     `extra.subscriptions` is a list of objects with `topic`, `url` and optionally `match`. `extra.method` defaults to
     POST. If `extra.expectedcode` is set, a response with another status is logged as an error.
@@ -148,7 +148,7 @@ class Forwarder(ApplicationSession):
 
 
 class Callee(ApplicationSession):
-    """Turns each call into an HTTP request, and returns `{"code": 200, "content": "...", "headers": {...}}`.
+    """Turns each call into an HTTP request, and returns `{"code": ..., "content": ..., "headers": ...}` for any status.
 
     `extra` needs `procedure` and `baseurl`. A call takes the keyword arguments `method`, `url`, `body`, `headers` and
     `params`. `url` is relative to `baseurl` and must stay on the same server.

@@ -35,7 +35,7 @@ def _fingerprint(directory: Path) -> tuple[int, int, int]:
 
 
 def _files(directory: str) -> Iterator[tuple[str, int, int]]:
-    """Yield the path, size and modification time of each file in a tree. Skip hidden and inaccessible files."""
+    """Yield each file's path, size and modification time. Skip hidden and inaccessible ones, and `_IGNORED`."""
     for parent, directories, names in os.walk(directory):
         directories[:] = [name for name in directories if not name.startswith(".") and name not in _IGNORED]
         for name in names:

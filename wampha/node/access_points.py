@@ -54,7 +54,7 @@ def _path_settings(own: AccessSettings, section: WebSocketPath | LongPollPath) -
 
 
 class AccessPoint:
-    """An access point's current settings. A reload updates these objects in place, so others can keep references."""
+    """The settings of a listener or WAMP path. A reload updates them in place, so others can keep references."""
 
     def __init__(self, access: AccessSettings, limits: Limits, key: bytes) -> None:
         self.auth = access.auth
@@ -67,7 +67,7 @@ class AccessPoint:
         self._key: Final = key
 
     def prepare(self, access: AccessSettings, limits: Limits) -> Callable[[], None]:
-        """Prepare new settings, and return a function that applies them. `access` may override the node's `limits`."""
+        """Return a function that applies new authentication, origins and limits. `access` may override `limits`."""
         # Keep unchanged authentication as it is, so that its sessions need no recheck.
         other = listener_auth(access.auth, self._key) if access.auth != self.auth else None
 

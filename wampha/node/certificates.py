@@ -52,7 +52,7 @@ class ExpiryWatch:
         self._timer: Cancellable | None = None
 
     def start(self) -> None:
-        """Check the certificates now and then every hour."""
+        """Check the certificates now and then every hour. Log each warning at most once a day."""
         now = self._clock.now()
         logged_at = {warning: self._logged_at.get(warning, now - REPEAT_S) for warning in self.warnings()}
         for warning, at in logged_at.items():
@@ -67,7 +67,7 @@ class ExpiryWatch:
             self._timer.cancel()
 
     def warnings(self) -> list[str]:
-        """Return a warning for each kind of certificate whose renewal is overdue."""
+        """Return at most two warnings about certificates that expire soon or have expired: for listeners and links."""
         now = self._clock.wall_ms() / 1000
         return [
             _warning(use, expiry.expires_at, now)

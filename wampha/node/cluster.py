@@ -56,7 +56,7 @@ class LedgerListener(Protocol):
         """Handle a member that joined or left."""
 
     def serving_changed(self, serving: bool) -> None:
-        """Handle the gain or loss of this node's lease."""
+        """Handle that this node has started or stopped serving, as when it gains or loses its lease."""
 
     def fenced(self, reason: str) -> None:
         """Handle the fencing of this node, which ends its incarnation."""
@@ -182,7 +182,7 @@ class LinkMessageDispatcher(LinkOwner):
         self._parts.delivery.flush()
 
     def on_gap(self, gap: Gap) -> None:
-        """Publish `wampha.link.on_gap`. The sending node knows first and does so cluster-wide, the receiver locally."""
+        """Publish `wampha.link.on_gap` for lost messages: cluster-wide if this node sent them, else only locally."""
         self._parts.router.announce(
             "wampha.link.on_gap",
             [node_of(gap.source), node_of(gap.target)],
@@ -293,7 +293,7 @@ class ClusterLayer:
         )
 
     def _make_machine(self, cluster: int | None) -> Machine:
-        """Create the state machine. With `fresh_ids`, its WAMP ids start at an offset from the random `cluster` id."""
+        """Create the state machine. With `fresh_ids`, `cluster` picks the first subscription or registration id."""
         machine = self._machine(self._counters)
         if self._fresh_ids and cluster is not None:
             machine.set_id_offset(_ID_OFFSET_MIN + cluster % _ID_OFFSETS)

@@ -38,7 +38,7 @@ class ComponentHost:
     _components: Components | None = attrs.field(default=None, init=False)
 
     def on_serving(self) -> None:
-        """Start the components. Called each time the node starts serving, after its ports have opened."""
+        """Start the components, or request the lock of each `run: one`. Called each time the client ports open."""
         if self._stopped:
             return
         self._serving = True

@@ -51,7 +51,7 @@ class DecoyKey:
         self._exchange: DecoyExchange | None = None
 
     def load(self, settings: Settings, exchange: Exchange) -> None:
-        """Load the key once, as soon as `settings` have a login method whose fake challenges depend on the key."""
+        """Load the key, if it is not loaded yet and a login method in `settings` needs it for fake challenges."""
         auths = [access.auth for listener in settings.listeners for access in access_settings(listener).values()]
         if self._loaded or not any(map(_needs_key, auths)):
             return

@@ -80,7 +80,7 @@ class Lifecycle(LedgerListener):
         self._move(Event.EMPTIED)
 
     def waits_for(self) -> str | None:
-        """Return the likely reason why this node does not serve, or None if it is standalone."""
+        """Return the likely reason why this node does not serve, or None if standalone. Ask only while it does not."""
         if self._links is None:
             return None
         missing = set(self._voters) - {self._name, *self._links.connected()}
@@ -123,7 +123,7 @@ class Lifecycle(LedgerListener):
             self._refusal_timer.cancel()
 
     def fenced(self, reason: str) -> None:
-        """Close the listeners and stop the `run: each` components until this node serves again (protocol rule 4)."""
+        """Stop listening, and stop the `run: each` components, until this node serves again (protocol rule 4)."""
         self._cancel_refusal()
         self._move(Event.FENCED)
         self._recent_events.add("fenced", reason=reason)
@@ -136,7 +136,6 @@ class Lifecycle(LedgerListener):
         self._counters.add("raft_leader_changes")
 
     def member_changed(self, change: NodeUp | NodeGone) -> None:
-        """Record a member's arrival or departure in the list of recent events."""
         if isinstance(change, NodeUp):
             self._recent_events.add("up", name=change.owner.name)
         else:

@@ -220,7 +220,7 @@ class ClientListeners:
         return self._threads[-1]
 
     def start_programs(self) -> None:
-        """Start the child processes that serve HTTP paths, such as WSGI apps. Call this once the reactor runs."""
+        """Start the child processes that serve HTTP paths, such as WSGI apps, as soon as the reactor runs."""
         if self._programs is not None:
             self._reactor.callWhenRunning(self._programs.start)
 

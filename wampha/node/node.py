@@ -162,8 +162,8 @@ class Node:
     def start(self, *, check_ports: bool = True) -> None:
         """Start the node. It admits clients once it first serves. Raises StartError if an address is in use.
 
-        With `check_ports`, bind the client ports now to detect conflicts. Workers skip this: they share the ports, and
-        a client that reached this process too early would be disconnected.
+        With `check_ports`, bind the client ports now to detect conflicts; a cluster member closes them again. Workers
+        skip this: they share the ports, and a client that reached this process too early would be disconnected.
         """
         self._load_decoy_key()
         if self.settings.monitoring is not None:
@@ -233,7 +233,7 @@ class Node:
         self._decoy_key.load(self._compared(self.settings), exchange)  # a worker's own settings have another secret
 
     def _publish_fingerprints(self, settings: Settings, fingerprints: tuple[Mapping[str, str], ...]) -> None:
-        """Share digests of `settings` with other nodes to detect differences, unless a newer reload has applied."""
+        """Set the digests that other nodes compare their configuration with, unless a reload replaced `settings`."""
         if settings is self.settings:
             self.router.configuration_check.set_fingerprint(*fingerprints)
 
@@ -261,7 +261,7 @@ class Node:
         return defer.DeferredList([self.client_listeners.stop_programs(), self.monitor.stop()])
 
     def status(self) -> dict[str, Any]:
-        """Return the node's status: the ledger's state, table sizes, connections and counters. This is cheap."""
+        """Return this process's status: ledger state, table sizes, connections and counters. This is cheap."""
         counters = {name: count for name, count in self.counters.snapshot().items() if count}
         ledger = self.ledger.status()
         return {

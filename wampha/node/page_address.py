@@ -31,7 +31,10 @@ def page_hosts(settings: Settings) -> tuple[str, ...]:
 
 
 def page_address(settings: Settings) -> str | None:
-    """Return the dashboard's URL, or None if there is no dashboard or its address is unknown or must stay private."""
+    """Return the dashboard's URL, or None if it is unknown or monitoring is off.
+
+    Without `monitoring.url`, only a cluster member with `show_clients` reveals a URL that is not on loopback.
+    """
     monitoring = settings.monitoring
     if monitoring is None:
         return None

@@ -55,7 +55,7 @@ class ReloadResult:
 
     @property
     def was_read(self) -> bool:
-        """Return False if the node was too busy to read the file, so that a retry makes sense."""
+        """Return False if the node was too busy or stopping, and so did not read the file. A retry may succeed."""
         return _BUSY not in self.problems
 
     def as_dict(self) -> dict[str, Any]:
@@ -144,7 +144,7 @@ class Reloader:
             waiter.callback(result)
 
     def _reject(self, problems: Sequence[str], *, own: bool = False) -> ReloadResult:
-        """Log a failed reload. Only the first worker lists `problems`, unless they are this process's `own`."""
+        """Log a failed reload. Only the first worker logs `problems`, unless `own` marks them as local to this one."""
         if self._reports or own:
             self._counters.add("config_reload_failures")
             self._audit.record("configuration_refused", {"problems": len(problems)})
@@ -201,7 +201,7 @@ class LogLevelPart:
     _logs: Logs
 
     def prepare(self, settings: Settings) -> Callable[[], None]:
-        """Prepare to set the log level only if `log.level` changed, so that a level set at runtime is kept."""
+        """Return a function that sets the log level if `log.level` changed. Otherwise a level set at runtime stays."""
 
         def apply() -> None:
             if settings.log.level != self._level:

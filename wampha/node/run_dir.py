@@ -8,7 +8,7 @@ from wampha.errors import StartError
 
 
 def make_run_dir(directory: str | None) -> None:
-    """Create the directory, for this user only, if it is configured and missing. Raises StartError."""
+    """Create `directory` with mode 0700, but not its parents, unless it is None or exists. Raises StartError."""
     if directory is None:
         return
     try:

@@ -54,7 +54,7 @@ def stop(reactor: Any) -> None:
 
 
 def ignore_stop_signals(reactor: Any) -> None:
-    """Ignore SIGINT and SIGTERM, for a worker that only votes. Its parent kills it after the other workers."""
+    """Ignore SIGINT and SIGTERM, for a worker that only votes. Its parent kills it once the others have exited."""
     reactor.sigInt = reactor.sigTerm = lambda *_: None
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)

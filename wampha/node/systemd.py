@@ -49,7 +49,7 @@ class ServiceManager:
         return cls(address, int(watchdog_us) / 1e6 if watchdog_us.isdecimal() and watched == str(pid) else None)
 
     def send(self, *lines: str) -> bool:
-        """Send the lines as one message, and return True on success. Log only the first socket error."""
+        """Send the lines as one datagram. Return False if the manager's queue is full or on an error, logged once."""
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
                 sock.setblocking(False)  # macOS has no SOCK_NONBLOCK
@@ -133,7 +133,7 @@ class Notifier:
         return result
 
     def stopping(self, within_s: float) -> None:
-        """Report that the node is stopping and needs up to `within_s`. Watchdog pings continue."""
+        """Send STOPPING=1, and extend the stop timeout to `within_s` plus a margin. Watchdog pings continue."""
         microseconds = int((within_s + _STOP_MARGIN_S) * 1e6)
         self._send(STOPPING="1", EXTEND_TIMEOUT_USEC=str(microseconds))
 

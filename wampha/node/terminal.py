@@ -1,6 +1,6 @@
 """Detect that a node's terminal has closed, so that the node can stop like other programs.
 
-A closing terminal sends SIGHUP, which is also the signal to reload. The node stops only if its terminal has just
+A closing terminal sends SIGHUP, which is also the signal to reload. SIGHUP stops the node only if its terminal has just
 closed.
 """
 

@@ -26,7 +26,7 @@ def check_files(twistd: Mapping[str, Any]) -> None:
 
 
 def process_files(twistd: Mapping[str, Any]) -> list[str]:
-    """Return the log and pid files that no web path may serve, including redirected output and a parent's files."""
+    """Return the log and pid files, including redirected output and a parent's. No web path may serve them."""
     names = [twistd.get("logfile") or _LOG, twistd.get("pidfile")]
     # `twistd` opens its log before it enters --rundir, and writes its pid file afterwards.
     starts = (".", twistd.get("rundir") or ".")

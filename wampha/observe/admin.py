@@ -100,7 +100,7 @@ class Admin:
             self._log.warn("recreated the admin socket {path}, which had been deleted", path=str(self.path))
 
     def _test_bind(self) -> None:
-        """Check that the path can be bound. Twisted leaks its socket if binding fails."""
+        """Raise StartError if the path cannot be bound. Test this first: Twisted leaks its socket if binding fails."""
         with socket.socket(socket.AF_UNIX) as probe:
             try:
                 probe.bind(str(self.path))

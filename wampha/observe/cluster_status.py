@@ -31,7 +31,7 @@ class Reporter(Protocol):
 
 
 class ClusterStatus:
-    """Queries all members in parallel. Concurrent requests share one result."""
+    """Queries up to `NODES_MAX` members for their status, in parallel. Requests share a result for half a second."""
 
     def __init__(self, *, ledger: Ledger, cluster_queries: ClusterQueries, clock: Clock, reporter: Reporter) -> None:
         self._ledger: Final = ledger
@@ -58,7 +58,6 @@ class ClusterStatus:
             self._start_round()
 
     def stop(self) -> None:
-        """Cancel the timeout of the status query that is in progress."""
         if self._timer is not None:
             self._timer.cancel()
 

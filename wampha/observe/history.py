@@ -51,7 +51,7 @@ class History:
         self._cluster_queries.answer(HistoryOf, lambda _: list(self._samples), answers=list[Sample])
 
     def start(self) -> None:
-        """Schedule the next sample. All nodes sample at the same wall-clock times."""
+        """Start sampling every ten seconds, at the same wall-clock times as the other nodes."""
         wait_s = _INTERVAL_S - self._clock.wall_ms() / 1000 % _INTERVAL_S
         if wait_s < 1:  # the timer may fire slightly early by the wall clock; avoid a second sample for this time
             wait_s += _INTERVAL_S
@@ -96,7 +96,7 @@ def _on_result(callback: Callable[[dict[str, Any]], None], result: QueryResult) 
 
 
 def _merge(samples: Sequence[Sample]) -> Sample:
-    """Merge the samples that a node's workers took at the same time."""
+    """Merge a node's workers' samples of one time: sum the counts, average `busy_s`, take the largest `behind`."""
     if len(samples) == 1:
         return samples[0]
     events, publications, calls = (sum(sample.counters[index] for sample in samples) for index in range(3))

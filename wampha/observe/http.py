@@ -90,7 +90,7 @@ class _Request(BaseRequest):
         self._check_size(length or 0)
 
     def handleContentChunk(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Count the body and drop it. No handler reads a body."""
+        """Discard the body, which no handler reads. Refuse the request with 413 above `BODY_BYTES_MAX`."""
         self._body_bytes += len(data)
         self._check_size(self._body_bytes)
 
@@ -101,7 +101,7 @@ class _Request(BaseRequest):
             )
 
     def process(self) -> None:
-        """Call the handler of a complete request."""
+        """Pass a complete request to its handler, or refuse an unknown host name (403), path (404) or method (405)."""
         server: Server = self.channel.factory
         server.counters.add("monitoring_requests")
         methods = server.routes.get(self.path.decode("latin-1"), {})

@@ -45,7 +45,7 @@ class LogFile(logfile.LogFile):
         return self._file.fileno()
 
     def rotate(self) -> None:
-        """Start a new file. If that fails, keep the current file and log one warning."""
+        """Start a new file, unless the log is a pipe or device. On failure, keep the current file and warn once."""
         current, at_path = os.fstat(self.fileno()), None
         if not stat.S_ISREG(current.st_mode) or self._is_descriptor_link():
             return

@@ -49,7 +49,10 @@ class LogQueue(Generic[_Item]):
         raise NotImplementedError
 
     def _put(self, item: _Item, size: int) -> None:
-        """Queue an item. Raises OSError if the queue is full, or while writes fail."""
+        """Queue an item. Raises OSError if the queue is full, or while writes fail.
+
+        While the reactor is not running, wait up to a second for the write.
+        """
         if self._pid != os.getpid():
             self._start_thread()
         if error := self._error:
@@ -140,7 +143,7 @@ class SystemLog(twisted_syslog.SyslogObserver, LogQueue[tuple[int, str]]):
     _lost = 0
 
     def syslog(self, priority: int, line: str) -> None:
-        """Queue a line. If the queue is full, drop the line, and report the loss in the next one."""
+        """Queue a line. If the queue is full, drop it. The next queued line then starts with the number lost."""
         if self._lost:
             line = f"[wampha.observe] {self._lost} log lines were lost; next line: {line}"
         try:

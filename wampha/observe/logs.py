@@ -150,7 +150,7 @@ class Logs:
         return name
 
     def configure(self, level: str) -> None:
-        """Apply a new level from the configuration, and undo `set` and `toggle_debug`."""
+        """Make `level` the configured and current level. This discards overrides from `set` and `toggle_debug`."""
         self.set(level)
         self._configured = self._chosen
 
@@ -159,7 +159,7 @@ class Logs:
         self._chosen = self._effective = LogLevel.levelWithName(level)
 
     def toggle_debug(self) -> None:
-        """Switch to the debug level, or back to the previous level."""
+        """Switch to the debug level. If that is active, return to the level from `set` or the configuration."""
         self._effective = LogLevel.debug if self._effective is not LogLevel.debug else self._chosen
 
     @property
@@ -198,7 +198,7 @@ class Logs:
         return True
 
     def filter_observers(self, publisher: LogPublisher) -> None:
-        """Apply the log level to the publisher's current observers, except ours. Call this only once."""
+        """Make the publisher's current observers, such as syslog, drop events below the log level. Call only once."""
         # Only this private attribute lists the observers that twistd installed. A test checks that it exists.
         for observer in tuple(publisher._observers):
             if not isinstance(observer, _LineWriter):
@@ -213,7 +213,7 @@ class Logs:
         return bool(event.get("log_level", LogLevel.info) >= self._effective)
 
     def render(self, event: LogEvent) -> str:
-        """Format an event, after any due summaries of suppressed lines. Omit the event if it is filtered out."""
+        """Return the event's log line, after any counts of suppressed lines. Level or rate limit may drop the event."""
         if not self._is_enabled(event):
             return ""
         is_exempt = event.get("log_namespace") == AUDIT or event.get(_ASKED)
@@ -342,7 +342,7 @@ class Audit:
     _timers: dict[str, Cancellable] = attrs.field(factory=dict, init=False)  # kind -> timer for its summary
 
     def record(self, kind: str, fields: Mapping[str, Any]) -> None:
-        """Log an event, such as `authentication_failed`. The fields must not contain secrets."""
+        """Log an event, such as `authentication_failed`, or only count it above the rate limit. Pass no secrets."""
         now = self._clock.now()
         if now - self._began.get(kind, -AUDIT_PERIOD_S) >= AUDIT_PERIOD_S:
             self._end_period(kind)

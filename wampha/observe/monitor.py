@@ -76,7 +76,7 @@ def checks(status: Mapping[str, Any]) -> list[Check]:
 
 
 def concerns(status: Mapping[str, Any]) -> list[str]:
-    """Return messages for all of a node's problems, including those that do not affect its readiness."""
+    """Return a node's problems: failed readiness checks, a rejected reload, full limits and expiring certificates."""
     results = [check.reason for check in checks(status) if check.reason]
     if status.get("config_refused"):
         results.append(_CONFIG_REFUSED)
@@ -221,7 +221,7 @@ class Monitor:
         return {**self._lists.routes(), **self._kill.routes()}
 
     def listen(self, endpoint_string: str, reactor: Any, hosts: Collection[str]) -> None:
-        """Listen on a Twisted endpoint string. Raises StartError if the endpoint is invalid or unavailable."""
+        """Open the monitoring port and start the history. Raises StartError for an invalid or unavailable endpoint."""
         lists = self._lists.routes() if self._show_clients else {}
         server = Server({**self.routes(), **lists}, self._counters, reactor, hosts)
         results: list[Any] = []

@@ -72,7 +72,7 @@ class Reading(NamedTuple):
 
 
 class Family(NamedTuple):
-    """A metric definition. `read` extracts its value from a `Reading`, or one value per label combination."""
+    """A metric definition. `read` returns its value, or one per label combination, or None for no sample."""
 
     name: str
     text: str

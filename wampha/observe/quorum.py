@@ -7,7 +7,7 @@ from typing import Any
 
 
 def absent_nodes(status: Mapping[str, Any]) -> list[str]:
-    """Return the configured voters and the members that have no entry in the cluster status."""
+    """Return the names that should have an entry in the cluster status, as voters or members, but have none."""
     reporting = {node["name"] for node in status["nodes"]}
     return sorted({*status.get("missing", ()), *status.get("voters", ())} - reporting)
 
@@ -23,7 +23,7 @@ def joining_nodes(status: Mapping[str, Any]) -> set[str]:
 
 
 def no_quorum_reason(status: Mapping[str, Any]) -> str | None:
-    """Return a message that explains why the cluster cannot commit changes, or None if it can."""
+    """Return a message if the status shows too many voters down for a quorum, or no leader. Otherwise None."""
     voters = status.get("voters", ())
     down = set(absent_nodes(status)) - _linked(status)
     missing = [voter for voter in voters if voter in down]

@@ -85,7 +85,7 @@ class ReactorLag:
             self._record(took)
 
     def start_iteration(self) -> None:
-        """Record the start of an iteration, and count a late wake-up. Called when a poll returns."""
+        """Record the start of an iteration when a poll returns. Count `standstills` if it is over 100 ms late."""
         self._began = self._counters.turn_began = now = self._now()
         if now - self._due > LONG_S:
             self._counters.add("standstills")

@@ -28,7 +28,7 @@ class SessionsOf(Question, frozen=True, tag="SessionsOf"):
 
 
 class Listed(msgspec.Struct, frozen=True, array_like=True):
-    """A session in the list. The optional fields are None if its home node did not supply them."""
+    """A row of the session list. The optional fields are None if the row comes from the replicated table."""
 
     id: int
     realm: str
@@ -89,7 +89,7 @@ class SessionList:
     def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
         """Call `callback` with the matching sessions. Raises Unavailable if too many queries are pending.
 
-        If a node is too old or does not answer in time, its sessions are taken from the replicated table.
+        If a node runs an older release or does not answer in time, the replicated table supplies fewer details instead.
         """
 
         def on_result(result: QueryResult) -> None:

@@ -23,7 +23,7 @@ class _Pending(NamedTuple):
 
 
 class SharedAnswers:
-    """A node's pending and recently built responses."""
+    """Builds one HTTP response for identical requests, and caches it for a second. Sends 503 if busy or too slow."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock: Final = clock

@@ -36,7 +36,7 @@ class MachineHolder(Protocol):
 
 
 def table_sizes(tables: Tables) -> dict[str, Any]:
-    """Return the number of routes and registrations. This is cheap, because it does not scan the rows."""
+    """Return the cluster's number of routes (subscribed topics) and registrations, without scanning the rows."""
     return {
         "routes": sum(len(index) for index in tables.routes.values()),
         "registrations": sum(len(index) for realm, index in tables.registrations.items() if realm != SINGLETONS),
@@ -57,7 +57,7 @@ class StatusReport:
     _callbacks: deque[Callable[[dict[str, Any]], None]] = attrs.field(factory=deque, init=False)
 
     def ask(self, callback: Callable[[dict[str, Any]], None]) -> None:
-        """Call `callback` with the status, at once or later. Concurrent requests are queued, and each gets its own."""
+        """Call `callback` with the status and digest, at once or later. Queued requests each get a new digest."""
         self._callbacks.append(callback)
         if len(self._callbacks) == 1:
             self._start()

@@ -24,7 +24,7 @@ _SESSIONS_SHOWN_MAX: Final = 10  # subscribers listed per topic, and callees per
 
 
 class SubscribersOf(Question, frozen=True, tag="SubscribersOf"):
-    """Asks a node for the number of its subscribers, and the first few of them, for each subscription."""
+    """Asks a node, for each given subscription, how many of its sessions subscribe, and for the first ten of them."""
 
     subscriptions: list[tuple[str, int]]  # (realm, id)
 
@@ -106,7 +106,7 @@ class TopicList:
     def _add_subscribers(
         self, found: SearchResult[_RealmRow], callback: Callable[[dict[str, Any]], None], missing: tuple[str, ...] = ()
     ) -> None:
-        """Query the found topics' subscribers. `missing` names the nodes that did not answer the search for them."""
+        """Ask the nodes for the topics' subscribers, then call back. Also list the nodes in `missing` as missing."""
         nodes = dict.fromkeys(owner for entry in found.rows for owner in entry.row.owners)
         question = SubscribersOf([(entry.realm, entry.row.id) for entry in found.rows])
         queries = self._router.cluster_queries
@@ -116,7 +116,7 @@ class TopicList:
             callback(_topics_json(found, QueryResult({}, tuple(owner.name for owner in nodes)), missing))
 
     def _ask_popular(self, query: ListQuery, total: int, callback: Callable[[dict[str, Any]], None]) -> None:
-        """Find the topics with the most subscribers, by adding up the top `ROWS_MAX` of each node."""
+        """Find the topics with the most subscribers. The ranking is approximate: it sums each node's top `ROWS_MAX`."""
 
         def on_result(result: QueryResult) -> None:
             counts = Counter[tuple[str, int]]()

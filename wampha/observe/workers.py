@@ -83,7 +83,7 @@ def _sum_by_key(parts: Iterable[Mapping[str, int]]) -> dict[str, int]:
 
 
 def _links(name: str, statuses: Sequence[Status]) -> dict[str, Any]:
-    """Merge the workers' links into one per other node. The worst link determines its state."""
+    """Merge the workers' links into one per other node. It is up only if all are, and behind if any is."""
     found: dict[str, dict[str, Any]] = {}
     for status in statuses:
         for peer, link in status["links"].items():

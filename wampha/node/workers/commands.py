@@ -58,12 +58,12 @@ class WorkerCommands:
         return True
 
     def set(self, level: str) -> None:
-        """Set the log level in all workers. Raises InvalidLogLevelError."""
+        """Set this worker's log level, and ask the others to follow, without waiting. Raises InvalidLogLevelError."""
         self._logs.set(level)
         self._cluster_queries.ask(LogLevelOfWorker(level), lambda _: None, nodes=other_workers(self._ledger))
 
     def reload(self) -> defer.Deferred[dict[str, Any]]:
-        """Reload the configuration in all workers. The Deferred fires with the combined result."""
+        """Reload all workers. The Deferred fires with this worker's result, which fails if any worker had a problem."""
         others: defer.Deferred[list[dict[str, Any]]] = defer.Deferred()
 
         def on_answers(result: QueryResult) -> None:
@@ -90,6 +90,5 @@ def reload_if_missed(read: Fingerprints, *, ledger: Ledger, reload: Callable[[],
 
 
 def _combine(own: dict[str, Any], others: list[dict[str, Any]]) -> dict[str, Any]:
-    """Return this worker's reload result, with the problems of all workers added."""
     problems = dict.fromkeys((*own["problems"], *(each for one in others for each in one.get("problems", ()))))
     return {**own, "done": not problems, "problems": list(problems)}

@@ -1,4 +1,4 @@
-"""Counts that the workers of a node share in memory, so that a limit holds when clients arrive at the same moment.
+"""Counts of connections and logins that a node's workers share in memory, so that limits hold for simultaneous clients.
 
 Each worker writes its own table and reads those of the others. There is no lock, so a blocked worker delays no other.
 To take a slot, a worker first publishes its new count and then reads the others. Of two workers that race for the last

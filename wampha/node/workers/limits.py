@@ -78,7 +78,7 @@ class SuccessfulLogins(Question, frozen=True, tag="ProvedAt"):
 
 
 class CommonLimits:
-    """Makes the connection and login limits of this worker count together with those of the other workers."""
+    """Shares this worker's connection counts and login results with the other workers, so limits apply per node."""
 
     def __init__(
         self,

@@ -56,7 +56,7 @@ class NodeMetrics:
         cluster_queries.answer_later(MetricsRequest, answer, answers=WorkerMetrics)
 
     def watch(self) -> None:
-        """Poll for new workers. Record each one's counters when it appears, so that the sum counts only increases."""
+        """Poll for new workers. If one started long before this process, leave its counts so far out of the sum."""
         self._clock.call_later(_POLL_S, self.watch)
         if new := [owner for owner in other_workers(self._ledger) if owner not in self._last]:
             self._ask(new, self._record)

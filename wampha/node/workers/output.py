@@ -45,14 +45,14 @@ class SharedLogs(Logs):
                 self._reported_losses = self.lost
 
     def report_losses_in(self, directory: str) -> None:
-        """Create the file from which workers read how many log lines the parent has failed to write."""
+        """Create the file whose size shows the workers how many log lines the parent has lost since its last write."""
         self._loss_file = Path(directory, LOST)
         with contextlib.suppress(OSError):
             self._loss_file.touch()
 
 
 class WorkerOutput:
-    """The output of one worker, across its restarts."""
+    """Copies one worker's output into the parent's log, across restarts, and keeps the last lines for error reports."""
 
     def __init__(self, logs: SharedLogs) -> None:
         self._logs: Final = logs

@@ -70,7 +70,7 @@ class Worker:
 
 
 def processes(count: int, *, standalone: bool) -> int:
-    """Return the number of processes for `count` serving workers. A standalone node needs at least three voters."""
+    """Return how many worker processes to start: `count`, but at least three if standalone, since three vote."""
     return max(count, VOTERS) if standalone else count
 
 
@@ -117,7 +117,7 @@ def _in_cluster(worker: Worker, node: Settings, cluster: ClusterSettings) -> Clu
 
 
 def _offset(node: Settings, number: int) -> int:
-    """Return worker `number`'s cluster port minus the node's, skipping the listeners' and monitoring ports."""
+    """Return how far worker `number`'s cluster port lies above the node's. Client and monitoring ports are skipped."""
     endpoints = [listener.endpoint for listener in node.listeners]
     if node.monitoring is not None:
         endpoints.append(node.monitoring.endpoint)

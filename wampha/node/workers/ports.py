@@ -71,9 +71,9 @@ class _Recorder:
 
 
 def bind(endpoints: Iterable[str]) -> dict[str, socket.socket]:
-    """Bind all Unix socket paths, and check that the TCP ports are free. Raises StartError.
+    """Bind and return the Unix sockets by path. Only check that the TCP ports are free. Raises StartError.
 
-    Workers cannot check this themselves, because SO_REUSEPORT shares a port with any process of the same user.
+    Workers cannot check the ports themselves, because SO_REUSEPORT shares a port with any process of the same user.
     """
     bound = {}
     for endpoint in endpoints:

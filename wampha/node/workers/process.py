@@ -71,7 +71,7 @@ class WorkerProcess:
         return loaded._replace(settings=own, warnings=loaded.warnings if self.is_first else (), remarks=())
 
     def as_node(self, own: Settings) -> Settings:
-        """Return the whole node's settings, to compare with other nodes. Return `own` if none have been loaded yet."""
+        """Return the node's settings, to compare with other nodes, or this worker's `own` before the first load."""
         return self._node or own
 
     def file(self, file: ConfigFile) -> ConfigFile:
@@ -103,7 +103,7 @@ class WorkerProcess:
     def join(
         self, node: Node, reactor: Any, *, reload: Callable[[], defer.Deferred[dict[str, Any]]], logs: Logs
     ) -> None:
-        """Share metrics, commands and limits with the other workers. `reload` reloads this process only."""
+        """Share metrics, admin commands and limits with the other workers. `reload` reloads this process only."""
         monitor, queries, clock = node.monitor, node.router.cluster_queries, ReactorClock(reactor)
         monitor.workers = self.worker.count
         metrics = NodeMetrics(ledger=node.ledger, cluster_queries=queries, monitor=monitor, clock=clock)
@@ -123,7 +123,7 @@ class WorkerProcess:
         if self.is_first:
             monitor.gather = metrics.gather
             metrics.watch()
-        else:  # it has no dashboard whose first visit would start the history
+        else:  # only the first worker has a monitoring port, which starts the history
             monitor.start_history()
 
     def notify_variables(self, logs: Logs) -> Mapping[str, Callable[[], str]]:

@@ -25,7 +25,7 @@ _SESSIONS: Final = re.compile(r"(\w+) ([0-9]+) session\(s\)")  # of `Lifecycle.c
 
 
 def merge_conditions(conditions: Sequence[str]) -> str | None:
-    """Add up status lines such as `serving 5 session(s)`. Return None unless all have that form and first word."""
+    """Sum the sessions in lines like `serving 5 session(s)`. Return None if a line differs in form or first word."""
     found = [_SESSIONS.fullmatch(condition) for condition in conditions]
     stages = {each and each[1] for each in found}
     if len(stages) != 1 or None in stages:
@@ -35,7 +35,7 @@ def merge_conditions(conditions: Sequence[str]) -> str | None:
 
 class Supervisor(Protocol):
     def on_silent(self) -> None:
-        """Handle a worker that has sent nothing for SILENCE_S, or for STARTING_S since its start."""
+        """Handle a worker that has been silent for SILENCE_S, or for STARTING_S before its first message."""
 
     def on_stopping(self, within_s: float) -> None:
         """Handle a worker's report that it is stopping and needs up to `within_s`."""

@@ -61,7 +61,7 @@ def worker_count(settings: Settings) -> int:
 
 
 def check_open_files(workers: int, files: int) -> None:
-    """Raise StartError if an idle worker would need more than half of `files`, its limit on open files."""
+    """Raise StartError if a worker without clients would need more than half of `files`, its limit on open files."""
     needed = _FILES + 2 * workers
     if needed > files // 2:
         raise StartError(
@@ -108,7 +108,7 @@ class _SupervisedWorker(ChildOwner):
         return {"PYTHONUNBUFFERED": "1", **worker.as_environment(), **self.reports.variables()}
 
     def stdin(self, environment: Variables) -> str:
-        """Return the worker's stdin: its environment, which a process started in advance lacks, then the settings."""
+        """Return the worker's stdin: its environment, which a spare process lacks, then the node's initial settings."""
         return f"{json.dumps(dict(environment))}\n{self._service.pickled_settings}"
 
     def on_end(self) -> None:
@@ -126,7 +126,7 @@ class _SupervisedWorker(ChildOwner):
         self.child.signal(signal.SIGKILL)
 
     def on_stopping(self, within_s: float) -> None:
-        """Let the worker take `within_s` to stop, as it asks. Only the workers see a reloaded `node.drain`."""
+        """Move the worker's SIGKILL to `within_s` from now, and notify systemd. Only workers reload `node.drain`."""
         self.child.set_stop_deadline(within_s)
         self._service.report_stopping(within_s)
 
@@ -289,7 +289,7 @@ class WorkersService(Service):
         return serving.addCallback(lambda _: self._kill_voter()).addBoth(self._stopped)
 
     def _kill_voter(self) -> defer.Deferred[None]:
-        """Kill any vote-only worker, after the others. It has no clients, and no quorum to leave the cluster."""
+        """Kill any vote-only worker once the others have exited. It has no clients, and no quorum to leave properly."""
         assert self._children is not None, "the service was started"
         for process in self._processes:
             process.child.kill()

@@ -15,7 +15,7 @@ from wampha.routing.sessions.session import Session
 
 
 def event_details(options: Options, verdict: Verdict, publisher: Originator) -> Options:
-    """Return the EVENT details that all subscriptions of a publication share."""
+    """Return the EVENT details that all subscribers get: payload options, disclosed publisher and trust level."""
     details = dict(payload_options(options))
     if verdict.disclose or options.get("disclose_me") is True:
         details |= publisher_of(publisher)
@@ -57,7 +57,7 @@ def call_details(caller: Session, options: Options, verdict: Verdict) -> Options
 
 
 def details_for_callee(details: Options, offer: Offer, caller: Originator, procedure: str) -> Options:
-    """Adapt the INVOCATION details to the chosen callee.
+    """Add the caller and called procedure if this callee needs them. Drop `receive_progress` if it lacks support.
 
     Raises FeatureNotSupported if that callee lacks a feature that the call needs.
     """

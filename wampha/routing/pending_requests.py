@@ -41,7 +41,7 @@ class Adoption(PendingRequest):
 
 
 class PendingRequests:
-    """The node's undecided requests, ordered by deadline."""
+    """Times out this node's SUBSCRIBE, REGISTER and UNREGISTER requests that wait for the cluster."""
 
     def __init__(self, ports: Ports) -> None:
         self._limits: Final = ports.limits
@@ -57,7 +57,7 @@ class PendingRequests:
             self._queue.append(pending_request)
 
     def ticked(self) -> None:
-        """Refuse the requests whose deadline has passed."""
+        """Send ERROR for the requests whose deadline has passed, and undo them."""
         while self._queue and (not self._queue[0].open or self._queue[0].deadline <= self._clock.now()):
             pending_request = self._queue.popleft()
             if pending_request.open:

@@ -54,7 +54,7 @@ class SessionApi:
     # ---- inspecting sessions
 
     def count(self, realm: Realm, call: MetaCall) -> None:
-        """Answer with the number of sessions, optionally only those with the given roles."""
+        """Answer with the number of the realm's sessions on all nodes, optionally only those with the given roles."""
         roles = _roles(call)
         if roles is None:
             call.answer(len(self._sessions_in(realm)))
@@ -62,7 +62,7 @@ class SessionApi:
             call.answer(sum(1 for _ in self._with_roles(realm, roles)))
 
     def list(self, realm: Realm, call: MetaCall) -> None:
-        """Answer with the session ids, optionally only those with the given roles."""
+        """Answer with the ids of the realm's sessions on all nodes, optionally only those with the given roles."""
         roles = _roles(call)
         call.answer(
             [*self._sessions_in(realm)] if roles is None else [member.id for member in self._with_roles(realm, roles)]
@@ -86,7 +86,7 @@ class SessionApi:
     # ---- killing sessions
 
     def kill(self, realm: Realm, call: MetaCall) -> None:
-        """Kill one session, which must not be the caller's."""
+        """Kill a session on any node, or one that awaits resuming after its node died. Refuse the caller's own id."""
         session = call.id(0, "session")
         kill = _kill_command(realm, call, SESSION, session)
         if session == call.caller.id:
@@ -112,7 +112,7 @@ class SessionApi:
     # ---- session details
 
     def modify_details(self, realm: Realm, call: MetaCall) -> None:
-        """Add, change or (with null) remove custom details of a session."""
+        """Add, change or (with null) remove custom details of a session. Refuse built-in ones, such as `authid`."""
         session = call.id(0, "session")
         delta = call.required(1, "details", dict, "an object")
         member = self._require_session(realm, session)
@@ -141,7 +141,7 @@ class SessionApi:
     # ---- events
 
     def joined(self, change: SessionJoined) -> None:
-        """Publish `on_join` to this node's subscribers."""
+        """Publish `on_join` to this node's subscribers, except to the new session itself."""
         member = change.member
         realm = self._realms.get(member.realm)
         if realm is not None and realm.subscriptions.has_subscribers(ON_JOIN) and member.transport != DISCARDED:
@@ -152,7 +152,7 @@ class SessionApi:
             publish_here(realm, ON_JOIN, _number(member), [_details(realm, now or member)], options)
 
     def left(self, change: SessionLeft) -> None:
-        """Publish `on_leave` to this node's subscribers."""
+        """Publish `on_leave` to this node's subscribers, unless `kill_all` ended the session."""
         member = change.member
         realm = self._realms.get(member.realm)
         if realm is not None and not is_silent(change) and member.transport != DISCARDED:
@@ -162,7 +162,7 @@ class SessionApi:
 
 
 def _number(member: SessionRow) -> int:
-    """Return a number unique to the session and its node's incarnation: a recovered session joins a second time."""
+    """Return the seed for a join's or leave's publication id. It differs if the session rejoins at another node."""
     return (member.owner.incarnation << 64) + member.id
 
 
@@ -180,7 +180,7 @@ def undecided(limits: Limits) -> WampError:
 
 
 def _details(realm: Realm, member: SessionRow) -> dict[str, Any]:
-    """Return a session's details in the realm's format."""
+    """Return a session's details, in Crossbar's format if the realm is configured for that."""
     return details_like_crossbar.session_details(member) if realm.rules.sessions_like_crossbar else member.details()
 
 

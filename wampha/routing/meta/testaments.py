@@ -58,7 +58,7 @@ class TestamentApi:
         self._propose(call, Flush(call.caller.id, scope))
 
     def due(self, change: SessionLeft | TestamentsDue) -> None:
-        """Publish the due testaments of a session to this node's subscribers."""
+        """Publish an ended or detached session's testaments to this node's subscribers, except after `kill_all`."""
         realm = self._realms.get(change.member.realm)
         if realm is not None and not (isinstance(change, SessionLeft) and is_silent(change)):
             for each in change.testaments:

@@ -32,7 +32,7 @@ from wampha.state.commands import Owner
 
 
 class LatePublications:
-    """Delays publications until they are stored, and queues the same publisher's later ones behind them."""
+    """Delays retained and history events until they are stored. A publisher's later events wait behind them."""
 
     def __init__(
         self, ports: Ports, *, broker: Broker, event_store_writer: EventStoreWriter, retention: Retention
@@ -97,7 +97,7 @@ class LatePublications:
             self._outbox.unblock(self._ledger.owner)
 
     def _refuse(self, publication: Publication) -> None:
-        """Drop a publication because the store is full. Send ERROR if the publisher asked for an acknowledgement."""
+        """Drop a publication undelivered, as the retained events are full. Send ERROR if `acknowledge` is set."""
         self._counters.add("events_not_kept")
         publish = publication.publish
         if publish.options.get("acknowledge") is not True:
@@ -146,7 +146,7 @@ class Broker:
     # ---- PUBLISH
 
     def publish(self, publisher: Session, publish: Publish) -> None:
-        """Send the event to each matching subscriber, here and on other nodes."""
+        """Authorize a PUBLISH, store the event if needed, then send it to its subscribers on all nodes."""
         topic, options = publish.topic, publish.options
         self._uris.check(topic)
         check_not_reserved(topic)
@@ -173,7 +173,7 @@ class Broker:
                 self._outbox.forward(owner, forward)
 
     def send_late(self, late: Publication) -> None:
-        """Send a publication that waited for an event to be stored. Keep this in step with the end of `publish`."""
+        """Acknowledge, deliver and forward a publication from `LatePublications`. Mirrors the end of `publish`."""
         publisher, publish, details = late.publisher, late.publish, late.details
         topic, options, payload = publish.topic, publish.options, publish.payload
         if options.get("acknowledge") is True:
@@ -198,14 +198,14 @@ class Broker:
         self._queues.clear()
 
     def destinations(self, _: Session, publish: Publish) -> Iterator[Owner]:
-        """Yield the nodes that have subscribers for this publication, possibly with duplicates."""
+        """Yield the nodes that subscribe to this topic, for the backpressure check. A node may appear repeatedly."""
         self._uris.check(publish.topic)
         routes = self._ledger.tables.routes.get(self._realm)
         for route in routes.match(publish.topic) if routes is not None else ():
             yield from route.owners
 
     def announce(self, topic: str, payload: Payload, everywhere: bool) -> None:
-        """Send one of the router's own events to local subscribers, and with `everywhere` to all others too."""
+        """Send one of the router's own events to local subscribers, and with `everywhere` also to other nodes."""
         publication = self._ids.publication()
         owners = self._deliver(topic, publication, NO_OPTIONS, payload, skip_slow=topic in ABOUT_SLOW)
         if everywhere and owners:
@@ -254,8 +254,8 @@ class Broker:
     ) -> Iterable[Owner]:
         """Deliver an event to local subscribers. Return the other nodes that have subscribers, each once.
 
-        `retained` is the index of the log entry that retains the event. A session that got its retained events at that
-        index or later is skipped.
+        `retained` is the log index that retains the event, or 0. A session that got its retained events at that index
+        or later is skipped, as it already has this event or a newer one.
         """
         routes = self._ledger.tables.routes.get(self._realm)
         if routes is None:

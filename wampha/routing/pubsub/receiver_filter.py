@@ -33,7 +33,7 @@ class ReceiverFilter:
 
     @classmethod
     def of(cls, options: Options) -> ReceiverFilter | None:
-        """Build the filter from PUBLISH options. Return None if all subscribers get the event unchanged."""
+        """Build the filter from PUBLISH options. Return None if they have no black or white list and no `enc_algo`."""
         return None if _FILTER_OPTIONS.isdisjoint(options) else cls(options)
 
     def select(self, subscribers: Iterable[Session]) -> tuple[Session, ...]:

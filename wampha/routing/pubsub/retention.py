@@ -53,7 +53,7 @@ class Retention:
     # ---- publishing
 
     def rings(self, topic: str, options: Options) -> tuple[Ring, ...]:
-        """Return the histories that a publication enters.
+        """Return the configured event histories that must store a publication on this topic.
 
         It enters none if its receiver lists have session ids, which mean nothing later (advanced profile, "Event
         History", "Security Aspects").
@@ -88,13 +88,13 @@ class Retention:
         return Entrusted(self._realm, event, publication.retained, rings)
 
     def has_history_of(self, match: str, pattern: str) -> bool:
-        """Return True if the pattern overlaps a configured history."""
+        """Return True if some topic could match both this pattern and a configured event history."""
         return any(overlap(ring.match, ring.topic, match, pattern) for ring in self._histories)
 
     # ---- subscribing
 
     def retained(self, session: Session, subscription: int, match: str, pattern: str) -> Iterator[Event]:
-        """Yield the retained events for a new subscriber, oldest first."""
+        """Yield an EVENT for each matching topic's newest retained event that the session may see, oldest first."""
         archive = self._ledger.tables.kept.of(self._realm)
         if archive is None:
             return

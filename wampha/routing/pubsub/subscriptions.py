@@ -68,7 +68,7 @@ class Subscription:
         self.waiting.append(pending_request)
 
     def record_retained(self, session: Session, index: int) -> None:
-        """Record that the session has the retained events up to this log index."""
+        """Note that the session got the retained events up to this log index, so it does not get them again live."""
         if self.retained_indexes is None:
             self.retained_indexes = {}
         self.retained_indexes[session] = index
@@ -90,7 +90,7 @@ class Subscription:
         self._subscriptions.drop_if_unused(self, pending_request.session.id)
 
     def receiving(self, topic: str) -> tuple[Session, ...]:
-        """Return the subscribers that may receive an event on the topic. Cache a result that holds for all topics."""
+        """Return the subscribers that may receive an event on the topic. Only filtered patterns check permissions."""
         members = tuple(self.members)
         if self.key.match != EXACT and self._subscriptions.filtered:
             allowed = {each for each in {session.permissions for session in members} if each.may_receive(topic)}
@@ -151,7 +151,7 @@ class Subscriptions:
     # ---- SUBSCRIBE
 
     def subscribe(self, session: Session, subscribe: Subscribe) -> None:
-        """Send SUBSCRIBED once all serving nodes have the route, at once if they do (protocol rules 22, 23)."""
+        """Handle SUBSCRIBE. Send SUBSCRIBED once all serving nodes know to forward the topic here (rules 22, 23)."""
         topic, options = subscribe.topic, subscribe.options
         match, retained = EXACT, False
         if options:
@@ -198,7 +198,7 @@ class Subscriptions:
         self._rows.want(subscription.key, SUBSCRIBERS, subscription, session.id)
 
     def acknowledge(self, subscription: Subscription, row_id: int) -> None:
-        """Answer all pending requests with this id, since all serving nodes have the route (protocol rule 22)."""
+        """Send SUBSCRIBED for each pending request and start delivery. All serving nodes have the route (rule 22)."""
         if subscription.id != row_id:
             assert not subscription.members, "a route with subscribers keeps its id"
             if subscription.id:
@@ -269,7 +269,7 @@ class Subscriptions:
     def leave(self, session: Session, *, moves: bool = False) -> None:
         """Remove an ended session from its subscriptions. Unused routes are withdrawn in batches.
 
-        With `moves`, the session continues on another node, so no meta events are reported.
+        With `moves`, the session continues on another node, so no `on_unsubscribe` is published.
         """
         if not session.subscriptions:
             return
@@ -310,7 +310,7 @@ class Subscriptions:
     def drop_if_unused(self, subscription: Subscription, session_id: int) -> None:
         """Forget a subscription and withdraw its route if it has no subscribers or pending requests. Idempotent.
 
-        `session_id` is the last subscriber.
+        `session_id` is the last subscriber, which `on_delete` names.
         """
         if subscription.members or subscription.leaving or subscription.waiting or not self._is_current(subscription):
             return
@@ -371,7 +371,7 @@ class Subscriptions:
         return not self._subscriptions and not self._withdrawing
 
     def entitlements(self, of: Session | None = None) -> Iterator[Entitlement]:
-        """Yield the subscriptions of session `of`, or with None those of all local sessions and their pending requests.
+        """Yield the subscriptions to authorize again: those of session `of`, or all local ones, including pending.
 
         The caller may revoke them while it iterates.
         """

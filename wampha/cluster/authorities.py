@@ -29,7 +29,7 @@ _STEPS: Final = (
 
 @dataclass(frozen=True)
 class Admission:
-    """Rejects client certificates where one CA from `wampha certs` signs both clients and nodes.
+    """Keeps clients from joining as nodes where the client CA from `wampha certs` also signs the nodes.
 
     Only the list of voters tells the two apart there, so observers need a node CA or a secret. The rule leaves other
     CAs alone, because observers with their certificates must keep working after an upgrade.
@@ -40,7 +40,7 @@ class Admission:
 
     @classmethod
     def of(cls, settings: Any) -> Admission:
-        """Build the check from the voters and the listeners' `client_ca` files in a node's `config.schema.Settings`."""
+        """Build the check from a node's `Settings`. With `cluster.secret` or without TLS, it rejects nothing."""
         cluster = settings.cluster
         if cluster is None or cluster.tls is None or cluster.secret:
             return cls()
@@ -49,7 +49,7 @@ class Admission:
         return cls(tuple(ca for ca in trusted if name_of(ca) == CLIENT_CA), voters)
 
     def is_client(self, certificate: x509.Certificate, names: Collection[str]) -> bool:
-        """Return True if the certificate, whose DNS names are `names`, must not join the cluster."""
+        """Return True if a client CA signed the certificate and its DNS `names` include no voter. It must not join."""
         return self.voters.isdisjoint(names) and _signed([certificate], self.client_cas)
 
 
@@ -109,7 +109,7 @@ def _read(paths: Iterable[str]) -> list[x509.Certificate]:
 
 
 def _signed(certificates: Iterable[x509.Certificate], cas: Collection[x509.Certificate]) -> bool:
-    """Return True if one of the certificates is one of the CAs, or is signed by one."""
+    """Return True if any of the certificates is one of the CAs, or is signed directly by one."""
     for certificate in certificates:
         if certificate in cas:
             return True

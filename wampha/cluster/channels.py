@@ -38,10 +38,10 @@ class Carrier(Protocol):
         """Handle an item from `read`, or an undecoded frame body. May raise FrameError."""
 
     def chunk_ended(self) -> bool:
-        """Finish a run of `receive` calls. Return True if the link must flush a reply at once."""
+        """Finish the `receive` calls for one read from the socket. Return True if the link must flush at once."""
 
     def keep_alive(self) -> None:
-        """Queue a keep-alive frame, or any other frame, so that the peer sees that the link is alive."""
+        """Queue a keep-alive unless other frames already show the peer that the link is alive. Called every 0.5 s."""
 
 
 class ControlReceiver(Protocol):
@@ -118,9 +118,9 @@ class StreamLink(Protocol):
 
 class DataReceiver(Protocol):
     def on_chunk(self, link: StreamLink) -> None:
-        """Prepare for a run of `on_data` calls from `link`.
+        """Prepare for the `on_data` calls that one read from `link` causes.
 
-        To postpone the rest of the run, call `link.stop_flow()`, and `link.resume()` in a later event-loop iteration.
+        To postpone the remaining calls, call `link.stop_flow()`, and `link.resume()` in a later event-loop iteration.
         """
 
     @property
@@ -130,17 +130,17 @@ class DataReceiver(Protocol):
 
 class StreamEvents(Protocol):
     def on_chunk_end(self) -> None:
-        """Flush the output that a run of received messages caused."""
+        """Flush the output that the messages of one read from a link caused."""
 
     def on_resumed(self, peer: Owner, outgoing: Loss | None, incoming: Loss | None) -> None:
-        """Handle the first frame on a new data link. `outgoing` and `incoming` are the lost messages, or None."""
+        """Handle the peer's `Resume` on a new data link. `outgoing` and `incoming` count lost messages, or are None."""
 
     def on_missing(self, peer: Owner, loss: Loss) -> None:
         """Report that messages from `peer` were lost."""
 
 
 class DataCarrier:
-    """Carries a message stream over one connection: first each side's position, then messages and acknowledgements."""
+    """Carries a message stream over one connection: a `Resume` frame each way, then messages and acknowledgements."""
 
     def __init__(
         self,

@@ -30,7 +30,7 @@ _TCP_INFO: Final[int | None] = getattr(socket, "TCP_INFO", None)
 
 
 class RoundTrips(Distribution):
-    """The distribution of a link's round-trip times, sampled at each tick."""
+    """The distribution of a link's round-trip time as the kernel smooths it, sampled every 0.5 s."""
 
     __slots__ = ("shortest_s",)
 
@@ -139,7 +139,7 @@ class Connections:
         return link
 
     def _make_room(self) -> None:
-        """At the limit of incoming handshakes, refuse the oldest, so that idle connections cannot block members."""
+        """At the limit of incoming handshakes, close the oldest, so that idle connections cannot lock out nodes."""
         pending = [link for link in self._links if link.state is State.HANDSHAKING and not link.handshake.expects]
         if len(pending) >= self._limits.link_handshakes_max:
             pending[0].refuse(Refusal.CROWD)

@@ -171,7 +171,7 @@ class Contacts:
             dialer.stop()
 
     def keep_connected(self, name: str, channel: Channel = Channel.CONTROL) -> None:
-        """Dial the peer now and after each disconnect, unless it is the peer that must dial."""
+        """Dial the peer now and after each disconnect. Do nothing if the peer is the side that dials."""
         own = self._membership
         if not self._active or name == own.name or not own.dials(own.name, name):
             return
@@ -188,9 +188,9 @@ class Contacts:
         return self._connections.dial(address, name, channel)
 
     def tick(self, linked: Container[str]) -> None:
-        """Ask each peer that should dial this node, but is not in `linked`, to do so. Call this every 0.5 s.
+        """Ask each peer that should dial this node, but is not in `linked`, to do so. This needs TLS.
 
-        Call this every 0.5 s. Requests go out after 2, 4, 8, 16 seconds and so on.
+        Call this every 0.5 s. Requests go out after 2, 4, 8, 16 seconds without a link, and so on.
         """
         own = self._membership
         self._awaited = {
@@ -204,13 +204,13 @@ class Contacts:
                 request.addErrback(lambda _: None)  # the peer is down, and will dial when it starts
 
     def on_dial_request(self, name: str, host: str) -> None:
-        """Dial a peer that asked for it from `host`, if this node is still trying to reach that peer."""
+        """Redial a peer now at `host`, the source of its request. Ignore it unless this node is trying to reach it."""
         if self._is_dialling(name) and name in self._addresses:
             self._requested_from[name] = host
             self._dial_again(name)
 
     def readdress(self, voters: Mapping[str, str]) -> None:
-        """Update the voters' addresses, and redial those that are not connected. Existing connections stay open."""
+        """Update the voters' addresses, and redial disconnected voters whose address changed. Links stay open."""
         for name, address in voters.items():
             if self._addresses[name] != address:
                 self._addresses[name] = address
@@ -248,9 +248,9 @@ class Contacts:
         dialer.on_closed(connection, lasted)
 
     def set_address(self, name: str, address: str | None) -> None:
-        """Set a peer's address from the node table and dial it now. None means that the peer left: stop dialling.
+        """Set a peer's address, and connect if this side dials. None means that the peer left: stop dialling.
 
-        A voter always keeps its configured address, and is always dialled.
+        For a voter, `address` is ignored: it keeps its configured address, and dialling never stops.
         """
         if name in self._membership.voters:
             self.keep_connected(name)

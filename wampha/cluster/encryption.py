@@ -135,7 +135,7 @@ class EncryptedTransport(TlsTransport):
             super().abortConnection()  # type: ignore[no-untyped-call]  # of Twisted
 
     def peer_names(self) -> frozenset[str]:
-        """Return the DNS names in the peer's verified certificate. Raises HandshakeRefused for a client certificate."""
+        """Return the DNS names in the peer's verified certificate. Raise HandshakeRefused if `Admission` rejects it."""
         presented = self.getPeerCertificate()  # type: ignore[no-untyped-call]  # of Twisted
         if presented is None:
             return frozenset()

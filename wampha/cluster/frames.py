@@ -49,7 +49,7 @@ class Ack(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
 
 
 class Resume(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """The first data frame on a connection: which messages the sender has received, and which it can resend."""
+    """The first data frame on a connection: how far the sender has received, and the oldest message it can resend."""
 
     stream: _Count
     heard: _Count

@@ -166,7 +166,7 @@ class Membership:
     versions: tuple[int, int] = VERSIONS
 
     def dials(self, dialer: str, acceptor: str) -> bool:
-        """Return True if `dialer` must dial `acceptor`. Observers dial voters; otherwise the name sorted last dials."""
+        """Return True if `dialer` must dial `acceptor`. Observers dial voters; among equals, the greater name dials."""
         if (dialer in self.voters) != (acceptor in self.voters):
             return acceptor in self.voters
         return dialer > acceptor

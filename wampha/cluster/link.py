@@ -102,7 +102,7 @@ _IS_CLOSED: Final = State.CLOSED
 
 
 class LinkEvents(typing.Protocol):
-    """The owner of a link. Only `on_broken` may be called during a flush."""
+    """The receiver of a link's events. While it flushes, a link calls none of these methods except `on_broken`."""
 
     def admit(self, link: Link) -> None:
         """Raise HandshakeRefused to reject an authenticated peer. A peer that dialled receives the reason."""
@@ -120,7 +120,7 @@ class LinkEvents(typing.Protocol):
         """Handle the loss of the connection. This is the last event of every link."""
 
     def on_drained(self, link: Link) -> None:
-        """Handle a transport whose full write buffer has drained and was refilled from the link's queue."""
+        """Handle a link that can write again after its transport's buffer was full. Its queue may now be shorter."""
 
 
 @implementer(IHandshakeListener)
@@ -166,7 +166,7 @@ class Link(Protocol):
 
     @property
     def is_responsive(self) -> bool:
-        """True if the peer sent data within the last two ticks, which are 0.5 s apart."""
+        """True if the peer sent data within about the last second. Time in which reading is paused does not count."""
         return self._silent_ticks <= _TALKING_TICKS_MAX
 
     # ---- from Twisted
@@ -319,7 +319,7 @@ class Link(Protocol):
     # ---- timeouts and closing
 
     def tick(self) -> None:
-        """Send a keep-alive and enforce the timeouts. Call this every `TICK_S` seconds."""
+        """Send a keep-alive if needed, and end a slow handshake, a silent link or a slow close. Call every 0.5 s."""
         self.age_ticks += 1
         if self._postponed is None:  # a peer does not count as silent while reading is paused
             self._silent_ticks += 1
@@ -353,7 +353,7 @@ class Link(Protocol):
         self.transport.abortConnection()
 
     def reset(self, reason: str) -> None:
-        """Report that the peer misbehaved or timed out, and abort the link. Do nothing if it is already closed."""
+        """Report `reason` to `on_broken`, then close at once and discard queued data. Do nothing if already closed."""
         if self.state is State.CLOSED:
             return
         self._events.on_broken(self, reason)

@@ -187,9 +187,9 @@ class Links:
             link.abort()
 
     def set_address(self, name: str, address: str | None) -> None:
-        """Set a peer's address from the node table and dial it now. None means that the peer left: stop dialling.
+        """Set a peer's address, and connect if this side dials. None means that the peer left: stop dialling.
 
-        A voter always keeps its configured address, and is always dialled.
+        For a voter, `address` is ignored: it keeps its configured address, and dialling never stops.
         """
         self._contacts.set_address(name, address)
 
@@ -224,7 +224,7 @@ class Links:
             self._clock.call_later(_SETTLE_S, self._poll_settled, settled, done)
 
     def connected(self) -> list[str]:
-        """Return the sorted names of the peers that are up."""
+        """Return the sorted names of the peers whose two links came up, and whose control link is still open."""
         return sorted(self._up)
 
     def refusal(self) -> str | None:
@@ -268,7 +268,7 @@ class Links:
         self._contacts.retain({owner.name for owner in up})
 
     def owner_dead(self, owner: Owner) -> None:
-        """Discard the messages for an incarnation that the ledger declared dead, once its link is closed."""
+        """Discard the queued messages for a dead incarnation: now, or when its still open data link closes."""
         self._streams.on_dead(owner)
 
     # ---- LinkEvents
@@ -361,7 +361,7 @@ class Links:
             self._node.on_down(name, hung_up)
 
     def on_refused(self, link: Link, error: LinkRefused) -> None:
-        """Count and log a failed handshake. If the peer connected only to ask to be dialled, dial it instead."""
+        """Count and log a failed handshake. A dial request is no failure: it only makes this node dial the peer."""
         own, dialled = self._membership, link.handshake.expects
         if isinstance(error, DialRequested):
             self._contacts.on_dial_request(error.name, link.address.rpartition(":")[0])
@@ -404,7 +404,7 @@ class Links:
         self.flush()
 
     def on_ledger_tick(self) -> None:
-        """Run the links' tick early if it is due soon, then flush. The ledger calls this at the end of each tick.
+        """Run the links' 0.5 s timer work early if it is due within 0.1 s, then flush. Called after each ledger tick.
 
         This saves an idle process a separate wake-up for the links' timer.
         """

@@ -22,7 +22,7 @@ class RefusalLog:
         self._ticks = 0
 
     def tick(self) -> None:
-        """Advance the clock that expires recorded refusals. Call this every 0.5 s."""
+        """Advance the clock that expires recorded refusals and limits the log rate. Call this every 0.5 s."""
         self._ticks += 1
 
     def log_error(self, name: str, message: str) -> None:

@@ -67,7 +67,7 @@ class Lookups:
         self._counters.add("lookups_given_up")
 
     def on_finished(self, name: str) -> None:
-        """Count a lookup as finished. Called when the wrapped resolver returns, even after the timeout."""
+        """Free a lookup's slot for this name. Called when the wrapped resolver returns, even after the timeout."""
         self._running[name] -= 1
         if not self._running[name]:
             del self._running[name]

@@ -109,7 +109,7 @@ class Stream:
     # ---- sending
 
     def refuse(self, relayed: Relayed) -> None:
-        """Count a message as lost, because the stream was given up. Don't count the types that are harmless to drop."""
+        """Count a new message as lost while the stream is given up, unless its type is harmless to drop."""
         if type(relayed) not in _HARMLESS_TO_DROP:
             self.sent = self._discarded = self.sent + 1
             self.refused += 1
@@ -179,7 +179,7 @@ class Stream:
             self._forget_oldest()
 
     def is_settled(self, number: int) -> bool:
-        """Return True if the peer acknowledged all messages up to `number`, or if they were discarded."""
+        """Return True if the peer acknowledged all messages up to `number`, or the stream was given up since."""
         return self._acked >= number or self.state is _BROKEN
 
     def _confirm(self, received: int) -> None:
@@ -188,7 +188,7 @@ class Stream:
         self._acked = max(self._acked, received)
 
     def give_up(self) -> Loss:
-        """Discard all unacknowledged messages, and enter the state BROKEN. Return how many the peer may have missed."""
+        """Discard all unacknowledged messages, and drop new ones until a reconnect. Return the most that were lost."""
         self.sent += len(self.gathered)
         loss = Loss(self.sent - self._acked)
         self.gathered.clear()
@@ -278,7 +278,7 @@ class Stream:
         return Loss(missing if missing >= 0 else None)
 
     def count_received(self, size: int) -> None:
-        """Count received bytes, and request an immediate acknowledgement once `ACK_BYTES` are unacknowledged."""
+        """Count received bytes, and set `ack_due` once `ACK_BYTES` have arrived since the last acknowledgement."""
         self._unacked_bytes += size
         if self._unacked_bytes >= ACK_BYTES:
             self.ack_due = True

@@ -1,7 +1,7 @@
 """Manages a node's data streams: forwards messages, detects slow peers, and reports lost messages.
 
 A stream starts when the ledger lists the peer, or with the first link. Without a link it waits for `WAIT_MAX_S`. Then
-it is given up, and the calls that use it fail. It ends when either incarnation ends (protocol rule 29).
+it drops its messages, and the calls that use it fail. It ends when either incarnation ends (protocol rule 29).
 
 The message numbers outlive a stream, because the peer may reconnect and resend messages that already arrived. If this
 node forgets the numbers too, the peer sees that in the next `Resume` and resends nothing.
@@ -50,7 +50,7 @@ class MessageReceiver(DataReceiver, Protocol):
     """The part of this node that handles peers' messages. `Streams.forward` never calls it synchronously."""
 
     def on_chunk_end(self) -> None:
-        """Flush the output for clients, after a run of `on_data` calls."""
+        """Flush the output for clients, after the `on_data` calls for one read from a link."""
 
     def on_gap(self, gap: Gap) -> None:
         """Report that messages between two live nodes were lost."""
@@ -170,7 +170,7 @@ class Streams:
             self._clock.call_later(0, self._report_given_up, entry, Loss(None), "there is no link to that node")
 
     def _on_high_water(self, stream: Stream) -> None:
-        """Pause the senders to a peer whose send queue is long. If the queue exceeds its limit, discard it instead."""
+        """Mark a peer with a long send queue as slow. Above the queue's limit, discard it and reset the link."""
         bytes_max = self._limits.link_queue_bytes_max
         if stream.queued_bytes <= bytes_max or stream.unsent_bytes() <= bytes_max:  # resent data has its own limit
             self.behind[stream.peer] = None
@@ -278,7 +278,7 @@ class Streams:
         )
 
     def on_chunk_end(self) -> None:
-        """Flush the output that a run of received messages caused, first for clients and then for other nodes."""
+        """Flush the output that one read from a link caused, first for clients and then for other nodes."""
         self._receiver.on_chunk_end()
         self._flush_all()
 
@@ -307,7 +307,7 @@ class Streams:
             entry.link.flush()
 
     def detach(self, peer: Owner) -> None:
-        """Detach a closed link from its stream. Start the reconnect timer, unless the stream or its peer has ended."""
+        """Detach a closed link. Wait for a reconnect, unless the stream is given up or the peer dead or replaced."""
         entry = self._entries.get(peer)
         if entry is None:
             return
@@ -371,7 +371,7 @@ class Streams:
         self._report_lost(peer)
 
     def supersede(self, peer: Owner) -> None:
-        """End the streams of all other incarnations with the name of `peer`, which has just connected."""
+        """Discard the queued messages for other incarnations with the name of `peer`, and stop waiting for them."""
         for owner, entry in tuple(self._entries.items()):
             if owner.name == peer.name and owner != peer and not entry.ended:
                 entry.replaced = True
@@ -379,7 +379,7 @@ class Streams:
                 self._report_lost(owner)
 
     def on_dead(self, owner: Owner) -> None:
-        """Mark the peer `owner` as dead, and end its stream once it has no link. The ledger announces the death."""
+        """Mark a peer that the ledger declared dead. Discard its queued messages now, or when its link closes."""
         entry = self._entries.get(owner)
         if entry is None:
             return
@@ -402,7 +402,7 @@ class Streams:
         self._park(entry)
 
     def _park(self, entry: _Entry) -> None:
-        """Keep an abandoned stream's message numbers, to detect resends.
+        """Keep an abandoned stream's message numbers, to detect duplicates if the peer reconnects and resends.
 
         Above `GONE_MAX` such streams, drop the oldest, preferring those of dead peers.
         """

@@ -8,7 +8,7 @@ from wampha.metrics import Counters
 
 
 class ApplyLag:
-    """Samples one log entry at a time, which costs almost nothing. Create a new one for each cluster."""
+    """Measures this delay for one log entry at a time, and skips the others. Create a new one for each cluster."""
 
     def __init__(self, counters: Counters) -> None:
         self._seconds: Final = counters.seconds
@@ -17,7 +17,7 @@ class ApplyLag:
         self._since = 0.0
 
     def update(self, applied: int, safe: int) -> None:
-        """Finish or start a sample. `safe` is the log index that all nodes with a lease have applied."""
+        """Finish or start a sample. `applied` is this node's log index; all nodes with a lease have applied `safe`."""
         if self._index and safe >= self._index:
             self._distribution.add(self._seconds() - self._since)
             self._index = 0

@@ -1,7 +1,7 @@
 """Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 50-54, 56).
 
 A voter is *recovering* while it has no Raft state. Recovering voters found a cluster by pledging themselves to it, and
-each may pledge only once. If all configured voters are recovering, as at the first start, they do so immediately.
+each may pledge once per Raft state. If all voters are recovering, as at the first start, they found it immediately.
 
 If a majority has lost its state, the old cluster can never commit again. That majority founds a new cluster after a
 grace period. The voters that remember the old cluster detect this too, and discard their state as if they had crashed.
@@ -79,7 +79,7 @@ class Bootstrap:
             self._host.send(voter, Go(state.pledge or 0, state.life, max(0.0, self._held_until - now)))
 
     def _is_in_sync(self, voter: str, state: State) -> bool:
-        """Return True if both this voter and `voter` vote in one cluster, and have reported that to each other."""
+        """Return True if this voter and `voter` have told each other that they may vote in the same cluster."""
         sent, (theirs, _) = self._sent_states.get(voter), self._received_states.get(voter, (None, 0.0))
         if sent is None or theirs is None or sent.recovering or state.recovering or theirs.recovering:
             return False
@@ -92,7 +92,7 @@ class Bootstrap:
         self.settled = False  # both sides send their state again on the next link
 
     def on_found(self, voter: str, found: Found, cluster: int | None, now: float) -> None:
-        """Promise to join the first new cluster that is proposed (protocol rule 52). This pledge is permanent.
+        """Promise to join the first new cluster that is proposed, and no other with this Raft state (protocol rule 52).
 
         Ignore a request that was meant for this voter's earlier Raft state, or that proposes its current `cluster`.
         """
@@ -132,7 +132,7 @@ class Bootstrap:
         return leaderless_s > grace and 2 * len(old_enough) > len(self._voters) and self._name == min(old_enough)
 
     def _quorum_is_lost(self, cluster: int | None, now: float) -> bool:
-        """Return True if `cluster` has no quorum because voters lost their state or left it (protocol rule 56)."""
+        """Return True if so many voters lost their state or changed cluster that no majority is left (rule 56)."""
         gone = sum(state.recovering or state.cluster != cluster for state in self._fresh_states(now).values())
         return 2 * (len(self._voters) - gone) <= len(self._voters)
 

@@ -32,7 +32,7 @@ class ControlLinks(Protocol):
         """Queue a frame for a peer, and never call the ledger synchronously. Return False if the peer has no link."""
 
     def identity_changed(self) -> None:
-        """Repeat the handshake on every link, because this node has a new incarnation or discarded its Raft state."""
+        """Close and reconnect every link, so that peers learn this node's new incarnation or Raft state id."""
 
 
 class IdentityEvents(Protocol):
@@ -99,14 +99,14 @@ class ClusterIdentity:
     # ---- changes
 
     def restore_vote(self, leader: str, reply: Reply, member: RaftMember) -> None:
-        """Vote again if the leader's reply allows it, unless this voter is founding a cluster (protocol rule 44)."""
+        """Regain the right to vote if the leader's reply grants it, unless founding a cluster (protocol rule 44)."""
         bootstrap = self.bootstrap
         if bootstrap and bootstrap.pledge is None and member.restore_vote(leader, reply, self.life):
             bootstrap.on_vote_restored()
             self._log.info("{name} votes again", name=self._name)
 
     def on_other_cluster(self, reply: Reply) -> None:
-        """Join the cluster of `reply`, if it has a quorum and this node has no live leader (protocol rule 55)."""
+        """Switch to the cluster of `reply` if it has a quorum and this node hears no leader (protocol rule 55)."""
         member, bootstrap, timing = self.member, self.bootstrap, self._context.timing
         if self.leaving or not reply.quorate or (member and member.engine.heard_leader(timing.election_max_s)):
             return
@@ -117,7 +117,7 @@ class ClusterIdentity:
         self._enter(reply.cluster, recovering=bootstrap is not None, held_until=-math.inf)
 
     def refuse(self, reason: str) -> None:
-        """Leave the cluster permanently, because this release is too old to read its log or snapshot."""
+        """Leave the cluster until this process ends, because this release is too old to read its log or snapshot."""
         self.refused = f"wampha on this node is too old: {reason}"
         self._context.counters.add("versions_refused")
         self._log.critical("{sentence}", sentence=self.refused)

@@ -30,4 +30,4 @@ class LedgerContext:
 
 class RaftSender(Protocol):
     def send_raft(self, peer: str, body: RaftBody) -> bool:
-        """Queue a Raft message, and never call the engine synchronously. Return False if the peer has no link."""
+        """Queue a Raft message, and never call the engine synchronously. Return False if it could not be queued."""

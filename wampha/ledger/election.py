@@ -43,7 +43,7 @@ class Election:
         self._campaign_if_majority()
 
     def on_pre_vote(self, peer: str, request: PreVote) -> None:
-        """Grant a pre-vote if the peer's log is up to date and this voter has no live leader. Otherwise don't reply."""
+        """Grant a pre-vote only if this voter has no live leader and no newer log. A refusal gets no reply."""
         engine = self._engine
         if peer not in self._voters or not engine.may_vote or engine.has_live_leader(self._timing.election_min_s):
             return

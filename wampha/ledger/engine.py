@@ -171,7 +171,7 @@ class Engine:
     # ---- input
 
     def tick(self) -> None:
-        """Run the library's due work, then immediately send any new entries and snapshot pieces."""
+        """Let pysyncobj commit, apply and append what is due, then send new entries and snapshot pieces at once."""
         self._install_clock()
         self._replica.commit()
         self._lib.doTick(0.0)
@@ -181,7 +181,7 @@ class Engine:
         self._snapshots.send_pieces()
 
     def send_idle_heartbeat(self) -> bool:
-        """Send the leader's heartbeat if it is due and all peers are caught up. Return False if `tick` is needed."""
+        """Send the leader's heartbeat if it is due and all peers have the whole log. Return False if none was sent."""
         return self._leader.send_idle_heartbeat(self._now())
 
     @property
@@ -216,7 +216,7 @@ class Engine:
         self._leader.reset_match_index(self._peer(name))
 
     def restore_vote(self, leader: str) -> None:
-        """Let this voter vote again. Its vote in the current term counts as given to `leader` (protocol rule 44)."""
+        """Let this voter vote again, except in this term: that vote is recorded for `leader` (protocol rule 44)."""
         self._replica.enter_term(self.term, self._peer(leader).id)
         self.recovering = False
 
@@ -247,7 +247,7 @@ class Engine:
         self._replica.election_deadline = (min if at_most else max)(deadline, current)
 
     def campaign(self, term: int) -> None:
-        """Start an election in a term higher than both `term` and this node's term."""
+        """Start an election in a term above `term` and this node's term, unless this node leads or may not vote."""
         if not self.may_vote or self.is_leader:
             return
         self._install_clock()
@@ -261,7 +261,7 @@ class Engine:
         self._leader.flush()
 
     def hold_commands(self, holding: bool) -> None:
-        """Pause or resume appending commands to the log. Commands stay queued during a pause."""
+        """Pause or resume appending and forwarding of proposed commands. They stay queued during a pause."""
         self.holding = holding
 
     def caught_up_voters(self) -> list[str]:

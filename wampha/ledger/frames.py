@@ -20,7 +20,7 @@ class BadFrameError(ValueError):
 
 
 class Body(msgspec.Struct, frozen=True, array_like=True):
-    """A Raft message."""
+    """The base class of the Raft messages."""
 
 
 class Append(Body, frozen=True, tag=1):
@@ -114,11 +114,11 @@ RaftBody = Append | Piece | Answer | RequestVote | Vote | Forwarded | Placed | P
 
 
 class Frame(msgspec.Struct, frozen=True, array_like=True):
-    """A control frame."""
+    """The base class of the control frames."""
 
 
 class Raft(Frame, frozen=True, tag=1):
-    """A Raft message with the sender's cluster, the id of its Raft state (`life`), and whether it may vote yet."""
+    """A Raft message with the sender's cluster and Raft state id (`life`). A `recovering` sender may not vote yet."""
 
     cluster: Count
     life: Count
@@ -142,7 +142,7 @@ class Ping(Frame, frozen=True, tag=2):
 
 
 class Reply(Frame, frozen=True, tag=3):
-    """The leader's response to a `Ping`: a lease of `left` seconds from the ping's send time (protocol rule 13)."""
+    """The leader's response to a `Ping`: a lease of `left` seconds from its send time, or none (protocol rule 13)."""
 
     cluster: Count
     term: Count
@@ -183,7 +183,7 @@ class Found(Frame, frozen=True, tag=6):
 
 
 class Go(Frame, frozen=True, tag=7):
-    """Announces that a new cluster exists. Its leader grants no lease for `hold` seconds (protocol rules 53, 54)."""
+    """Tells a voter that its promised cluster exists, but grants no lease for `hold` seconds (rules 53, 54)."""
 
     cluster: Count
     life: Count

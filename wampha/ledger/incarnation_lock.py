@@ -77,7 +77,7 @@ class IncarnationLock:
         return True
 
     def _read(self) -> tuple[int, ...]:
-        """Return the newest incarnations, oldest first, and remove all else from the file. Skip malformed lines."""
+        """Return the last 20 recorded incarnations, oldest first, and keep only those in the file. Skip bad lines."""
         length = self._file.seek(0, os.SEEK_END)
         self._file.seek(max(0, length - INCARNATIONS_KEPT * LINE_BYTES))
         lines = self._file.read(INCARNATIONS_KEPT * LINE_BYTES).split(b"\n")

@@ -6,7 +6,7 @@ from wampha.ledger.member import RaftMember
 
 
 class Invariants:
-    """Checks that the log never diverges or rewinds, and that a serving node is as far as the leader announced.
+    """Checks that the log never diverges or rewinds, and that a serving node has applied what the leader says all have.
 
     These are protocol invariants 1 and 2. Create a new checker for each cluster. Invariant 3, that an incarnation never
     serves after applying its own death, needs no check: `serving` tests that it is still a member.

@@ -133,7 +133,10 @@ class Journal:
     # ---- writing
 
     def add(self, command: Command) -> None:
-        """Queue an applied command for writing if it changes persistent tables. Never blocks or raises."""
+        """Queue an applied command that changes persistent tables. If the queue is full, a later rewrite saves it.
+
+        This never blocks or raises.
+        """
         if type(command) not in _PERSISTED:
             return
         frame = pack(Frame(COMMAND, self._wall_ms(), encode(command)))
@@ -145,7 +148,7 @@ class Journal:
             self._writer.append(frame)
 
     def ticked(self, now: float, index: int) -> None:
-        """Continue a rewrite of the file, or start one if it is due. `index` is the last applied log index."""
+        """Start or continue to rewrite an overlong or failed journal from a snapshot. `index` is the applied index."""
         writer = self._writer
         if self._encoder:
             self._continue_rewrite(self._encoder)

@@ -104,7 +104,7 @@ class JournalWriter:
         self._queue(self._fill, data)
 
     def replace(self) -> None:
-        """Atomically replace the current file with the new file."""
+        """Queue the last step of a rewrite: sync the new file, and atomically rename it over the journal."""
         self._queue(self._replace, b"")
 
     def close(self, within_s: float) -> bool:

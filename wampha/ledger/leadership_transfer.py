@@ -36,7 +36,7 @@ class LeadershipTransfer:
         engine.hold_commands(True)
 
     def advance(self, book: LeaseBook | None, now: float) -> bool:
-        """Ask the next caught-up voter to start an election. Return False when the attempt has ended.
+        """Ask a voter with the whole log to start an election, once per `hand_over_step_s`. Return False at the end.
 
         Voters are asked in rotation, starting with the one that the leader has heard from most recently.
         """
@@ -74,7 +74,7 @@ class LeadershipTransfers:
         return self._attempt is not None
 
     def abandon(self) -> None:
-        """Drop the running transfer, because this node has left the cluster that it led."""
+        """Drop the running transfer, as this node left its cluster. The next `advance` returns the callbacks."""
         self._attempt = None
 
     def advance(self, book: LeaseBook | None, now: float) -> list[Callable[[], None]]:

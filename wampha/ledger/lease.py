@@ -52,7 +52,7 @@ class LeaseBook:
     # ---- quorum
 
     def record_echo(self, voter: str, stamp: float, now: float) -> None:
-        """Record that a voter got this leader's timestamp (protocol rule 11). Skip voters that may not vote yet."""
+        """Record that a voter got this leader's timestamp (protocol rule 11). Never pass one that may not vote yet."""
         if voter in self._echoes and stamp <= now:
             self._echoes[voter] = max(stamp, self._echoes[voter])
             self._echoed_by_majority = self._majority_of_echoes()
@@ -116,7 +116,7 @@ class LeaseBook:
         return left
 
     def next_end(self, now: float) -> float:
-        """Return the time at which the next running lease expires, or infinity."""
+        """Return the time at which the first of the unexpired leases ends, or infinity if there is none."""
         return min((record.end for record in self.records.values() if record.end > now), default=math.inf)
 
     # ---- barrier
@@ -173,7 +173,7 @@ class LeaseBook:
     # ---- death
 
     def discount_pause(self, seconds: float, now: float) -> None:
-        """Don't count a pause of this process as silence of the other nodes (protocol rule 26).
+        """Don't count this process's pause toward the silence after which a node is declared dead (protocol rule 26).
 
         No time moves beyond `now`, because a ping may already have been read since the pause ended.
         """
@@ -183,7 +183,7 @@ class LeaseBook:
                 record.seen = min(now, record.seen + seconds)
 
     def mark_dying(self, own: Owner, tables: Tables, now: float, hung_up: Mapping[str, float]) -> list[Owner]:
-        """Return the incarnations to declare dead now, and deny them leases until this term ends (protocol rule 26).
+        """Return the incarnations to declare dead, and deny them leases for the rest of this term (protocol rule 26).
 
         `hung_up` maps each peer that has closed its link and not reconnected to the time at which it closed the link.
         """

@@ -28,7 +28,7 @@ _LATE_SHARE: Final = 0.2  # fraction of the election timeout above which the ave
 
 @attrs.define(eq=False, repr=False)
 class _Proposal:
-    """A proposed command that awaits its result. The engine may call this object several times; the first counts."""
+    """A proposed command, and the callback for its result. Calls after the first one are ignored."""
 
     _proposals: Proposals
     callback: Callable[[Outcome], None]
@@ -54,7 +54,7 @@ class Proposals:
         self._decided: list[tuple[_Proposal, Outcome]] = []
 
     def add(self, callback: Callable[[Outcome], None], now: float) -> ResultCallback:
-        """Track a new proposal, and return the callback for the engine's result. Only its first call counts."""
+        """Track a new proposal, and return the callback for the engine's result. It ignores all calls but the first."""
         proposal = _Proposal(self, callback, now + self._deadline_s, self._counters.seconds())
         self._open.append(proposal)
         return proposal
@@ -157,11 +157,11 @@ class RaftMember:
         self.sync_lease_book()
 
     def leaderless_s(self) -> float:
-        """Return the seconds since this node last heard from a leader or was the leader (protocol rules 51, 56)."""
+        """Return the seconds since this node last led, heard a leader, or joined (protocol rules 51, 56)."""
         return self._now() - max(self._leader_at, self.engine.last_append_at)
 
     def propose(self, command: Command, settled: ResultCallback) -> None:
-        """Propose a command, or refuse it if any member runs a release that is too old to read it."""
+        """Propose a command, or report REFUSED to `settled` at once if a member's release is too old to read it."""
         version = version_of(command)
         if version > 1 and version > self.tables.readable():
             settled(Outcome.REFUSED, SUCCESS)
@@ -170,11 +170,11 @@ class RaftMember:
 
     @property
     def is_late(self) -> bool:
-        """True if the leader's replies or ticks are, on average, too late for the configured election timeout."""
+        """True if the average delay `late_s` exceeds a fifth of the minimum election timeout."""
         return self.late_s > self._timing.election_min_s * _LATE_SHARE
 
     def record_delay(self, seconds: float) -> None:
-        """Add the delay of a leader's reply, or of the leader's own tick, to the average `late_s`."""
+        """Add a ping's round-trip time, or on the leader its timer's delay, to the moving average `late_s`."""
         self.late_s += (seconds - self.late_s) / _DELAY_SAMPLES
 
     def leadership_transfer(self) -> LeadershipTransfer:
@@ -214,7 +214,7 @@ class RaftMember:
     # ---- leases and the barrier
 
     def supervise(self, own: Owner) -> bool:
-        """As the leader, renew this node's lease, or step down without a quorum (protocol rules 16, 17, 20).
+        """Renew the leader's own lease, or step down without a quorum. A follower does nothing (rules 16, 17, 20).
 
         Also update `safe`, the log index that all lease holders have applied. Return True if it rose.
         """
@@ -253,7 +253,7 @@ class RaftMember:
         )
 
     def on_ping(self, owner: Owner, ping: Ping) -> bool:
-        """As the leader, record a ping (protocol rules 11, 14). Return True if the reply may wait for a heartbeat."""
+        """Record a ping if this node leads (rules 11, 14). Return True if the reply may wait for a heartbeat."""
         book, now = self.book, self._now()
         if book is None or ping.cluster != self.cluster:
             return False
@@ -301,7 +301,7 @@ class RaftMember:
         )
 
     def restore_vote(self, leader: str, reply: Reply, life: int) -> bool:
-        """Vote again and return True if `reply` allows it for this term and Raft state id `life` (protocol rule 44)."""
+        """Regain the right to vote, and return True, if `reply` grants it for this term and Raft state (rule 44)."""
         if not self.engine.recovering or reply.opens != life or reply.term != self.engine.term:
             return False
         self.engine.restore_vote(leader)

@@ -76,7 +76,7 @@ class Peers:
         return True
 
     def discount_pause(self, seconds: float, now: float) -> None:
-        """Don't count a pause of this process as time in which a peer failed to reconnect (protocol rule 26)."""
+        """Don't count this process's pause toward the time until a disconnected peer is declared dead (rule 26)."""
         if seconds > 0:
             for name, since in self.hung_up.items():
                 self.hung_up[name] = min(now, since + seconds)
@@ -100,7 +100,7 @@ class Peers:
             self._answer(member, name)
 
     def all_await_reply(self, members: int) -> bool:
-        """Return True if all other members, of `members` in total, await a reply to their ping (protocol rule 13)."""
+        """Return True if the leader holds an unanswered ping from each of the other `members - 1` nodes (rule 13)."""
         return len(self._unanswered) == members - 1
 
     def _answer(self, member: RaftMember, name: str) -> None:
@@ -155,7 +155,7 @@ class Peers:
             self._send(peer, Claim(member.cluster, member.safe))
 
     def ping(self) -> None:
-        """Ping the leader, or all voters if there is none. As the leader, answer delayed pings (protocol rule 10)."""
+        """Ping the leader, or all voters if none was heard lately. A leader answers held pings instead (rule 10)."""
         member = self._identity.member
         if member and member.engine.heard_leader(2 * self._timing.election_max_s):
             for name in list(self._unanswered):
@@ -165,7 +165,7 @@ class Peers:
             self._probe(self._now())
 
     def report_progress(self, member: RaftMember) -> None:
-        """Ping the leader if this node has applied more entries since its last ping."""
+        """Send the leader this node's applied log index in an extra ping, if it changed since the last ping."""
         if member.engine.applied != self._reported:
             self._ping_leader(member)
 

@@ -187,7 +187,7 @@ class Driver(Protocol):
         """Send a Raft message. Return False if the peer is not connected."""
 
     def trim(self) -> None:
-        """Drop old entries if the log has grown too long."""
+        """Drop the oldest log entries if the log exceeds its limit in entries or bytes."""
 
     def lagging_peers(self) -> list[Peer]:
         """Return the peers that need a snapshot instead of log entries."""

@@ -156,7 +156,7 @@ class RaftLedger:
         return self._cluster_identity.recovering
 
     def serving(self) -> bool:
-        """Return True if this node is a member and its lease is valid at this instant (protocol rule 1)."""
+        """Return True if this node is a member, is not leaving, and holds a lease at this instant (protocol rule 1)."""
         identity = self._cluster_identity
         member = identity.member
         return (
@@ -168,7 +168,7 @@ class RaftLedger:
         )
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
-        """Propose a command. `outcome` is called exactly once, in a later event-loop iteration."""
+        """Propose a command. `outcome` is called once, never synchronously, and with UNKNOWN after a timeout."""
         settled = self._proposals.add(outcome, self._clock.now())
         member = self._cluster_identity.member
         if member is not None:
@@ -243,7 +243,7 @@ class RaftLedger:
             self._schedule_processing()
 
     def _ticks_with_leader(self) -> bool:
-        """Return True if an idle node should tick now, on the leader's heartbeat, to save a separate wake-up."""
+        """Return True if an idle follower should run its periodic work on this heartbeat, to save a timer wake-up."""
         return self._idle and self._clock.now() - self._worked_at > self._timing.append_s / 4
 
     # ---- called by ClusterIdentity and MembershipProposals
@@ -337,7 +337,7 @@ class RaftLedger:
         self._settled = self._is_settled()
 
     def _is_settled(self) -> bool:
-        """Return True if `_is_idle` holds and no work, proposal, leadership transfer or cluster founding is pending."""
+        """Return True if this node is idle and has no pending frames, proposals, leadership transfer or founding."""
         return (
             self._processing_call is None
             and self._is_idle()

@@ -67,7 +67,7 @@ class Replica:
         self._lib._SyncObj__raftLeader = None
 
     def lose_leader(self) -> None:
-        """Forget the leader. Forwarded commands that it has not acknowledged get an unknown outcome (defect D7)."""
+        """Forget the leader. Forwarded commands without a log position from it get the outcome UNKNOWN (defect D7)."""
         self._lib._SyncObj__onLeaderChanged()
         self._lib._SyncObj__raftLeader = None
 
@@ -116,7 +116,7 @@ class Replica:
         self._lib._SyncObj__deleteEntriesTo(index)
 
     def commit(self) -> None:
-        """As the leader, commit the entries that a majority has (Raft sections 5.3 and 5.4.2).
+        """Commit the entries that a majority has, if this node leads (Raft sections 5.3 and 5.4.2).
 
         This is faster than the library, which counts the replicas of each entry separately.
         """
@@ -187,12 +187,12 @@ class Replica:
         return sorted(lagging, key=lambda peer: peer.name)
 
     def has_unsent(self) -> bool:
-        """Return True if the log has entries that still have to be sent to a connected peer."""
+        """Return True if entries remain to be sent to a connected peer, not counting peers that need a snapshot."""
         next_index, first, end = self.next_index, self.log_begin, self.log_end[1]
         return any(first < next_index[peer] <= end for peer in self._lib._SyncObj__connectedNodes)
 
     def first_needed_index(self) -> int:
-        """Return the first log index to keep for this node, and for the connected peers that need no snapshot."""
+        """Return the oldest log index that this node, or a connected peer that needs no snapshot, still needs."""
         if not self.is_leader:
             return self.applied
         next_index, first = self.next_index, self.log_begin
@@ -208,7 +208,7 @@ class Replica:
     # ---- commands
 
     def append(self, command: bytes, on_result: Proposer) -> None:
-        """Queue a command for the log, even without a leader. The result goes to a callback or the forwarding peer."""
+        """Queue a command for the log, even without a leader. A full queue reports an error to `on_result` at once."""
         self._lib._applyCommand(command, on_result)
 
     def on_placed(self, placed: Placed) -> None:

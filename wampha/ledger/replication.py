@@ -79,7 +79,7 @@ class Leader:
         self.has_unsent = False  # the last send ran out of time before a connected peer had all entries
 
     def flush(self) -> None:
-        """Send new entries and a new commit index now, instead of with the library's next heartbeat."""
+        """Send new entries and a new commit index now, not with the next heartbeat. Do nothing on a follower."""
         replica = self._replica
         end = (replica.log_end[1], replica.committed)
         if replica.is_leader and (end != self._flushed or self.has_unsent):
@@ -98,7 +98,7 @@ class Leader:
             self._send(peer.name, Piece(replica.term, replica.committed, 0, 0, b"", None))
 
     def on_answer(self, peer: Peer, answer: Answer, recovering: bool) -> None:
-        """Update a peer's progress from its answer to AppendEntries or to a snapshot."""
+        """Update which entries a peer has, and which to send next, from its answer to AppendEntries or a snapshot."""
         replica = self._replica
         if not replica.is_leader or peer not in replica.match_index:
             return

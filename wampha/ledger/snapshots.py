@@ -105,10 +105,7 @@ class SnapshotSender:
             self._send_to(name, progress, term, commit, now)
 
     def on_taken(self, name: str, index: int, count: int, now: float) -> None:
-        """Record that a receiver has `count` pieces of the snapshot at `index`.
-
-        If that is fewer than before, resend.
-        """
+        """Record that a receiver has `count` pieces of the snapshot at `index`. Resend from there if `count` fell."""
         progress = self._to.get(name)
         if progress and progress.snapshot.index == index and count <= progress.sent:
             if count < progress.taken:
@@ -193,7 +190,7 @@ class Snapshots:
         self._log_bytes += size
 
     def on_link_lost(self, name: str) -> None:
-        """Cancel the snapshot transfer to this peer, and any incoming one. Both restart from the beginning."""
+        """Cancel the snapshot transfer to this peer, and the incoming one from any peer. Both start over if needed."""
         self._sending.on_link_lost(name)
         self._receiving = None
 
@@ -254,7 +251,7 @@ class Snapshots:
     # ---- receiving
 
     def receive(self, leader: str, piece: Piece) -> None:
-        """Add and acknowledge a piece of the leader's snapshot. Install the snapshot after the final piece."""
+        """Add and acknowledge a snapshot piece, and install after the final one. Decline a snapshot already applied."""
         if piece.snapshot <= self._replica.applied:
             self._receiving = None
             self._answer(leader, reset=True)

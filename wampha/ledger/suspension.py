@@ -20,7 +20,7 @@ class Suspension:
         self._lasted_s = None
 
     def on_serving(self, *, leading: bool) -> None:
-        """Restart the timer. A lease shorter than the longest allowed one adds the difference to the timeout."""
+        """Restart the timer while the node serves. The timeout counts from the end of the longest possible lease."""
         lease_s = self._timing.leader_lease_s if leading else self._timing.granted_s
         self._lasted_s = lease_s - self._timing.lease_s
 

@@ -50,7 +50,7 @@ class Timing:
 
     @property
     def embargo_s(self) -> float:
-        """The time that a voter that has lost its state waits before it asks to vote again (protocol rule 42)."""
+        """The time from losing its Raft state until a voter may ask for its right to vote (protocol rule 42)."""
         return 1.1 * self.election_max_s
 
     @cached_property

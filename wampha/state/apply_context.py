@@ -17,7 +17,7 @@ _OK: Final = Outcome.OK
 
 
 class RowRules(Protocol):
-    """The rules for a table that must be updated when an incarnation dies."""
+    """The rules for one table: how commands change it, and what an incarnation's death removes from it."""
 
     @property
     def handlers(self) -> Mapping[type[Command], Handler]:
@@ -38,7 +38,7 @@ class ApplyContext:
         self.encoders: Final[dict[str, Encoder]] = {}  # purpose -> the latest snapshot for it
 
     def admit(self, owner: Owner, number: int) -> Outcome:
-        """Record a command's sequence number: return OK, DEAD for a non-member, or STALE if old (protocol rule 30)."""
+        """Return DEAD for a non-member, STALE unless `number` exceeds its last, or else record it: OK (rule 30)."""
         numbers = self.tables.number  # has an entry for each incarnation that is up
         last = numbers.get(owner)
         if last is None:

@@ -36,7 +36,7 @@ class NodeRules:
         return Outcome.OK
 
     def _up(self, index: int, up: Up) -> Outcome:
-        """Add an incarnation unless it is known to be dead, and declare its predecessors dead (protocol rule 25)."""
+        """Add an incarnation and declare its predecessors dead, unless it is dead or its release too old (rule 25)."""
         tables = self._apply_context.tables
         if up.owner.incarnation in tables.dead:
             return self._apply_context.dead()

@@ -108,7 +108,7 @@ class RegistrationRules:
         return Outcome.FULL if len(existing.callees) >= CALLEES_MAX else None
 
     def _move(self, index: int, existing: Registration | None, add: AddRegistration, former: Owner) -> Outcome:
-        """Transfer a callee to its session's new node in one log entry, so nodes never disagree on it. It goes last."""
+        """Move a callee to its session's new node, and to the end of the callees, in one entry so that nodes agree."""
         if existing is None:
             return Outcome.TAKEN
         if existing.callee(add.owner, add.session) is not None:

@@ -190,7 +190,7 @@ class SessionRules:
         self._apply_context.changes.append(SessionsMatched(report.owner, report.number, place, matched))
 
     def _subscribing(self, report: Report, place: int, fact: Subscribing) -> None:
-        """Report a subscriber change without storing it, because only the home node tracks its subscribers."""
+        """Emit `SubscriberChanged` for meta events. Store nothing, as only the home node tracks its subscribers."""
         number = (report.owner.incarnation << 96) + (report.number << 16) + place
         self._apply_context.changes.append(
             SubscriberChanged(fact.realm, fact.session, fact.subscription, fact.begins, number)
@@ -203,7 +203,7 @@ def _lost(row: SessionRow, lock: Lock) -> LostSession:
 
 
 def _matching(kill: Kill, table: SessionTable) -> list[SessionRow]:
-    """Return the live sessions that `kill` selects, in log order, even the one that asked for the kill."""
+    """Return the live sessions that `kill` selects, in log order. This includes `kill.spared`, the caller."""
     if kill.of == SESSION:
         row = table.get(kill.realm, kill.value) if isinstance(kill.value, int) else None
         return [] if row is None else [row]

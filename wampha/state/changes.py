@@ -24,7 +24,7 @@ class NodeUp(Change, frozen=True, gc=False):
 
 
 class NodeGone(Change, frozen=True, gc=False):
-    """An incarnation died. The changes that remove its sessions, routes and registrations come before this one."""
+    """An incarnation left or died. The changes that remove its sessions, routes and registrations come before this."""
 
     owner: Owner
     reason: str  # "down", "left" or "succeeded"

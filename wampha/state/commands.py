@@ -108,7 +108,7 @@ class RemoveRegistration(Command, frozen=True, gc=False, tag=8):
 
 
 class Report(Command, frozen=True, gc=False, tag=9):
-    """A batch of session updates, such as joins and leaves, from one node. Each incarnation numbers them from 1."""
+    """A batch of one node's session updates, such as joins and leaves. Each incarnation numbers its batches from 1."""
 
     owner: Owner
     number: int
@@ -131,7 +131,7 @@ class KeptEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Ring(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An event history that an event is added to: its configured topic pattern and its size limits."""
+    """Names an event history by its configured topic pattern, and carries that history's limits."""
 
     match: str
     topic: str
@@ -157,7 +157,7 @@ class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
 
 
 class Keep(Command, frozen=True, gc=False, tag=10):
-    """A batch of one node's requests (`wishes`) to store or delete events. Each incarnation numbers them from 1.
+    """A batch of one node's requests (`wishes`) to store or delete events. Each incarnation numbers its batches from 1.
 
     `topics_max` and `bytes_max` limit the retained events per realm. The command carries them so that all nodes apply
     the same limits.
@@ -200,7 +200,7 @@ class ForgetCookie(Command, frozen=True, gc=False, tag=12):
 
 
 class EndPeriod(Command, frozen=True, gc=False, tag=13):
-    """Advances the clock that expires cookies by one period (10 s), unless `period` has already ended."""
+    """Advances the clock that expires cookies by one period (10 s). It is refused unless `period` is current."""
 
     owner: Owner
     period: int
@@ -210,7 +210,7 @@ class Outcome(enum.Enum):
     """The result of applying a command. The ledger reports UNKNOWN if it cannot tell the result (protocol rule 32)."""
 
     OK = "ok"
-    TAKEN = "taken"  # another callee has registered the procedure (rule 34)
+    TAKEN = "taken"  # another callee has the procedure (rule 34), or the callee to renew or move is gone
     CONFLICT = "conflict"  # the procedure is registered with a different invocation policy
     FULL = "full"  # the procedure has the maximum number of callees
     STALE = "stale"  # this command or a later one of the same incarnation was already applied (rule 30)
@@ -258,7 +258,7 @@ def encode(command: Command) -> bytes:
 
 
 def version_of(command: Command) -> int:
-    """Return the log format version that introduced the command. All live nodes must read it before it is proposed."""
+    """Return the log format version that introduced the command. Propose it only if all members can read that."""
     return SINCE.get(type(command), 1)
 
 

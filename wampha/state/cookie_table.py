@@ -27,7 +27,7 @@ class Cookie(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Cookies:
-    """The table of cookies, in log order."""
+    """The login cookies by digest, oldest first. A logout makes its cookie the newest."""
 
     __slots__ = ("_by_digest", "_by_identity", "bindings", "period")
 
@@ -46,7 +46,7 @@ class Cookies:
         return None if cookie is None or cookie.void else cookie.identity
 
     def of(self, realm: str, name: str) -> tuple[bytes, ...]:
-        """Return the digests of an identity's cookies, oldest first."""
+        """Return the digests of the cookies for this realm and authid, oldest first, including logged-out ones."""
         return tuple(self._by_identity.get((realm, name), ()))
 
     def oldest(self) -> Cookie:

@@ -59,7 +59,7 @@ class History:
             self.bytes -= weight(self.events.popleft().event)
 
     def restore(self, stored: StoredEvent) -> None:
-        """Append an event without checking the limits, as needed for a snapshot."""
+        """Append an event without checking the limits."""
         self.events.append(stored)
         self.bytes += weight(stored.event)
 
@@ -82,7 +82,10 @@ class Archive:
         return bool(self.retained) or any(history.events for history in self.histories.values())
 
     def retain(self, stored: StoredEvent, topics_max: int, bytes_max: int) -> bool:
-        """Retain an event for its topic. Return False, and change nothing, if that would exceed a limit."""
+        """Retain an event for its topic. Return False, and change nothing, if that would exceed a limit of the realm.
+
+        It replaces the topic's retained events, unless it has `exclude` or `eligible` lists: then it is added to them.
+        """
         topic = stored.event.topic
         former = self.retained.get(topic, ())
         is_new = not former

@@ -136,7 +136,7 @@ class SessionTable:
         return self._owned.get(owner, _EMPTY)
 
     def has(self, session: int) -> bool:
-        """Return True if the id is in use in any realm. WAMP session ids have global scope."""
+        """Return True if a session in any realm has this id, or a killed one still reserves it. WAMP ids are global."""
         return session in self._rows or self.is_killed(session)
 
     def is_killed(self, session: int) -> bool:
@@ -182,7 +182,7 @@ class SessionTable:
         self._owned.setdefault(row.owner, {})[row.id] = row
 
     def remove(self, row: SessionRow) -> Testaments:
-        """Remove a session and its resume token, and return its testaments."""
+        """Remove a session with its resume token digest and its testaments, and return the testaments."""
         del self._rows[row.id]
         _drop(self._realms, row.realm, row.id)
         _drop(self._owned, row.owner, row.id)
@@ -268,12 +268,12 @@ class Locks:
         self._lost: Final[dict[int, LostSession]] = {}  # by id, in log order
 
     def lost(self, realm: str, session: int) -> LostSession | None:
-        """Return the session if its node died and no client has resumed it yet."""
+        """Return the resumable session with this realm and id if its node died and it is not resumed yet, or None."""
         lost = self._lost.get(session)
         return lost if lost is not None and lost.realm == realm else None
 
     def active(self) -> Mapping[int, Lock]:
-        """Return the resume token digests of all live sessions, by session id."""
+        """Return the resume token digests of the live sessions that have one, by session id."""
         return self._locks
 
     def __iter__(self) -> Iterator[LostSession]:

@@ -1,7 +1,7 @@
 """Defines the session updates ("facts") that a home node batches into one `Report` command.
 
-Updates take effect in order. An update for an unknown session has no effect. Neither has one for another node's
-session, except for `Kill`, `Modify`, `Come` and `Revive`.
+Updates are applied in order. `End`, `Detach`, `Bequeath`, `Flush` and `Lock` change only sessions of the reporting
+node. `Kill`, `Modify`, `Come` and `Revive` may name a session of any node.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Transport(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Testament(msgspec.Struct, frozen=True, array_like=True):
-    """An event to publish when its session ends or loses its connection."""
+    """An event to publish when its session ends or, with the scope `detached`, already when it loses its connection."""
 
     publication: int
     topic: str
@@ -50,7 +50,7 @@ class Fact(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Join(Fact, frozen=True, gc=False, tag=1):
-    """A session joined: the client received WELCOME."""
+    """A session joined: its node sent WELCOME."""
 
     session: int
     realm: str
@@ -89,7 +89,7 @@ class Flush(Fact, frozen=True, gc=False, tag=5):
 
 
 class Kill(Fact, frozen=True, gc=False, tag=6):
-    """Ends the realm's sessions, on all nodes, whose attribute `of` equals `value`. The session `spared` is exempt."""
+    """Ends the realm's sessions on all nodes, except `spared`: those whose attribute `of` equals `value`, or all."""
 
     realm: str
     of: str  # SESSION, AUTHID, AUTHROLE or EVERYBODY

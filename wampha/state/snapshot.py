@@ -30,7 +30,7 @@ class _Member(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Facts(msgspec.Struct, frozen=True, array_like=True, tag=0):
-    """The first piece of a snapshot: the leader, the nodes, and the number of rows of each table."""
+    """The first piece of a snapshot: the leader, the live and dead incarnations, and the row count of each section."""
 
     term: int
     leader: str

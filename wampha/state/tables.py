@@ -63,7 +63,6 @@ class Registration(msgspec.Struct, frozen=True, array_like=True, gc=False):
     created: int = 0  # ms since 1970 by the proposer's wall clock
 
     def callee(self, owner: Owner, session: int) -> Callee | None:
-        """Find the callee for this session, by a linear search."""
         for callee in self.callees:
             if callee.session == session and callee.owner == owner:
                 return callee
@@ -78,7 +77,7 @@ class Tables:
     newest: int = 1  # the newest command version applied; a node must be able to read it to join
     up: dict[Owner, int] = attrs.Factory(dict)  # live incarnation -> the log index of its `Up`
     nodes: dict[Owner, NodeRow] = attrs.Factory(dict)  # the same keys as `up`
-    number: dict[Owner, int] = attrs.Factory(dict)  # live incarnation -> number of its last applied command (rule 30)
+    number: dict[Owner, int] = attrs.Factory(dict)  # incarnation -> its last route or callee command (rule 30)
     dead: dict[int, None] = attrs.Factory(dict)  # the last DEAD_MAX dead incarnations, oldest first
     session_table: SessionTable = attrs.Factory(SessionTable)
     routes: dict[str, PatternIndex[Route]] = attrs.Factory(dict)  # by realm; a realm without routes has no entry

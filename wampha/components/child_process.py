@@ -172,7 +172,8 @@ def _describe_exit(reason: Failure) -> str:
     number = end.signal
     if number is None:
         return f"ended with status {end.exitCode}"
-    return f"was ended by {signal.Signals(number).name}"
+    names = {each.value: each.name for each in signal.Signals}  # most real-time signals have none
+    return f"was ended by {names.get(number, f'signal {number}')}"
 
 
 class Guard(ProcessProtocol):

@@ -13,7 +13,7 @@ from autobahn.websocket.types import ConnectionRequest
 # 16 bytes in base64, as Autobahn requires (RFC 6455, section 4.1). Autobahn handles any other spelling.
 _KEY: Final = re.compile(rb"\r\nSec-WebSocket-Key: ([A-Za-z0-9+/]{22}==)(?=\r\n)", re.IGNORECASE)
 _KEY_NAME: Final = "sec-websocket-key"
-_CREDENTIAL_HEADERS: Final = ("authorization", "cookie")  # these differ for each client, and must not be kept
+_CREDENTIAL_HEADERS: Final = ("authorization", "cookie", "set-cookie")  # secrets, which must not be kept
 _KNOWN_MAX: Final = 64  # few distinct programs connect to a node; each request has at most 8 KiB
 
 
@@ -35,7 +35,7 @@ class KnownRequests:
         return request
 
     def add(self, head: bytes, request: ConnectionRequest) -> None:
-        """Cache a request that Autobahn has parsed and accepted, unless it has `Authorization` or `Cookie`."""
+        """Cache a request that Autobahn has parsed and accepted, unless it has `Authorization` or a cookie."""
         key = _KEY.search(head)
         if key is None or any(name in request.headers for name in _CREDENTIAL_HEADERS):
             return

@@ -89,5 +89,6 @@ def test_the_cache_is_limited_and_holds_no_credentials(read: list[bytes]) -> Non
     assert len(known) == 64
     ask(bench, websocket_request("wamp.2.json", "/ws", "User-Agent: 99"))
     assert len(read) == 100
-    ask(bench, websocket_request("wamp.2.json", "/ws", "Cookie: a=b"))
+    for header in ("Cookie", "Set-Cookie"):  # some clients return their login cookie in `Set-Cookie`
+        ask(bench, websocket_request("wamp.2.json", "/ws", f"{header}: a=b"))
     assert not any(b"Cookie" in head for head in known)

@@ -36,7 +36,10 @@ _Converter = Callable[[Part, Known], dict[str, Any] | None]
 
 
 def auth(part: Part | None, transport: Part, known: Known) -> dict[str, Any]:
-    """Convert `part`, the `auth` section of a Crossbar transport. Return {} if no client could join."""
+    """Convert `part`, the `auth` section of a Crossbar transport. Return {} if no client could join.
+
+    A missing or empty section admits anonymous clients, but only if some realm has the role "anonymous".
+    """
     if part is None or not list(part):
         transport.skip("cookie", _UNUSED_COOKIE)
         # In Crossbar, a transport without `auth` admits anonymous clients.
@@ -70,7 +73,7 @@ def is_for_proxies(transport: Part) -> bool:
 
 
 def _cookie(part: Part, transport: Part, result: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Merge the transport's `cookie` (tracking) and the `cookie` in its `auth` (login) into one section."""
+    """Merge the transport's `cookie` (tracking) and its `auth.cookie` (login). Return None if no cookie is used."""
     login = "cookie" in part and bool(result.keys() & _COOKIE_METHODS)
     if not login and not any(section.get("type") == "dynamic" for section in result.values()):
         part.skip("cookie", _UNUSED_COOKIE)
@@ -115,7 +118,7 @@ def _anonymous(part: Part, known: Known) -> dict[str, Any] | None:
 
 
 def _dynamic(part: Part, known: Known) -> dict[str, Any] | None:
-    """Convert a method that uses an authenticator. Return None if the method is static, and {} if it is unsupported."""
+    """Convert a login method of type `dynamic` or `function`. Return None if it is static, and {} if it is invalid."""
     kind = part.take("type", str, "static")
     if kind == "static":
         return None
@@ -131,7 +134,7 @@ def _dynamic(part: Part, known: Known) -> dict[str, Any] | None:
 
 
 def _listed(principals: str, convert: Callable[[Part], dict[str, Any] | None]) -> _Converter:
-    """Return a converter for a method that lists its principals under the key `principals`."""
+    """Return a converter for a login method that either has an authenticator or lists users under `principals`."""
 
     def section(part: Part, known: Known) -> dict[str, Any] | None:
         if (dynamic := _dynamic(part, known)) is not None:

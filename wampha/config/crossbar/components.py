@@ -104,8 +104,8 @@ class Components:
     def _login(self, transport: Part | None) -> dict[str, Any] | None:
         """Return the `role` or `router` setting for a container's component, or None if its transport has no endpoint.
 
-        If it connects to a local transport that allows only anonymous access, it gets that role. Otherwise it connects
-        as an ordinary client, because its class may log in.
+        If it connects to a listener of this node whose only login method is static anonymous, it gets that role.
+        Otherwise `router` makes it connect as an ordinary client, because its class may log in.
         """
         place = transport.part("endpoint") if transport is not None else None
         if transport is None or place is None:
@@ -168,7 +168,7 @@ class Components:
 
 
 def _classname(part: Part, kind: str, package: str | None) -> tuple[dict[str, Any], str] | None:
-    """Return the `class` setting and a default component name, or None if the type is unsupported."""
+    """Return the `class` setting and a default component name, or None if the part names no class or WAMPlet."""
     name = part.take("classname", str) if package is None else _wamplet(part, package)
     if kind not in ("class", "wamplet") or name is None:
         part.note(f'a component of type "{kind}" is not supported; use an Autobahn|Python class')
@@ -209,7 +209,7 @@ def _normalize(package: str) -> str:
 
 
 def _access_at(path: str, by_path: Mapping[str | None, AnonymousAccess]) -> AnonymousAccess | None:
-    """Return what a client without credentials gets at the WebSocket endpoint that serves `path`, or None."""
+    """Return the anonymous access of the longest WebSocket path that is `path` or a parent of it, or None."""
     below = [each for each in by_path if each is not None and f"{path}/".startswith(f"{each.rstrip('/')}/")]
     return by_path[max(below, key=len)] if below else None
 

@@ -22,7 +22,7 @@ _BEHIND_PROXY: Final = "haproxy:"  # Twisted's endpoint prefix for the PROXY pro
 
 @dataclass(frozen=True)
 class Relocation:
-    """Rewrites a Crossbar file's relative paths to start at `target` instead of `source`. By default, none change."""
+    """Rewrites paths relative to `source` so that they name the same files from `target`. By default, none change."""
 
     source: Path | None = None  # the directory at which Crossbar's paths start
     target: Path | None = None  # the directory of the converted file; without it, paths are joined to `source`
@@ -36,7 +36,7 @@ class Relocation:
 
 
 def endpoint(part: Part, relocation: Relocation) -> dict[str, Any] | None:
-    """Return a listener's `endpoint` and `tls` settings. Add a note and return None if the endpoint is unusable."""
+    """Return a listener's `endpoint`, and any `tls` and `trusted_proxies`. Return None if the endpoint is unusable."""
     kind = part.take("type", str)
     convert = _KINDS.get(kind or "")
     if convert is None:
@@ -65,7 +65,7 @@ def _tcp(part: Part, relocation: Relocation) -> dict[str, Any] | None:
 
 
 def _port(part: Part) -> str | None:
-    """Return the port for an endpoint string. It may be a `${NAME}` variable."""
+    """Return the port number as text, or None if there is none. A variable that is expanded later gives `${NAME}`."""
     if "portrange" in part:
         ports: Sequence[Any] = part.take("portrange", (list, tuple), ())
         first = ports[0] if ports else None

@@ -24,7 +24,7 @@ _TRAILING_COMMA: Final = re.compile(rf"({_STRING})|,(?=\s*[}}\]])")
 
 
 def node_directory(named: str | None) -> Path:
-    """Choose the node directory as Crossbar does. If the given path is a file, use its directory."""
+    """Return `named`, else $CROSSBAR_DIR, else `.crossbar` if it exists, else `.`. For a file, return its directory."""
     directory = Path(
         named or os.environ.get("CROSSBAR_DIR") or (NODE_DIRECTORY if os.path.isdir(NODE_DIRECTORY) else ".")
     )
@@ -85,7 +85,7 @@ def is_node(data: Any) -> bool:
 
 
 def is_node_file(path: Path) -> bool:
-    """Return True if the file is a Crossbar node configuration of any version."""
+    """Return True if this regular file looks like a Crossbar node configuration, even an invalid one."""
     text = ""
     if not os.path.isfile(path):
         return False  # a pipe can be read only once

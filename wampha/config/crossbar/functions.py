@@ -31,7 +31,7 @@ class Names:
 
 
 class Functions:
-    """The function authenticators of all transports. Methods with identical settings share one component."""
+    """Converts authenticators of type `function` to components. Those with identical settings share one component."""
 
     def __init__(self, names: Names, realms: Collection[str], roles: Collection[str]) -> None:
         """`realms` and `roles` are names in use, which the authenticators' private realm and role must avoid."""

@@ -21,7 +21,7 @@ _IRRELEVANT: Final = (
     *("echo_close_codereason", "fail_by_drop", "external_port", "show_server_version", "hixie76_aware"),
     *("enable_hybi10", "enable_hixie76", "enable_flash_policy", "flash_policy"),
 )
-# Compression options that only tune per-connection memory, which Wampha does not use.
+# Compression options that only tune memory per connection. They are ignored without a note.
 _DEFLATE_OPTIONS: Final = (
     *("request_no_context_takeover", "request_max_window_bits", "no_context_takeover"),
     *("max_window_bits", "memory_level"),
@@ -73,7 +73,7 @@ class ClientEndpoint:
 
     @property
     def keys(self) -> dict[str, PathInFile]:
-        """The source path in the Crossbar file for each converted key."""
+        """The places in the Crossbar file that `auth`, `limits` and `origins` came from, for error messages."""
         options = (*self.source, "options")
         return {"auth": (*self.source, "auth"), "limits": options, "origins": (*options, "allowed_origins")}
 
@@ -198,7 +198,7 @@ class Transports:
         part.skip("mqtt", "MQTT is not supported", missing=True)
 
     def _web(self, part: Part, sockets: Collection[str] = ()) -> Iterator[ClientEndpoint | dict[str, Any]]:
-        """Convert the web services, except those at or below `sockets`: a universal transport's WebSocket paths."""
+        """Convert the web services, except those whose first path segment is in `sockets`: WebSocket serves those."""
         options = part.part("options")
         if options is not None:
             if options.take("access_log", bool):
@@ -224,7 +224,7 @@ class Transports:
 
 
 def endpoint_key(source: Part) -> str:
-    """Return a key that is equal for a listening endpoint and a client endpoint that connects to it."""
+    """Return `tcp:PORT` or `unix:PATH`, to match a component's client endpoint to a listener. Ignore the host."""
     port, path = source.take("port", (int, str)), source.take("path", str)
     return f"unix:{path}" if path is not None else f"tcp:{port}"
 
@@ -236,7 +236,7 @@ def _anonymous_access(auth: Mapping[str, Any]) -> AnonymousAccess:
 def _listener(
     result: dict[str, Any], entries: list[ClientEndpoint], sections: list[dict[str, Any]], part: Part
 ) -> dict[str, Any]:
-    """Build a listener from a transport's parts. Its defaults come from RawSocket, or else the first WebSocket path."""
+    """Build a listener. Its `auth`, `limits` and `origins` come from RawSocket, or else the first WebSocket path."""
     raw = next((entry for entry in entries if entry.path is None), None)
     sockets = [entry for entry in entries if entry.path is not None]
     first = raw or (sockets[0] if sockets else None)

@@ -31,8 +31,8 @@ def examine(
 ) -> Loaded:
     """Read, convert and validate a Crossbar node configuration. Raises ConfigError with all problems.
 
-    Relative paths start at `directory`, the node directory, which defaults to the file's own. The Wampha sections in
-    `given` override the converted ones.
+    Relative paths start at `directory`, the node directory, which defaults to the file's own. Each Wampha section in
+    `given` replaces the converted one as a whole, except that `node` keeps the converted `data_dir` as a default.
     """
     directory = (directory or path.parent).absolute()
     conversion = read_and_convert(path, Relocation(directory), Variables(environment))
@@ -68,7 +68,7 @@ def read_and_convert(path: Path, relocation: Relocation, variables: Variables | 
 
 
 class _Converted(Document):
-    """A document of converted settings. Its messages name paths in the Crossbar file instead of lines and columns."""
+    """Converted settings, whose errors name Crossbar keys such as `workers[0].realms` instead of line numbers."""
 
     conversion: Conversion
 
@@ -82,5 +82,4 @@ class _Converted(Document):
 
 
 def _with_crossbar_keys(message: str) -> str:
-    """Replace Wampha's key names in a message with Crossbar's."""
     return message.replace("python_path", "pythonpath")

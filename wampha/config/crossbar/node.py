@@ -86,10 +86,10 @@ def _in_a_comment(line: str) -> str:
 def convert(
     data: Mapping[str, Any], relocation: Relocation, variables: Variables | None = None, start_dir: str | None = None
 ) -> Conversion:
-    """Convert a Crossbar node configuration. Raises ConfigError if it has nothing usable or lacks a port variable.
+    """Convert a Crossbar node configuration. Raise ConfigError if too little is usable or a port variable is bad.
 
     If `variables` has an environment, variables are expanded now. Otherwise they become `{env: ...}` references.
-    `start_dir` is the directory in which users run `crossbar start`, relative to the file, if that is another one.
+    `start_dir` is the directory in which users run `crossbar start`, relative to the file, or None if it is the file's.
     """
     notes = Notes(variables)
     node = Part(notes, (), data)
@@ -181,7 +181,7 @@ def _add_trusted(realms: list[dict[str, Any]]) -> None:
 
 
 def _remove_invalid(settings: dict[str, Any], notes: Notes) -> None:
-    """Remove values until the settings pass validation, and add a note with the reason for each."""
+    """Remove invalid values, with a note for each, until validation passes. Raise ConfigError if too little is left."""
     for _ in range(_REFUSALS_MAX):
         problem = _problem(settings)
         if problem is None:
@@ -206,7 +206,7 @@ def _unusable(notes: Notes, lacking: PathInFile) -> ConfigError:
 
 
 def _guarded(path: PathInFile) -> PathInFile:
-    """Return the path to remove for an invalid value. For an access restriction, that is its listener or web path."""
+    """Return the path to remove for an invalid value. An invalid access restriction removes all that it protects."""
     if path[0] == "listeners":
         for key, length in _GUARDS.items():
             if path[length : length + 1] == (key,):

@@ -22,7 +22,7 @@ _NONE: Final[Mapping[str, PathInFile]] = {}
 
 
 class Origins:
-    """The source path of each converted section. Sections are keyed by identity, because two may be equal."""
+    """Records the Crossbar section that each converted section came from. Keyed by identity, since two may be equal."""
 
     def __init__(self) -> None:
         # Keep a reference to each section, so that its id cannot be reused.

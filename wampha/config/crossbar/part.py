@@ -63,7 +63,7 @@ class Part:
         return iter(self._data)
 
     def take(self, key: str, kind: type | tuple[type, ...], default: Any = None) -> Any:
-        """Mark a key as used and return its value, or `default` if it is absent. A wrong type also adds a note."""
+        """Mark a key as used and return its value. Return `default` if it is absent, or (with a note) mistyped."""
         self._taken.add(key)
         value = self._data.get(key, _MISSING)
         if value is _MISSING or value is None:
@@ -79,7 +79,7 @@ class Part:
         return [each for each in self.take(key, (list, tuple), ()) if isinstance(each, str)]
 
     def secret(self, key: str) -> Any:
-        """Consume a key's string, and expand it if it is `${NAME}`. Add a note and return None if NAME is not set."""
+        """Return a key's string, and expand it if it is `${NAME}`. If NAME is unset, add a note and return None."""
         value = self.take(key, str)
         matched = SECRET.fullmatch(value) if value is not None else None
         if matched is None:
@@ -116,7 +116,7 @@ class Part:
         self._taken.update(keys)
 
     def expect(self, key: str, *values: Any) -> None:
-        """Mark a key as used. Add a note unless its value is in `values`, which match Wampha's fixed behavior."""
+        """Mark a key as used. Note it as unsupported if it is set to none of `values`, Wampha's fixed behavior."""
         if key in self._data and self._data[key] not in values:
             self.skip(key, "is not supported")
         self._taken.add(key)
@@ -128,7 +128,7 @@ class Part:
             self.notes.skip((*self.path, key), message, missing=missing)
 
     def fail(self, key: str, message: str) -> None:
-        """Record an error that prevents the node from starting."""
+        """Record an error for a key. The conversion continues, and raises ConfigError later with all such errors."""
         self.notes.failures.append(f"{format_path((*self.path, key))}: {message}")
 
     def note(self, message: str, *, missing: bool = True) -> None:
@@ -136,7 +136,7 @@ class Part:
         self.notes.skip(self.path, message, missing=missing)
 
     def close(self) -> None:
-        """Add a note for each key that no converter used."""
+        """Add an "is not supported" note for each key that no converter used. Nested sections need their own call."""
         for key in self._data:
             if key not in self._taken:
                 self.notes.skip((*self.path, str(key)), "is not supported")

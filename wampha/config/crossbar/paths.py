@@ -73,9 +73,9 @@ def _service(kind: str, part: Part, relocation: Relocation) -> dict[str, Any] | 
 
 
 def longpoll(part: Part, path: str, auth: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Convert a long-poll service, or return None if `auth` is empty.
+    """Convert a long-poll service, or return None if `auth` is empty, since no client could join.
 
-    Crossbar's long-poll has no login settings, so pass the converted `auth` of a transport without authentication.
+    Crossbar's long-poll has no login settings, so `auth` is the converted default: anonymous access.
     """
     part.ignore("id")
     result: dict[str, Any] = {"path": path, "type": "longpoll", "auth": auth, "origins": [ANY]}

@@ -48,7 +48,7 @@ class Converted(NamedTuple):
 
 
 def convert_permissions(stated: Iterable[Mapping[str, Any]]) -> Converted:
-    """Return permissions that reproduce Crossbar's decisions.
+    """Return Wampha permissions that decide as Crossbar does, and messages about the differences that were found.
 
     Each input has Wampha's format, with `uri`, `allow`, and optionally `match` and `disclose`.
     """
@@ -88,7 +88,7 @@ class _Rules:
                 self.plain[uri] = rule
 
     def literal_permissions(self) -> Iterator[dict[str, Any]]:
-        """Yield the exact and prefix permissions, plus deny rules, since Crossbar's exact `com.a` denies `com.ab`."""
+        """Yield exact and prefix permissions. Deny `com.a*` if an exact `com.a` hides a shorter prefix in Crossbar."""
         for uri, rule in self.plain.items():
             if uri.startswith(".") or (not uri and rule.match != PREFIX):
                 continue  # no URI can match it
@@ -108,7 +108,7 @@ class _Rules:
                 yield {**rule.stated, **({} if uses_stars else {"uri": rule.uri, "match": WILDCARD})}
 
     def _allowed_below(self, text: str) -> Mapping[str, bool]:
-        """Return the actions that Crossbar allows for URIs that extend `text`, ignoring more specific permissions."""
+        """Return `allow` of the longest permission that `text` starts with, or {} if that is no prefix permission."""
         rule = self._longest(text)
         return rule.allow if rule is not None and rule.match == PREFIX else _NOTHING
 
@@ -116,7 +116,10 @@ class _Rules:
         return next((self.plain[uri[:end]] for end in range(len(uri), -1, -1) if uri[:end] in self.plain), None)
 
     def meta_permission(self) -> dict[str, Any] | None:
-        """Return a `wamp.` permission that keeps the role's meta API access, or None if the role needs no new one."""
+        """Return a `wamp.` copy of a shorter prefix permission, such as `*`, if it allows calls. Otherwise return None.
+
+        In Crossbar, such a permission also covers the meta procedures that change state.
+        """
         rule = self._longest(_META)
         if rule is None or rule.uri == _META or not self._allowed_below(_META).get("call"):
             return None
@@ -139,12 +142,12 @@ class _Rules:
 
 
 def _prefix(text: str, like: Mapping[str, Any]) -> dict[str, Any]:
-    """Return permission keys that match the prefix `text`. Use `match` if the permission `like` does, else a star."""
+    """Return `uri: text` with `match: prefix` if the permission `like` has a `match` key, else `uri: text*`."""
     return {"uri": text, "match": PREFIX} if "match" in like else {"uri": f"{text}*"}
 
 
 def _is_possible(wildcard: str) -> bool:
-    """Return True if Crossbar can ever match this wildcard."""
+    """Return True if the wildcard's fixed components have only characters that Crossbar accepts in wildcards."""
     return all(not each or _COMPONENT.fullmatch(each) for each in wildcard.split("."))
 
 

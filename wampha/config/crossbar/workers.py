@@ -18,7 +18,10 @@ def options_of(worker: Part) -> Part:
 
 
 def is_disabled(worker: Part) -> bool:
-    """Return True if the worker is disabled. A `${NAME}` variable disables it with any non-empty value."""
+    """Return True if the worker is disabled. A `${NAME}` variable disables it with any non-empty value.
+
+    When writing a converted file, the variable has no value yet, so the worker stays enabled and gets a note.
+    """
     options = options_of(worker)
     given = options.take("disabled", (bool, str), False)
     if isinstance(given, str) and (matched := SECRET.fullmatch(given)):

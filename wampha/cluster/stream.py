@@ -292,7 +292,7 @@ class Stream:
             raise FrameError("the peer sent a data frame before its Resume frame")
         expected = self.received + 1
         if first + count <= expected:
-            raise FrameError(f"the peer sent message {first} after message {self.received}")
+            raise FrameError(f"the peer repeated message {first} after message {self.received}")
         if first <= expected:
             return None
         self.received = first - 1

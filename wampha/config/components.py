@@ -157,7 +157,7 @@ class ComponentSettings(Section):
         None, description="environment variables to inherit from the node, such as [PATH, HOME]; default: all"
     )
     python_path: tuple[str, ...] = Field(
-        (), description="directories that Python searches first for modules, relative to this file"
+        (), description="directories to add to Python's module search path, relative to this file"
     )
     watch: tuple[str, ...] = Field(
         (),

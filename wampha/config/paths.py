@@ -327,7 +327,7 @@ class ProgramPath(PathSettings):
         None, description="environment variables to inherit from the node, such as [PATH, HOME]; default: all"
     )
     python_path: tuple[str, ...] = Field(
-        (), description="directories that Python searches first for modules, relative to this file"
+        (), description="directories to add to Python's module search path, relative to this file"
     )
     body_bytes_max: int = Field(
         64 * MIB, ge=0, le=16 * 1024 * MIB, description="maximum size of a request body, in bytes; the body is streamed"

@@ -268,7 +268,7 @@ class _Reader:
         for key, value in (*self._merged(node, path, names), *own):
             position = Position.of(key.start_mark)
             if not isinstance(key, yaml.ScalarNode):
-                self._document.report_at(position, path, "a key should be a plain string")
+                self._document.report_at(position, path, "a key cannot be a list or a mapping")
                 continue
             # YAML would read keys such as `on` or `1` as other types. Always use the key as written.
             name = key.value

@@ -183,7 +183,7 @@ class Found(Frame, frozen=True, tag=6):
 
 
 class Go(Frame, frozen=True, tag=7):
-    """Tells a voter that its promised cluster exists, but grants no lease for `hold` seconds (rules 53, 54)."""
+    """Tells a pledged voter to join the cluster. No leader grants a lease for `hold` seconds (rules 53, 54)."""
 
     cluster: Count
     life: Count

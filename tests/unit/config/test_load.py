@@ -295,7 +295,7 @@ def test_a_wrongly_indented_key_gets_its_proper_section(files: Files, line: str,
 
 
 def test_a_key_that_is_a_list_is_refused(files: Files) -> None:
-    assert files.problem(SMALLEST + "? [a]\n: 1\n") == "8:3: a key should be a plain string"
+    assert files.problem(SMALLEST + "? [a]\n: 1\n") == "8:3: a key cannot be a list or a mapping"
 
 
 def test_a_missing_key_is_reported_where_its_section_begins(files: Files) -> None:

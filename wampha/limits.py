@@ -268,7 +268,8 @@ class Limits(BaseModel):
         ge=1 * KIB,
         le=128 * KIB,
         description="maximum size of a retained or history event, in bytes; these events use the replicated log, "
-        "where a large one would delay lease renewal",
+        "where a large one would delay lease renewal. A larger event is delivered, but not stored. A standalone node "
+        "stores up to 4 MiB, unless this limit is below its default",
     )
     retained_topics_max: int = Field(
         10_000, ge=1, description="maximum number of topics with a retained event, per realm"

@@ -149,7 +149,7 @@ def test_history(pair: Callable[[int], Pair], kind: int) -> None:
 
 
 def test_invalid_history_requests_are_refused(pair: Callable[[int], Pair]) -> None:
-    publisher, asker = pair(0)
+    _, asker = pair(0)
     subscription = asker.subscribe(fresh())
     for arguments, uri in (
         ([[subscription]], "wamp.error.history_unavailable"),
@@ -160,12 +160,6 @@ def test_invalid_history_requests_are_refused(pair: Callable[[int], Pair]) -> No
         with pytest.raises(AnsweredError) as refused:
             asker.call(GET_EVENTS, *arguments)
         assert refused.value.uri == uri
-    with pytest.raises(AnsweredError) as refused:
-        publish(publisher, fresh("history"), ["x" * 100_000])
-    assert refused.value.uri == "wamp.error.payload_size_exceeded"
-    with pytest.raises(AnsweredError) as refused:
-        publish(publisher, fresh(), ["x" * 100_000], retain=True)
-    assert refused.value.uri == "wamp.error.payload_size_exceeded"
 
 
 def test_stored_events_survive_their_node_and_reach_late_joiners(fresh_cluster: Callable[[], Cluster]) -> None:

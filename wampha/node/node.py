@@ -307,6 +307,7 @@ class Node:
                 counters=self.counters,
                 audit=self._audit,
                 node=self,
+                standalone=self.links is None,
             ),
             realms=realms,
             templates=templates,

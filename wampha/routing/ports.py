@@ -259,3 +259,4 @@ class Ports:
     counters: Counters
     audit: Audit = NO_AUDIT
     node: LocalNode = NO_NODE
+    standalone: bool = False  # the ledger is local, and applies each command at once

@@ -5,19 +5,23 @@ from __future__ import annotations
 import random
 from typing import Any
 
+import pytest
+
 from tests.support.core import ALL, AtOnce, FakeClock, Peer, Reconnect, RecorderClient, RecorderOutbox, auth_for, hello
 from wampha.auth.steps import RandomSource
 from wampha.ledger.local import LocalLedger
 from wampha.limits import Limits
 from wampha.messages.model import Welcome
+from wampha.messages.payload import Payload
 from wampha.metrics import Counters
 from wampha.names.uri import Ids
 from wampha.node.cluster import LedgerEventDispatcher, LedgerListener
 from wampha.routing.access.permissions import Permissions
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.retention import STANDALONE_EVENT_BYTES_MAX
 from wampha.routing.realm_rules import RealmRules
 from wampha.routing.router import Router
-from wampha.state.commands import Owner
+from wampha.state.commands import Owner, Ring
 from wampha.state.machine import Machine
 
 
@@ -28,7 +32,7 @@ class Unmoved(LedgerListener):
 class Alone:
     """A node without peers."""
 
-    def __init__(self) -> None:
+    def __init__(self, *histories: Ring, **limits: int) -> None:
         self.counters, self.clock = Counters(), FakeClock()
         self.lifecycle = Unmoved()
         ledger_event_dispatcher = LedgerEventDispatcher("a", self, None)
@@ -41,10 +45,11 @@ class Alone:
                 outbox=RecorderOutbox(),
                 clock=self.clock,
                 ids=Ids(random.Random(1)),
-                limits=Limits(),
+                limits=Limits(**limits),
                 counters=self.counters,
+                standalone=True,
             ),
-            realms=[RealmRules("realm1", {"user": Permissions([ALL])})],
+            realms=[RealmRules("realm1", {"user": Permissions([ALL])}, histories=histories)],
             workers=AtOnce(),
             random_source=RandomSource(random.Random(1).randbytes, lambda: ""),
             listener_auths=(),
@@ -99,3 +104,34 @@ def test_a_clean_stop_ends_every_connection_and_leaves() -> None:
     assert node.ledger.tables.up == {}
     node.ledger.stop()
     assert node.clock.pending() == 0
+
+
+@pytest.mark.parametrize(
+    ("size", "limits", "is_kept"),
+    [
+        (1_000_000, {}, True),
+        (1_000_000, {"retained_bytes_max": 1_500_000}, True),
+        (1_000_000, {"retained_bytes_max": 500_000}, False),
+        (2000, {"kept_event_bytes_max": 1024}, False),
+        (STANDALONE_EVENT_BYTES_MAX, {}, False),
+    ],
+)
+def test_large_events_are_delivered_and_retained_if_they_fit(size: int, limits: dict[str, int], is_kept: bool) -> None:
+    node = Alone(**limits)
+    publisher, early, late = Peer(node), Peer(node), Peer(node)
+    early.subscribed("com.topic")
+    for text in ("old", "x" * size, "y" * size):
+        publisher.publish("com.topic", Payload.of([text]), retain=True)
+    assert [event.payload.args()[0][0] for event in early.take()] == ["o", "x", "y"]
+    late.subscribe("com.topic", get_retained=True)
+    assert [event.payload.args()[0][0] for event in late.take()[1:]] == (["y"] if is_kept else [])
+    assert node.counters["events_too_large_to_keep"] == (0 if is_kept else 2)
+
+
+def test_a_large_event_skips_a_history_that_it_would_empty() -> None:
+    node = Alone(Ring("prefix", "com.", 10, 200_000), Ring("exact", "com.topic", 10, 400_000))
+    publisher = Peer(node)
+    for size in (1, 300_000):
+        publisher.publish("com.topic", Payload.of(["x" * size]))
+    histories = node.ledger.tables.kept.in_realm("realm1").histories
+    assert {match: len(each.events) for (match, _), each in histories.items()} == {"prefix": 1, "exact": 2}

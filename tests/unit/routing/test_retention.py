@@ -358,21 +358,23 @@ def test_a_new_incarnation_starts_fresh_and_sends_nothing_of_the_dead_one() -> N
 # ---- limits
 
 
-def test_an_event_that_is_too_large_is_refused_and_the_former_one_stays(place: Place) -> None:
-    place.cluster = Cluster("a", "b", limits=Limits(kept_event_bytes_max=1024))
-    place.publisher, place.home = place.cluster["a"].join(), place.cluster["b"]
-    place.published(1)
-    place.publish("x" * 1024, acknowledge=True)
-    refusal = place.publisher.one()
-    assert isinstance(refusal, Error)
-    assert refusal.error == "wamp.error.payload_size_exceeded"
-    place.publish("x" * 1024)
-    assert place.publisher.take() == []
-    counters = place.cluster["a"].counters
-    assert counters["events_too_large_to_keep"] == 2
-    assert counters["publishes_refused_silently"] == 1
+def test_an_oversized_event_is_delivered_in_order_and_deletes_the_outdated_one(place: Place) -> None:
+    large, peer = "x" * 100_000, place.subscriber()
+    place.publish(1)
+    place.published(large, acknowledge=True)
+    place.published(2, retain=False)
+    assert isinstance(place.publisher.one(), Published)
+    assert events(peer) == [(1, False), (large, False), (2, False)]
+    assert place.cluster["a"].counters["events_too_large_to_keep"] == 1
+    assert events(place.subscriber()) == []
+
+
+def test_an_oversized_event_with_a_receiver_list_leaves_the_retained_one(place: Place) -> None:
+    large, peer = "x" * 100_000, place.subscriber()
+    place.publish(1)
+    place.published(large, exclude=[1])
+    assert events(peer) == [(1, False), (large, False)]
     assert events(place.subscriber()) == [(1, True)]
-    place.published("x" * 1024, retain=False)
 
 
 def test_a_realm_s_retained_topics_are_limited_and_an_event_without_room_reaches_nobody() -> None:

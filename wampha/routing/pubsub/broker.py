@@ -58,7 +58,7 @@ class LatePublications:
     ) -> None:
         """Store the publication if it is retained or enters a history, then send it in the publisher's order.
 
-        Raises PayloadSizeExceeded, or NodeBehind if the publisher must wait because a queue is full.
+        Raises NodeBehind if the publisher must wait because a queue is full.
         """
         queue = self.queues.get(publisher)
         if queue is not None and queue.is_full():
@@ -69,7 +69,7 @@ class LatePublications:
         if rings or retain:
             self._event_store_writer.check_room()
             to_store = self._retention.prepare(publication, rings)
-            publication.ready = False
+            publication.ready = to_store is None
         self._counters.add("publications")
         if queue is None:
             if to_store is None:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wampha.errors import PayloadSizeExceeded
+from wampha.limits import MIB, Limits
 from wampha.messages.model import NO_OPTIONS, Event, Options
 from wampha.messages.options import RECEIVER_LISTS
 from wampha.messages.payload import Payload
@@ -23,8 +23,11 @@ from wampha.routing.ports import Ports
 from wampha.routing.pubsub.publisher_queue import Publication
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import Entrusted, KeptEvent, Ring
+from wampha.state.commands import Clear, Entrusted, KeptEvent, Ring
 from wampha.state.event_table import Archive, StoredEvent, weight
+
+STANDALONE_EVENT_BYTES_MAX: Final = 4 * MIB  # well within a journal frame, and half of the default `retained_bytes_max`
+_DEFAULT_EVENT_BYTES: Final = Limits().kept_event_bytes_max
 
 _pack: Final = msgspec.msgpack.encode
 _unpack: Final = msgspec.msgpack.decode
@@ -38,6 +41,8 @@ class Retention:
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._ledger: Final = ports.ledger
+        self._audit: Final = ports.audit
+        self._standalone: Final = ports.standalone
         self._wall_ms: Final = ports.clock.wall_ms
         self._histories: PatternIndex[Ring]
         self.has_histories: bool
@@ -62,8 +67,12 @@ class Retention:
             return ()
         return self._histories.match(topic)
 
-    def prepare(self, publication: Publication, rings: tuple[Ring, ...]) -> Entrusted:
-        """Convert a publication to the form in which it is stored. Raises PayloadSizeExceeded."""
+    def prepare(self, publication: Publication, rings: tuple[Ring, ...]) -> Entrusted | Clear | None:
+        """Return the request that stores a publication, or None if the stored events stay as they are.
+
+        An event that is too large is only delivered. The request then deletes the retained events that it would have
+        replaced, so that a new subscriber never gets an outdated one.
+        """
         publish, details = publication.publish, publication.details
         options, payload = publish.options, publish.payload
         lists = {name: options[name] for name in sorted(RECEIVER_LISTS.intersection(options))}
@@ -79,13 +88,38 @@ class Retention:
             count=payload.count,
             data=payload.data,
         )
-        if weight(event) > self._limits.kept_event_bytes_max:
-            self._counters.add("events_too_large_to_keep")
-            raise PayloadSizeExceeded(
-                f"A retained or history event is limited to {self._limits.kept_event_bytes_max} bytes with its topic, "
-                f"details and receiver lists; this one has {weight(event)}."
-            )
-        return Entrusted(self._realm, event, publication.retained, rings)
+        size, retain = weight(event), publication.retained
+        if size <= self._limits.kept_event_bytes_max:
+            return Entrusted(self._realm, event, retain, rings)
+        if self._may_store_large(event, retain=retain):
+            fitting = tuple(ring for ring in rings if size <= ring.bytes_max)  # it would empty the other histories
+            if fitting != rings:
+                self._report_too_large(event)
+            return Entrusted(self._realm, event, retain, fitting)
+        self._report_too_large(event)
+        return Clear(self._realm, EXACT, event.topic) if retain and not lists else None
+
+    def _may_store_large(self, event: KeptEvent, *, retain: bool) -> bool:
+        """Return True if an event above `kept_event_bytes_max` can be stored, because no replicated log carries it.
+
+        An operator who lowered that limit wants it to apply. A standalone node's tables are always current.
+        """
+        limits, size = self._limits, weight(event)
+        is_lowered = limits.kept_event_bytes_max < _DEFAULT_EVENT_BYTES
+        if not self._standalone or is_lowered or size > STANDALONE_EVENT_BYTES_MAX:
+            return False
+        if not retain:
+            return True
+        archive = self._ledger.tables.kept.of(self._realm) or Archive()
+        former = archive.retained.get(event.topic, ())
+        freed = 0 if event.lists else sum(weight(each.event) for each in former)
+        has_topic = bool(former) or len(archive.retained) < limits.retained_topics_max
+        return has_topic and archive.retained_bytes - freed + size <= limits.retained_bytes_max
+
+    def _report_too_large(self, event: KeptEvent) -> None:
+        self._counters.add("events_too_large_to_keep")
+        fields = {"realm": self._realm, "topic": event.topic, "session": event.publisher, "bytes": weight(event)}
+        self._audit.record("event_too_large_to_keep", fields)
 
     def has_history_of(self, match: str, pattern: str) -> bool:
         """Return True if some topic could match both this pattern and a configured event history."""

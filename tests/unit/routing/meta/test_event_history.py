@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.core import Cluster, Peer
 from wampha.limits import Limits
-from wampha.messages.model import Error, Result
+from wampha.messages.model import Error, Published, Result
 from wampha.messages.payload import Payload
 from wampha.messages.values import Family
 from wampha.routing.access.permissions import ACTIONS, Permission
@@ -275,9 +275,10 @@ def test_a_history_is_limited_in_bytes() -> None:
     assert len(place.events(place.subscribed())) == 2
 
 
-def test_an_event_that_is_too_large_for_a_history_is_refused(place: Place) -> None:
+def test_an_oversized_event_is_acknowledged_and_enters_no_history(place: Place) -> None:
     place.publisher.publish("com.log.auth", Payload.of(["x" * 70_000]), acknowledge=True)
-    assert place.publisher.one().error == "wamp.error.payload_size_exceeded"
+    assert isinstance(place.publisher.one(), Published)
+    assert place.cluster["a"].counters["events_too_large_to_keep"] == 1
 
 
 def test_a_truncated_answer_says_that_there_are_more_events() -> None:

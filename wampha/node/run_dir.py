@@ -8,11 +8,11 @@ from wampha.errors import StartError
 
 
 def make_run_dir(directory: str | None) -> None:
-    """Create `directory` with mode 0700, but not its parents, unless it is None or exists. Raises StartError."""
+    """Create `directory` with mode 0700, and any missing parents, unless it is None or exists. Raises StartError."""
     if directory is None:
         return
     try:
-        Path(directory).mkdir(mode=0o700, exist_ok=True)
+        Path(directory).mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as problem:
         raise StartError(
             f"node.run_dir: cannot create {directory}: {problem.strerror}; create it for the node's user, or choose "

@@ -34,10 +34,7 @@ class _UnixConnection(http.client.HTTPConnection):
 
 def fetch_status(where: str | Path) -> dict[str, Any]:
     """Fetch the cluster's status from the node at a URL or Unix socket. Raises CommandFailed."""
-    if isinstance(where, Path):
-        result = _request(_UnixConnection(where), "GET", "/status", f"cannot reach a node at {where}", _SOCKET_ADVICE)
-    else:
-        result = _status_from_url(where)
+    result = _get(where, "/status")
     try:
         status: Any = msgspec.json.decode(result.body)
     except msgspec.DecodeError:
@@ -47,7 +44,13 @@ def fetch_status(where: str | Path) -> dict[str, Any]:
     return status
 
 
-def _status_from_url(url: str) -> _Response:
+def _get(where: str | Path, request: str) -> _Response:
+    if isinstance(where, Path):
+        return _request(_UnixConnection(where), "GET", request, f"cannot reach a node at {where}", _SOCKET_ADVICE)
+    return _get_from_url(where, request)
+
+
+def _get_from_url(url: str, request: str) -> _Response:
     try:
         parts = urlsplit(url)
         host, port = parts.hostname, parts.port or 9180
@@ -58,22 +61,22 @@ def _status_from_url(url: str) -> _Response:
     try:
         proxy = proxy_for("http", host, port)
         if proxy is not None:
-            return _status_through_proxy(proxy, url, host_and_port(host, port))
+            return _get_through_proxy(proxy, url, host_and_port(host, port), request)
         failed = None
     except (ProxyFailed, CommandFailed) as failure:
         failed = failure
     try:  # connect directly: NO_PROXY may omit a host on the local network
         connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
-        return _request(connection, "GET", "/status", f"cannot reach a node at {shown_url(url)}", _URL_ADVICE)
+        return _request(connection, "GET", request, f"cannot reach a node at {shown_url(url)}", _URL_ADVICE)
     except CommandFailed as direct:
         raise CommandFailed(direct.status, f"{failed}; without the proxy: {direct}") if failed else direct from None
 
 
-def _status_through_proxy(proxy: ForwardProxy, url: str, target: str) -> _Response:
+def _get_through_proxy(proxy: ForwardProxy, url: str, target: str, request: str) -> _Response:
     connection_class = http.client.HTTPSConnection if proxy.encrypted else http.client.HTTPConnection
     connection = connection_class(proxy.host, proxy.port, timeout=TIMEOUT_S)
     failure = f"cannot reach {shown_url(url)} through {proxy}"
-    result = _request(connection, "GET", f"http://{target}/status", failure, _PROXY_ADVICE, headers=proxy.headers)
+    result = _request(connection, "GET", f"http://{target}{request}", failure, _PROXY_ADVICE, headers=proxy.headers)
     if result.status not in (http.client.OK, http.client.NOT_FOUND):
         challenge, location = (
             ", ".join(result.headers.get_all(name, [])) for name in ("proxy-authenticate", "location")
@@ -102,20 +105,29 @@ def session_count(path: Path) -> int:
         return 0
 
 
-def fetch_list(path: Path, request: str) -> dict[str, Any]:
-    """Fetch a list such as `/sessions` through the admin socket. Raises CommandFailed."""
+def fetch_list(where: str | Path, request: str) -> dict[str, Any]:
+    """Fetch a list such as `/sessions` from a monitoring URL or an admin socket. Raises CommandFailed."""
+    result = _get(where, request)
+    name = where if isinstance(where, Path) else shown_url(where)
+    if result.status == http.client.NOT_FOUND and isinstance(where, str):
+        advice = "use the node's monitoring port and set `monitoring.show_clients: true`, or use -c FILE instead"
+        raise CommandFailed(Exit.FAILED, f"{name} does not serve this list; {advice}")
     try:
-        found: Any = msgspec.json.decode(admin_request(path, request, "GET"))
+        found: Any = msgspec.json.decode(_text(result))
     except msgspec.DecodeError:
         found = None
     if not isinstance(found, dict):
-        raise CommandFailed(Exit.FAILED, f"the node at {path} sent a response that this version cannot read")
+        raise CommandFailed(Exit.FAILED, f"the node at {name} sent a response that this version cannot read")
     return found
 
 
-def admin_request(path: Path, request: str, method: str = "POST") -> str:
+def admin_request(path: Path, request: str) -> str:
     """Send a request such as `/drain` to the admin socket and return the response's text. Raises CommandFailed."""
-    result = _request(_UnixConnection(path), method, request, f"cannot reach a node at {path}", _SOCKET_ADVICE)
+    return _text(_request(_UnixConnection(path), "POST", request, f"cannot reach a node at {path}", _SOCKET_ADVICE))
+
+
+def _text(result: _Response) -> str:
+    """Return the response's body. Raises CommandFailed for an error status."""
     text = result.body.decode(errors="replace").strip()
     if result.status >= http.client.BAD_REQUEST:
         raise CommandFailed(Exit.FAILED, text or f"the node returned HTTP {result.status}")

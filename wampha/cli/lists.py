@@ -1,4 +1,4 @@
-"""`wampha sessions`, `wampha topics` and `wampha procedures`: cluster-wide lists from any node's admin socket."""
+"""`wampha sessions`, `wampha topics` and `wampha procedures`: cluster-wide lists from any node."""
 
 from __future__ import annotations
 
@@ -21,11 +21,12 @@ Json = Mapping[str, Any]
 
 def _options(*sorts: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Add the options that all lists share. The first of `sorts` is the default order."""
+    url = click.option("--url", help="ask this monitoring URL instead of a socket; needs monitoring.show_clients")
     realm = click.option("--realm", help="show only this realm")
     sort = click.option("--sort", type=click.Choice(sorts), default=sorts[0], show_default=True, help="sort order")
     limit = click.option("--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="maximum rows")
     as_json = click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
-    return lambda command: socket_options(realm(sort(limit(as_json(command)))))
+    return lambda command: socket_options(url(realm(sort(limit(as_json(command))))))
 
 
 @click.command()
@@ -80,7 +81,7 @@ def _show(
     kind: str, search: str, head: Sequence[str], row: Callable[[Json], Sequence[str]], options: Mapping[str, Any]
 ) -> None:
     query = {"search": search, "sort": options["sort"], "limit": options["limit"], "realm": options["realm"] or ""}
-    address = socket_path(options["path"], options["config"])
+    address = socket_path(options["path"], options["config"]) if options["url"] is None else options["url"]
     response = fetch_list(address, f"/{kind}?{urlencode(query, errors='surrogateescape')}")
     printer = Printer()
     if options["as_json"]:

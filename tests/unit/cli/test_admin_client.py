@@ -78,6 +78,19 @@ def test_an_unreachable_node_gives_advice() -> None:
     assert result.stdout == ""
 
 
+@pytest.mark.parametrize("kind", ["sessions", "topics", "procedures"])
+def test_lists_use_the_monitoring_url(kind: str) -> None:
+    with node(lambda first: reply(f'{{"asked": "{first}"}}'.encode())) as url:
+        result = run(kind, "--url", url, "--json")
+    assert result.exit_code == 0 and f"GET /{kind}?search=&sort=" in result.stdout
+
+
+def test_a_monitoring_port_without_lists_gives_advice() -> None:
+    with node(lambda _: reply(b"", "404 Not Found")) as url:
+        result = run("sessions", "--url", url)
+    assert result.exit_code == Exit.FAILED and "set `monitoring.show_clients: true`" in result.stderr
+
+
 def test_status_uses_the_proxy_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     asked, answers = [], [reply(b'{"nodes": 1}'), reply(b"<html>", "407 x"), reply(b"<html>", "503 x")]
 

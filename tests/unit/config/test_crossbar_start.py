@@ -104,7 +104,8 @@ def test_variables_are_read_where_crossbar_reads_them(tmp_path: Path) -> None:
     loaded = started(tmp_path, data, SECRET="geheim")
     tickets = loaded.settings.listeners[0].auth.ticket.principals  # type: ignore[union-attr]
     assert {name: principal.ticket for name, principal in tickets.items()} == {"a": "geheim", "b": "$SECRET"}
-    assert any("c.ticket: the environment variable NONE is not set" in line for line in loaded.warnings)
+    (line,) = (line for line in loaded.warnings if "principals.c" in line)
+    assert "c.ticket: the environment variable NONE is not set; this principal is left out" in line
 
 
 def test_the_converted_file_reads_the_same_variables(tmp_path: Path) -> None:

@@ -165,18 +165,19 @@ def _principal(part: Part, convert: Callable[[Part], dict[str, Any] | None], kno
         part.note(f'there is no realm "{realm}"; this principal is left out')
         return None
     if credentials is None:
-        part.note("has no credentials, and is left out")
+        if not part.lacks_secret:
+            part.note("has no credentials, and is left out")
         return None
     return {**credentials, "role": role, **({"realm": realm} if realm is not None else {})}
 
 
 def _ticket(part: Part) -> dict[str, Any] | None:
-    ticket = part.secret("ticket")
+    ticket = part.secret("ticket", "; this principal is left out")
     return {"ticket": ticket} if ticket else None
 
 
 def _wampcra(part: Part) -> dict[str, Any] | None:
-    secret = part.secret("secret")
+    secret = part.secret("secret", "; this principal is left out")
     salted = {
         "salt": part.take("salt", str),
         "iterations": part.take("iterations", int),

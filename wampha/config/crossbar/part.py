@@ -53,6 +53,7 @@ class Part:
     def __init__(self, notes: Notes, path: PathInFile, data: Mapping[str, Any]) -> None:
         self.path: Final = path
         self.notes: Final = notes  # shared by all parts
+        self.lacks_secret = False  # True once `secret` has reported an unset variable
         self._data: Final = data
         self._taken: Final[set[str]] = set()
 
@@ -78,15 +79,16 @@ class Part:
     def strings(self, key: str) -> list[str]:
         return [each for each in self.take(key, (list, tuple), ()) if isinstance(each, str)]
 
-    def secret(self, key: str) -> Any:
-        """Return a key's string, and expand it if it is `${NAME}`. If NAME is unset, add a note and return None."""
+    def secret(self, key: str, effect: str = "") -> Any:
+        """Return a key's string, and expand `${NAME}`. If NAME is unset, note that with `effect`, and return None."""
         value = self.take(key, str)
         matched = SECRET.fullmatch(value) if value is not None else None
         if matched is None:
             return value
         value = self.notes.variables.value(matched[1])
         if value is None:
-            self.skip(key, f"the environment variable {matched[1]} is not set", missing=True)
+            self.skip(key, f"the environment variable {matched[1]} is not set{effect}", missing=True)
+            self.lacks_secret = True
         return value
 
     def part(self, key: str) -> Part | None:

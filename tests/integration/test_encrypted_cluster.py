@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from tests.support.nodes import SECRET, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
@@ -67,6 +68,9 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     write(folder, "d", *authority.sign("d", [], 30))
     write(folder, "late", *authority.sign("d", [], 0))
     write(folder, "foreign", *stranger.sign("d", [], 30))
+    write(folder, "chain", *stranger.sign("d", [], 30))
+    with (folder / "chain.pem").open("ab") as chain:
+        chain.write(stranger.certificate.public_bytes(Encoding.PEM))
     try:
         yield cluster.start()
     finally:
@@ -152,6 +156,7 @@ def shows(cluster: Cluster, name: str | None) -> ssl.SSLContext:
         (None, "peer did not return a certificate"),
         ("late", "the certificate of 'd' has expired"),
         ("foreign", "the certificate of 'd' is not signed by a CA in cluster.tls.ca"),
+        ("chain", "its certificate is from another CA, 'another CA', which is not in cluster.tls.ca"),
     ],
 )
 def test_a_peer_without_a_good_certificate_is_refused(

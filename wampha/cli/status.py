@@ -138,7 +138,7 @@ def _cluster_problems(status: Status) -> Iterable[str]:
         elif name in refused:
             yield f"{name}: this voter is running, but its link to the cluster was refused"
         else:
-            yield f"{name}: this voter is down or unreachable; start it, or check its log"
+            yield f"{name}: this voter is down or unreachable; start it, or check all logs for a refused link"
     if message := no_quorum_reason(status):
         yield message
     if len(versions := sorted({node["version"] for node in status["nodes"] if "version" in node})) > 1:

@@ -96,11 +96,17 @@ def _dns_names(certificate: x509.Certificate) -> frozenset[str]:
     return frozenset(extension.value.get_values_for_type(x509.DNSName))
 
 
-def _on_verify(connection: SSL.Connection, certificate: crypto.X509, error: int, _depth: int, ok: int) -> bool:
+def _on_verify(connection: SSL.Connection, certificate: crypto.X509, error: int, depth: int, ok: int) -> bool:
     """Record why OpenSSL rejects a certificate, because its own exception omits the reason. Keep its verdict."""
     if not ok:
         problem = _VERIFY_ERRORS.get(error, f"is not valid (OpenSSL X509_V_ERR code {error})")
-        connection.get_app_data().certificate_error = f"the certificate of {common_name(certificate)!r} {problem}"
+        message = f"the certificate of {common_name(certificate)!r} {problem}"
+        if depth and problem == _UNSIGNED:  # `certificate` is a CA's, and two CAs may have the same name
+            message = (
+                f"its certificate is from another CA, {common_name(certificate)!r}, which is not in cluster.tls.ca; "
+                "sign all nodes' certificates with the same CA"
+            )
+        connection.get_app_data().certificate_error = message
     return bool(ok)
 
 

@@ -94,13 +94,13 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
         (cluster(node("a"), node("b"), missing=["c"]), ["c: did not respond in time"]),
         (
             cluster(node("a", links={}), node("b", links={})),
-            ["c: this voter is down or unreachable; start it, or check its log"],
+            ["c: this voter is down or unreachable; start it, or check all logs for a refused link"],
         ),
         (
             cluster(node("a", links={}), leader=None),
             [
-                "b: this voter is down or unreachable; start it, or check its log",
-                "c: this voter is down or unreachable; start it, or check its log",
+                "b: this voter is down or unreachable; start it, or check all logs for a refused link",
+                "c: this voter is down or unreachable; start it, or check all logs for a refused link",
                 "2 of 3 voters are missing: the cluster has no quorum until a majority is back",
             ],
         ),
@@ -108,7 +108,7 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
             cluster(node("a", links={"b": {"up": True}, "c": {"up": False}}, waits_for="no link to c"), leader=None),
             [
                 "b: this voter is running, but is not ready for clients yet",
-                "c: this voter is down or unreachable; start it, or check its log",
+                "c: this voter is down or unreachable; start it, or check all logs for a refused link",
                 "no leader: the cluster cannot commit changes until one is elected; the election may need c",
             ],
         ),
@@ -133,8 +133,8 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
         (
             cluster(node("a", waits_for="no link to b, c", reasons=["no link to b, c"], links={"b": {}, "c": {}})),
             [
-                "b: this voter is down or unreachable; start it, or check its log",
-                "c: this voter is down or unreachable; start it, or check its log",
+                "b: this voter is down or unreachable; start it, or check all logs for a refused link",
+                "c: this voter is down or unreachable; start it, or check all logs for a refused link",
                 "2 of 3 voters are missing: the cluster has no quorum until a majority is back",
                 "a: no link to b, c",
             ],

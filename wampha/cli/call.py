@@ -7,12 +7,13 @@ from typing import Any, Final
 import click
 from twisted.internet import defer
 
+from wampha.cli.escapes import escape_controls
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.one_shot import run_in_session
 from wampha.cli.patterns import warn_about_wildcards
 from wampha.cli.session import Session
 from wampha.cli.target import Target, router_options
-from wampha.cli.values import Printer, escape_controls, format_payload, parse_args, parse_kwargs, to_json
+from wampha.cli.values import Printer, format_payload, parse_args, parse_kwargs, to_json
 
 
 @click.command()

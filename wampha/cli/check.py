@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from wampha.cli.configuration import configuration
+from wampha.cli.escapes import escape_controls
 from wampha.config.crossbar.file import find, is_node_file, node_directory
 from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.json_schema import json_schema
@@ -39,14 +40,11 @@ def check(path: Path | None, cbdir: str | None) -> None:
             path = _in_node_directory(cbdir, path)
         loaded = examine_crossbar(path) if is_node_file(path) else examine(path)
     except ConfigError as error:
-        click.echo(str(error))
+        click.echo(escape_controls(str(error)))
         click.echo(f"{len(error.problems)} problem{'s' if len(error.problems) > 1 else ''}", err=True)
         raise SystemExit(1) from None
-    for warning in loaded.warnings:
-        click.echo(warning)
-    for remark in loaded.remarks:
-        click.echo(remark)
-    click.echo(f"{path}: OK, {describe(loaded.settings)}")
+    for line in (*loaded.warnings, *loaded.remarks, f"{path}: OK, {describe(loaded.settings)}"):
+        click.echo(escape_controls(line))
 
 
 def _is_only_in_node_directory(path: Path) -> bool:

@@ -21,7 +21,6 @@ from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.forward_proxy import ForwardProxy, ProxyFailed, ThroughProxy, host_and_port, proxy_for
 from wampha.cli.session import TEMPORARY_REASONS, JoinRefused, Session, SessionLost
 from wampha.cli.target import DEFAULT_URL, Target, TlsOptions, Url
-from wampha.cli.values import escape_controls
 from wampha.tls import certificates_in, own_certificate
 
 PING_S: Final = 15.0  # idle time before a WebSocket ping, and also the timeout for the pong
@@ -70,7 +69,7 @@ class _WebSocket(_ReportsClose, WampWebSocketClientProtocol):  # type: ignore[mi
         body = self.data.partition(b"\r\n\r\n")[2].decode("utf-8", "replace").strip()
         if not body or not self.http_headers.get("content-type", "").startswith("text/plain"):
             return _NO_REASON  # proxies send an HTML page
-        return escape_controls(body.splitlines()[0][:_REASON_MAX])
+        return body.splitlines()[0][:_REASON_MAX]
 
 
 class _RawSocket(_ReportsClose, WampRawSocketClientProtocol):  # type: ignore[misc]  # untyped in Autobahn

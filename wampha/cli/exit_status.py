@@ -7,6 +7,8 @@ from typing import IO, Any
 
 import click
 
+from wampha.cli.escapes import escape_controls
+
 
 class Exit(IntEnum):
     """The exit statuses, as listed in `wampha --help`."""
@@ -33,4 +35,4 @@ class CommandFailed(click.ClickException):
 
     def show(self, file: IO[Any] | None = None) -> None:
         if self.message:
-            click.echo(f"wampha: {self.message}", err=True, file=file)
+            click.echo(f"wampha: {escape_controls(self.message)}", err=True, file=file)

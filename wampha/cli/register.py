@@ -19,7 +19,7 @@ from wampha.cli.reactor import run
 from wampha.cli.reconnect import ReconnectingSession
 from wampha.cli.session import ErrorReply, Session, SessionLost, wamp
 from wampha.cli.target import Target, router_options
-from wampha.cli.values import Printer, format_payload, json_or_string, print_note, to_json
+from wampha.cli.values import Printer, escaped, format_payload, json_or_string, print_note, to_json
 
 OUTPUT_BYTES_MAX: Final = 8 * 1024 * 1024  # limits a result; most routers accept messages of up to 16 MiB
 
@@ -197,7 +197,7 @@ class _Callee:
         args, kwargs = invocation.args or [], invocation.kwargs or {}
         name = invocation.procedure or self._procedure
         self._printer.record(
-            {"procedure": name, "args": args, "kwargs": kwargs}, f"{name}  {format_payload(args, kwargs)}"
+            {"procedure": name, "args": args, "kwargs": kwargs}, f"{escaped(name)}  {format_payload(args, kwargs)}"
         )
         if self._command is None:
             _yield(session, invocation, args=args, kwargs=kwargs)

@@ -19,6 +19,7 @@ from autobahn.wamp import role as _role  # noqa: E402
 from twisted.internet import defer  # noqa: E402
 
 from wampha.cli.authentication import Login, LoginError  # noqa: E402
+from wampha.cli.escapes import one_line  # noqa: E402
 from wampha.cli.exit_status import CommandFailed, Exit  # noqa: E402
 from wampha.cli.target import Target  # noqa: E402
 from wampha.cli.values import format_payload  # noqa: E402
@@ -41,13 +42,13 @@ class JoinRefused(Exception):
     """The session could not join: the router sent ABORT, or the client rejected its challenge or signature."""
 
     def __init__(self, reason: str, message: str) -> None:
-        super().__init__(f"{reason}: {message}" if message else reason)
+        super().__init__(one_line(f"{reason}: {message}" if message else reason))
         self.reason: Final = reason
 
 
 class ErrorReply(Exception):
     def __init__(self, uri: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
-        super().__init__(f"{uri}: {format_payload(args, kwargs)}" if args or kwargs else uri)
+        super().__init__(one_line(f"{uri}: {format_payload(args, kwargs)}" if args or kwargs else uri))
         self.uri: Final = uri
 
     def as_failure(self) -> CommandFailed:
@@ -130,7 +131,7 @@ class Session:
     def lost(self, reason: str) -> None:
         """Fail pending requests with SessionLost and fire `until_ended`. Called when the connection has closed."""
         self._transport = None
-        self._end_reason = self._end_reason or reason
+        self._end_reason = self._end_reason or one_line(reason)
         pending, lost = list(self._pending.values()), SessionLost(self._end_reason)
         self._pending.clear()
         for each in (*pending, self.joined):

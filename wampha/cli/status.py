@@ -12,6 +12,7 @@ import click
 
 from wampha.cli.admin import status_address
 from wampha.cli.admin_client import fetch_status
+from wampha.cli.escapes import one_line
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.pid_file import running_node
 from wampha.cli.table import table
@@ -264,7 +265,7 @@ def _watch(printer: Printer, where: str | Path, as_json: bool, interval: float) 
         except CommandFailed as failed:
             if failed.status is Exit.USAGE:
                 raise
-            printer.line(to_json({"error": failed.message}) if as_json else _frame(printer, [failed.message]))
+            printer.line(to_json({"error": failed.message}) if as_json else _frame(printer, [one_line(failed.message)]))
         else:
             _show(printer, found, earlier, as_json, repeated=True)
             earlier = found

@@ -12,12 +12,10 @@ from typing import IO, Any, Final
 
 import click
 
+from wampha.cli.escapes import escape_controls
 from wampha.cli.exit_status import CommandFailed, Exit
 
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
-# Control and bidirectional characters that affect a terminal. JSON escapes only those below U+0020.
-_INVISIBLE: Final = re.compile("[\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]")
-_CONTROLS: Final = re.compile(f"[\x00-\x08\x0b-\x1f]|{_INVISIBLE.pattern}")
 
 
 def parse_argument(text: str) -> Any:
@@ -70,17 +68,12 @@ def to_json(value: Any) -> str:
     """Return `value` as one line of JSON that is safe for a terminal. Bytes become NUL plus Base64, as in WAMP."""
     text = json.dumps(value, ensure_ascii=False, default=_encode_other)
     text = text.encode(errors="backslashreplace").decode()  # lone surrogates
-    return _INVISIBLE.sub(lambda found: f"\\u{ord(found.group()):04x}", text)
+    return escape_controls(text)  # JSON escapes only the characters below U+0020
 
 
 def escaped(text: str) -> str:
     """Escape a string as in JSON, so that it is safe for a terminal, but without the surrounding quotes."""
     return to_json(text)[1:-1]
-
-
-def escape_controls(text: str) -> str:
-    """Escape the characters that a terminal would interpret, except tab and newline."""
-    return _CONTROLS.sub(lambda found: f"\\u{ord(found.group()):04x}", text)
 
 
 def _encode_other(value: Any) -> Any:
@@ -102,7 +95,7 @@ class Printer:
 
     def record(self, fields: Mapping[str, Any], text: str) -> None:
         """Print `text` on a terminal, otherwise `fields` as JSON. Raises CommandFailed if the write fails."""
-        self.line(text if self.on_terminal else to_json(fields))
+        self.line(escape_controls(text) if self.on_terminal else to_json(fields))
 
     def line(self, text: str) -> None:
         """Print and flush a line. Raises CommandFailed if that fails, with status 0 for a closed pipe (`| head`)."""
@@ -130,9 +123,9 @@ def _discard_stdout() -> None:
 
 
 def print_note(message: str) -> None:
-    """Print a message on standard error, ignoring write errors."""
+    """Print a message on standard error, with control characters escaped. Ignore write errors."""
     with contextlib.suppress(OSError):
-        click.echo(message, err=True)
+        click.echo(escape_controls(message), err=True)
 
 
 def is_terminal(stream: IO[str] | None) -> bool:

@@ -129,6 +129,16 @@ def callee(concurrency: int = 2, command: str | None = "command") -> _Callee:
     return _Callee("com.example.x", command, concurrency, 60.0)
 
 
+def test_a_procedure_name_from_a_caller_is_escaped(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    echo = callee(command=None)
+    session: Any = Caller(echo)
+    echo._invoked(session, wamp.Invocation(1, 1, args=[2], procedure="a\x1b[8m\nb"))
+    assert capsys.readouterr().out == "a\\u001b[8m\\nb  2\n"
+
+
 def test_an_echo_answers_at_once() -> None:
     caller = Caller(callee(command=None))
     caller.invoke(7)

@@ -98,6 +98,18 @@ def test_abort_is_a_refusal_with_its_reason() -> None:
     assert transport.closed
 
 
+@pytest.mark.parametrize("kind", [wamp.Abort, wamp.Goodbye])
+def test_the_reason_for_a_session_end_is_one_escaped_line(kind: Any) -> None:
+    session, _ = joined()
+    session.onMessage(kind("a.\x1b[8m", "b\nc"))
+    session.lost("closed")
+    assert str(session.until_ended().result).endswith("a.\\u001b[8m: b\\nc")
+
+
+def test_an_error_uri_is_one_escaped_line() -> None:
+    assert str(ErrorReply("a.\x1b[8m\nb", ["c"], {})) == 'a.\\u001b[8m\\nb: "c"'
+
+
 def test_repr_shows_the_state_and_no_secret() -> None:
     session, _ = opened(Credentials("ticket", "joe", ticket="geheim"))
     assert repr(session) == "<Session 0 joining, 0 pending>"

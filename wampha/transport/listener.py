@@ -254,7 +254,10 @@ class Listener:
         for each in self._services:
             each.on_closed = self._on_closed
             descriptors.share(each.deadlines)
-        websocket = WebSocketFactory(service, serializers) if WEBSOCKET in protocols and web is None else None
+        websocket = None
+        if WEBSOCKET in protocols and web is None:
+            # A URL for a Unix socket has no room for an HTTP path. xconn-go requests the path of the socket file.
+            websocket = WebSocketFactory(service, serializers, anywhere=endpoint_string.startswith("unix:"))
         self._factory: Final = _UniversalFactory(
             service=service,
             descriptors=descriptors,

@@ -194,6 +194,20 @@ def test_a_proxy_on_a_unix_socket_reports_its_client_addresses(serve: Serve, tmp
         assert server.client_handler().client.describe() == "tcp6:[2001:db8::9]:4711 rawsocket json"
 
 
+def test_a_unix_socket_accepts_websocket_at_any_path(serve: Serve, tmp_path: Path) -> None:
+    path = tmp_path / "clients"
+    serve(f"unix:{path}")
+    with socket.socket(socket.AF_UNIX) as client:
+        client.settimeout(10)
+        client.connect(str(path))
+        client.sendall(
+            f"GET {path} HTTP/1.1\r\nHost: unix\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+            f"Sec-WebSocket-Key: {'A' * 22}==\r\nSec-WebSocket-Version: 13\r\n"
+            "Sec-WebSocket-Protocol: wamp.2.json\r\n\r\n".encode()
+        )
+        assert client.recv(1000).startswith(b"HTTP/1.1 101 ")
+
+
 def test_a_unix_socket(serve: Serve, tmp_path: Path) -> None:
     path = tmp_path / "clients"
     serve(f"unix:{path}")

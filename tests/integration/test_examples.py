@@ -85,6 +85,18 @@ def test_caller_and_callee(cluster: Cluster, tmp_path: Path, offers: str, calls:
     assert "result: 0.25" in printed
 
 
+def test_javascript_in_pages_and_examples_survives_sending_on_a_closed_connection() -> None:
+    """autobahn-js sends a procedure's late result even then. An exception would end the program."""
+    files = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/js/*.js")]
+    setup = re.compile(r"^globalThis\.WebSocket .*?(?=^const )", re.MULTILINE | re.DOTALL)
+    setups = {found for file in files for found in setup.findall(file.read_text())}
+    assert setups
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        late = f"const s = new WebSocket('ws://127.0.0.1:{server.getsockname()[1]}'); s.close(); s.send('late');"
+        for code in setups:
+            run_to_end(["node", "-e", f"delete globalThis.WebSocket; {code} {late} process.exit();"])
+
+
 @pytest.fixture
 def module(tmp_path: Path) -> Iterator[Callable[..., tuple[subprocess.Popen[bytes], Path]]]:
     """Yield a runner for the modules in `examples`, which use fixed ports. Afterwards, check their nodes' logs."""

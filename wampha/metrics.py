@@ -145,7 +145,7 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "messages_too_deep": "messages above nesting_depth_max",
     "messages_too_many_elements": "messages above message_elements_max",
     "messages_malformed": "messages that could not be deserialized",
-    "payloads_refused": "payloads refused because they contain a value that cannot be forwarded to any client",
+    "payloads_refused": "messages refused because of a wrong argument, or a value that cannot be forwarded",
     "messages_unsendable": "messages other than EVENT that were too large for their client, or not encodable",
     "connections_refused_suspended": "connections closed at once because the node was not serving",
     "turns_long": "event-loop iterations longer than 100 ms",

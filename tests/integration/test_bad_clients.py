@@ -82,11 +82,6 @@ def check_closed(connection: Connection, code: int | None = None) -> None:
 
 
 VIOLATIONS: Final[dict[str, list[Any]]] = {
-    "args-is-a-string": [PUBLISH, 1, {}, TOPIC, "no list"],
-    "args-of-a-call-is-a-map": [CALL, 1, {}, "test.procedure", {"no": "list"}],
-    "kwargs-is-a-list": [PUBLISH, 1, {}, TOPIC, [], ["no map"]],
-    "options-is-a-list": [SUBSCRIBE, 1, [], TOPIC],
-    "uri-is-a-number": [SUBSCRIBE, 1, {}, 7],
     "message-is-too-short": [PUBLISH, 1, {}],
     "message-is-too-long": [CALL, 1, {}, "test.procedure", [], {}, "more"],
     "code-is-unknown": [99, 1, {}],

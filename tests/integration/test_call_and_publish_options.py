@@ -26,7 +26,6 @@ from tests.support.wampclient import (
     SERIALIZERS,
     YIELD,
     AnsweredError,
-    ConnectionEndedError,
     Session,
 )
 
@@ -323,30 +322,24 @@ def test_a_black_list_of_a_million_entries_is_refused(cluster: Cluster, serializ
         assert subscriber.next(EVENT)[4] == [2]
 
 
-@pytest.mark.parametrize(
-    "message",
-    [
-        [PUBLISH, 1, {"eligible": 7}, "t"],
-        [PUBLISH, 1, {"exclude": ["7"]}, "t"],
-        [PUBLISH, 1, {"exclude_authrole": [7]}, "t"],
-        [PUBLISH, 1, {"disclose_me": "yes"}, "t"],
-        [CALL, 1, {"timeout": "1s"}, "p"],
-        [CALL, 1, {"timeout": -1}, "p"],
-        [CALL, 1, {"receive_progress": 1}, "p"],
-        [CANCEL, 1, {"mode": "gently"}],
-        [YIELD, 1, {"progress": "yes"}],
-        [PUBLISH, 1, {"ppt_scheme": 1}, "t"],
-    ],
-    ids=str,
-)
-def test_options_of_the_wrong_type_abort_the_session(cluster: Cluster, message: list[Any]) -> None:
-    with cluster["a"].session() as bad, cluster["a"].session() as good:
-        bad.connection.send(message)
-        abort = bad.connection.receive()
-        assert (abort[0], abort[2]) == (3, "wamp.error.protocol_violation")
-        with pytest.raises(ConnectionEndedError):
-            bad.connection.receive()
-        good.synchronize()
+def test_a_wrong_argument_fails_only_its_request(cluster: Cluster) -> None:
+    with cluster["a"].session() as session:
+        for name, message in {
+            "eligible": [PUBLISH, 1, {"acknowledge": True, "eligible": 7}, "t"],
+            "acknowledge": [PUBLISH, 2, {"acknowledge": 1}, "t"],
+            "timeout": [CALL, 3, {"timeout": "1s"}, "p"],
+            "Arguments": [CALL, 4, {}, "p", "text"],
+            "match": [32, 5, {"match": "glob"}, "t"],
+            "Procedure": [64, 6, {}, None],
+            "Options": [34, 7, 1, "text"],
+        }.items():
+            session.connection.send(message)
+            *head, (text,) = session.connection.receive()
+            assert head == [8, *message[:2], {}, "wamp.error.invalid_argument"]
+            assert name in text
+        session.connection.send([CANCEL, 1, {"mode": "gently"}])
+        session.connection.send([YIELD, 1, {"progress": "yes"}])
+        session.synchronize()
 
 
 def test_a_flood_of_progressive_results_disconnects_only_the_slow_caller(

@@ -35,7 +35,7 @@ class PayloadTooDeep(InvalidArgument):
 def payload_of(family: Family, parts: Parts, *, sealed: bool, depth_max: int) -> Payload:
     """Parse the payload in `parts`. With `sealed` (`enc_algo`), one binary value or string may replace Arguments.
 
-    Raise InvalidArgument if no receiver could decode it, ProtocolViolation if it is not Arguments and ArgumentsKw, and
+    Raise InvalidArgument if no receiver could decode it, WrongArgument if it is not Arguments and ArgumentsKw, and
     MalformedPayload if its bytes are invalid.
     """
     validation.check_count(parts.code, parts.elements or 0)
@@ -90,8 +90,8 @@ def _is_malformed(family: Family, parts: Parts, error: Exception) -> bool:
 
 def _normalized(family: Family, data: bytes, values: list[Any]) -> Payload:
     """Build a payload without null args or kwargs, with map keys that clients accept. JSON with NaN becomes CBOR."""
-    absent = [validation.is_absent(value) for value in values]
-    values = [[] if absent[0] else values[0], *(value for value in values[1:] if not validation.is_absent(value))]
+    absent = [validation.is_absent(values[0]), *map(validation.is_absent_map, values[1:])]
+    values = [[] if absent[0] else values[0], *([] if absent[-1] else values[1:])]
     if family is MSGPACK:  # Python's msgpack accepts only string and binary keys
         return Payload(MSGPACK, len(values), msgpack.packb(values)[1:])
     if family is JSON:
@@ -105,9 +105,9 @@ def _normalized(family: Family, data: bytes, values: list[Any]) -> Payload:
 
 
 def _without_absent(family: Family, data: bytes, absent: list[bool]) -> bytes:
-    """Replace null Arguments with an empty list, and remove null ArgumentsKw."""
+    """Replace null Arguments with an empty list, and remove ArgumentsKw that is null or `[]`."""
     if absent[-1] and len(absent) > 1:
-        data = data[: data.rindex(b",")] if family is JSON else data[:-1]
+        data = data[: data.rindex(b",")] if family is JSON else data[: skip(data, 0, len(data))]
     if absent[0]:
         data = b"[]" + data[len(b"null") :] if family is JSON else b"\x80" + data[1:]
     return data

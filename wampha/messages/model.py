@@ -174,10 +174,11 @@ class Challenge(Hot, frozen=True):
 
 
 class Uncarried(Hot, frozen=True):
-    """A client's message whose payload cannot be forwarded: the message without that payload, and the error to send."""
+    """A client's message with a wrong argument or a payload that cannot be forwarded: its header, and the error."""
 
-    message: Publish | Call | Yield | Error
+    message: Publish | Call | Yield | Error | Subscribe | Unsubscribe | Register | Unregister | Cancel
     error: WampError
+    wrong_argument: bool = False
 
 
 Received = Publish | Call | Yield | Error | Subscribe | Unsubscribe | Register | Unregister | Cancel | Uncarried

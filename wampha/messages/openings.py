@@ -16,7 +16,7 @@ from wampha.messages.loading import reason_of
 _HELLO: Final = 1
 _ABORT: Final = 3
 _AUTHENTICATE: Final = 5
-_DETAILS_AT: Final = {_ABORT: 1, _AUTHENTICATE: 2, 6: 1}  # the position of the map that may be null
+_DETAILS_AT: Final = {_ABORT: 1, _AUTHENTICATE: 2, 6: 1}  # the position of the map that may be null or `[]`
 _ROLES: Final = frozenset(("publisher", "subscriber", "caller", "callee"))
 _MORE_FEATURES: Final = frozenset(
     ("call_cancelling", "call_reroute", "payload_passthru_mode", "progressive_call_invocations")
@@ -35,7 +35,7 @@ def read(message: list[Any]) -> Any:
     # Some clients send undefined for omitted values, even for a role's features. `authextra` is left unchanged.
     present = [_without_absent(element, 1) for element in message]
     at = _DETAILS_AT.get(message[0], len(present))
-    if at < len(present) and validation.is_absent(present[at]):
+    if at < len(present) and validation.is_absent_map(present[at]):
         present[at] = {}
     if message[0] == _ABORT and validation.is_payload(message[3:]):
         del present[3:]  # ABORT may have a payload since 2023; the router ignores it

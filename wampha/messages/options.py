@@ -5,6 +5,7 @@ Unknown options are kept, so custom ones (`_name`) and those of other profiles c
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NoReturn
@@ -15,7 +16,7 @@ from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
 from wampha.messages.loading import load_untrusted, portable
 from wampha.messages.model import NO_OPTIONS, Options
-from wampha.messages.validation import is_map, tree_exceeds
+from wampha.messages.validation import ID_MAX, WrongArgument, is_map, tree_exceeds
 from wampha.messages.values import Family, Untranscodable
 
 EMPTY_MAP: Final[Mapping[Family, bytes]] = {Family.JSON: b"{}", Family.MSGPACK: b"\x80", Family.CBOR: b"\xa0"}
@@ -137,14 +138,14 @@ class OptionsReader:
         self._depth_max: Final = limits.nesting_depth_max
         self._receivers_max: Final = limits.publish_receivers_max
         self._checks: Final = _KNOWN[message]
-        self._empty_forms: Final = dict.fromkeys((EMPTY_MAP[family], *ABSENT[family]), NO_OPTIONS)
+        self._empty_forms: Final = dict.fromkeys((EMPTY_MAP[family], EMPTY_LIST[family], *ABSENT[family]), NO_OPTIONS)
         self._cache: dict[bytes, Options] = {**self._empty_forms}
 
     def read(self, data: bytes) -> Options:
         """Decode and check the options. Return the `NO_OPTIONS` object if none remain.
 
-        Raise ProtocolViolation if a known option has the wrong type, a value cannot be converted to all formats, or the
-        data is too long. Raise ValueError or `cbor2.CBORError` if the data is not a map.
+        Raise WrongArgument if a known option has the wrong type. Raise ProtocolViolation if a value cannot be converted
+        to all formats, or the data is too long. Raise ValueError or `cbor2.CBORError` if the data is not a map.
         """
         cached = self._cache.get(data)
         return self._decode(data) if cached is None else cached
@@ -175,9 +176,11 @@ class OptionsReader:
         if tree_exceeds(options, self._depth_max):
             raise TooDeep(f"{self._message} has options nested deeper than {self._depth_max} levels")
         present = {key: value for key, value in options.items() if value is not None and value is not cbor2.undefined}
+        if self._message == "CALL" and type(timeout := present.get("timeout")) is float and 0 <= timeout <= ID_MAX:
+            present["timeout"] = math.ceil(timeout)  # rounding down could give 0, which means no timeout
         for name, (expected, is_valid) in self._checks.items():
             if name in present and not is_valid(present[name]):
-                raise ProtocolViolation(f"{self._message}.Options.{name} must be {expected}")
+                raise WrongArgument(f"{self._message}.Options.{name} must be {expected}")
         # The options may be forwarded in another format, and travel between nodes as MessagePack.
         kept: Options = portable({key: value for key, value in present.items() if key not in _ROUTER_ONLY})
         return kept or NO_OPTIONS

@@ -64,13 +64,16 @@ class Wire:
         """
         try:
             try:
-                return self._read(data)
-            except ProtocolViolation:
-                raise
-            except ElementLimitExceeded:
-                return self._fallback.refuse_elements(data)
-            except Exception as error:  # libraries raise all kinds of errors for untrusted input
-                return self._hellos.get(data) or self._read_fallback(data, error)
+                try:
+                    return self._read(data)
+                except ProtocolViolation:
+                    raise
+                except ElementLimitExceeded:
+                    return self._fallback.refuse_elements(data)
+                except Exception as error:  # libraries raise all kinds of errors for untrusted input
+                    return self._hellos.get(data) or self._read_fallback(data, error)
+            except validation.WrongArgument as wrong:
+                return self._fallback.refuse_argument(data, wrong)
         except ProtocolViolation as violation:
             self._counters.add(_COUNTERS.get(type(violation), "messages_malformed"))
             raise

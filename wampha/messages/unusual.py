@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wampha.errors import PayloadSizeExceeded, ProtocolViolation, WampError
+from wampha.errors import InvalidArgument, PayloadSizeExceeded, ProtocolViolation, WampError
 from wampha.limits import KIB, Limits
 from wampha.messages import openings, validation
 from wampha.messages.carrying import MalformedPayload, PayloadTooDeep, payload_of
@@ -16,7 +16,7 @@ from wampha.messages.model import Uncarried
 from wampha.messages.options import TooDeep, is_transparent
 from wampha.messages.parts import Parts, split
 from wampha.messages.reading import JsonReader, MsgpackReader
-from wampha.messages.validation import json_exceeds, tree_exceeds
+from wampha.messages.validation import WrongArgument, json_exceeds, tree_exceeds
 from wampha.messages.values import CBOR, JSON, Family, Untranscodable, dump
 from wampha.metrics import Counters
 
@@ -39,7 +39,7 @@ class FallbackReader:
     """Parses the messages that a format's fast reader rejects.
 
     If only the payload is unacceptable, it returns the header and the error, as `Uncarried`. For any other error it
-    raises ProtocolViolation.
+    raises ProtocolViolation. If that is a WrongArgument, call `refuse_argument` next.
     """
 
     def __init__(
@@ -61,6 +61,16 @@ class FallbackReader:
             raise TooManyElements(reason)
         self._counters.add("messages_too_many_elements")
         return Uncarried(self._header(parts), PayloadSizeExceeded(f"The payload cannot be forwarded: {reason}."))
+
+    def refuse_argument(self, data: bytes, wrong: WrongArgument) -> Uncarried:
+        """Handle a message with a wrong argument. Raise ProtocolViolation if its header is also unreadable."""
+        if self._family is CBOR:
+            data = data.removeprefix(_SELF_DESCRIBED)
+        parts = self._split(data)
+        header = validation.bare_header(self._decode(data if parts is None else parts.header))
+        message = self._reread(header, wrong)
+        self._counters.add("payloads_refused")
+        return Uncarried(message, InvalidArgument(f"{wrong}."), wrong_argument=True)
 
     def read(self, data: bytes, error: Exception) -> Any:
         """Parse a message for which the fast reader raised `error`."""
@@ -121,8 +131,11 @@ class FallbackReader:
                 name = validation.SESSION_FORMS[message[0]]
                 raise ProtocolViolation(f"{name} has more than {self._opening_bytes_max} bytes")
             return openings.read(portable(message))
+        return self._reread(message, error)
+
+    def _reread(self, message: list[Any], error: Exception) -> Any:
+        """Encode a decoded message for the fast reader, without rare forms such as CBOR lists of indefinite length."""
         try:
-            # Re-encode rare but valid forms, such as CBOR lists of indefinite length, for the fast reader.
             return self._fast.read(dump(self._family, message))
         except ProtocolViolation:
             raise

@@ -9,12 +9,13 @@ from __future__ import annotations
 import re
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import accumulate, chain
 from typing import Any, Final, NamedTuple
 
 import cbor2
 
-from wampha.errors import ProtocolViolation
+from wampha.errors import InvalidArgument, ProtocolViolation
 from wampha.messages.values import Family
 
 ID_MAX: Final = 2**53  # basic profile, "IDs"; it starts at 1, but some clients count requests from 0
@@ -35,12 +36,17 @@ _ROUTER_ONLY: Final[Mapping[int, str]] = {
 }
 
 
+class WrongArgument(ProtocolViolation):
+    """An element or option that the application supplies has the wrong type. `Wire.parse` fails only that request."""
+
+
 class Element(NamedTuple):
     """An element of a message: its name in the specification, the expected type, and the check for it."""
 
     name: str
     expected: str
     is_valid: Callable[[Any], bool]
+    error: type[ProtocolViolation] = WrongArgument
 
 
 class Form(NamedTuple):
@@ -68,12 +74,17 @@ def is_absent(value: Any) -> bool:
     return value is None or value is cbor2.undefined
 
 
+def is_absent_map(value: Any) -> bool:
+    """Return True for the values that stand for an empty map: null, undefined, and `[]`, which PHP writes."""
+    return is_absent(value) or value == []
+
+
 def _id(name: str) -> Element:
-    return Element(name, f"an integer from 0 to {ID_MAX}", _is_id)
+    return Element(name, f"an integer from 0 to {ID_MAX}", _is_id, ProtocolViolation)
 
 
 def _map(name: str) -> Element:
-    return Element(name, "a map with string keys", lambda value: is_map(value) or is_absent(value))
+    return Element(name, "a map with string keys", lambda value: is_map(value) or is_absent_map(value))
 
 
 def _uri(name: str) -> Element:
@@ -86,7 +97,9 @@ _ARGUMENTS: Final = (
     Element("Arguments", "a list", lambda value: type(value) is list or is_absent(value)),
     _map("ArgumentsKw"),
 )
-_ANSWERED: Final = Element("REQUEST.Type", "68 (INVOCATION)", lambda value: type(value) is int and value == 68)
+_ANSWERED: Final = Element(
+    "REQUEST.Type", "68 (INVOCATION)", lambda value: type(value) is int and value == 68, ProtocolViolation
+)
 
 FORMS: Final[Mapping[int, Form]] = {
     8: Form("ERROR", (_ANSWERED, _id("REQUEST.Request"), _map("Details"), _uri("Error")), payload=True),
@@ -130,13 +143,34 @@ def _check_elements(form: Form, message: list[Any]) -> None:
     _check_values(form, form.elements + (_ARGUMENTS if form.payload else (_OPTIONS,)), message[1:])
 
 
+def bare_header(message: Any) -> list[Any]:
+    """Reduce a message with a wrong argument to a valid header that is enough to refuse it.
+
+    Keep only the options that decide how the request ends, and read them as truth values, as client libraries do. Raise
+    ProtocolViolation if the message's type, length or ids are wrong too.
+    """
+    with suppress(WrongArgument):  # the ids come first, so `check` has seen them
+        check(message)
+    form, header = FORMS.get(message[0]), [message[0]]
+    if form is None:
+        raise ProtocolViolation(f"{SESSION_FORMS[message[0]]} cannot be read")
+    for element, value in zip(form.elements, message[1:], strict=False):
+        if element.error is not WrongArgument:
+            header.append(value)
+        elif element.name in ("Options", "Details"):
+            header.append({name: True for name in ("acknowledge", "progress") if is_map(value) and value.get(name)})
+        else:
+            header.append(value if element.is_valid(value) else InvalidArgument.uri if form.name == "ERROR" else "")
+    return header
+
+
 def check_count(code: int, count: int) -> None:
     """Raise ProtocolViolation unless a message of type `code` may have `count` elements after its header."""
     _check_length(FORMS[code], 1 + len(FORMS[code].elements) + count)
 
 
 def check_payload(code: int, elements: Sequence[Any]) -> None:
-    """Raise ProtocolViolation unless the elements are valid Arguments and ArgumentsKw."""
+    """Raise WrongArgument unless the elements are valid Arguments and ArgumentsKw."""
     _check_values(FORMS[code], _ARGUMENTS, elements)
 
 
@@ -153,7 +187,7 @@ def _check_length(form: Form, length: int) -> None:
 def _check_values(form: Form, elements: Sequence[Element], values: Sequence[Any]) -> None:
     for element, value in zip(elements, values, strict=False):
         if not element.is_valid(value):
-            raise ProtocolViolation(f"{form.name}.{element.name} must be {element.expected}, not {_shown(value)}")
+            raise element.error(f"{form.name}.{element.name} must be {element.expected}, not {_shown(value)}")
 
 
 # Autobahn may append an options map to these, for `forward_for`.

@@ -122,6 +122,8 @@ class Bridge(JsonPost):
             message: Publish | Call | Uncarried = self._serializer.parse(b",".join([header, *payload]) + b"]")
         except ProtocolViolation as violation:
             raise Refused(HTTPStatus.BAD_REQUEST, f"{violation}.") from None
+        if isinstance(message, Uncarried) and message.wrong_argument:
+            raise Refused(HTTPStatus.BAD_REQUEST, message.error.message)
         return message
 
     def _options(self, requested: Mapping[str, Any]) -> dict[str, Any]:

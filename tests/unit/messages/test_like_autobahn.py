@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 
 from tests.support.wire import FAMILIES, Wire
 from wampha.errors import ProtocolViolation
+from wampha.messages.model import Uncarried
 from wampha.messages.options import _KNOWN
 from wampha.messages.payload import Family
 
@@ -99,6 +100,8 @@ def judge(family: Family, message: list[Any]) -> str | None:
         ours = WIRE[family].parse(data)
     except ProtocolViolation as refused:
         return str(refused)
+    if isinstance(ours, Uncarried):
+        return str(ours.error)
     for attribute in ("request", "topic", "procedure", "error", "subscription", "registration", "realm", "reason"):
         assert getattr(ours, attribute, None) == getattr(theirs, attribute, None)
     if hasattr(ours, "payload") and not theirs.payload:
@@ -161,6 +164,6 @@ def test_null_in_the_place_of_a_map_is_an_empty_one(family: Family) -> None:
 def test_an_abort_may_have_arguments(family: Family) -> None:
     for payload in ([["why"]], [["why"], {"code": 7}], [None, {"code": 7}]):
         assert WIRE.parse(family, [3, {"message": "no"}, "a.reason", *payload]).message == "no"
-    for wrong in (["why"], [[], []], [[], {}, 1]):
+    for wrong in (["why"], [[], [1]], [[], {}, 1]):
         with pytest.raises(ProtocolViolation, match="ABORT cannot be read"):
             WIRE.parse(family, [3, {}, "a.reason", *wrong])

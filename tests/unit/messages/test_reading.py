@@ -156,8 +156,7 @@ def test_session_ids_in_lists_may_be_whole_floats(wire: Wire, family: Family) ->
     assert {2**53, 7} == set(options["exclude"])
     for wrong in (1.5, float("1e400"), True, "7", None):
         if family is not Family.JSON or wrong != float("1e400"):
-            with pytest.raises(ProtocolViolation, match="exclude"):
-                wire.parse(family, [16, 7, {"exclude": [wrong]}, "a"])
+            assert "exclude" in str(wire.parse(family, [16, 7, {"exclude": [wrong]}, "a"]).error)
 
 
 @pytest.mark.parametrize("family", FAMILIES)
@@ -170,8 +169,7 @@ def test_a_binary_value_may_replace_the_arguments_with_enc_algo(wire: Wire, fami
         for other in FAMILIES:
             assert Payload(other, 1, message.payload.data_in(other)).elements() == [b"\1\2"]
     for wrong in ([16, 7, {}, "a", sealed], [16, 7, options, "a", sealed, {}], [16, 7, options, "a", 7]):
-        with pytest.raises(ProtocolViolation, match="Arguments"):
-            wire.parse(family, wrong)
+        assert "Arguments" in str(wire.parse(family, wrong).error)
 
 
 @pytest.mark.parametrize("family", FAMILIES)
@@ -188,8 +186,7 @@ def test_features_that_autobahn_does_not_know_are_kept(wire: Wire, family: Famil
 def test_options_are_cached_per_message_type(wire: Wire, family: Family) -> None:
     assert wire.parse(family, [32, 7, {"match": "prefix"}, "a"]).options == {"match": "prefix"}
     assert wire.parse(family, [48, 7, {"match": 1}, "a"]).options == {"match": 1}
-    with pytest.raises(ProtocolViolation, match="match"):
-        wire.parse(family, [32, 7, {"match": 1}, "a"])
+    assert "match" in str(wire.parse(family, [32, 7, {"match": 1}, "a"]).error)
 
 
 @pytest.mark.parametrize("family", FAMILIES)

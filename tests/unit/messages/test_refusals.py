@@ -1,4 +1,4 @@
-"""Each invalid message raises one `ProtocolViolation` that explains the error."""
+"""An invalid message raises `ProtocolViolation`, and a wrong argument fails its request. Both explain the error."""
 
 from __future__ import annotations
 
@@ -56,31 +56,8 @@ WRONG: list[tuple[Any, str]] = [
     ([70, -1, {}], f"YIELD.INVOCATION.Request must be {ID}, not -1"),
     ([8, 48, 1, {}, "a"], "ERROR.REQUEST.Type must be 68 (INVOCATION), not 48"),
     ([8, 68, -1, {}, "a"], f"ERROR.REQUEST.Request must be {ID}, not -1"),
-    ([16, 1, [], "a"], "PUBLISH.Options must be a map with string keys, not a list"),
-    ([16, 1, "{}", "a"], "PUBLISH.Options must be a map with string keys, not '{}'"),
-    ([34, 1, 2, []], "UNSUBSCRIBE.Options must be a map with string keys, not a list"),
-    ([8, 68, 1, 0, "a"], "ERROR.Details must be a map with string keys, not 0"),
-    ([16, 1, {}, 5], "PUBLISH.Topic must be a string, not 5"),
-    ([48, 1, {}, None], "CALL.Procedure must be a string, not None"),
-    ([64, 1, {}, ["a"]], "REGISTER.Procedure must be a string, not a list"),
-    ([8, 68, 1, {}, {}], "ERROR.Error must be a string, not a map"),
-    ([16, 1, {}, "a", "args"], "PUBLISH.Arguments must be a list, not 'args'"),
-    ([16, 1, {}, "a", {}], "PUBLISH.Arguments must be a list, not a map"),
-    ([48, 1, {}, "a", 5], "CALL.Arguments must be a list, not 5"),
-    ([70, 1, {}, "x" * 99], "YIELD.Arguments must be a list, not '" + "x" * 59 + "..."),
-    ([16, 1, {}, "a", [], []], "PUBLISH.ArgumentsKw must be a map with string keys, not a list"),
-    ([16, 1, {}, "a", [], "kw"], "PUBLISH.ArgumentsKw must be a map with string keys, not 'kw'"),
-    ([16, 1, {"acknowledge": 1}, "a"], "PUBLISH.Options.acknowledge must be true or false"),
-    ([16, 1, {"exclude": ["x"]}, "a"], "PUBLISH.Options.exclude must be a list of session ids"),
-    ([16, 1, {"eligible_authid": "x"}, "a"], "PUBLISH.Options.eligible_authid must be a list of strings"),
-    ([16, 1, {"forward_for": "x"}, "a"], "PUBLISH.Options.forward_for must be a list"),
-    ([32, 1, {"match": "regex"}, "a"], "SUBSCRIBE.Options.match must be exact, prefix or wildcard"),
-    ([32, 1, {"match": []}, "a"], "SUBSCRIBE.Options.match must be exact, prefix or wildcard"),
-    ([64, 1, {"match": "regex"}, "a"], "REGISTER.Options.match must be exact, prefix or wildcard"),
-    ([48, 1, {"timeout": -1}, "a"], "CALL.Options.timeout must be an integer from 0"),
-    ([48, 1, {"timeout": 1.5}, "a"], "CALL.Options.timeout must be an integer from 0"),
-    ([48, 1, {"ppt_scheme": 1}, "a"], "CALL.Options.ppt_scheme must be a string"),
-    ([70, 1, {"progress": "yes"}], "YIELD.Options.progress must be true or false"),
+    ([16, -1, {"acknowledge": 1}, 5], f"PUBLISH.Request must be {ID}, not -1"),
+    ([32, 1, {"match": 1}, "a", []], "SUBSCRIBE must have 4 elements, not 5"),
     ([1, "realm1"], "HELLO cannot be read: invalid message length 2 for HELLO"),
     ([1, 5, {}], "HELLO cannot be read:"),
     ([1, "realm 1", {"roles": {"caller": {}}}], "HELLO cannot be read:"),
@@ -90,7 +67,7 @@ WRONG: list[tuple[Any, str]] = [
     ([3, {}, 7], "ABORT cannot be read:"),
     ([5, 7, {}], "AUTHENTICATE needs a string as its signature: return one from `onchallenge`"),
     ([5, None, {}], "AUTHENTICATE needs a string as its signature: return one from `onchallenge`"),
-    ([6, [], "a"], "GOODBYE cannot be read:"),
+    ([6, [1], "a"], "GOODBYE cannot be read:"),
     ([6, {}, "a b"], "GOODBYE cannot be read:"),
 ]
 
@@ -103,6 +80,74 @@ def test_an_invalid_message_is_refused_with_an_explanation(family: Family, messa
         wire.parse(family, message)
     assert str(refused.value).startswith(sentence)
     assert wire.counters["messages_malformed"] == 1
+
+
+WRONG_ARGUMENTS: list[tuple[Any, str]] = [
+    ([16, 1, [1], "a"], "PUBLISH.Options must be a map with string keys, not a list"),
+    ([16, 1, "{}", "a"], "PUBLISH.Options must be a map with string keys, not '{}'"),
+    ([34, 1, 2, [1]], "UNSUBSCRIBE.Options must be a map with string keys, not a list"),
+    ([8, 68, 1, 0, "a"], "ERROR.Details must be a map with string keys, not 0"),
+    ([16, 1, {}, 5], "PUBLISH.Topic must be a string, not 5"),
+    ([48, 1, {}, None], "CALL.Procedure must be a string, not None"),
+    ([64, 1, {}, ["a"]], "REGISTER.Procedure must be a string, not a list"),
+    ([8, 68, 1, {}, {}], "ERROR.Error must be a string, not a map"),
+    ([16, 1, {}, "a", "args"], "PUBLISH.Arguments must be a list, not 'args'"),
+    ([16, 1, {}, "a", {}], "PUBLISH.Arguments must be a list, not a map"),
+    ([48, 1, {}, "a", 5], "CALL.Arguments must be a list, not 5"),
+    ([70, 1, {}, "x" * 99], "YIELD.Arguments must be a list, not '" + "x" * 59 + "..."),
+    ([16, 1, {}, "a", [], [1]], "PUBLISH.ArgumentsKw must be a map with string keys, not a list"),
+    ([16, 1, {}, "a", [], "kw"], "PUBLISH.ArgumentsKw must be a map with string keys, not 'kw'"),
+    ([16, 1, {"acknowledge": 1}, "a"], "PUBLISH.Options.acknowledge must be true or false"),
+    ([16, 1, {"exclude": ["x"]}, "a"], "PUBLISH.Options.exclude must be a list of session ids"),
+    ([16, 1, {"eligible_authid": "x"}, "a"], "PUBLISH.Options.eligible_authid must be a list of strings"),
+    ([16, 1, {"forward_for": "x"}, "a"], "PUBLISH.Options.forward_for must be a list"),
+    ([32, 1, {"match": "regex"}, "a"], "SUBSCRIBE.Options.match must be exact, prefix or wildcard"),
+    ([32, 1, {"match": []}, "a"], "SUBSCRIBE.Options.match must be exact, prefix or wildcard"),
+    ([64, 1, {"match": "regex"}, "a"], "REGISTER.Options.match must be exact, prefix or wildcard"),
+    ([48, 1, {"timeout": -1}, "a"], "CALL.Options.timeout must be an integer from 0"),
+    ([48, 1, {"timeout": -0.5}, "a"], "CALL.Options.timeout must be an integer from 0"),
+    ([48, 1, {"ppt_scheme": 1}, "a"], "CALL.Options.ppt_scheme must be a string"),
+    ([70, 1, {"progress": "yes"}], "YIELD.Options.progress must be true or false"),
+    ([49, 1, {"mode": "gently"}], "CANCEL.Options.mode must be skip, kill or killnowait"),
+]
+
+
+@pytest.mark.parametrize("family", FAMILIES)
+def test_a_wrong_argument_fails_only_its_request(family: Family) -> None:
+    wire = Wire()
+    for message, sentence in WRONG_ARGUMENTS:
+        refused = wire.parse(family, message)
+        assert (refused.message.request, str(refused.error)) == (1, f"{sentence}.")
+    assert (wire.counters["payloads_refused"], wire.counters["messages_malformed"]) == (len(WRONG_ARGUMENTS), 0)
+
+
+@pytest.mark.parametrize("family", FAMILIES)
+def test_a_refused_request_keeps_what_decides_its_answer(family: Family) -> None:
+    wire = Wire()
+    assert wire.parse(family, [16, 1, {"acknowledge": 1, "retain": 1}, "a"]).message.options == {"acknowledge": True}
+    assert wire.parse(family, [16, 1, {"acknowledge": 0}, "a"]).message.options == {}
+    assert wire.parse(family, [70, 1, {"progress": True}, "text"]).message.options == {"progress": True}
+    assert wire.parse(family, [8, 68, 1, {}, "com.x", "text"]).message.error == "com.x"
+    assert wire.parse(family, [8, 68, 1, {}, None, []]).message.error == "wamp.error.invalid_argument"
+
+
+@pytest.mark.parametrize("family", FAMILIES)
+def test_an_empty_list_is_an_empty_map_and_a_timeout_is_rounded_up(family: Family) -> None:
+    wire = Wire()
+    for args in ([], [1, [2, 3]], None):
+        call = wire.parse(family, [48, 1, [], "a", args, []])
+        assert (call.options, call.payload.elements()) == ({}, [args or []])
+    assert wire.parse(family, [5, "signature", []]).extra == {}
+    assert wire.parse(family, [48, 1, {"timeout": 0.25}, "a"]).options == {"timeout": 1}
+
+
+def test_rare_encodings_of_wrong_arguments() -> None:
+    wire = Wire()
+    assert wire[Family.JSON].parse(b'[48, 1, [ ], "a", [1, 2] , [ ] ]').payload.elements() == [[1, 2]]
+    assert wire[Family.CBOR].parse(bytes.fromhex("86 1830 01 9fff 6161 8101 9fff")).payload.elements() == [[1]]
+    assert "Arguments" in wire.refusal(Family.CBOR, bytes.fromhex("d9d9f7 85 1830 01 a0 6161 05"))
+    assert "Options" in wire.refusal(Family.MSGPACK, bytes.fromhex("94 10 01 81 01 02 a1 61"))
+    assert "Topic" in wire.refusal(Family.CBOR, bytes.fromhex("84 10 01 a0 41 61"))
 
 
 JSON_WRONG = [
@@ -138,9 +183,6 @@ MSGPACK_WRONG = [
     ("94 20 01 80 a1 ff", "the message is not valid MessagePack: 'utf-8' codec"),
     ("95 10 01 80 a1 61 91 c1", "the message is not valid MessagePack"),
     ("95 10 01 80 a1 61 dd ff ff ff ff", "the message is not valid MessagePack: 4294967295 exceeds"),
-    ("94 10 01 81 01 02 a1 61", "PUBLISH.Options must be a map with string keys, not a map with non-string keys"),
-    ("94 10 01 81 c4 01 61 02 a1 61", "PUBLISH.Options must be a map with string keys, not a map with non-string keys"),
-    ("94 10 01 80 c4 01 61", "PUBLISH.Topic must be a string, not b'a'"),
     ("94 10 cb 3ff0000000000000 80 a1 61", f"PUBLISH.Request must be {ID}, not 1.0"),
 ]
 
@@ -161,11 +203,10 @@ CBOR_WRONG = [
     ("85 10 01 a0 61 61 81 01 01", "the message is not valid CBOR: extra bytes follow the value"),
     ("85 10 01 a0 61 61 80 ff 00", "the message is not valid CBOR: extra bytes follow the value"),
     ("85 10 01 a0 61 61 80 fb3ff199999999999a 00", "the message is not valid CBOR: extra bytes follow the value"),
-    ("84 10 01 a1 01 02 61 61", "PUBLISH.Options must be a map with string keys, not a map with non-string keys"),
-    ("84 10 01 a1 41 01 02 61 61", "PUBLISH.Options must be a map with string keys, not a map with non-string keys"),
-    ("84 10 01 a0 41 61", "PUBLISH.Topic must be a string, not b'a'"),
     ("84 10 fb 3ff0000000000000 a0 61 61", f"PUBLISH.Request must be {ID}, not 1.0"),
     ("d9 0101 84 10 01 a0 61 61", "a WAMP message must be a list that begins with an integer"),
+    ("4c 10 01 a1 66 72657461696e 01 00", "a WAMP message must be a list"),  # binary that resembles a PUBLISH
+    ("98 10 01 a1 66 72657461696e 01" + " 00" * 14, "HELLO cannot be read"),  # its length resembles a type
     ("84 10 20 a0 61 61", f"PUBLISH.Request must be {ID}, not -1"),
 ]
 
@@ -196,7 +237,6 @@ def test_error_messages_are_short_for_any_input(family: Family) -> None:
     for message in (
         [16, "x" * 10_000, {}, "a"],
         [1, "r", {"roles": {"x" * 10_000: {}}}],
-        [16, 1, {}, "a", "x" * 10_000],
     ):
         with pytest.raises(ProtocolViolation) as refused:
             Wire().parse(family, message)

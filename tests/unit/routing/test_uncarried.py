@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.core import EVERYTHING, Cluster, Node, Peer, RecorderClient, auth_for, refusal
 from wampha.errors import InvalidArgument
-from wampha.messages.model import Abort, Call, Error, Interrupt, Publish, Published, Result, Uncarried, Yield
+from wampha.messages.model import Abort, Call, Cancel, Error, Interrupt, Publish, Published, Result, Uncarried, Yield
 from wampha.messages.payload import NOTHING, Payload
 
 WHY = InvalidArgument("The payload cannot be forwarded: it is odd.")
@@ -54,6 +54,16 @@ def test_a_call_is_refused_and_reaches_no_callee(node: Node) -> None:
     assert refusal(caller.one(), CALL, 7) == WHY.uri
     assert callee.take() == []
     assert can_publish(caller)
+
+
+def test_a_cancel_with_a_wrong_option_cancels_in_the_default_mode(node: Node) -> None:
+    callee, caller = node.join(features=EVERYTHING), node.join(features=EVERYTHING)
+    callee.registered("p")
+    request = caller.call("p")
+    callee.take()
+    send(caller, Cancel(request, {}))
+    assert refusal(caller.one(), CALL, request) == "wamp.error.canceled"
+    assert callee.one().options["mode"] == "killnowait"
 
 
 def test_later_parts_of_a_refused_call_start_no_new_call(node: Node) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import attrs
 
-from wampha.messages.model import NO_OPTIONS, Call, Error, Uncarried, Yield
+from wampha.messages.model import NO_OPTIONS, Call, Cancel, Error, Uncarried, Yield
 from wampha.routing.replies import CALL, INVOCATION, error_payload, refusal
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.dealer import Dealer
@@ -17,11 +17,14 @@ class UncarriedCalls:
     _calls: Calls
 
     def end(self, session: Session, uncarried: Uncarried) -> bool:
-        """Fail the call that this YIELD, ERROR or later CALL part belongs to. Return False for any other message.
+        """End the call that this YIELD, ERROR, CANCEL or later CALL part belongs to. Return False for other messages.
 
         Raises ProtocolViolation if the message would also violate the protocol with a valid payload.
         """
         message, error = uncarried.message, uncarried.error
+        if isinstance(message, Cancel):  # WAMP has no ERROR for CANCEL, so cancel in the default mode
+            self._dealer.cancel(session, message)
+            return True
         if isinstance(message, Yield):
             work = session.invocations.get(message.request)
             if work is not None and message.options.get("progress") is True:

@@ -141,6 +141,10 @@ class FilesPath(PathSettings):
         0, ge=0, le=31_536_000, description="seconds that browsers may cache a file; 0: they revalidate it each time"
     )
     cross_origin: bool = Field(False, description="allow scripts from other origins to read the files (CORS)")
+    cross_origin_credentials: bool = Field(
+        False,
+        description="with `cross_origin`, also allow requests with cookies or HTTP authentication from any origin",
+    )
     content_types: dict[str, ContentType] = Field(
         {},
         description="content types by file extension, as in .glb: model/gltf-binary; they override the built-in types",
@@ -186,6 +190,10 @@ class JsonPath(PathSettings):
     type: Literal["json"] = Field(description="a JSON document")
     value: Any = Field(description="content of the document")
     cross_origin: bool = Field(False, description="allow scripts from other origins to read the document (CORS)")
+    cross_origin_credentials: bool = Field(
+        False,
+        description="with `cross_origin`, also allow requests with cookies or HTTP authentication from any origin",
+    )
 
 
 class RedirectPath(PathSettings):

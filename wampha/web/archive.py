@@ -9,8 +9,6 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from twisted.web.server import NOT_DONE_YET
-
 from wampha.config.paths import ArchivePath
 from wampha.filewatch import stat_fingerprints
 from wampha.limits import MIB
@@ -18,11 +16,11 @@ from wampha.logger import Logger
 from wampha.names.urls import shown_url
 from wampha.routing.ports import Workers
 from wampha.web.context import WebContext
-from wampha.web.files import GZIP_SUFFIXES, KEY_SUFFIXES, Entry, OpenFile, is_public, visible_names
-from wampha.web.static import FileResource
+from wampha.web.files import GZIP_SUFFIXES, GZIPPED_ASSETS, KEY_SUFFIXES, Entry, OpenFile, is_public, visible_names
+from wampha.web.static import FileResource, range_header
 from wampha.zip_archive import ArchiveError, Unpacked, ZipArchive
 
-# To seek in a compressed file, the node inflates everything before the position. This much blocks it for about 10 ms.
+# To seek in a compressed file, the node inflates everything before the position. This much takes about 10 ms.
 _SKIPPED_MAX: Final = 2 * MIB
 # A range request unpacks a larger file to disk. This limits the total per archive, because the disk is shared.
 _UNPACKED_MAX: Final = 1024 * MIB
@@ -60,7 +58,7 @@ class ArchivedFiles:
         """
         path = entry.path
         member = self.archive.files[path]
-        can_be_gzipped = member.is_deflated and not path.lower().endswith(GZIP_SUFFIXES)
+        can_be_gzipped = member.is_deflated and not path.lower().endswith(GZIP_SUFFIXES + GZIPPED_ASSETS)
         is_gzipped = gzip and can_be_gzipped
         unpacked = None if is_gzipped else self._unpacked.get(path)
         file, size = self.archive.open(path, gzip=is_gzipped) if unpacked is None else unpacked.open()
@@ -113,6 +111,12 @@ class _LoadResult(NamedTuple):
     failure: str = ""  # an error message that starts with the archive's path
 
 
+class _Check(NamedTuple):
+    loaded: _LoadResult
+    is_outdated: bool
+    is_missing: bool
+
+
 class ArchiveLoader:
     """Keeps an archive loaded. A thread downloads a missing one, and rereads it if a request finds it changed."""
 
@@ -126,28 +130,30 @@ class ArchiveLoader:
         self._current = _LoadResult(None, None)
         self._retry_at = 0.0  # when to retry after a failure
         self._waiting: list[Callable[[ArchivedFiles | None], None]] | None = None  # a list while the archive is loading
-        self._reactor.callLater(0, self._load)
+        self._reactor.callLater(0, partial(self._load, not os.path.exists(self._path)))
 
-    def get_files(self, callback: Callable[[ArchivedFiles | None], None]) -> None:
+    def get_files(self, checked: _Check, callback: Callable[[ArchivedFiles | None], None]) -> None:
         """Call `callback` with the current files, at once or after loading. It gets None if loading failed."""
-        if self._waiting is None and self._is_outdated():
-            self._load()
+        must_retry = self._current.files is None and self._reactor.seconds() >= self._retry_at
+        if must_retry or (checked.is_outdated and checked.loaded is self._current):
+            self._load(checked.is_missing)
         if self._waiting is None:
             callback(self._current.files)
         else:
             self._waiting.append(callback)
 
-    def _is_outdated(self) -> bool:
-        files = self._current.files
-        if self._reactor.seconds() >= self._retry_at if files is None else files.archive.is_overwritten:
-            return True
-        return stat_fingerprints((self._path,))[self._path] != self._current.fingerprint
+    def check(self) -> _Check:
+        """Compare the loaded archive with the file on disk. Runs in a worker thread."""
+        loaded = self._current
+        fingerprint = stat_fingerprints((self._path,))[self._path]
+        is_overwritten = loaded.files is not None and loaded.files.archive.is_overwritten
+        return _Check(loaded, is_overwritten or fingerprint != loaded.fingerprint, fingerprint is None)
 
-    def _load(self) -> None:
+    def _load(self, is_missing: bool) -> None:
         if self._waiting is None:
             self._waiting = []
             origin = self._settings.origin
-            if origin is not None and not os.path.exists(self._path):
+            if origin is not None and is_missing:
                 self._log.info(
                     "{file} does not exist; downloading it from {url}", file=str(self._path), url=shown_url(origin)
                 )
@@ -189,29 +195,25 @@ class Archive(FileResource):
         super().__init__(context, context.settings.index)
         self._loader: Final = ArchiveLoader(context)
 
-    def render_GET(self, request: Any) -> object:  # noqa: N802 - Twisted's name
-        self._loader.get_files(partial(self._respond, request))
-        return NOT_DONE_YET
+    def _start(self, request: Any) -> None:
+        self._disk.run(request, self._loader.check, partial(self._on_checked, request))
 
-    render_HEAD = render_GET  # noqa: N815 - Twisted's name
+    def _on_checked(self, request: Any, checked: _Check | None) -> None:
+        if request.channel is None:
+            return
+        if checked is None:
+            self._refuse(request)
+        else:
+            self._loader.get_files(checked, partial(self._on_loaded, request))
 
-    def _respond(self, request: Any, files: ArchivedFiles | None) -> None:
+    def _on_loaded(self, request: Any, files: ArchivedFiles | None) -> None:
         if request.channel is None:  # the client disconnected while the archive was loading
             return
         if files is None:
             request.send_text(
                 HTTPStatus.SERVICE_UNAVAILABLE, "The archive for this path cannot be read. See the node's log."
             )
+        elif range_header(request) is not None and isinstance(entry := self._find(request, files), Entry):
+            files.prepare_ranges(entry, self._loader.workers, partial(self._serve, request, lambda: files))
         else:
-            self.serve(request, files)
-
-    def send_file(self, request: Any, files: Any, entry: Entry) -> object:
-        def send() -> None:
-            if request.channel is not None:
-                FileResource.send_file(self, request, files, entry)
-
-        if request.getHeader(b"range") is None:
-            send()
-        else:
-            files.prepare_ranges(entry, self._loader.workers, send)
-        return NOT_DONE_YET
+            self._serve(request, lambda: files)

@@ -5,11 +5,45 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Any, Final
 
+from twisted.web.resource import Resource
+from twisted.web.server import NOT_DONE_YET
+
 from wampha.transport.browsers import Origins, may_name_page
 from wampha.web.refusal import Refused
 
 # How long a browser may cache a preflight response. Some browsers cap this at two hours.
 _PREFLIGHT_CACHE_S: Final = 86400
+_EXPOSED: Final = b"Accept-Ranges, Content-Encoding, Content-Range, ETag"  # browsers hide these from scripts by default
+
+
+class ReadOnlyResource(Resource):
+    """The base class of paths with a `cross_origin` setting. It applies to all responses, including errors."""
+
+    isLeaf = True  # noqa: N815 - Twisted's name
+    needs_no_client_address = True
+
+    def __init__(self, settings: Any) -> None:
+        super().__init__()
+        self._cross_origin: Final[bool] = settings.cross_origin
+        self._credentials: Final[bool] = settings.cross_origin_credentials
+
+    def render(self, request: Any) -> Any:
+        if self._cross_origin:
+            self._allow_origin(request)
+            if request.method == b"OPTIONS":
+                answer_preflight(request, "GET, HEAD, OPTIONS")
+                return NOT_DONE_YET
+        return super().render(request)
+
+    def _allow_origin(self, request: Any) -> None:
+        request.setHeader(b"Access-Control-Allow-Origin", b"*")  # excludes cookies, so it exposes only public data
+        request.setHeader(b"Access-Control-Expose-Headers", _EXPOSED)
+        if self._credentials:
+            request.setHeader(b"Vary", b"Origin")
+            origin = request.getHeader(b"origin")
+            if origin and origin != b"null":
+                request.setHeader(b"Access-Control-Allow-Origin", origin)
+                request.setHeader(b"Access-Control-Allow-Credentials", b"true")
 
 
 def check_origin(request: Any, origins: Origins) -> None:

@@ -9,26 +9,19 @@ import msgspec
 from twisted.web.resource import Resource
 
 from wampha.web.context import WebContext
+from wampha.web.cross_origin import ReadOnlyResource
 
-CROSS_ORIGIN: Final = (b"Access-Control-Allow-Origin", b"*")  # excludes cookies, so it exposes only public data
 
-
-class JsonDocument(Resource):
+class JsonDocument(ReadOnlyResource):
     """Path type `json`: serves a value from the configuration."""
 
-    isLeaf = True  # noqa: N815 - Twisted's name
-    needs_no_client_address = True
-
     def __init__(self, context: WebContext) -> None:
-        super().__init__()
+        super().__init__(context.settings)
         self._body: Final = msgspec.json.encode(context.settings.value) + b"\n"
-        self._cross_origin: Final = context.settings.cross_origin
 
     def render_GET(self, request: Any) -> bytes:  # noqa: N802 - Twisted's name
         request.setHeader(b"Content-Type", b"application/json")
         request.setHeader(b"Cache-Control", b"no-cache")
-        if self._cross_origin:
-            request.setHeader(*CROSS_ORIGIN)
         return self._body
 
 

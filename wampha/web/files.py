@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import mimetypes
 import os
+import re
 import stat
 from collections.abc import Iterable, Iterator, Sequence
 from io import BufferedReader, RawIOBase
@@ -15,11 +16,13 @@ from wampha.config.private_files import PrivateFiles, PrivateFilter
 INDEX: Final = "index.html"
 WELL_KNOWN: Final = ".well-known"  # RFC 8615
 KEY_SUFFIXES: Final = (".key", ".pem", ".priv", ".p12", ".pfx")
-_LISTED_MAX: Final = 1000  # entries in a directory listing; checking more would block the event loop
+_LISTED_MAX: Final = 1000  # entries in a directory listing; checking more would delay other requests
 _TEXT_TYPES: Final = ("application/javascript", "application/json", "application/xml", "image/svg+xml")
 # Only Python's built-in table, because the system's tables differ between machines.
 _BUILT_IN_TYPES: Final = mimetypes.MimeTypes()
 _EXTRA_TYPES: Final = {
+    ".cjs": "text/javascript",
+    ".es6": "text/javascript",
     ".jgz": "text/javascript",
     ".js": "text/javascript",
     ".map": "application/json",
@@ -34,13 +37,23 @@ _EXTRA_TYPES: Final = {
     ".woff2": "font/woff2",
 }
 GZIP_SUFFIXES: Final = (".jgz", ".svgz")  # stored compressed, and sent with `Content-Encoding: gzip`
+# The same for compressed parts of a page. Other files, such as .tar.gz, are downloads and must stay compressed.
+GZIPPED_ASSETS: Final = tuple(f".{each}.gz" for each in ("css", "htm", "html", "js", "json", "mjs", "svg", "wasm"))
+UNKNOWN_TYPE: Final = "application/octet-stream"
+# The tags that identify HTML in the MIME Sniffing standard (section 7.1), and `meta`.
+_HTML: Final = re.compile(
+    rb"(?:\xef\xbb\xbf)?\s*<(?:!--|(?:!doctype html|html|head|meta|script|iframe|h1|div|font|table|a|style|title|b|body"
+    rb"|br|p)[\s>])",
+    re.IGNORECASE,
+)
+_SNIFFED_BYTES: Final = 512
 
 
 def content_type(name: str) -> str:
     _, suffix = os.path.splitext(name.lower())
     media_type = _EXTRA_TYPES.get(suffix) or _BUILT_IN_TYPES.guess_type(f"file{suffix}")[0]
     if media_type is None:
-        return "application/octet-stream"
+        return UNKNOWN_TYPE
     return f"{media_type}; charset=utf-8" if media_type.startswith("text/") or media_type in _TEXT_TYPES else media_type
 
 
@@ -114,6 +127,12 @@ class PublicFiles:
         status = os.fstat(file.fileno())
         etag = f"{status.st_mtime_ns:x}-{status.st_size:x}"
         return OpenFile(entry.path, file, status.st_size, etag, int(status.st_mtime))
+
+
+def is_html(files: FileSource, entry: Entry) -> bool:
+    """Return True if a file starts with an HTML tag. Raises OSError."""
+    with files.open(entry, gzip=False).file as file:
+        return bool(_HTML.match(file.read(_SNIFFED_BYTES) or b""))
 
 
 def visible_names(files: FileSource, directory: Sequence[str], candidates: Iterable[str]) -> Iterator[str]:

@@ -4,27 +4,40 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from email.utils import formatdate
+from functools import partial
 from html import escape
 from http import HTTPStatus
+from io import BufferedReader
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 import attrs
 from twisted.internet.interfaces import IPushProducer
 from twisted.web import http
-from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET
 from zope.interface import implementer
 
 from wampha.logger import Logger
-from wampha.transport.connection_limits import DescriptorReserve
 from wampha.web.context import WebContext
-from wampha.web.documents import CROSS_ORIGIN
-from wampha.web.files import GZIP_SUFFIXES, INDEX, Entry, FileSource, OpenFile, PublicFiles, content_type
+from wampha.web.cross_origin import ReadOnlyResource
+from wampha.web.disk_queue import DiskQueue
+from wampha.web.files import (
+    GZIP_SUFFIXES,
+    GZIPPED_ASSETS,
+    INDEX,
+    UNKNOWN_TYPE,
+    Entry,
+    FileSource,
+    OpenFile,
+    PublicFiles,
+    content_type,
+    is_html,
+)
 
 _CHUNK_BYTES: Final = 64 * 1024  # per write; the size of Twisted's write buffer
+_NO_WAIT: Final = getattr(os, "RWF_NOWAIT", None)  # on Linux, reads only data that is in memory
 _RANGE: Final = re.compile(rb"bytes=[ \t]*([0-9]{0,18})-([0-9]{0,18})[ \t]*")
 # Matches `gzip` in Accept-Encoding, unless it has q=0.
 _GZIP: Final = re.compile(rb"(?:^|,)[ \t]*gzip[ \t]*(?!;[ \t]*q=0(?:\.0*)?[ \t]*(?:,|$))(?:[;,]|$)", re.IGNORECASE)
@@ -55,28 +68,40 @@ def parse_range(header: bytes | None, size: int) -> ByteRange | None:
     first, last = match.groups()
     if not first:
         length = min(int(last), size)
-        return ByteRange(size - length, length)
+        return ByteRange(size - length, length) if size or not int(last) else None  # 206 cannot be empty
     start, end = int(first), min(int(last) if last else size - 1, size - 1)
     if last and int(last) < start:
         return None
     return ByteRange(start, max(0, end - start + 1))
 
 
+class Found(NamedTuple):
+    """The result of looking up a request's path. All fields are empty if the file is missing."""
+
+    opened: OpenFile | None = None
+    is_html: bool = False  # the file has no extension, and contains a page
+    lacks_slash: bool = False  # the path is a directory, and does not end with a slash
+    listing: Sequence[str] | None = None
+
+
 @implementer(IPushProducer)
 @attrs.define(eq=False, repr=False)
 class FileSender:
-    """Sends a byte range of a file, as fast as the client reads it."""
+    """Sends a byte range of a file, as fast as the client reads it. A thread reads data that is not in memory."""
 
     _log = Logger(namespace="wampha.web")
 
     _request: Any
     _opened: OpenFile
-    _start: int
+    _position: int
     _remaining: int  # bytes
-    _descriptors: DescriptorReserve
+    _disk: DiskQueue
     _paused: bool = False
+    _reading: bool = False  # a thread uses the file, so it must stay open
+    _stopped: bool = False
 
     def start(self) -> None:
+        self._request.notifyFinish().addErrback(lambda _: self.stopProducing())
         self._request.registerProducer(self, True)
         self.resumeProducing()
 
@@ -85,24 +110,51 @@ class FileSender:
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name
         self._paused = False
-        while not self._paused and not self._opened.file.closed:
-            data = self._read()
-            self._remaining -= len(data)
-            if data:
-                self._request.write(data)
-            if not data or not self._remaining:
-                self._end()
+        while not (self._paused or self._reading or self._stopped):
+            if data := self._read_memory():
+                self._send(data)
+            else:
+                self._reading = True
+                self._disk.run(self._request, self._read_disk, self._on_read)
 
-    def _read(self) -> bytes:
-        """Return the next chunk, or b"" at the end of the file or after a read error."""
+    def _read_memory(self) -> bytes:
+        """Return the next chunk if the operating system has cached it, or else b""."""
+        if _NO_WAIT is None or not isinstance(self._opened.file, BufferedReader):
+            return b""
+        buffer = bytearray(min(_CHUNK_BYTES, self._remaining))
         try:
-            if self._start:
-                self._opened.file.seek(self._start)
-                self._start = 0
+            size = os.preadv(self._opened.file.fileno(), [buffer], self._position, _NO_WAIT)
+        except OSError:
+            return b""
+        return bytes(memoryview(buffer)[:size])
+
+    def _read_disk(self) -> bytes | OSError:
+        """Return the next chunk, or b"" at the end of the file. Runs in a worker thread."""
+        try:
+            if self._position and not self._opened.is_gzipped:
+                self._opened.file.seek(self._position)
             return self._opened.file.read(min(_CHUNK_BYTES, self._remaining)) or b""
         except OSError as error:  # for example from a failing disk or a network file system
-            self._log.warn("cannot read {file}: {why}", file=self._opened.name, why=error.strerror)
-            return b""
+            return error
+
+    def _on_read(self, result: bytes | OSError | None) -> None:
+        self._reading = False
+        if isinstance(result, OSError):
+            self._log.warn("cannot read {file}: {why}", file=self._opened.name, why=result.strerror)
+        if self._stopped or self._request.channel is None:
+            self.stopProducing()
+            return
+        self._send(result if isinstance(result, bytes) else b"")
+        if not self._paused:
+            self.resumeProducing()
+
+    def _send(self, data: bytes) -> None:
+        self._position += len(data)
+        self._remaining -= len(data)
+        if data:
+            self._request.write(data)
+        if not data or not self._remaining:
+            self._end()
 
     def _end(self) -> None:
         self.stopProducing()
@@ -113,22 +165,20 @@ class FileSender:
             self._request.finish()
 
     def stopProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Close the file and release its descriptor."""
-        if not self._opened.file.closed:
+        """Close the file, now or after the current read."""
+        self._stopped = True
+        if not self._reading:
             self._opened.file.close()
-            self._descriptors.give_back()
 
 
-class FileResource(Resource):
+class FileResource(ReadOnlyResource):
     """The base class of the path types `static` and `archive`."""
-
-    isLeaf = True  # noqa: N815 - Twisted's name
-    needs_no_client_address = True
 
     def __init__(self, context: WebContext, index: str = INDEX) -> None:
         """`index` is the file that is served for a directory."""
-        super().__init__()
         settings = context.settings
+        super().__init__(settings)
+        self._disk: Final = DiskQueue(context)
         self._descriptors: Final = context.descriptors
         self._counters: Final = context.counters
         self._index: Final = index.strip("/").split("/")
@@ -136,60 +186,95 @@ class FileResource(Resource):
         self._fallback: Final = settings.fallback.strip("/").split("/") if settings.fallback else None
         self._types: Final = {suffix.lower(): media_type for suffix, media_type in settings.content_types.items()}
         self._cache_control: Final = b"public, max-age=%d" % settings.cache_s if settings.cache_s else b"no-cache"
-        self._cross_origin: Final[bool] = settings.cross_origin
 
-    def serve(self, request: Any, files: FileSource) -> object:
+    def render_GET(self, request: Any) -> object:  # noqa: N802 - Twisted's name
+        if self._disk.is_hanging:
+            self._refuse(request, "The disk for this path does not respond.")
+        elif self._descriptors.take():
+            request.notifyFinish().addBoth(self._release, request)
+            self._start(request)
+        else:
+            self._refuse(request, "The server has too many open files.")
+        return NOT_DONE_YET
+
+    render_HEAD = render_GET  # noqa: N815 - Twisted's name
+
+    def _start(self, request: Any) -> None:
+        """Start to answer an admitted request, usually with `_serve`. This must not access the disk."""
+        raise NotImplementedError
+
+    def _release(self, _: object, request: Any) -> None:
+        self._descriptors.give_back()
+        self._disk.cancel(request)
+
+    def _refuse(self, request: Any, reason: str = "The server cannot read files.") -> None:
+        self._counters.add("web_requests_refused")
+        request.send_text(HTTPStatus.SERVICE_UNAVAILABLE, f"{reason} Try again later.")
+
+    def _serve(self, request: Any, get_files: Callable[[], FileSource]) -> None:
         """Respond with the requested file, a directory's index or listing, the fallback file, or 404."""
+        if request.channel is not None:
+            gzip = _accepts_gzip(request)
+            self._disk.run(request, lambda: self._open(request, get_files(), gzip), partial(self._respond, request))
+
+    def _find(self, request: Any, files: FileSource) -> Entry | Found:
+        """Return the file to send, or else the final result."""
         names = _file_names(request.postpath)
         entry = files.find(names)
         if entry is not None and entry.is_directory:
             if request.path[-1:] != b"/":
-                # The redirect is relative, because a proxy may expose the directory under another path.
-                return request.redirect_to(HTTPStatus.MOVED_PERMANENTLY, b"./%b/" % request.path.rpartition(b"/")[2])
+                return Found(lacks_slash=True)
             entry = files.find((*names, *self._index))
             if entry is None and self._listing:
-                return self._send_listing(request, files, names)
+                return Found(listing=tuple(files.list_directory(names)))
         elif request.postpath[-1:] == [b""]:  # a file name with a trailing slash
             entry = None
         if entry is None and self._fallback:
             entry = files.find(self._fallback)
-        if entry is None or entry.is_directory:
-            return request.send_text(HTTPStatus.NOT_FOUND, "File not found.")
-        return self.send_file(request, files, entry)
+        return Found() if entry is None or entry.is_directory else entry
 
-    def _send_listing(self, request: Any, files: FileSource, names: Sequence[str]) -> object:
-        title = escape("/".join(("", *names, "")))
-        entries = "\n".join(
-            f'<li><a href="./{escape(quote(os.fsencode(name)))}">{escape(name)}</a></li>'
-            for name in files.list_directory(names)
-        )
-        request.setHeader(b"Content-Type", b"text/html; charset=utf-8")
-        request.setHeader(b"Content-Security-Policy", b"default-src 'none'")
-        request.send(_LISTING_PAGE.format(title=title, entries=entries).encode("utf-8", "replace"))
-        return NOT_DONE_YET
-
-    def send_file(self, request: Any, files: FileSource, entry: Entry) -> object:
-        if not self._descriptors.take():
-            self._counters.add("web_requests_refused")
-            return request.send_text(
-                HTTPStatus.SERVICE_UNAVAILABLE, "The server has too many open files. Try again later."
-            )
+    def _open(self, request: Any, files: FileSource, gzip: bool) -> Found:
+        """Find and open the requested file. Runs in a worker thread."""
         try:
-            opened = files.open(entry, gzip=_accepts_gzip(request))
+            entry = self._find(request, files)
+            if isinstance(entry, Found):
+                return entry
+            is_page = "." not in os.path.basename(entry.path) and is_html(files, entry)
+            return Found(files.open(entry, gzip=gzip), is_html=is_page)
         except OSError:
-            self._descriptors.give_back()
-            return request.send_text(HTTPStatus.NOT_FOUND, "File not found.")
-        byte_range = self._set_headers(request, opened)
+            return Found()
+
+    def _respond(self, request: Any, found: Found | None) -> None:
+        if request.channel is None:  # the client has disconnected
+            if found is not None and found.opened is not None:
+                found.opened.file.close()
+        elif found is None:
+            self._refuse(request)
+        elif found.opened is not None:
+            self._send_file(request, found.opened, found.is_html)
+        elif found.lacks_slash:
+            # The redirect is relative, because a proxy may expose the directory under another path.
+            name, query = request.path.rpartition(b"/")[2], b"".join(request.uri.partition(b"?")[1:])
+            request.redirect_to(HTTPStatus.MOVED_PERMANENTLY, b"./%b/%b" % (name, query))
+        elif found.listing is not None:
+            _send_listing(request, found.listing)
+        else:
+            request.send_text(HTTPStatus.NOT_FOUND, "File not found.")
+
+    def _send_file(self, request: Any, opened: OpenFile, is_page: bool) -> None:
+        if _has_changed(request, opened):
+            opened.file.close()
+            request.send_text(HTTPStatus.PRECONDITION_FAILED, "The file has changed. Request it again from the start.")
+            return
+        byte_range = self._set_headers(request, opened, is_page)
         if byte_range is None or not byte_range.length or request.method == b"HEAD":
             opened.file.close()
-            self._descriptors.give_back()
             request.write(b"")
             request.finish()
         else:
-            FileSender(request, opened, byte_range.start, byte_range.length, self._descriptors).start()
-        return NOT_DONE_YET
+            FileSender(request, opened, byte_range.start, byte_range.length, self._disk).start()
 
-    def _set_headers(self, request: Any, opened: OpenFile) -> ByteRange | None:
+    def _set_headers(self, request: Any, opened: OpenFile, is_page: bool) -> ByteRange | None:
         """Set the status and headers. Return the range to send, or None if the client's cached copy is current."""
         etag = b'"%b"' % opened.etag.encode()
         modified = formatdate(opened.modified_at, usegmt=True).encode()
@@ -197,17 +282,14 @@ class FileResource(Resource):
         request.setHeader(b"ETag", etag)
         request.setHeader(b"Last-Modified", modified)
         if opened.is_gzipped is not None:
-            request.setHeader(b"Vary", b"Accept-Encoding")
-        if self._cross_origin:
-            request.setHeader(*CROSS_ORIGIN)
+            vary = request.responseHeaders.getRawHeaders(b"Vary", [])
+            request.setHeader(b"Vary", b", ".join([*vary, b"Accept-Encoding"]))
         if _is_cached(request, etag, opened.modified_at):
             request.setResponseCode(http.NOT_MODIFIED)
             return None
         request.setHeader(b"Accept-Ranges", b"bytes")
-        request.setHeader(b"Content-Type", self._content_type(os.path.basename(opened.name).lower()))
-        if opened.is_gzipped or opened.name.lower().endswith(GZIP_SUFFIXES):
-            request.setHeader(b"Content-Encoding", b"gzip")
-        byte_range = parse_range(request.getHeader(b"range"), opened.size) if opened.supports_ranges else None
+        self._set_type(request, opened, is_page)
+        byte_range = parse_range(range_header(request), opened.size) if opened.supports_ranges else None
         if byte_range is None or request.getHeader(b"if-range") not in (None, etag, modified):
             byte_range = ByteRange(0, opened.size)
         elif byte_range.length:
@@ -220,10 +302,17 @@ class FileResource(Resource):
         request.setHeader(b"Content-Length", b"%d" % byte_range.length)
         return byte_range
 
-    def _content_type(self, name: str) -> str:
-        """Return the type configured for the longest matching suffix, such as `.min.js`, or else the default type."""
-        suffixes = (name[at:] for at, character in enumerate(name) if character == ".") if self._types else ()
-        return next((self._types[suffix] for suffix in suffixes if suffix in self._types), None) or content_type(name)
+    def _set_type(self, request: Any, opened: OpenFile, is_page: bool) -> None:
+        name = os.path.basename(opened.name).lower()
+        is_gzipped = opened.is_gzipped or name.endswith(GZIP_SUFFIXES)
+        if name.endswith(GZIPPED_ASSETS) and not _configured_type(name, self._types):
+            name, is_gzipped = name.removesuffix(".gz"), True
+        media_type = _configured_type(name, self._types) or content_type(INDEX if is_page else name)
+        if media_type == UNKNOWN_TYPE and "." not in name and "" not in self._types:
+            request.responseHeaders.removeHeader(b"X-Content-Type-Options")  # lets a page load the file as a script
+        request.setHeader(b"Content-Type", media_type)
+        if is_gzipped:
+            request.setHeader(b"Content-Encoding", b"gzip")
 
 
 class Directory(FileResource):
@@ -234,15 +323,32 @@ class Directory(FileResource):
         self._directory: Final[str] = context.settings.directory
         self._shared: Final = context.shared
 
-    def render_GET(self, request: Any) -> object:  # noqa: N802 - Twisted's name
-        return self.serve(request, PublicFiles(self._directory, self._shared.private_files()))
+    def _start(self, request: Any) -> None:
+        self._serve(request, lambda: PublicFiles(self._directory, self._shared.private_files()))
 
-    render_HEAD = render_GET  # noqa: N815 - Twisted's name
+
+def _send_listing(request: Any, names: Sequence[str]) -> None:
+    title = escape("/".join(("", *_file_names(request.postpath), "")))
+    entries = "\n".join(f'<li><a href="./{escape(quote(os.fsencode(name)))}">{escape(name)}</a></li>' for name in names)
+    request.setHeader(b"Content-Type", b"text/html; charset=utf-8")
+    request.setHeader(b"Content-Security-Policy", b"default-src 'none'")
+    request.send(_LISTING_PAGE.format(title=title, entries=entries).encode("utf-8", "replace"))
+
+
+def _configured_type(name: str, types: Mapping[str, str]) -> str | None:
+    """Return the type for the longest matching suffix, such as `.min.js`. A name without a dot has the suffix ""."""
+    suffixes = [name[at:] for at, character in enumerate(name) if character == "."] or [""]
+    return next((types[suffix] for suffix in suffixes if suffix in types), None)
+
+
+def range_header(request: Any) -> bytes | None:
+    """Return the Range header. Only GET supports ranges (RFC 9110, section 14.2)."""
+    return request.getHeader(b"range") if request.method == b"GET" else None
 
 
 def _accepts_gzip(request: Any) -> bool:
     """Return True if the client accepts gzip and asks for no range. Ranges refer to the uncompressed file."""
-    return request.getHeader(b"range") is None and bool(_GZIP.search(request.getHeader(b"accept-encoding") or b""))
+    return range_header(request) is None and bool(_GZIP.search(request.getHeader(b"accept-encoding") or b""))
 
 
 def _file_names(segments: Sequence[bytes]) -> tuple[str, ...]:
@@ -256,8 +362,22 @@ def _is_cached(request: Any, etag: bytes, modified: int) -> bool:
     etags = request.getHeader(b"if-none-match")
     if etags is not None:
         return etags.strip() == b"*" or etag in (each.strip().removeprefix(b"W/") for each in etags.split(b","))
-    since = request.getHeader(b"if-modified-since")
+    since = _date(request.getHeader(b"if-modified-since"))
+    return since is not None and since >= modified
+
+
+def _has_changed(request: Any, opened: OpenFile) -> bool:
+    """Return True if the client requires another version of the file (RFC 9110, sections 13.1.1 and 13.1.4)."""
+    lines = request.requestHeaders.getRawHeaders(b"if-match")
+    if lines is not None:
+        return not {b"*", b'"%b"' % opened.etag.encode()} & {each.strip() for each in b",".join(lines).split(b",")}
+    since = _date(request.getHeader(b"if-unmodified-since"))
+    return since is not None and since < opened.modified_at
+
+
+def _date(header: bytes | None) -> int | None:
+    """Return an HTTP date in seconds since 1970, or None if it is missing or invalid."""
     try:
-        return since is not None and http.stringToDatetime(since) >= modified
-    except (ValueError, IndexError):  # an empty header raises IndexError
-        return False
+        return None if header is None else int(http.stringToDatetime(header))
+    except (ValueError, IndexError, OverflowError):  # an empty header raises IndexError
+        return None

@@ -3,22 +3,195 @@
 from __future__ import annotations
 
 import errno
+import gzip
 import io
 import os
 import socket
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from zipfile import ZIP_DEFLATED, ZipFile
 
 import pytest
 from twisted.logger import capturedLogs
 
 from tests.support.website import Website, write_files
 from wampha.config.private_files import PrivateFiles
-from wampha.web import files
+from wampha.web import files, static
 
 
 def site(folder: Path, **settings: Any) -> Website:
     return Website({"path": "/", "type": "static", "directory": str(folder), **settings})
+
+
+@pytest.fixture(params=["static", "archive"])
+def section(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, Any]:
+    """Return a path of each type, with the same files."""
+    packed = gzip.compress(b"code")
+    contents = {
+        "a.txt": b"abcdefghij",
+        "empty.txt": b"",
+        "shop/index.html": b"shop",
+        "big.bin": bytes(range(251)) * 999,
+    }
+    contents |= {"about": b"\n<!DOCTYPE html><p>", "lib": b"run()", "a.js.gz": packed, "a.tar.gz": packed}
+    (tmp_path / "shop").mkdir()
+    with ZipFile(tmp_path / "a.zip", "w", ZIP_DEFLATED) as archive:
+        for name, content in contents.items():
+            archive.writestr(name, content)
+            (tmp_path / name).write_bytes(content)
+    place = {"directory": str(tmp_path)} if request.param == "static" else {"archive": str(tmp_path / "a.zip")}
+    return {"path": "/", "type": request.param, **place}
+
+
+class HeldPool:
+    """A thread pool whose tasks wait for `release`."""
+
+    def __init__(self) -> None:
+        self.tasks: list[tuple[Callable[[], Any], Callable[[Any], None]]] = []
+
+    def run(self, work: Callable[[], Any], done: Callable[[Any], None]) -> bool:
+        self.tasks.append((work, done))
+        return True
+
+    def step(self) -> None:
+        work, done = self.tasks.pop(0)
+        done(work())
+
+
+class SlowWebsite(Website):
+    def __init__(self, *paths: dict[str, Any]) -> None:
+        self.pools: list[HeldPool] = []
+        super().__init__(*paths)
+        self.release()
+
+    def new_thread_pool(self) -> Any:
+        self.pools.append(HeldPool())
+        return self.pools[-1]
+
+    def release(self, first: int = 0) -> None:
+        """Run the tasks of all pools from number `first` on."""
+        self.bench.turn()
+        for pool in self.pools[first:]:
+            while pool.tasks:
+                pool.step()
+
+    def get(self, path: str) -> Any:
+        browser = self.connect()
+        browser.send(f"GET {path} HTTP/1.1\r\nHost: a\r\n\r\n".encode())
+        return browser
+
+
+def test_a_hanging_disk_stops_only_its_path(section: dict[str, Any], tmp_path: Path) -> None:
+    website = SlowWebsite(section, {"path": "/other", "type": "static", "directory": str(tmp_path)})
+    waiting = [website.get("/a.txt") for _ in range(40)]
+    assert len(website.pools[0].tasks) == 32
+    website.bench.pass_time(11)
+    assert website.ask("/a.txt").body == b"The disk for this path does not respond. Try again later.\n"
+    other = website.get("/other/a.txt")
+    website.release(first=-1)
+    assert other.answer().body == b"abcdefghij"
+    assert not any(browser.taken() for browser in waiting)
+    waiting.pop(0).lose()
+    waiting.pop().lose()
+    website.release()
+    waiting.append(website.get("/a.txt"))
+    website.release()
+    assert {browser.answer().body for browser in waiting} == {b"abcdefghij"}
+    assert sum(iter(website.descriptors.take, False)) == website.descriptors.clients_max
+
+
+def test_the_event_loop_does_not_wait_for_the_disk(section: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(static, "_NO_WAIT", None)
+    website = SlowWebsite({**section, "listing": True})
+    with monkeypatch.context() as disk:
+        for name in ("stat", "lstat", "fstat", "pread", "scandir"):
+            disk.delattr(os, name)
+        browsers = [website.get(path) for path in ("/big.bin", "/about", "/")]
+    while website.pools[0].tasks:
+        work, done = website.pools[0].tasks.pop(0)
+        result = work()
+        with monkeypatch.context() as disk:
+            for name in ("stat", "lstat", "fstat", "pread", "scandir"):
+                disk.delattr(os, name)
+            done(result)
+    answers = [browser.answer() for browser in browsers]
+    assert [answer.status for answer in answers] == [200] * 3
+    assert answers[0].body == bytes(range(251)) * 999
+
+
+def test_a_file_stays_open_until_its_thread_has_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    opened: list[io.FileIO] = []
+    monkeypatch.setattr(files, "open", lambda *given: opened.append(io.FileIO(*given)) or opened[0], raising=False)
+    website = SlowWebsite({"path": "/", "type": "static", "directory": str(write_files(tmp_path, a__txt="a"))})
+    browser = website.get("/a.txt")
+    website.pools[0].step()
+    browser.lose()
+    assert not opened[0].closed
+    website.release()
+    assert opened[0].closed
+
+
+def test_a_false_precondition_gets_412(section: dict[str, Any]) -> None:
+    browser = Website(section).connect()
+    first = browser.ask("/a.txt").headers
+    tag, old = first["etag"], "Sun, 06 Nov 1994 08:49:37 GMT"
+    for status, conditions in (
+        (412, {"if_match": '"other"'}),
+        (412, {"if_match": f"W/{tag}"}),
+        (412, {"if_unmodified_since": old, "if_none_match": tag}),
+        (206, {"if_match": f'"other", {tag}', "if_unmodified_since": old}),
+        (206, {"if_match": "*"}),
+        (206, {"if_unmodified_since": first["last-modified"]}),
+        (206, {"if_unmodified_since": "yesterday"}),
+    ):
+        assert browser.ask("/a.txt", range="bytes=1-", **conditions).status == status, conditions
+
+
+def test_head_and_an_empty_file_ignore_a_range(section: dict[str, Any]) -> None:
+    website = Website(section)
+    head = website.ask("/a.txt", "HEAD", range="bytes=0-1")
+    assert (head.status, head.headers["content-length"]) == (200, "10")
+    assert [website.ask("/empty.txt", range=f"bytes={each}").status for each in ("-5", "-0", "0-")] == [200, 416, 416]
+
+
+def test_the_redirect_to_a_directory_keeps_the_query(section: dict[str, Any]) -> None:
+    assert Website(section).ask("/shop?a=%2F/b?c").headers["location"] == "./shop/?a=%2F/b?c"
+
+
+def test_cors_headers_are_on_all_responses(section: dict[str, Any]) -> None:
+    page = {"origin": "https://page.example", "access_control_request_headers": "x-own"}
+    requests = [("/a.txt", "GET"), ("/shop", "GET"), ("/missing", "GET"), ("/a.txt", "PUT"), ("/a.txt", "OPTIONS")]
+    for settings, origin, credentials in (
+        ({}, None, None),
+        ({"cross_origin": True}, "*", None),
+        ({"cross_origin": True, "cross_origin_credentials": True}, page["origin"], "true"),
+    ):
+        website = Website(section | settings)
+        answers = [website.ask(path, method, b"", **page) for path, method in requests]
+        assert [answer.status for answer in answers] == [200, 301, 404, 405, 200 if origin else 405]
+        assert {answer.headers.get("access-control-allow-origin") for answer in answers} == {origin}
+        assert {answer.headers.get("access-control-allow-credentials") for answer in answers} == {credentials}
+    assert "Content-Range, ETag" in answers[0].headers["access-control-expose-headers"]
+    assert answers[-1].headers["access-control-allow-headers"] == "x-own"
+    assert website.ask("/a.txt").headers["vary"].startswith("Origin")
+    assert "access-control-allow-credentials" not in website.ask("/a.txt", origin="null").headers
+
+
+def test_compressed_scripts_and_files_without_an_extension_work_in_a_browser(section: dict[str, Any]) -> None:
+    def described(path: str, **settings: Any) -> tuple[str, bool]:
+        headers = Website(section | settings).ask(path).headers
+        return headers["content-type"].partition(";")[0], "x-content-type-options" in headers
+
+    binary = "application/octet-stream"
+    assert described("/about") == ("text/html", True)
+    assert described("/lib") == (binary, False)
+    assert described("/about", content_types={"": binary}) == described("/a.tar.gz") == (binary, True)
+    assert described("/a.js.gz") == ("text/javascript", True)
+    script = Website(section).ask("/a.js.gz", accept_encoding="gzip")
+    assert (script.headers["content-encoding"], gzip.decompress(script.body)) == ("gzip", b"code")
+    assert "content-encoding" not in Website(section).ask("/a.tar.gz").headers
+    assert "content-encoding" not in Website(section | {"content_types": {".gz": binary}}).ask("/a.js.gz").headers
 
 
 def test_a_file_has_its_content_type_and_a_directory_its_index(tmp_path: Path) -> None:
@@ -170,6 +343,7 @@ def test_a_read_error_aborts_the_connection_and_frees_the_descriptor(
     assert [event["log_format"].format(**event) for event in events] == [
         f"cannot read {tmp_path}/a.txt: Input/output error"
     ]
+    browser.lose()
     free = 0
     while website.descriptors.take():
         free += 1

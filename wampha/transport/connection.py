@@ -45,6 +45,7 @@ OPENING: Final = Phase.OPENING
 OPEN: Final = Phase.OPEN
 CLOSING: Final = Phase.CLOSING
 
+_EXTRA_FRAMES_MAX: Final = 256  # pings, pongs and fragments per event-loop iteration: about 5 ms
 LONG_MESSAGE: Final = 1024 * 1024  # bytes; a longer message is parsed in one iteration and routed in another
 
 
@@ -72,6 +73,7 @@ class ClientConnection:
     _kept: Any = None  # a parsed message that routing has not accepted yet; it precedes `_held`
     _partial: list[bytes] | None = None  # received parts of an incomplete frame
     _missing = 0  # bytes still needed before `_partial` is parsed again
+    _extra_frames = 0  # frames counted by `count_extra_frame` since it last paused input
     _cookie: BrowserCookie | None = None
     _client_handler: ClientHandler | None = None
     _headers: Mapping[str, str] | None = None  # request headers, if `connection_details` may be needed
@@ -194,6 +196,17 @@ class ClientConnection:
     def stop_flow(self) -> None:
         """Make `consume` stop after the current message. The caller must arrange a later call of `resume`."""
         self.flowing = False
+
+    def count_extra_frame(self) -> None:
+        """Count a frame that completes no message, such as a ping. After many, let other connections run first.
+
+        One read can hold 16,000 such frames, which take much longer than a read full of small messages.
+        """
+        self._extra_frames += 1
+        if self._extra_frames >= _EXTRA_FRAMES_MAX and self.flowing:
+            self._extra_frames = 0
+            self.stop_flow()
+            self.service.write_batcher.resume_later(self)
 
     def hold_rest(self, rest: bytes) -> None:
         """Keep the unhandled bytes `rest` and stop reading until `resume`. Call this only while input is paused."""

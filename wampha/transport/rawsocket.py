@@ -100,6 +100,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
                 self._knows_ping = True
                 if kind == RAWSOCKET_PING:
                     self._answer_ping(data[body:at])
+                self.count_extra_frame()
             if not self.flowing:
                 self.hold_rest(data[at:])
                 return

@@ -311,6 +311,14 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         more: bool = super().processData()
         return more
 
+    def onFrameEnd(self) -> bool | None:  # noqa: N802 - Autobahn's name
+        """Finish a frame that Autobahn has parsed, and count it unless it completes a message."""
+        extra = self.current_frame.opcode & _CONTROL or not self.current_frame.fin
+        result: bool | None = super().onFrameEnd()
+        if extra:
+            self.count_extra_frame()
+        return result
+
     def _limit_request(self, data: bytes) -> None:
         limit = self.service.limits.undecided_bytes_max
         if len(self.data) + len(data) > limit and HEADER_END not in (self.data + data)[:limit]:
@@ -371,6 +379,10 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         if isBinary:  # some clients send JSON in binary frames; use the fast path for those from now on
             self._first = self._first & ~WEBSOCKET_TEXT | WEBSOCKET_BINARY
         self.route(payload)
+
+    def onMessageFrame(self, payload: Any) -> None:  # noqa: N802 - Autobahn's name
+        """Keep the parts of a fragment. Drop empty ones: they use memory, but don't count towards the size limit."""
+        self.message_data.extend(filter(None, payload))
 
     def onMessageEnd(self) -> None:  # noqa: N802 - Autobahn's name
         """Deliver the message as Autobahn does, but without notifying its unused listeners."""

@@ -227,3 +227,14 @@ def test_final_messages_are_not_lost_because_of_unread_input() -> None:
     transport = bench.open_rawsocket()
     transport.protocol.dataReceived(raw_frame(b"["))
     assert transport.half_closed and not transport.disconnecting
+
+
+@pytest.mark.parametrize("kind", [RAW_PING, RAW_PONG])
+def test_other_clients_are_served_during_a_burst_of_pings_or_pongs(kind: int) -> None:
+    bench = Bench()
+    transport = bench.open_rawsocket()
+    transport.protocol.dataReceived(raw_frame(b"", kind) * 1000 + raw_frame(b"[1]"))
+    assert bench.router.conversations[0].received == [] and not transport.reading
+    bench.clock.advance(0)
+    assert bench.router.conversations[0].received == [[1]] and transport.reading
+    assert transport.taken() == (raw_frame(b"", RAW_PONG) * 1000 if kind == RAW_PING else b"")

@@ -586,3 +586,18 @@ def test_an_idle_connection_keeps_neither_options_nor_the_request() -> None:
     assert not {"maxMessagePayloadSize", "openHandshakeTimeout", "webStatus"} & kept.keys()
     assert not [name for name in kept if name.startswith("http_") or name == "websocket_protocols"]
     assert sum(len(value) for value in kept.values() if isinstance(value, (bytes, str))) < 200
+
+
+@pytest.mark.parametrize("opcode", [PING, PONG, CONTINUATION])
+def test_other_clients_are_served_during_a_burst_of_frames_without_messages(opcode: int) -> None:
+    bench = Bench()
+    transport = bench.open_websocket()
+    burst = ws_frame(b"", opcode, fin=opcode != CONTINUATION) * 1000
+    transport.protocol.dataReceived(
+        ws_frame(b"[1", fin=False) + burst + ws_frame(b"]", CONTINUATION) + ws_frame(b"[2]")
+    )
+    assert received(bench) == [] and not transport.reading
+    assert transport.protocol.message_data == [b"[1"]  # empty fragments use no memory
+    bench.clock.advance(0)
+    assert received(bench) == [[1], [2]] and transport.reading
+    assert transport.taken() == (b"\x8a\x00" * 1000 if opcode == PING else b"")

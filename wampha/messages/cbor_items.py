@@ -50,6 +50,19 @@ def skip(data: bytes, at: int, stop: int) -> int:
     return at
 
 
+def split(data: bytes) -> list[bytes]:
+    """Return the encoded items of a well-formed list, or the alternating keys and values of a map. Ignore its tags."""
+    at = 0
+    while data[at] >> 5 == TAG:
+        at = argument(data, at, TAG)[1]
+    at += 1 + WIDTHS.get(data[at] & 31, 0)
+    items = []
+    while at < len(data) and data[at] != BREAK:
+        start, at = at, skip(data, at, len(data))
+        items.append(data[start:at])
+    return items
+
+
 def with_pairs(data: bytes) -> bytes:
     """Rewrite every CBOR map as a tagged list of alternating keys and values, so that decoding hashes no keys."""
     pieces: list[bytes] = []

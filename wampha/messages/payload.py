@@ -32,6 +32,13 @@ class Payload(msgspec.Struct, frozen=True, gc=False):
         elements = [list(args), dict(kwargs)] if kwargs else [list(args)]
         return Payload(Family.MSGPACK, len(elements), dump(Family.MSGPACK, elements)[1:])
 
+    @staticmethod
+    def of_cbor(args: Sequence[Any], kwargs: Mapping[str, Any] | None = None) -> Payload:
+        """Build a CBOR payload. A `msgspec.Raw` among the values is an encoded CBOR item, which is copied unchanged."""
+        elements = [list(args), dict(kwargs)] if kwargs else [list(args)]
+        data = cbor2.dumps(elements, default=lambda encoder, raw: encoder.write(bytes(raw)))
+        return Payload(Family.CBOR, len(elements), data[1:])
+
     def data_in(self, family: Family) -> bytes:
         """Return args and kwargs serialized in the format `family`. Raises `Untranscodable` if it cannot hold a value.
 

@@ -10,7 +10,10 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from typing import Any, Final
 
+import msgspec
+
 from wampha.errors import HistoryUnavailable, InvalidArgument, NoSuchSubscription, PayloadSizeExceeded
+from wampha.messages.cbor_items import split
 from wampha.messages.payload import Payload, Untranscodable
 from wampha.messages.values import Family, dump
 from wampha.names.patterns import matcher
@@ -118,18 +121,17 @@ class HistoryApi:
         count_max, bytes_left = self._limits.history_events_answered_max, self._limits.history_bytes_answered_max
         answered: list[dict[str, Any]] = []
         more = {}
+        in_cbor = call.payload.family is Family.CBOR
         for stored in events:
             bytes_left -= len(stored.event.data)
             if answered and (bytes_left < 0 or len(answered) == count_max):
                 self._counters.add("history_answers_cut")
                 more = {"more": True}
                 break
-            described = _describe(route, stored)
+            described = _describe(route, stored, in_cbor=in_cbor)
             answered.append(_as_crossbar(stored, described) if self._live_realm.rules.history_as_list else described)
-        if self._live_realm.rules.history_as_list:
-            call.answer(answered, **more)
-        else:
-            call.answer(*answered, **more)
+        args: list[Any] = [answered] if self._live_realm.rules.history_as_list else answered
+        call.answer_with(Payload.of_cbor(args, more) if in_cbor else Payload.of(args, more))
 
     def _route(self, subscription: int) -> Route:
         route = self._ledger.tables.subscription(self._realm, subscription)
@@ -199,7 +201,7 @@ def _may_see(session: Session, stored: StoredEvent) -> bool:
     return lists is None or bool(ReceiverFilter(lists).select((session,)))
 
 
-def _describe(route: Route, stored: StoredEvent) -> dict[str, Any]:
+def _describe(route: Route, stored: StoredEvent, *, in_cbor: bool) -> dict[str, Any]:
     event = stored.event
     details = details_of(event)
     if route.match != EXACT:
@@ -212,7 +214,8 @@ def _describe(route: Route, stored: StoredEvent) -> dict[str, Any]:
         "details": details,
     }
     try:
-        described.update(zip(("args", "kwargs"), _elements(payload_of(event)), strict=False))
+        payload = payload_of(event).readable(takes_binary=False)
+        described.update(zip(("args", "kwargs"), _cbor_items(payload) if in_cbor else _elements(payload), strict=False))
     except Untranscodable as error:
         details["unreadable"] = str(error)
     return described
@@ -223,12 +226,17 @@ def _as_crossbar(stored: StoredEvent, described: Mapping[str, Any]) -> dict[str,
     return {"time_ns": stored.event.time_ms * 1_000_000, "args": [], "kwargs": {}, **described}
 
 
+def _cbor_items(payload: Payload) -> list[msgspec.Raw]:
+    """Return args and kwargs encoded as a CBOR subscriber gets them. Decoding would change dates, sets and map keys."""
+    return list(map(msgspec.Raw, split(Payload(Family.CBOR, payload.count, payload.data_in(Family.CBOR)).as_list())))
+
+
 def _elements(payload: Payload) -> list[Any]:
     """Decode a payload, and raise Untranscodable unless both JSON and MessagePack can encode it.
 
     Otherwise one such event would make the whole answer fail.
     """
-    elements = payload.readable(takes_binary=False).elements()
+    elements = payload.elements()
     for family in (Family.JSON, Family.MSGPACK):
         if family is not payload.family:
             dump(family, elements)

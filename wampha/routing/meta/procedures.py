@@ -57,6 +57,11 @@ class MetaCall:
     def procedure(self) -> str:
         return self._pending.call.procedure
 
+    @property
+    def payload(self) -> Payload:
+        """The arguments as the caller serialized them."""
+        return self._pending.call.payload
+
     def handle(self, handler: Handler) -> None:
         """Run the handler now, and turn its WampError into ERROR. If it must wait for an authorizer, rerun it later."""
         try:
@@ -88,7 +93,12 @@ class MetaCall:
     def answer(self, *args: Any, **kwargs: Any) -> None:
         """End the call with a RESULT, unless it has already ended. The arguments must be serializable."""
         if not self.ended:
-            self._calls.result(self._pending, NO_OPTIONS, Payload.of(args, kwargs))
+            self.answer_with(Payload.of(args, kwargs))
+
+    def answer_with(self, payload: Payload) -> None:
+        """End the call with a RESULT that has this payload, unless it has already ended."""
+        if not self.ended:
+            self._calls.result(self._pending, NO_OPTIONS, payload)
 
     def answer_gathered(self, result: QueryResult, *args: Any) -> None:
         """Answer with values from other nodes. If some nodes gave no answer, add the keywords `partial` and `missing`.

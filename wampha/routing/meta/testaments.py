@@ -11,10 +11,12 @@ from functools import partial
 from typing import Any, Final
 
 from wampha.errors import FeatureNotSupported, InvalidArgument, ProtocolViolation, Unavailable
+from wampha.messages.cbor_items import LIST, MAP, split
+from wampha.messages.loading import load
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.options import RECEIVER_LISTS, OptionsReader
 from wampha.messages.payload import Payload, Untranscodable
-from wampha.messages.values import Family
+from wampha.messages.values import Family, dump
 from wampha.names.uri import check_not_reserved
 from wampha.routing.details import event_details
 from wampha.routing.meta.procedures import MetaCall
@@ -77,6 +79,9 @@ class TestamentApi:
         options = self._publish_options(call)
         try:
             payload = Payload.of(args, kwargs)
+            if call.payload.family is Family.CBOR:
+                data = _cbor_item(call, 1, "args", args) + (_cbor_item(call, 2, "kwargs", kwargs) if kwargs else b"")
+                payload = Payload(Family.CBOR, payload.count, data)
         except Untranscodable as error:
             raise InvalidArgument(f"{call.procedure}: {error}") from None
         return Testament(
@@ -123,6 +128,22 @@ class TestamentApi:
         self._session_updates.report_now(
             fact, lambda affected: call.refuse(undecided(self._limits)) if affected is None else call.answer()
         )
+
+
+def _cbor_item(call: MetaCall, position: int, name: str, value: list[Any] | dict[str, Any]) -> bytes:
+    """Return the argument `value` as a CBOR caller encoded it. Decoding has changed its dates, sets and map keys.
+
+    Encode `value` again if the original is not valid as args or kwargs: it has a tag, or a name that is not a string.
+    """
+    if not value or (isinstance(value, dict) and any(type(key) is not str for key in value)):
+        return dump(Family.CBOR, value)
+    args, *kwargs = map(split, split(call.payload.as_list()))
+    if position < len(args) and call.args[position] is not None:
+        item = args[position]
+    else:
+        names = (load(Family.CBOR, key) for key in kwargs[0][::2])
+        item = dict(zip(names, kwargs[0][1::2], strict=True))[name]
+    return item if item[0] >> 5 == (MAP if isinstance(value, dict) else LIST) else dump(Family.CBOR, value)
 
 
 def _scope(call: MetaCall, position: int) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import Any
 
 import cbor2
@@ -365,3 +366,15 @@ def test_a_long_history_is_checked_only_as_far_as_it_is_returned(monkeypatch: py
     assert len(judged) == 5
     assert place.events(subscription) == list(range(20))
     assert len(judged) == 5 + 21  # one extra event shows that there are more
+
+
+def test_a_cbor_caller_gets_the_values_that_a_cbor_subscriber_gets(place: Place) -> None:
+    args, kwargs = [datetime(2026, 1, 1, tzinfo=UTC), {1: 20.5}, 2**70], {"k": {3}}
+    place.publisher.publish("com.log.auth", Payload(Family.CBOR, 2, cbor2.dumps([args, kwargs])[1:]))
+    place.publisher.publish("com.log.auth", Payload(Family.JSON, 1, b'["\\u0000AAE="]'))
+    place.publisher.publish("com.log.auth")
+    place.cluster.settle()
+    place.asker.call(GET_EVENTS, Payload.of_cbor([place.subscribed()]))
+    first, second, third = cbor2.loads(place.asker.one().payload.data_in(Family.CBOR))
+    assert (first["args"], first["kwargs"], second["args"]) == (args, kwargs, [b"\x00\x01"])
+    assert "args" not in third

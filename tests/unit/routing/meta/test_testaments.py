@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import Any
 
+import cbor2
 import pytest
 
 from tests.support.core import ALL, MEANT, PASSTHRU, Peer
 from tests.unit.routing.meta.test_sessions import ON_LEAVE, Place
 from wampha.limits import Limits
 from wampha.messages.model import NO_OPTIONS, Event, Result
+from wampha.messages.payload import Family, Payload
 from wampha.routing.access.permissions import Permission, Permissions
 from wampha.state.commands import Down, Lead
 
@@ -300,3 +303,27 @@ def test_a_flush_makes_room() -> None:
         place.result(ADD, "t.a", [], {}, by=peer)
         assert place.error(ADD, "t.a", [], {}, by=peer) == "wamp.error.unavailable"
         place.result(FLUSH, by=peer)
+
+
+VALUES = [datetime(2026, 1, 1, tzinfo=UTC), {1: 20.5}, {3}]
+
+
+@pytest.mark.parametrize("indefinite", [False, True])
+@pytest.mark.parametrize(
+    ("given", "published"),
+    [
+        ([["t.last", VALUES, {"k": VALUES}]], [VALUES, {"k": VALUES}]),
+        ([["t.last", None], {"kwargs": {"k": VALUES}, "args": VALUES}], [VALUES, {"k": VALUES}]),
+        ([["t.last"]], [[]]),
+        ([["t.last", {3}, {1: 2}]], [[3], {"1": 2}]),  # subscribers need a list, and strings as names
+    ],
+)
+def test_a_testament_keeps_cbor_values(given: list[Any], published: list[Any], indefinite: bool) -> None:
+    place = Place("b")
+    watcher, peer = place.watch("t.last"), place.join()
+    data = b"".join(cbor2.dumps(each, indefinite_containers=indefinite) for each in given)
+    peer.call(f"wamp.session.{ADD}", Payload(Family.CBOR, len(given), data))
+    place.cluster.report_sessions()
+    leave(place, peer)
+    (event,) = got(watcher)
+    assert cbor2.loads(event.payload.as_list()) == published

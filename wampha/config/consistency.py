@@ -6,6 +6,7 @@ They skip values that are missing or have the wrong type, because the schema rep
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -26,6 +27,7 @@ _NAMES_LISTED: Final = 8  # maximum number of names to list in a message
 DRAIN_END_S: Final = 5.0  # to leave the cluster, close connections and flush links
 HISTORIES_BYTES_MAX: Final = 256 * MIB  # per realm; every node keeps them in memory
 _HISTORY_BYTES: Final[int] = HistorySettings.model_fields["bytes_max"].default
+_BURST_S: Final = 2  # an inherited burst gets a warning if it holds more than this many seconds of messages
 FRAME_HEADER_BYTES: Final = 64 * KIB  # room in a frame between nodes for URIs, details and options
 
 # Each authentication method that lists principals, and the key that holds them.
@@ -56,6 +58,7 @@ def report(document: Document) -> None:
     for rule in (
         _names,
         _permissions,
+        _realm_patterns,
         _roles,
         _components,
         _cookies,
@@ -73,7 +76,7 @@ def report(document: Document) -> None:
     ):
         for path, message in rule(document.data):
             document.report(path, message)
-    for warning in (_stars, _grants, _authenticators, _shadowed_permissions, _secret_files, _proxies):
+    for warning in (_stars, _grants, _authenticators, _shadowed_permissions, _secret_files, _proxies, _bursts):
         for path, message in warning(document):
             document.warn(path, message)
 
@@ -162,6 +165,22 @@ def _permissions(data: Any) -> Iterator[Problem]:
             if pattern in seen:
                 yield path, f'the role has a permission for "{uri}" already'
             seen.add(pattern)
+
+
+def _realm_patterns(data: Any) -> Iterator[Problem]:
+    """Reject a pattern where a setting names one realm, unless `realms` lists exactly that name."""
+    realms = {name for _, name in _strings(data, "realms", EACH, "name")}
+    for path, realm in (
+        *_assigned(data, "realm"),
+        *_strings(data, "listeners", EACH, "paths", EACH, "realm"),
+        *(
+            each
+            for method in ("anonymous", *dict(_PRINCIPALS))
+            for each in _of_auths(data, method, "authenticator-realm")
+        ),
+    ):
+        if isinstance(realm, str) and "*" in realm and realm not in realms:
+            yield path, f'"{realm}" is a pattern; name one realm, as in "{realm.replace("*", "example")}"'
 
 
 def _roles(data: Any) -> Iterator[Problem]:
@@ -301,6 +320,21 @@ def _proxies(document: Document) -> Iterator[Problem]:
     for path, addresses in select(document.data, "listeners", EACH, "trusted_proxies", "addresses"):
         if isinstance(addresses, tuple) and covers_all_addresses(each for each in addresses if isinstance(each, str)):
             yield path, "trusts all addresses, so any client can forge its address; list only your proxies"
+
+
+def _bursts(document: Document) -> Iterator[Problem]:
+    """Warn if a message rate limit inherits a burst so large that the limit seems to have no effect."""
+    data, burst = document.data, _limit(document.data, "session_messages_burst")
+    for path, limits in (*select(data, "limits"), *_of_realms(data, "roles", EACH, "limits")):
+        if not isinstance(limits, dict) or limits.get("session_messages_burst") is not None:
+            continue
+        rate = limits.get("session_messages_per_s")
+        if isinstance(rate, int | float) and 0 < rate * _BURST_S < burst and burst > 1:
+            yield (
+                (*path, "session_messages_per_s"),
+                f"applies only after a burst of {burst} messages; to limit sooner, add "
+                f"session_messages_burst: {math.ceil(rate)}",
+            )
 
 
 def _data_dir(data: Any) -> Iterator[Problem]:

@@ -20,6 +20,7 @@ _SIMILAR: Final = 0.6  # difflib cutoff: `endpont` is similar to `endpoint`, but
 
 _KEYS_LISTED: Final = 9  # maximum number of keys to list in a message
 _SECTIONS_LISTED: Final = 2  # maximum number of sections to suggest for a misplaced key
+_KEYS_EXPLAINED: Final = 50  # number of unknown keys that get a suggestion; each search takes milliseconds
 _BY_TYPE: Final = "paths"  # the list whose entries have a different model for each `type`
 
 _Formatter = Callable[[ErrorDetails, Mapping[str, Any], PathInFile], str]
@@ -40,7 +41,8 @@ def report(document: Document, errors: Iterable[ErrorDetails]) -> None:
         document.report(in_file(path), message, at_key=kind == "extra_forbidden")
     if typos:  # these typos may have caused all other errors
         document.raise_problems()
-    meant = {_intended_key(path) for kind, path, _ in found if kind == "extra_forbidden"}
+    explained = set([path for kind, path, _ in found if kind == "extra_forbidden"][:_KEYS_EXPLAINED])
+    meant = {_intended_key(path) for path in explained}
     for kind, path, error in found:
         if kind == "missing" and path in meant:
             continue  # the key is misspelled, which is already reported
@@ -49,7 +51,9 @@ def report(document: Document, errors: Iterable[ErrorDetails]) -> None:
         place = in_file(path)
         if kind == "value_error" and any(unread[:-1] == place for unread in document.unread):
             continue  # one of its values is unreadable, which is already reported
-        document.report(place, _message(error, path), at_key=kind == "extra_forbidden")
+        unknown = kind == "extra_forbidden"
+        message = "unknown key" if unknown and path not in explained else _message(error, path)
+        document.report(place, message, at_key=unknown)
 
 
 def _typo(kind: str, path: PathInFile, given: Any) -> str | None:

@@ -1029,3 +1029,39 @@ def test_compression_is_for_websocket(files: Files) -> None:
     assert load(files.write(text), {}).listeners[0].compression
     sentence = "has compression, which RawSocket does not support; remove it, or add websocket to protocols"
     assert sentence in files.problem(f"{text}    protocols: [rawsocket]\n")
+
+
+def test_only_the_first_of_many_unknown_keys_get_a_suggestion(files: Files) -> None:
+    problems = files.problems(SMALLEST + "".join(f"limits{number}: 1\n" for number in range(60)))
+    assert ["Did you mean" in problem for problem in problems] == [True] * 50 + [False] * 10
+    assert problems[-1] == "67:1: limits59: unknown key"
+
+
+@pytest.mark.parametrize(
+    ("node", "role", "count"),
+    [
+        ("session_messages_per_s: 5", "", 1),
+        ("", "session_messages_per_s: 5", 1),
+        ("session_messages_per_s: 5000, session_messages_burst: 5000", "session_messages_per_s: 5", 1),
+        ("session_messages_burst: 10", "session_messages_per_s: 5", 0),
+        ("session_messages_per_s: 0", "session_messages_per_s: 5, session_messages_burst: 1000", 0),
+    ],
+)
+def test_a_low_rate_with_a_large_inherited_burst_gets_a_warning(files: Files, node: str, role: str, count: int) -> None:
+    text = SMALLEST.replace("- name: guest", f"- {{name: guest, limits: {{{role}}}}}") + f"limits: {{{node}}}\n"
+    assert sum("add session_messages_burst: 5" in warning for warning in warnings(files, text)) == count
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        "components: [{name: a, command: [a], realm: tenants.*, role: guest}]",
+        "    paths: [{path: /p, type: publisher, realm: tenants.*, role: guest}]",
+        "  - {endpoint: 'tcp:1', auth: {ticket: {principals: {joe: {ticket: a, realm: tenants.*, role: guest}}}}}",
+        "  - {endpoint: 'tcp:1', auth: {ticket: {type: dynamic, authenticator: a.b, authenticator-realm: tenants.*}}}",
+    ],
+)
+def test_a_pattern_in_place_of_one_realm_is_refused(files: Files, more: str) -> None:
+    text = f"{SMALLEST}{more}\nrealm_templates: [{{name: tenants.*, roles: [{{name: guest}}]}}]\n"
+    assert files.problem(text).endswith('realm: "tenants.*" is a pattern; name one realm, as in "tenants.example"')
+    load(files.write(text.replace("realm: tenants.*", "realm: tenants.example")))

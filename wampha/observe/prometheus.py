@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 _SCAN_BATCH_MAX: Final = 500  # sessions counted per event-loop iteration, which takes about 0.3 ms
 
-Kind = tuple[str, str, str]  # realm, transport, serializer
+Kind = tuple[str, str, str]  # realm or template, transport, serializer
 
 
 @attrs.define(eq=False, repr=False)
@@ -45,7 +45,12 @@ class SessionCounts:
 
     def _count_batch(self, sessions: Sequence[Session], done: int, counts: Counter[Kind]) -> None:
         batch = sessions[done : done + _SCAN_BATCH_MAX]
-        counts.update((session.realm, *session.client.kind) for session in batch)
+        for session in batch:
+            try:
+                rules = self._router.session_manager.realm_of(session).rules
+            except KeyError:  # the session ended during the count, and its realm was dropped
+                continue
+            counts[rules.template or rules.name, *session.client.kind] += 1  # clients invent dynamic names
         done += len(batch)
         if done < len(sessions):
             self._clock.call_later(0, self._count_batch, sessions, done, counts)
@@ -123,7 +128,8 @@ GAUGES: Final[tuple[Family, ...]] = (
     Family("wampha_uptime_seconds", "time since the node started", _from_status("uptime_s")),
     Family(
         "wampha_sessions",
-        "sessions on this node; detached sessions have an empty transport and serializer",
+        "sessions on this node; dynamic realms count under their template's name, and detached sessions have an "
+        "empty transport and serializer",
         lambda reading: [(kind, count) for kind, count in sorted(reading.sessions.items())],
         ("realm", "transport", "serializer"),
     ),

@@ -46,6 +46,7 @@ class RealmRules:
     resumption: ResumptionRules | None = None  # None: sessions end with their connection
     role_limits: Mapping[str, RoleLimits] = field(default_factory=dict)  # only roles with their own limits
     linger_s: float | None = None  # how long an empty dynamic realm stays open; None for a static realm
+    template: str | None = None  # the name of a dynamic realm's template
     filtered: bool = False  # check a pattern subscriber's permission for each event
     auth_procedures: tuple[AuthProcedure, ...] = ()  # see `rules_of`
 
@@ -82,7 +83,7 @@ class RealmTemplate:
 
     match: str
     pattern: str
-    rules: RealmRules  # without a name
+    rules: RealmRules  # with the template's name
 
     @classmethod
     def of(cls, template: Any) -> RealmTemplate:
@@ -92,7 +93,7 @@ class RealmTemplate:
 
     def named(self, name: str) -> RealmRules:
         """Return the rules for one realm of this template. All its realms share the role objects and their caches."""
-        return replace(self.rules, name=name)
+        return replace(self.rules, name=name, template=self.rules.name)
 
 
 def rules_of(settings: Any, components: Iterable[Any]) -> tuple[list[RealmRules], list[RealmTemplate]]:

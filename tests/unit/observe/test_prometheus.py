@@ -8,7 +8,9 @@ from typing import Any
 from twisted.internet.task import Clock
 
 from wampha.clock import ReactorClock
+from wampha.config import schema
 from wampha.observe.prometheus import SessionCounts
+from wampha.routing.realm_rules import RealmRules, RealmTemplate
 
 
 def sessions(count: int, realm: str = "realm1", kind: tuple[str, str] = ("websocket", "json")) -> list[Any]:
@@ -16,7 +18,18 @@ def sessions(count: int, realm: str = "realm1", kind: tuple[str, str] = ("websoc
 
 
 def router(open_sessions: Any) -> Any:
-    return SimpleNamespace(open_sessions=open_sessions)
+    template = RealmTemplate.of(schema.RealmTemplate.model_validate({"name": "tenants.*"}))
+    rules = [RealmRules("realm1", {}), RealmRules("realm2", {}), *map(template.named, ("tenants.a", "tenants.b"))]
+    realms = {each.name: SimpleNamespace(rules=each) for each in rules}
+    manager = SimpleNamespace(realm_of=lambda session: realms[session.realm])
+    return SimpleNamespace(open_sessions=open_sessions, session_manager=manager)
+
+
+def test_dynamic_realms_count_under_their_template_and_dropped_ones_are_skipped() -> None:
+    present = [*sessions(1, "tenants.a"), *sessions(2, "tenants.b"), *sessions(1, "tenants.dropped")]
+    results: list[Any] = []
+    SessionCounts(router(lambda: present), ReactorClock(Clock())).ask(results.append)
+    assert results == [{("tenants.*", "websocket", "json"): 3}]
 
 
 def test_sessions_are_counted_by_realm_transport_and_serializer() -> None:

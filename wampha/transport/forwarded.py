@@ -28,6 +28,11 @@ _ENCRYPTED: Final = {"https": True, "wss": True, "http": False, "ws": False}
 _PAIR: Final = re.compile(
     r"""[ \t]*(?:([!#$%&'*+.^_`|~0-9A-Za-z-]+)=("(?:[^"\\]|\\.)*"|[^",;\s]+))?[ \t]*([;,]|$)""", re.ASCII
 )
+# A proxy may hide the client's address or port (RFC 7239, section 6).
+_HIDDEN: Final = re.compile(r"(unknown|_[\w.-]+)(:[0-9]{1,5})?", re.ASCII | re.IGNORECASE)
+_HIDDEN_PORT: Final = re.compile(r":_[\w.-]+\Z", re.ASCII)
+# Hidden clients share this address. The proxy's own address would give them the rights of its network.
+_HIDDEN_PEER: Final = parse_peer("0.0.0.0")
 _DIGITS: Final = re.compile("[0-9]{1,5}")
 _ESCAPED: Final = re.compile(r"\\(.)")
 
@@ -73,7 +78,10 @@ def _client(addresses: Sequence[str], trusts: Trusts) -> tuple[int, Peer]:
     for hops, text in enumerate(reversed(addresses), start=1):
         if not text:
             break
-        peer = parse_peer(text)
+        address = _HIDDEN_PORT.sub("", text)
+        if _HIDDEN.fullmatch(address):
+            return hops, _HIDDEN_PEER
+        peer = parse_peer(address)
         if hops == len(addresses) or not trusts(peer):
             return hops, peer
         if hops == _HOPS_MAX:

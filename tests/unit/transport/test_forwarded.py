@@ -144,3 +144,15 @@ def test_a_client_cannot_forge_its_address(written: str, hops: int) -> None:
     except ForwardingError:
         return
     assert told.peer == IPv4Address("TCP", "203.0.113.9", 0)
+
+
+@pytest.mark.parametrize("text", ["unknown", "UNKNOWN:80", "_hidden", "_a.b-c:_port"])
+def test_a_hidden_client_gets_no_address_of_the_proxy_or_of_a_forged_entry(text: str) -> None:
+    hidden = IPv4Address("TCP", "0.0.0.0", 0)
+    assert by_x_forwarded(f"6.6.6.6, {text}, 10.0.0.2").peer == hidden
+    assert client_in(FORWARDED, {FORWARDED: f'for=6.6.6.6, for="{text}"'}, lambda _: True).peer == hidden
+
+
+def test_a_hidden_port_keeps_the_address() -> None:
+    assert by_forwarded('for="203.0.113.9:_port"').peer == IPv4Address("TCP", "203.0.113.9", 0)
+    assert by_forwarded('for="[2001:db8::1]:_port"').peer == IPv6Address("TCP", "2001:db8::1", 0)

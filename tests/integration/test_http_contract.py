@@ -32,9 +32,10 @@ PROGRAMS: Final = """
 from twisted.web.resource import Resource
 
 def application(environ, start_response):
-    start_response("200 OK", [("Content-Type", "text/plain")])
+    start_response(environ.get("HTTP_X_STATUS", "200 OK"), [("Content-Type", "text/plain")])
     told = [environ[name] for name in ("REQUEST_METHOD", "SCRIPT_NAME", "PATH_INFO", "QUERY_STRING", "REMOTE_ADDR")]
-    return [" ".join(["wsgi:", *told]).encode(), environ["wsgi.input"].read()]
+    told += [environ[name] for name in ("HTTP_TRANSFER_ENCODING", "HTTP_X_FORWARDED_FOR") if name in environ]
+    return [" ".join(["wsgi:", *told]).encode(), environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"] or 0))]
 
 class Page(Resource):
     isLeaf = True

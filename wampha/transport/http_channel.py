@@ -6,7 +6,7 @@ It makes twisted.web reject ambiguous requests, keep bodies in memory, and refus
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from io import BytesIO
@@ -14,10 +14,11 @@ from typing import Any, ClassVar, Final
 
 from twisted.web import http
 
+from wampha.transport.forwarded_client import HOST
 from wampha.transport.http_responses import answer
 
 # A request line with an absolute URL. It cannot match a header, because header names contain no spaces.
-_ABSOLUTE: Final = re.compile(rb"([A-Za-z]+ )https?://[^/? ]*/?", re.IGNORECASE)
+_ABSOLUTE: Final = re.compile(rb"([A-Za-z]+ )https?://([^/? ]*)/?", re.IGNORECASE)
 
 
 def origin_form(line: bytes) -> bytes:
@@ -29,6 +30,9 @@ class HttpChannel(http.HTTPChannel):
     """A server-side HTTP connection that refuses requests of ambiguous length. Its factory must have `counters`."""
 
     transport: Any
+    requires_host = False  # False allows HTTP/1.1 without a Host header, which some health checks send
+    request_line: Sequence[bytes] = ()  # method, target and version of the current request
+    target_host: bytes | None = None  # the host in the request line, if that has an absolute URL
     _version: bytes
     _ignores_input = False
 
@@ -40,8 +44,13 @@ class HttpChannel(http.HTTPChannel):
         self.transport.abortConnection()
 
     def lineReceived(self, line: bytes) -> None:  # noqa: N802 - Twisted's name
-        if not self._ignores_input:
-            super().lineReceived(origin_form(line))
+        if self._ignores_input:
+            return
+        count_before, reduced = len(self.requests), origin_form(line)
+        super().lineReceived(reduced)
+        if len(self.requests) > count_before:
+            self.request_line = reduced.split(b" ")
+            self.target_host = absolute[2] if (absolute := _ABSOLUTE.match(line)) else None
 
     def rawDataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
         if not self._ignores_input:
@@ -77,6 +86,18 @@ class BaseRequest(http.Request):
     def gotLength(self, length: int | None) -> None:  # noqa: N802 - Twisted's name
         """Prepare for the body once the headers have arrived. Twisted would write a large body to a file."""
         self.content = BytesIO()
+        self._check_host()
+
+    def _check_host(self) -> None:
+        """Refuse a missing or repeated Host. A host in the request line replaces the header (RFC 9112, section 3.2)."""
+        channel, count = self.channel, len(self.requestHeaders.getRawHeaders(b"Host", []))
+        if count > 1 or (count == 0 and channel.requires_host and channel.request_line[-1] == b"HTTP/1.1"):
+            self.refuse(HTTPStatus.BAD_REQUEST, "The request must have exactly one Host header.")
+        elif channel.target_host is not None:
+            if HOST.fullmatch(channel.target_host.decode("latin-1")):
+                self.requestHeaders.setRawHeaders(b"Host", [channel.target_host])
+            else:
+                self.refuse(HTTPStatus.BAD_REQUEST, "The URL in the request line has an invalid host.")
 
     def requestReceived(self, command: bytes, path: bytes, version: bytes) -> None:  # noqa: N802 - Twisted's name
         if not self.refused:

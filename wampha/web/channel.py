@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import enum
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final
 
 from twisted.internet.error import ConnectionAborted, ConnectionLost
 from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 
-from wampha.transport.http_channel import HttpChannel, origin_form
+from wampha.transport.http_channel import HttpChannel
 from wampha.transport.listener import hand_over
 from wampha.transport.listener_context import Service
 from wampha.transport.websocket_factory import WebSocketFactory
 
-IDLE_S: Final = 75.0  # between requests; browsers reuse a connection for this long
+IDLE_S: Final = 620.0  # between requests; Google's load balancer reuses a connection for 600 s
 STALLED_S: Final = 60.0  # while a body makes no progress, or the client does not read the response
 
 
@@ -36,7 +36,7 @@ class Channel(HttpChannel):
     refusal: str | None = None  # the 503 message, if the connection exceeds a connection limit
     opening = False
     tick_group = 0
-    request_line: Sequence[bytes] = ()  # method, target and version of the current request
+    requires_host = True
     requests_answered = 0
     was_reset = False  # True if the connection was lost without a clean close
     _dataBuffer: list[bytes]  # noqa: N815 - Twisted's name; input that waits for the current answer
@@ -119,12 +119,6 @@ class Channel(HttpChannel):
         else:
             super().rawDataReceived(data)
 
-    def lineReceived(self, line: bytes) -> None:  # noqa: N802 - Twisted's name
-        count_before, line = len(self.requests), origin_form(line)
-        super().lineReceived(line)
-        if len(self.requests) > count_before:
-            self.request_line = line.split(b" ")
-
     def upgrade(self, request: Any, factory: WebSocketFactory) -> None:
         """Pass this request and the transport to a new WebSocket connection."""
         lines = [b" ".join((request.method, request.uri, request.clientproto))]
@@ -178,16 +172,21 @@ class Channel(HttpChannel):
             callback()
 
     def tick(self, frozen: bool) -> None:
-        """Abort the connection if it was idle for too long, or the client is too slow to send or to read."""
+        """Close the connection if it was idle for too long. Abort it if the client is too slow to send or to read."""
         limit_s = {
-            Stage.IDLE: IDLE_S,
+            Stage.IDLE: STALLED_S if self._write_paused else IDLE_S,
             Stage.HEAD: self._service.limits.opening_timeout_s,
             Stage.BODY: STALLED_S,
             Stage.ANSWER: STALLED_S if self._write_paused else None,
         }[self._stage]
         if self._closing and (self._stage is Stage.IDLE or self._write_paused):
             limit_s = self._service.limits.goodbye_timeout_s
-        if limit_s is not None and self._service.reactor.seconds() - self._since > limit_s:
+        if limit_s is None or self._service.reactor.seconds() - self._since <= limit_s:
+            return
+        if self._stage is Stage.IDLE and not (self._closing or self._write_paused):
+            self.ignore_input()
+            self.finish()
+        else:
             if self._stage is not Stage.IDLE:
                 self._service.counters.add("web_requests_timed_out")
             self._since = math.inf  # abort only once

@@ -10,7 +10,7 @@ from twisted.internet.interfaces import IPushProducer
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 from twisted.web.client import Agent, HTTPConnectionPool, ResponseDone
-from twisted.web.http import PotentialDataLoss
+from twisted.web.http import NO_BODY_CODES, PotentialDataLoss
 from twisted.web.http_headers import Headers
 from twisted.web.iweb import UNKNOWN_LENGTH
 from twisted.web.resource import Resource
@@ -37,6 +37,8 @@ _HOP_BY_HOP: Final = frozenset(
 _FORWARDING: Final = frozenset(
     b"forwarded x-forwarded-for x-forwarded-host x-forwarded-port x-forwarded-proto x-real-ip".split()
 )
+_VIA_NAME: Final = b" wampha"  # follows the HTTP version in the Via header (RFC 9110, section 7.6.3)
+_HOPS_MAX: Final = 10  # a request that has passed this many proxy paths is in a loop
 
 
 def end_to_end_headers(headers: Headers, excluded: frozenset[bytes] = _HOP_BY_HOP) -> Headers:
@@ -45,6 +47,17 @@ def end_to_end_headers(headers: Headers, excluded: frozenset[bytes] = _HOP_BY_HO
     return Headers(
         {name: values for name, values in headers.getAllRawHeaders() if name.lower() not in excluded | named}
     )
+
+
+def request_headers(request: Any, excluded: frozenset[bytes] = _HOP_BY_HOP) -> Headers:
+    """Return a request's end-to-end headers, without those that could pass for another header.
+
+    CGI and WSGI treat `_` in a name like `-` (RFC 3875, section 4.1.18), so `X_Real_IP` could forge `X-Real-IP`.
+    """
+    names = {name.lower() for name, _ in request.requestHeaders.getAllRawHeaders()}
+    taken = names | _HOP_BY_HOP | _FORWARDING
+    aliases = {name for name in names if b"_" in name and name.replace(b"_", b"-") in taken}
+    return end_to_end_headers(request.requestHeaders, excluded | aliases)
 
 
 class ReverseProxy(Resource):
@@ -69,6 +82,9 @@ class ReverseProxy(Resource):
         self._requests = 0
 
     def render(self, request: Any) -> object:
+        if b",".join(request.requestHeaders.getRawHeaders(b"Via", [])).count(_VIA_NAME) >= _HOPS_MAX:
+            self.context.counters.add("web_requests_refused")
+            return request.send_text(HTTPStatus.LOOP_DETECTED, "The proxy paths form a loop. Check their `url`.")
         if self._requests >= self._requests_max or not self.context.descriptors.take():
             self.context.counters.add("web_requests_refused")
             return request.send_text(HTTPStatus.SERVICE_UNAVAILABLE, "Too many concurrent requests. Try again later.")
@@ -106,7 +122,9 @@ class ReverseProxy(Resource):
 
     def headers_for(self, request: Any) -> Headers:
         """Return the headers for the backend. Replace any forwarding headers with this node's view of the client."""
-        headers, origin = end_to_end_headers(request.requestHeaders, _HOP_BY_HOP | _FORWARDING), origin_of(request)
+        headers, origin = request_headers(request, _HOP_BY_HOP | _FORWARDING), origin_of(request)
+        hop = request.clientproto.removeprefix(b"HTTP/") + _VIA_NAME
+        headers.setRawHeaders(b"Via", [b", ".join([*headers.getRawHeaders(b"Via", []), hop])])
         headers.setRawHeaders("X-Forwarded-For", [origin.address or "unknown"])
         if origin.address:
             headers.setRawHeaders("X-Real-IP", [origin.address])
@@ -177,8 +195,8 @@ class ProxiedRequest(Protocol):
             request.setHeader(b"Connection", b"close")
         for location in response.headers.getRawHeaders(b"location", [])[:1]:
             request.setHeader(b"Location", self._proxy.rewrite_location(location))
-        if response.length is not UNKNOWN_LENGTH and request.method != b"HEAD":
-            request.setHeader(b"Content-Length", b"%d" % response.length)
+        if (length := _content_length(response, request.method)).isdigit():
+            request.setHeader(b"Content-Length", length)
         request.defaultContentType = None
         request.write(b"")
         request.registerProducer(self, True)
@@ -264,6 +282,18 @@ class ProxiedRequest(Protocol):
             self._proxy.context.counters.add("web_requests_timed_out")
             self.transport.stopProducing()
             self._request.channel.force_close()
+
+
+def _content_length(response: Any, method: bytes) -> bytes:
+    """Return the Content-Length to forward, or b"" for none (RFC 9110, section 8.6).
+
+    Twisted reports the length 0 for 204, 304 and HEAD. Only for HEAD does it keep the backend's header.
+    """
+    if response.code in NO_BODY_CODES:
+        return b""
+    if method == b"HEAD":
+        return b",".join(response.headers.getRawHeaders(b"Content-Length", []))
+    return b"" if response.length is UNKNOWN_LENGTH else b"%d" % response.length
 
 
 def connection_pool(reactor: Any, persistent: bool) -> Any:

@@ -81,3 +81,20 @@ def test_a_byte_beyond_ascii_in_a_handshake_is_no_server_error(path: str) -> Non
         browser = site.connect()
         browser.send(websocket_request("wamp.2.json", path).replace(b"{}", byte))
         assert browser.answer().status in (101, 400, 404), byte
+
+
+@pytest.mark.parametrize(
+    ("head", "on_paths", "on_monitoring"),
+    [
+        ("GET /hello HTTP/1.1", b"400", b"200"),
+        ("GET /hello HTTP/1.0", b"200", b"200"),
+        ("GET /hello HTTP/1.1\r\nHost: a\r\nhost: a", b"400", b"400"),
+        ("GET http://a/hello HTTP/1.1\r\nHost: b", b"200", b"200"),
+        ("GET http://joe@a/hello HTTP/1.1\r\nHost: a", b"400", b"400"),
+    ],
+)
+def test_a_request_names_one_host(head: str, on_paths: bytes, on_monitoring: bytes) -> None:
+    browser, probe = Website({"path": "/hello", "type": "json", "value": 1}).connect(), Served().connect()
+    browser.send(f"{head}\r\n\r\n".encode())
+    probe.protocol.dataReceived(f"{head}\r\n\r\n".encode())
+    assert re.findall(rb"HTTP/1.. (\d+)", browser.taken() + probe.value()) == [on_paths, on_monitoring]

@@ -88,12 +88,14 @@ def test_the_rest_of_the_path_is_forwarded_unchanged(
 def test_hop_by_hop_and_forwarding_headers_are_removed(agent: Agent) -> None:
     headers = (
         "Connection: close, X-Hop\r\nX-Hop: 1\r\nTE: x\r\nForwarded: for=1.1.1.1\r\nX-Real-IP: 1.1.1.1\r\nX-A: 2\r\n"
-        "X-Forwarded-Port: 1\r\n"
+        "X-Forwarded-Port: 1\r\nX_Forwarded-For: 1.1.1.1\r\nX_A: 3\r\nApi_Key: 4\r\nVia: 1.0 front\r\n"
     )
     browser = website().connect()
     browser.send(GET.format("/api", headers).encode())
     sent = {name.decode().lower(): values for name, values in agent.asked[0][2].getAllRawHeaders()}
     assert sent == {
+        "api_key": [b"4"],
+        "via": [b"1.0 front, 1.1 wampha"],
         "x-a": [b"2"],
         "x-forwarded-for": [b"192.0.2.1"],
         "x-forwarded-host": [b"example.com"],
@@ -260,3 +262,31 @@ def test_an_oversized_body_is_refused(agent: Agent) -> None:
     site.bench.turn()
     browser.send(b"1\r\na\r\n")
     assert (len(agent.asked), browser.aborted) == (1, True)
+
+
+def test_the_host_in_the_request_line_replaces_the_host_header(agent: Agent) -> None:
+    website().connect().send(GET.format("http://other.example:81/api", "").encode())
+    assert agent.asked[0][2].getRawHeaders("X-Forwarded-Host") == ["other.example:81"]
+
+
+def test_a_loop_of_proxy_paths_ends_after_ten_hops(agent: Agent) -> None:
+    site, via = website(), "1.1 front"
+    for _ in range(10):
+        site.connect().send(GET.format("/api", f"Via: {via}\r\n").encode())
+        (via,) = agent.asked.pop()[2].getRawHeaders("Via", [])
+    assert (site.ask("/api", via=via).status, agent.asked) == (508, [])
+
+
+@pytest.mark.parametrize(
+    ("method", "code", "given", "length"),
+    [("HEAD", 200, "7", "7"), ("HEAD", 200, "x", None), ("HEAD", 204, "0", None), ("GET", 304, "0", None)],
+)
+def test_a_response_without_a_body_has_no_false_length(
+    agent: Agent, method: str, code: int, given: str, length: str | None
+) -> None:
+    browser, response = website().connect(), Response(code, 0, content_length=given)
+    browser.send(GET.format("/api", "").replace("GET", method).encode())
+    agent.answers[0].callback(response)
+    response.send(b"")
+    headers = browser.answer(head=True).headers
+    assert (headers.get("content-length"), headers.get("transfer-encoding"), browser.rest) == (length, None, b"")

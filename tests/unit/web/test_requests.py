@@ -98,12 +98,12 @@ def test_a_stalled_request_times_out(website: Website, sent: bytes, seconds: int
 def test_an_idle_connection_times_out(website: Website) -> None:
     browser = website.connect()
     assert browser.ask("/fixed").status == 200
-    website.bench.pass_time(70)
+    website.bench.pass_time(610)
     assert browser.ask("/fixed").status == 200
-    website.bench.pass_time(70)
-    assert not browser.aborted
-    website.bench.pass_time(10)
-    assert browser.aborted
+    website.bench.pass_time(619)
+    assert not browser.disconnecting
+    website.bench.pass_time(3)
+    assert browser.disconnecting and not browser.aborted
 
 
 def test_a_slow_resource_does_not_time_out(website: Website, echo: Echo) -> None:
@@ -197,10 +197,10 @@ PIECES = (
     b"POST /echo HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
     b"HEAD /nowhere HTTP/1.1\r\nHost: a\r\n\r\n",
     b"GET /fixed HTTP/1.0\r\n\r\n",
-    b"POST /echo HTTP/1.1\r\nContent-Length: 99999\r\n\r\n",
+    b"POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 99999\r\n\r\n",
     websocket_request("wamp.2.json", "/ws"),
     websocket_request("wamp.2.json", "/fixed"),
-    b"GET http://a/%00%ff//../ HTTP/1.1\r\nUpgrade: websocket\r\n\r\n",
+    b"GET http://a/%00%ff//../ HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\n\r\n",
     b"\x81\x80abcd",
     b"\r\n\r\n",
     b"G\x00T",

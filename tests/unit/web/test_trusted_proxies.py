@@ -39,6 +39,7 @@ def test_each_request_of_a_connection_has_its_own_client(agent: Agent) -> None:
     )
     sent = {name.decode().lower(): values for name, values in agent.asked[0][2].getAllRawHeaders()}
     assert sent == {
+        "via": [b"1.1 wampha"],
         "x-forwarded-for": [b"203.0.113.4"],
         "x-forwarded-host": [b"in"],
         "x-forwarded-port": [b"443"],

@@ -37,11 +37,17 @@ class OriginalRequest(Request):
     """A request in the child process that shows the scheme and addresses of the client's connection to the node."""
 
     channel: Any
+    content: Any
 
     def process(self) -> None:
         (value,) = self.requestHeaders.getRawHeaders(HEADER, ())
         self.requestHeaders.removeHeader(HEADER)
         self._forceSSL, self.client, self.host = decode_connection(value)
+        if self.requestHeaders.hasHeader(b"Transfer-Encoding"):
+            # The chunks are already decoded, and WSGI frameworks read only as many bytes as CONTENT_LENGTH says.
+            self.requestHeaders.removeHeader(b"Transfer-Encoding")
+            self.requestHeaders.setRawHeaders(b"Content-Length", [b"%d" % self.content.seek(0, os.SEEK_END)])
+            self.content.seek(0)
         if self.requestHeaders.hasHeader(b"Upgrade"):
             # After a 101 the client writes directly to this connection. Accept no further request, whose connection
             # header the client could forge.

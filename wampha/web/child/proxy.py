@@ -10,7 +10,7 @@ from twisted.web.http_headers import Headers
 from wampha.web.child.connection import HEADER, encode_connection
 from wampha.web.context import WebContext
 from wampha.web.origin import origin_of
-from wampha.web.proxy import ReverseProxy, end_to_end_headers
+from wampha.web.proxy import ReverseProxy, request_headers
 
 
 class ProgramProxy(ReverseProxy):
@@ -33,7 +33,7 @@ class ProgramProxy(ReverseProxy):
 
     def headers_for(self, request: Any) -> Headers:
         """Return the client's end-to-end headers, plus `X-Wampha-Connection` with its scheme and addresses."""
-        headers = end_to_end_headers(request.requestHeaders)
+        headers = request_headers(request)
         headers.setRawHeaders(HEADER, [encode_connection(request, origin_of(request))])
         return headers
 

@@ -72,7 +72,12 @@ def _meet(*pieces: bytes) -> list[bytes] | int:
 
 
 def _inflated(body: bytes) -> bytes:
-    return zlib.decompressobj(-15).decompress(body + b"\0\0\xff\xff", MESSAGE_MAX + 1)
+    message, rest = b"", body + b"\0\0\xff\xff"
+    while len(rest) > 4 and len(message) <= MESSAGE_MAX:
+        inflating = zlib.decompressobj(-15, message)
+        message += inflating.decompress(rest, MESSAGE_MAX + 1)
+        rest = inflating.unused_data
+    return message
 
 
 def message_seeds() -> list[bytes]:

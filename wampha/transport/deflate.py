@@ -36,6 +36,7 @@ _RESPONSE_PARAMETERS: Final = frozenset(("server_no_context_takeover", "client_n
 # ask for 8, which zlib cannot compress for.
 _WINDOWS: Final = (15, 12, 9)
 _LARGEST_WINDOW_BITS: Final = _WINDOWS[0]
+_WINDOW_BYTES: Final = 1 << _LARGEST_WINDOW_BITS
 
 # Takes half the time of zlib's default level 6, and produces a seventh more bytes.
 _LEVEL: Final = 3
@@ -53,6 +54,8 @@ _PIECE_BYTES: Final = 16 * 1024
 _BLOCK_END: Final = b"\0\0\xff\xff"  # end of the empty block that terminates each message; it is not transmitted
 _LAST_BLOCK: Final = b"\3\0"  # an empty final block: reaching it proves that the message was complete
 _PADDING: Final = (b"", b"\0")  # allowed after a message that has its own final block (section 7.2.3.4)
+# More blocks may follow a final block (section 7.2.1). Each such stream needs a new decompressor and copies the input.
+_STREAMS_MAX: Final = 16
 
 
 class InvalidDeflate(WamphaError):
@@ -101,11 +104,17 @@ def _accepted(extension: str, *, strict: bool) -> Agreement | None:
 
 def inflate(data: bytes, bytes_max: int) -> bytes:
     """Inflate a message. Raises `InflatedTooLarge` as soon as it exceeds `bytes_max`, or `InvalidDeflate`."""
-    inflating = zlib.decompressobj(-_LARGEST_WINDOW_BITS)
+    message = b""
     try:
-        message = inflating.decompress(data, bytes_max + 1)
-        if len(message) > bytes_max:
-            raise InflatedTooLarge(f"it has more than {bytes_max} bytes")
+        for _ in range(_STREAMS_MAX):
+            inflating = _decompressor(message)
+            message += inflating.decompress(data, bytes_max + 1 - len(message))
+            if len(message) > bytes_max:
+                raise InflatedTooLarge(f"it has more than {bytes_max} bytes")
+            if (data := inflating.unused_data) in _PADDING:
+                break
+        else:
+            raise InvalidDeflate(f"it has more than {_STREAMS_MAX} DEFLATE streams")
         excess = inflating.decompress(_BLOCK_END + _LAST_BLOCK)
     except zlib.error as problem:
         raise InvalidDeflate(str(problem).rpartition(": ")[2]) from None
@@ -115,19 +124,27 @@ def inflate(data: bytes, bytes_max: int) -> bytes:
     return message
 
 
+def _decompressor(before: bytes) -> zlib._Decompress:
+    """Create the decompressor for one stream of a message. The stream may refer to the inflated bytes `before` it."""
+    return zlib.decompressobj(-_LARGEST_WINDOW_BITS, before[-_WINDOW_BYTES:])
+
+
 def inflated_prefix(data: bytes, bytes_max: int) -> bytes:
-    """Inflate only the first `bytes_max` bytes of a compressed message that is known to be valid."""
+    """Inflate only the first `bytes_max` bytes of a message that this node compressed."""
     return zlib.decompressobj(-_LARGEST_WINDOW_BITS).decompress(data, bytes_max)
 
 
 def inflated_pieces(data: bytes) -> Iterator[bytes]:
     """Inflate a valid message lazily, in pieces of at most 16 KiB."""
-    inflating = zlib.decompressobj(-_LARGEST_WINDOW_BITS)
+    inflating, window = _decompressor(b""), b""
     for at in range(0, len(data), _PIECE_BYTES):
         rest = data[at : at + _PIECE_BYTES]
-        while piece := inflating.decompress(rest, _PIECE_BYTES):
-            yield piece
-            rest = inflating.unconsumed_tail
+        while (piece := inflating.decompress(rest, _PIECE_BYTES)) or inflating.eof:
+            window, rest = (window + piece)[-_WINDOW_BYTES:], inflating.unconsumed_tail
+            if inflating.eof:
+                inflating, rest = _decompressor(window), inflating.unused_data
+            if piece:
+                yield piece
 
 
 class Compressor:

@@ -21,6 +21,7 @@ from wampha.transport.deflate import (
     InflatedTooLarge,
     InvalidDeflate,
     inflate,
+    inflated_pieces,
     negotiate,
 )
 from wampha.transport.frames import WEBSOCKET_BINARY, header_length, websocket_binary, websocket_text
@@ -202,3 +203,22 @@ def test_any_input_is_inflated_or_refused(noise: bytes, at: int, damage: bytes) 
             assert len(inflate(tried, 1000)) <= 1000
         except (InvalidDeflate, InflatedTooLarge) as problem:
             assert str(problem)
+
+
+@pytest.mark.parametrize("size", [0, 100, 16 * KIB, 100 * KIB])
+@pytest.mark.parametrize("last", [False, True])
+def test_blocks_may_follow_a_final_block_and_refer_to_its_data(size: int, last: bool) -> None:
+    first, second = table(size), table(500)
+    deflating = zlib.compressobj(wbits=-15, zdict=first[-32 * KIB :] or b" ")
+    data = packed(first, last=True)[:-1] + deflating.compress(second) + deflating.flush() + packed(b"end", last=last)
+    message = first + second + b"end"
+    assert inflate(data, len(message)) == b"".join(inflated_pieces(data)) == message
+    with pytest.raises(InflatedTooLarge):
+        inflate(data, len(message) - 1)
+
+
+def test_the_number_of_streams_in_a_message_is_limited() -> None:
+    stream = packed(b"a", last=True)[:-1]
+    assert inflate(stream * 16, 100) == b"a" * 16
+    with pytest.raises(InvalidDeflate, match="more than 16 DEFLATE streams"):
+        inflate(stream * 17, 100)

@@ -383,6 +383,7 @@ def test_an_origin_that_no_browser_sends_is_ignored(origin: str) -> None:
 )
 def test_headers_with_invalid_utf8_are_checked_as_usual(header: bytes, status: int) -> None:
     connection = Web(networks=("192.0.2.0/24",)).website.connect()
+    header += b"" if header.startswith(b"Host") else b"\r\nHost: a"
     connection.send(b'POST /publish HTTP/1.1\r\n%b\r\nContent-Length: 15\r\n\r\n{"topic":"a.b"}' % header)
     assert connection.answer().status == status
 

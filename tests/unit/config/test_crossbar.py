@@ -371,6 +371,7 @@ def test_options_of_websocket_become_limits_of_its_connections(tmp_path: Path) -
         "ping_interval_s": 10.0,
         "ping_timeout_s": 5.0,
         "opening_timeout_s": 2.5,
+        "busy_timeout_s": 0.0,
     }
     assert left == []
 
@@ -796,7 +797,8 @@ def test_programs_become_components(tmp_path: Path) -> None:
             "run": "one",
         },
     ]
-    assert [line.split(": ")[0] for line in left] == ["workers[4]", "workers[5]"]
+    assert "workers[0].components: each runs in its own process, so they share no variables" in left
+    assert [line.split(": ")[0] for line in left if "own process" not in line] == ["workers[4]", "workers[5]"]
 
 
 def test_wamplets_become_components(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -208,13 +208,20 @@ def test_check_without_a_file_takes_the_one_that_start_takes(tmp_path: Path, mon
 def test_an_ignored_second_file_gets_a_remark(tmp_path: Path) -> None:
     def remarks(beside: Any) -> tuple[str, ...]:
         (tmp_path / "config.json").write_text(json.dumps(beside))
-        return examine(tmp_path / "config.yaml", environment={}).remarks
+        return examine(tmp_path / "config.yaml", environment={}).remarks[:-1]  # without the retention limits
 
     (tmp_path / "config.yaml").write_text(json.dumps(node()))
     (line,) = remarks(node(auth={"anonymous": {"type": "static", "role": "guest"}}))
     assert line == f"{tmp_path}/config.yaml: takes precedence over config.json, which also exists and is ignored"
     assert remarks(node()) == remarks({"name": "something else"}) == ()
-    assert started(tmp_path, json.dumps(node(version=1))).remarks == ()
+    assert started(tmp_path, json.dumps(node(version=1))).remarks[:-1] == ()
+
+
+def test_remarks_name_the_limits_that_crossbar_lacks(tmp_path: Path) -> None:
+    ticket = {"type": "static", "principals": {"joe": {"ticket": "a long secret", "role": "anonymous"}}}
+    *_, retention, logins = started(tmp_path, json.dumps(node(auth={"ticket": ticket}))).remarks
+    assert "stores no event above 4 MiB" in retention
+    assert "failed logins are limited" in logins
 
 
 def test_yaml_means_what_it_means_to_crossbar(tmp_path: Path) -> None:

@@ -73,10 +73,14 @@ class Components:
         program_settings = program_settings_of(worker, self._relocation, self._start_dir) | (
             {} if restart == "restart-always" else _RESTART_ON_FAILURE
         )
+        count = 0
         for part in worker.parts("components"):
             result = self._class(part, hosted=kind == "container")
             if result is not None:
+                count += result.get("class") not in _REPLACEMENTS.values()
                 yield {**result, **program_settings}, part
+        if count > 1:
+            worker.skip("components", "each runs in its own process, so they share no variables")
         worker.close()
 
     def _class(self, part: Part, *, hosted: bool) -> dict[str, Any] | None:
@@ -176,9 +180,15 @@ def _classname(part: Part, kind: str, package: str | None) -> tuple[dict[str, An
     given = name.rpartition(".")[2]
     if _BRIDGE.match(name) and given in _REPLACEMENTS:
         name = _REPLACEMENTS[given]
-    elif name.startswith(_PART_OF_CROSSBAR) and find_spec("crossbar") is None:
+    elif name.startswith(_PART_OF_CROSSBAR) and not _is_crossbar_installed():
         part.note(f"{name} is a part of Crossbar.io; install Crossbar.io too, or write an equivalent class")
     return {"class": name}, given
+
+
+def _is_crossbar_installed() -> bool:
+    """Return True if `crossbar` is Crossbar.io's package, not Wampha's module for `python -m crossbar`."""
+    spec = find_spec("crossbar")
+    return spec is not None and spec.submodule_search_locations is not None
 
 
 def _callbacks(part: Part) -> tuple[dict[str, Any], str] | None:

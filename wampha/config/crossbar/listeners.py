@@ -37,6 +37,7 @@ _HSTS_MAX_AGE_S: Final = 31_536_000  # Crossbar's default
 # Crossbar pings WebSocket clients only if configured, never pings other clients, and disconnects none without pings.
 # Wampha monitors all clients. This timeout keeps a client that is busy for hours, while its TCP stack responds.
 _NOT_PINGED: Final = {"busy_timeout_s": 86_400.0}
+_PINGED: Final = {"busy_timeout_s": 0.0}  # Crossbar disconnects after `auto_ping_timeout`, even if the client is busy
 _UNNEEDED: Final = {
     "flashpolicy": "is not needed: browsers support WebSocket and no longer have Flash",
     "websocket.testee": "is not started; it only serves to test clients",
@@ -155,8 +156,7 @@ class Transports:
         _check_serializers(part)
         options = part.part("options") or Part(part.notes, (*part.path, "options"), {})
         origins, limits, compression = _origins(options), _limits(options, *_LIMITS), _compression(options)
-        if "ping_interval_s" not in limits or "ping_timeout_s" not in limits:
-            limits |= _NOT_PINGED
+        limits |= _PINGED if "ping_interval_s" in limits and "ping_timeout_s" in limits else _NOT_PINGED
         # Crossbar serves a page at this path, and health checks may rely on its status.
         get_status = 200 if options.take("enable_webstatus", bool, True) else _UPGRADE_REQUIRED
         options.ignore(*_IRRELEVANT)

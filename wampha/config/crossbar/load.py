@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,13 +13,16 @@ from wampha.config.crossbar.node import Conversion, convert, frozen
 from wampha.config.crossbar.variables import Variables
 from wampha.config.load import Loaded, check
 from wampha.config.private_files import PrivateFiles
+from wampha.config.schema import Settings
 from wampha.config.yaml_document import Document
 from wampha.errors import ConfigError
+from wampha.limits import MIB
+from wampha.routing.pubsub.retention import STANDALONE_EVENT_BYTES_MAX
 
 # A standalone node has no failover target, so it disconnects all clients at once. `docker stop` kills it after 10 s.
 _DRAIN: Final = {"spread_s": 0.0, "answer_s": 1.0, "deadline_s": 8.0}
 _OWN_FILES: Final = ("node.pid", "node.log")  # `wampha start` and Crossbar.io write them in the node directory
-_ALREADY_REPORTED: Final = "names a module crossbar,"  # the conversion already reports this, with advice
+_ALREADY_REPORTED: Final = ("names a module crossbar,", "names a module crossbar.")  # the conversion reports this
 
 
 def examine(
@@ -42,11 +45,25 @@ def examine(
     document = _Converted(str(path), frozen({**conversion.settings, **sections}), files={path})
     document.conversion = conversion
     loaded = check(document, directory, converted=True)
+    remarks = (*remarks, *_added_limits(loaded.settings))
     return loaded._replace(
         private=loaded.private | PrivateFiles.named(directory / name for name in _OWN_FILES),
         warnings=(*loaded.warnings, *(f"{path}: {line}" for line in conversion.missing)),
         remarks=tuple(f"{path}: {line}" for line in (*ignored_file_remarks(path), *conversion.different, *remarks)),
     )
+
+
+def _added_limits(settings: Settings) -> Iterator[str]:
+    """Yield a remark for each limit that Crossbar lacks and that an ordinary application can reach."""
+    limits = settings.limits
+    if settings.listeners:
+        yield (
+            f"unlike Crossbar.io, a realm retains at most {limits.retained_bytes_max // MIB} MiB of events on "
+            f"{limits.retained_topics_max} topics, and stores no event above {STANDALONE_EVENT_BYTES_MAX // MIB} MiB"
+        )
+    auths = (getattr(each, "auth", None) for listener in settings.listeners for each in (listener, *listener.paths))
+    if any(auth and (auth.ticket or auth.wampcra or auth.scram or auth.cryptosign) for auth in auths):
+        yield "unlike Crossbar.io, failed logins are limited per authid and address; a proxy is one address"
 
 
 def _writable_data_dir(node: Mapping[str, Any], directory: Path) -> tuple[Mapping[str, Any], Sequence[str]]:
@@ -76,7 +93,7 @@ class _Converted(Document):
         lines = (
             f"{self.file}: {self.conversion.source_path(path)}: {_with_crossbar_keys(text)}"
             for (_, path), text in found.items()
-            if _ALREADY_REPORTED not in text
+            if not any(each in text for each in _ALREADY_REPORTED)
         )
         return list(dict.fromkeys(lines))  # a worker's options repeat for each of its programs
 

@@ -22,7 +22,7 @@ RUN python3 -m venv tools \
 COPY packaging/image/assemble.py ./
 RUN python3 assemble.py /image/system
 
-COPY setup.cfg pyproject.toml README.md LICENSE ./
+COPY setup.cfg pyproject.toml README.md LICENSE crossbar.py ./
 COPY twisted twisted
 COPY wampha wampha
 RUN tools/bin/pip wheel --quiet --no-deps --no-index --no-build-isolation --wheel-dir dist . \

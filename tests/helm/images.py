@@ -31,6 +31,7 @@ CONTEXT: Final = (
     "Dockerfile",
     "LICENSE",
     "README.md",
+    "crossbar.py",
     "packaging/image",
     "pyproject.toml",
     "requirements-dev.lock",

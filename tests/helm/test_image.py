@@ -197,7 +197,7 @@ def test_it_has_what_dockerfiles_expect_of_crossbars_image(
         assert told.split() == ["crossbar", "242", "/node", "/opt/wampha/bin/pip"]
         # A user's configuration replaces this file. A config.yaml would take precedence over their config.json.
         assert container.exec("sh", "-c", "ls /node/.crossbar/config.*").split() == ["/node/.crossbar/config.json"]
-        assert container.exec("crossbar", "version") == f"wampha {__version__}"
+        assert container.exec("crossbar", "version").splitlines()[0] == f"wampha {__version__}"
         assert "OK, standalone node wampha" in container.exec("crossbar", "check", "--cbdir", "/node/.crossbar")
         assert container.stop(GRACE_S) in (0, 143)
         assert error_lines(container.logs()) == []

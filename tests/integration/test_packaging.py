@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-SOURCES = ("setup.cfg", "pyproject.toml", "MANIFEST.in", "README.md", "LICENSE", "wampha", "twisted")
+SOURCES = ("setup.cfg", "pyproject.toml", "MANIFEST.in", "README.md", "LICENSE", "crossbar.py", "wampha", "twisted")
 
 # equivalent to the `twistd` script
 TWISTD = "import sys; from twisted.scripts.twistd import run; sys.argv[0] = 'twistd'; run()"
@@ -63,7 +63,13 @@ def test_the_wheel_holds_the_package_the_plugin_and_nothing_else(wheel: Path) ->
     modules = {str(path.relative_to(ROOT)) for path in (ROOT / "wampha").rglob("*.py")}
     page = {str(path.relative_to(ROOT)) for path in (ROOT / "wampha/observe/page").iterdir()}
     data = {"wampha/py.typed", "wampha/config/schema.json", *page}
-    assert names == modules | data | {"twisted/plugins/wampha_plugin.py"}
+    assert names == modules | data | {"twisted/plugins/wampha_plugin.py", "crossbar.py"}
+
+
+def test_the_module_crossbar_runs_but_cannot_be_imported(installed: Path, tmp_path: Path) -> None:
+    assert "Crossbar.io" in run(installed / "python", "-m", "crossbar", "version", folder=tmp_path)
+    program = "try: import crossbar\nexcept ModuleNotFoundError: print('missing')"
+    assert run(installed / "python", "-c", program, folder=tmp_path) == "missing\n"
 
 
 def test_twistd_lists_wampha_in_an_empty_folder(installed: Path, tmp_path: Path) -> None:

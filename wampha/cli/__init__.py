@@ -86,17 +86,23 @@ _CROSSBAR_COMMANDS: Final = {
     "stop": ("stop",),
     "status": ("status", "--cbdir", ""),
     "check": ("check",),
-    "version": ("--version",),
+    "init": ("init",),
+    "upgrade": ("upgrade",),
+    "version": ("version",),
+    "--version": ("version",),
+    "-V": ("version",),
 }
+_CROSSBAR_ONLY: Final = ("init", "upgrade", "version")  # in the module `crossbar`
 
 
 def _translate_crossbar(ctx: click.Context, args: list[str]) -> list[str]:
     """Translate the arguments of `crossbar` into wampha's. Exit with 2 if wampha has no such command."""
+    if args[:1] in (["standalone"], ["edge"]):  # Crossbar.io's personalities
+        args = args[1:]
     index = next((index for index, word in enumerate(args) if word in _CROSSBAR_COMMANDS), None)
     if index is None or (index and not args[0].startswith("-")):
-        instead = next((f" ({_ALTERNATIVES[word]})" for word in args[:1] if word in _ALTERNATIVES), "")
-        supported = ", ".join(_CROSSBAR_COMMANDS)
-        click.echo(f"crossbar: this is wampha, which supports {supported}{instead}; see `wampha --help`", err=True)
+        supported = ", ".join(word for word in _CROSSBAR_COMMANDS if not word.startswith("-"))
+        click.echo(f"crossbar: this is wampha, which supports {supported}; see `wampha --help`", err=True)
         ctx.exit(2)
     # Options may precede `start`. Options that precede any other command are ignored.
     before = args[:index] if args[index] == "start" else []
@@ -110,9 +116,9 @@ class _Commands(click.Group):
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in COMMANDS:
+        if cmd_name not in COMMANDS and not (ctx.info_name == _CROSSBAR and cmd_name in _CROSSBAR_ONLY):
             return None
-        module = import_module(f"wampha.cli.{COMMANDS[cmd_name][0]}")
+        module = import_module(f"wampha.cli.{COMMANDS[cmd_name][0] if cmd_name in COMMANDS else _CROSSBAR}")
         command: click.Command = module.COMMANDS[cmd_name]
         return command
 
@@ -130,7 +136,7 @@ class _Commands(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the subcommand, or fail and suggest a similar name."""
-        if args and args[0] not in COMMANDS and not args[0].startswith("-"):
+        if args and self.get_command(ctx, args[0]) is None and not args[0].startswith("-"):
             if args[0] in _ALTERNATIVES:
                 ctx.fail(f"No such command '{args[0]}': {_ALTERNATIVES[args[0]]}.")
             similar = [_SYNONYMS[args[0]]] if args[0] in _SYNONYMS else get_close_matches(args[0], COMMANDS, 1)

@@ -62,12 +62,25 @@ def test_help_and_version_also_work_as_commands() -> None:
     assert "Did you mean 'sub'?" in run("subscribe", "com.example.x").output
 
 
-def test_a_link_named_crossbar_accepts_crossbar_commands(tmp_path: Path) -> None:
-    def crossbar(*arguments: str) -> Result:
-        return CliRunner().invoke(main, arguments, prog_name="crossbar")
+def crossbar(*arguments: str) -> Result:
+    return CliRunner().invoke(main, arguments, prog_name="crossbar")
 
+
+def test_crossbar_init_creates_a_valid_node_and_upgrade_leaves_it_unchanged(tmp_path: Path) -> None:
+    file = tmp_path / "app/.crossbar/config.json"
+    init, node = ("init", "--appdir", str(tmp_path / "app")), ("--cbdir", str(file.parent))
+    assert crossbar("upgrade", *node).exit_code == Exit.FAILED
+    assert crossbar(*init).exit_code == 0
+    assert "realms: realm1; listeners: tcp:8081, tcp:8080" in crossbar("check", *node).output
+    file.write_text(own := '{"workers": []}')
+    assert (crossbar(*init).exit_code, crossbar("upgrade", *node).exit_code, file.read_text()) == (0, 0, own)
+
+
+def test_a_link_named_crossbar_accepts_crossbar_commands(tmp_path: Path) -> None:
     node = ("--cbdir", str(tmp_path))
-    assert crossbar("version").output == run("--version").output
+    for word in ("version", "--version", "-V"):
+        assert crossbar(word).output == run("--version").output + "This command replaces Crossbar.io.\n"
+    assert crossbar("standalone", "status", *node).output == "Status is STOPPED\n"
     assert crossbar("status", *node).output == "Status is STOPPED\n"
     assert crossbar("status", *node, "--assert=running").exit_code == Exit.FAILED
     assert crossbar("start", "--help").output.startswith("Usage: crossbar start ")
@@ -77,7 +90,7 @@ def test_a_link_named_crossbar_accepts_crossbar_commands(tmp_path: Path) -> None
     ):  # it then fails because there is no configuration
         for given in (("start", *node, *options), ("--reactor", "select", "start", *node, *options)):
             assert crossbar(*given).exit_code == Exit.FAILED
-    for unknown in ((), ("init",), ("--help",), ("init", "start")):
+    for unknown in ((), ("keys",), ("--help",), ("keys", "start")):
         result = crossbar(*unknown)
         assert (result.exit_code, "start, stop, status" in result.stderr) == (Exit.USAGE, True)
 

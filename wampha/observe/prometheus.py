@@ -7,6 +7,7 @@ only from the configuration, the protocol or the names of cluster members.
 from __future__ import annotations
 
 import platform
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
     from wampha.routing.sessions.session import Session
 
 _SCAN_BATCH_MAX: Final = 500  # sessions counted per event-loop iteration, which takes about 0.3 ms
+
+_WEIGHT: Final = re.compile(r";\s*q=([01](?:\.[0-9]*)?)", re.IGNORECASE)  # in an entry of the Accept header
 
 Kind = tuple[str, str, str]  # realm or template, transport, serializer
 
@@ -285,9 +288,20 @@ class Exposition:
     def encode(self, accept: str) -> tuple[bytes, str]:
         """Return the encoded metrics and their content type, in the format that the Accept header requests."""
         try:
-            return _negotiate(self, accept)
+            return _negotiate(self, _preferred(accept))
         except (ValueError, TypeError):  # the header has an invalid version
             return generate_latest(self), CONTENT_TYPE_PLAIN_0_0_4
+
+
+def _preferred(accept: str) -> str:
+    """Sort an Accept header by weight, and drop the entries that weigh 0 or less than plain text.
+
+    prometheus-client ignores weights (RFC 9110, section 12.4.2), and uses plain text only if no entry suits it.
+    """
+    weights = {entry: float(found[1]) if (found := _WEIGHT.search(entry)) else 1.0 for entry in accept.split(",")}
+    plain = max((weight for entry, weight in weights.items() if entry.strip().startswith("text/")), default=0.0)
+    kept = [entry for entry, weight in weights.items() if weight > 0 and weight >= plain]
+    return ",".join(sorted(kept, key=lambda entry: -weights[entry]))
 
 
 def _negotiate(exposition: Exposition, accept: str) -> tuple[bytes, str]:

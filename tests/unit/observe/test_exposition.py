@@ -136,3 +136,16 @@ def test_the_format_is_the_one_that_is_asked_for() -> None:
 def test_an_invalid_accept_header_gets_the_plain_format(accept: str) -> None:
     body, _ = Exposition(reading()).encode(accept)
     assert b"wampha_build_info" in body
+
+
+@pytest.mark.parametrize(
+    ("accept", "kind"),
+    [
+        ("application/openmetrics-text;q=0.2, text/plain", "text/plain; version=0.0.4"),
+        ("application/openmetrics-text; q=0", "text/plain; version=0.0.4"),
+        ("text/plain;version=1.0.0;q=0.5, application/openmetrics-text;q=0.6", "application/openmetrics-text"),
+        ("text/plain, application/openmetrics-text", "application/openmetrics-text"),
+    ],
+)
+def test_the_format_with_the_highest_weight_wins(accept: str, kind: str) -> None:
+    assert Exposition(reading()).encode(accept)[1].startswith(kind)

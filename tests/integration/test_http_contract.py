@@ -62,6 +62,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     with backend() as url:
         settings["listeners"][0]["paths"] = [
             {"path": "/", "type": "static", "directory": "www"},
+            {"path": "/cors", "type": "static", "directory": "www", "cross_origin": True},
             {"path": "/zip", "type": "archive", "archive": "app.zip"},
             {"path": "/json", "type": "json", "value": "router"},
             {"path": "/old", "type": "redirect", "url": "/new"},

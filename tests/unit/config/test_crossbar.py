@@ -29,6 +29,7 @@ REALM: Final = {"name": "realm1", "roles": [ROLE]}
 TCP: Final = {"type": "tcp", "port": 8080}
 BUSY: Final = {"busy_timeout_s": 86_400.0}  # for clients that Crossbar does not ping
 CALLBACKS: Final = {"type": "function", "callbacks": {"join": "gate.joined"}, "realm": "realm1"}
+CORS = {"cross_origin": True, "cross_origin_credentials": True}
 WEB: Final = {"type": "web", "endpoint": TCP, "paths": {"ws": {"type": "websocket"}}}
 
 
@@ -252,7 +253,7 @@ def test_the_transport_type_selects_the_protocols(tmp_path: Path) -> None:
         [{"path": "/", "type": "websocket"}],
         None,
         [{"path": "/ws", "type": "websocket", "origins": ["*"]}],
-        [{"path": "/ws", "type": "websocket"}, {"path": "/page", "type": "json", "value": 1, "cross_origin": True}],
+        [{"path": "/ws", "type": "websocket"}, {"path": "/page", "type": "json", "value": 1, **CORS}],
         [{"path": "/ws", "type": "websocket"}],
     ]
     assert settings["listeners"][1]["limits"] == {"message_bytes_max": 1_048_576, **BUSY}
@@ -275,8 +276,8 @@ def test_services_keep_their_paths(tmp_path: Path) -> None:
     assert left == []
     assert settings["listeners"][0]["paths"] == [
         {"path": "/ws", "type": "websocket"},
-        {"path": "/", "type": "static", "directory": "../web", "cache_s": 43200, "cross_origin": True},
-        {"path": "/config", "type": "json", "value": {"a": [1, None]}, "cross_origin": True},
+        {"path": "/", "type": "static", "directory": "../web", "cache_s": 43200, **CORS},
+        {"path": "/config", "type": "json", "value": {"a": [1, None]}, **CORS},
         {"path": "/old", "type": "redirect", "url": "/new"},
         {"path": "/info", "type": "info"},
         {
@@ -284,8 +285,8 @@ def test_services_keep_their_paths(tmp_path: Path) -> None:
             **{"timestamp_tolerance_s": 60, "networks": ["10.0.0.0/8"], "only_tls": True, "body_bytes_max": 4096},
         },
         {"path": "/call", "type": "caller", **bridge, "timeout_s": 86_400},
-        {"path": "/a", "type": "json", "value": 1, "cross_origin": True},
-        {"path": "/a/b", "type": "json", "value": 2, "cross_origin": True},
+        {"path": "/a", "type": "json", "value": 1, **CORS},
+        {"path": "/a/b", "type": "json", "value": 2, **CORS},
     ]
 
 

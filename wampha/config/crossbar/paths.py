@@ -95,6 +95,11 @@ def longpoll(part: Part, path: str, auth: Mapping[str, Any]) -> dict[str, Any] |
     return result if auth else None
 
 
+def _cross_origin(allowed: bool) -> dict[str, bool]:
+    """Return the CORS settings of a path. Crossbar always allows credentials together with other origins."""
+    return {"cross_origin": allowed, "cross_origin_credentials": allowed}
+
+
 def _static(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     directory = part.take("directory", str)
     package, resource = part.take("package", str), part.take("resource", str)
@@ -108,7 +113,7 @@ def _static(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     if directory is None:
         part.note("has no directory")
         return None
-    result: dict[str, Any] = {"directory": relocation.apply(directory), "cache_s": _CACHE_S, "cross_origin": True}
+    result: dict[str, Any] = {"directory": relocation.apply(directory), "cache_s": _CACHE_S, **_cross_origin(True)}
     if options is None:
         return result
     given = {
@@ -116,7 +121,7 @@ def _static(part: Part, relocation: Relocation) -> dict[str, Any] | None:
         "listing": options.take("enable_directory_listing", bool) or None,
         "fallback": options.take("default_file", str),
         "content_types": options.take("mime_types", Mapping) or None,
-        "cross_origin": options.take("allow_cross_origin", bool, True),
+        **_cross_origin(options.take("allow_cross_origin", bool, True)),
     }
     options.close()
     return result | {key: value for key, value in given.items() if value is not None}
@@ -145,7 +150,7 @@ def _archive(part: Part, relocation: Relocation) -> dict[str, Any] | None:
 
 def _json(part: Part, _: Relocation) -> dict[str, Any] | None:
     part.ignore("options")  # Crossbar ignores these too
-    return {"value": part.take("value", (object, bool)), "cross_origin": True}
+    return {"value": part.take("value", (object, bool)), **_cross_origin(True)}
 
 
 def _redirect(part: Part, _: Relocation) -> dict[str, Any] | None:

@@ -15,7 +15,7 @@ from typing import Final
 import pytest
 import yaml
 
-from tests.integration.test_authentication import prove, ticket
+from tests.integration.test_authentication import Browser, Door, by_cookie, prove, ticket
 from tests.support.browser import HOW, browser, program
 from tests.support.commands import LIMIT_S, commands, environment
 from tests.support.nodes import Cluster, NodeProcess, eventually, free_ports
@@ -164,6 +164,26 @@ def test_the_clients_in_the_authentication_guide_log_in_with_its_configuration(t
             says(said, "carol logged in with wampcra")
         with connect(port) as connection:
             assert prove(connection, "ticket", "joe", {}, ticket("secret"))[0] == WELCOME
+        node.check_log()
+    finally:
+        node.end()
+
+
+def test_the_authenticator_in_the_guide_accepts_a_ticket_and_then_its_cookie(tmp_path: Path) -> None:
+    page = "docs/guide/authentication.md"
+    (port,) = free_ports(1)
+    (text,) = (block for block in blocks(page, "yaml") if "logins.create" in block)
+    (tmp_path / "logins.py").write_text(next(block for block in blocks(page, "python") if "def create(" in block))
+    (tmp_path / "users.json").write_text('{"joe": "secret"}')
+    node = NodeProcess(tmp_path, "node", port, yaml.safe_load(text.replace(":8080", f":{port}:interface=127.0.0.1")))
+    try:
+        node.launch().wait_for_log("serves")
+        with Browser(port) as browser, Browser(port) as stranger:
+            assert prove(browser, "ticket", "joe", {}, ticket("secret"))[0] == WELCOME
+            assert prove(stranger, "ticket", "joe", {}, ticket("wrong"))[0] != WELCOME
+        door = Door(port, node.log)
+        eventually(lambda: by_cookie(door, browser.cookie)[0] == WELCOME, LIMIT_S, "the cookie logs in", node.log)
+        assert by_cookie(door, stranger.cookie)[0] != WELCOME
         node.check_log()
     finally:
         node.end()

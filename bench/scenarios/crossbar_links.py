@@ -49,7 +49,8 @@ def launches(crossbar: Crossbar, folder: Path) -> list[Launch]:
 
 
 def _key(crossbar: Crossbar, folder: Path) -> str:
-    done = subprocess.run([crossbar.python, "-c", _KEY, folder], capture_output=True, text=True, check=False)
+    # Without -P, the crossbar.py of this checkout would hide the real package.
+    done = subprocess.run([crossbar.python, "-Pc", _KEY, folder], capture_output=True, text=True, check=False)
     if done.returncode:
         raise BenchError(f"Crossbar made no key: {done.stderr.strip().splitlines()[-1]}")
     return done.stdout.split()[-1]

@@ -157,7 +157,7 @@ class Realm:
     def __repr__(self) -> str:
         return f"<Realm {self.name!r} {'open' if self.open else 'closed'} sessions={len(self.sessions)}>"
 
-    def _make_handlers(self) -> Mapping[type, Callable[[Session, Any], None]]:
+    def _make_handlers(self) -> dict[type, Callable[[Session, Any], None]]:
         return {
             Publish: self.broker.publish,
             Subscribe: self._counted(Subscribe, self.subscriptions.subscribe),
@@ -219,8 +219,16 @@ class Realm:
 
     @property
     def idle(self) -> bool:
-        """True if the realm has no local session or subscription, and no route that waits for removal."""
-        return not self.sessions and self.subscriptions.idle
+        """True if the realm has no local session, subscription or queued event, and no route waits for removal."""
+        return not self.sessions and self.subscriptions.idle and self.broker.idle
+
+    def release(self) -> None:
+        """Break the reference cycles of an idle realm that was dropped, so that its memory is freed at once."""
+        self._handlers.clear()
+        self.procedures.release()
+        self.broker.release()
+        self.dealer.callees.release()
+        self.offers.release()
 
     def enter(self, session: Session) -> None:
         """Add a session until `leave`, and apply its role's limits."""

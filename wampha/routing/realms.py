@@ -53,7 +53,7 @@ class Realms:
         self._names = UriRules(
             strict=False, bytes_max=ports.limits.uri_bytes_max, components_max=ports.limits.uri_components_max
         )
-        self._empty: Final[dict[Realm, float]] = {}  # empty dynamic or closed realm -> when to drop it
+        self._empty: Final[dict[Realm, float]] = {}  # dynamic or closed realm -> since when it is empty
         self._check_at = ports.clock.now()
         self._dynamic_names: set[str] = set()  # dynamic realms at the last count, plus those opened here since
         self._count_at = ports.clock.now()
@@ -128,7 +128,7 @@ class Realms:
         if rules.linger_s is not None:
             self._counters.add("dynamic_realms_opened")
             self._dynamic_names.add(rules.name)
-            self._empty[realm] = self._clock.now() + rules.linger_s
+            self._empty[realm] = self._clock.now()
         self._host.realm_opened(realm)
         return realm
 
@@ -204,7 +204,10 @@ class Realms:
             elif realm.open:
                 changed[realm] = frozenset(realm.rules.roles)
                 realm.close()
-            self.emptied(realm)
+            if realm.open and realm.rules.linger_s is None:
+                self._empty.pop(realm, None)
+            elif realm not in self._empty:  # a reload must not restart the wait
+                self.emptied(realm)
         for each in wanted.values():
             self._open(each)
         return {realm: roles for realm, roles in changed.items() if roles}
@@ -217,10 +220,8 @@ class Realms:
 
     def emptied(self, realm: Realm) -> None:
         """Schedule the removal of a dynamic or closed realm if it has no sessions."""
-        if realm.open and realm.rules.linger_s is None:
-            self._empty.pop(realm, None)
-        elif not realm.sessions:
-            self._empty[realm] = self._clock.now() + ((realm.rules.linger_s or 0.0) if realm.open else 0.0)
+        if not realm.sessions and (not realm.open or realm.rules.linger_s is not None):
+            self._empty[realm] = self._clock.now()
 
     def ticked(self) -> None:
         """Once a second: drop realms that stayed empty, and revoke clients' copies of components' auth procedures."""
@@ -230,10 +231,11 @@ class Realms:
         for realm in list(self.by_name.values()):
             if realm.rules.auth_procedures:
                 realm.offers.reserve_for_components()
-        for realm, at in list(self._empty.items()):
+        for realm, since in list(self._empty.items()):
+            linger_s = (realm.rules.linger_s or 0.0) if realm.open else 0.0
             if realm.sessions and realm.open:
                 del self._empty[realm]  # `emptied` adds it again when the sessions have left
-            elif at <= now and realm.idle and not self._host.has_internal_calls(realm.name):
+            elif since + linger_s <= now and realm.idle and not self._host.has_internal_calls(realm.name):
                 self._drop(realm)
 
     def _drop(self, realm: Realm) -> None:
@@ -243,6 +245,7 @@ class Realms:
             self._counters.add("dynamic_realms_closed")
         self._received.update(self.received(realm))
         self._host.realm_dropped(realm.name)
+        realm.release()
 
     def received(self, *realms: Realm) -> dict[str, int]:
         """Return the number of received messages by type, summed over `realms` and all dropped realms."""

@@ -272,7 +272,7 @@ def test_a_realm_in_which_the_router_waits_for_an_answer_stays() -> None:
     told: list[ProcedureResult] = []
     asks(nodes["b"], "tenants.x", told)
     realms = nodes["b"].router._all_realms
-    realms._empty.update(dict.fromkeys(realms._empty, 0.0))
+    realms._empty.update(dict.fromkeys(realms._empty, -LINGER_S))
     realms.ticked()
     assert there(nodes["b"]) == {"tenants.x"}
     nodes["b"].clock.advance(10.0)  # no answer has come in time
@@ -287,9 +287,8 @@ def test_a_realm_stays_until_its_routes_are_withdrawn() -> None:
     watcher, one = nodes["b"].join(realm="tenants.x"), nodes["a"].join(realm="tenants.x")
     for peer, topic in ((watcher, "wamp.subscription.on_unsubscribe"), (one, "com.x")):
         peer.subscribe(topic)
-        nodes.commit()
+        nodes.report_sessions()
         assert isinstance(peer.one(), Subscribed)
-    nodes.report_sessions()
     one.client_leaves()
     pass_s(nodes["a"], LINGER_S + 3)  # the cluster commits nothing meanwhile
     assert there(nodes["a"]) == {"tenants.x"}

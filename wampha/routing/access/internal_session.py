@@ -19,7 +19,7 @@ from wampha.routing.access.unconnected import Unconnected
 from wampha.routing.realm import Realm
 from wampha.routing.realms import Realms
 from wampha.routing.rpc.calls import Calls
-from wampha.routing.sessions.session import Session
+from wampha.routing.sessions.session import NULL_CONNECTION, Session
 
 _EVERYTHING: Final = Permissions([Permission(uri="", match="prefix", allow=frozenset(ACTIONS))])
 _GRANT: Final = Grant(ROUTER_AUTHID, "trusted", "internal", "internal")  # Crossbar.io's name for this role
@@ -115,6 +115,7 @@ class InternalSessions:
         if internal_session is not None:
             self._calls.caller_dismissed(internal_session.session)
             internal_session.session.open = False
+            internal_session.session.client = NULL_CONNECTION  # breaks a reference cycle that holds the realm
 
     def reset(self) -> None:
         """Close all the router's sessions and fail their pending calls. Called when this node's incarnation ends."""

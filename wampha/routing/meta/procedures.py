@@ -186,6 +186,10 @@ class Procedures:
         )
         self._procedures[procedure] = _Procedure(handler, changes, reads)
 
+    def release(self) -> None:
+        """Forget the handlers, which refer to the realm. Called when the realm is dropped."""
+        self._procedures.clear()
+
     def names(self) -> Sequence[str]:
         """Return the procedure names in the order in which they were added."""
         return tuple(self._procedures)

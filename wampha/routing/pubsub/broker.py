@@ -137,9 +137,7 @@ class Broker:
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
         self._by_id: Final = subscriptions.by_id
-        self._late: Final = LatePublications(
-            ports, event_store_writer=event_store_writer, retention=retention, broker=self
-        )
+        self._late = LatePublications(ports, event_store_writer=event_store_writer, retention=retention, broker=self)
         self._queues: Final = self._late.queues
         self.has_histories = retention.has_histories
 
@@ -196,6 +194,15 @@ class Broker:
     def reset(self) -> None:
         """Drop the queued publications, since the incarnation is dead."""
         self._queues.clear()
+
+    @property
+    def idle(self) -> bool:
+        """True if no publication waits for an event to be stored."""
+        return not self._queues
+
+    def release(self) -> None:
+        """Break the reference cycle with `LatePublications`. Called when the realm is dropped."""
+        del self._late
 
     def destinations(self, _: Session, publish: Publish) -> Iterator[Owner]:
         """Yield the nodes that subscribe to this topic, for the backpressure check. A node may appear repeatedly."""

@@ -70,8 +70,12 @@ class Callees:
         self._active: Final = offers.active
         self._calls: Final = calls
         self.queue_max = queue_max  # calls that may wait for one callee with a `concurrency` limit
-        self._dealer: Final = dealer
+        self._dealer = dealer
         offers.attach(freed=self._fill_slots, forgotten=self._reroute_queued)
+
+    def release(self) -> None:
+        """Break the reference cycle with the dealer. Called when the realm is dropped."""
+        del self._dealer
 
     # ---- INVOCATION
 

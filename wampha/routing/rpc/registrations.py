@@ -111,6 +111,10 @@ class Offers:
         self._freed = freed
         self._forgotten = forgotten
 
+    def release(self) -> None:
+        """Undo `attach`, to break a reference cycle. Called when the realm is dropped."""
+        del self._freed, self._forgotten
+
     def __iter__(self) -> Iterator[Offer]:
         """Iterate over all offers, including pending ones."""
         for offers in self._offers.values():

@@ -185,6 +185,9 @@ class FakeLedger:
         if not self.hold:
             self.commit()
 
+    def flush(self) -> None:
+        pass
+
     def commit(self, count: int | None = None) -> None:
         """Put proposals into the log and apply it."""
         for _ in range(len(self.queue) if count is None else count):
@@ -613,6 +616,8 @@ class Cluster:
         peer = self[node].join()
         peer.subscribe(topic, **options)
         self.commit()
+        if topic.startswith("wamp."):  # it waits for the meta events of earlier changes
+            self.report_sessions()
         assert isinstance(peer.one(), Subscribed)
         return peer
 

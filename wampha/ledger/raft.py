@@ -175,6 +175,9 @@ class RaftLedger:
             member.propose(command, settled)
         self._schedule_processing()
 
+    def flush(self) -> None:
+        """Do nothing, because this ledger reports changes in the event-loop iteration that applies them."""
+
     # ---- start and stop
 
     def start(self) -> None:

@@ -197,6 +197,9 @@ class Ledger(Protocol):
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
         """Propose a log command. `outcome` is called once: with the result, or with UNKNOWN if none comes in time."""
 
+    def flush(self) -> None:
+        """Pass postponed changes to `LedgerEvents.applied` now. Only a standalone node postpones any."""
+
 
 class LedgerEvents(Protocol):
     """The ledger's callbacks into routing. A standalone node may call them inside `propose`; Raft never does."""

@@ -34,7 +34,7 @@ from wampha.routing.pubsub.broker import Broker
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.pubsub.retention import Retention
 from wampha.routing.pubsub.subscription_events import SubscriptionEvents
-from wampha.routing.pubsub.subscriptions import Subscriptions
+from wampha.routing.pubsub.subscriptions import MetaEvents, Subscriptions
 from wampha.routing.readindex import ReadIndex
 from wampha.routing.realm_rules import RealmRules, ResumptionRules
 from wampha.routing.reconciler import Rows
@@ -75,6 +75,7 @@ class RealmServices(NamedTuple):
     session_updates: SessionUpdates
     holders: Holders
     read_index: ReadIndex
+    meta_events: MetaEvents
 
 
 class Realm:
@@ -112,6 +113,7 @@ class Realm:
             subscription_events=SubscriptionEvents(
                 realm=rules.name, ledger=ports.ledger, session_updates=services.session_updates
             ),
+            meta_events=services.meta_events,
             filtered=rules.filtered,
         )
         self.broker: Final = Broker(

@@ -87,16 +87,17 @@ class Router:
         )
         self._session_registry: Final = self.session_manager.session_registry
         self._session_updates: Final = self._session_registry.session_updates
+        self._read_index: Final = ReadIndex(
+            ports, cluster_queries=self.cluster_queries, rows=self._rows, session_updates=self._session_updates
+        )
         self._meta: Final = MetaApis(
             ports,
             realms=self._all_realms,
             cluster_queries=self.cluster_queries,
             session_updates=self._session_updates,
+            read_index=self._read_index,
             configuration_check=self.configuration_check,
             policy_reload=self.session_manager.policy_reload,
-        )
-        self._read_index: Final = ReadIndex(
-            ports, cluster_queries=self.cluster_queries, rows=self._rows, session_updates=self._session_updates
         )
         self._relay: Final = Relay(
             ports, realms=self._realms, calls=self._calls, cluster_queries=self.cluster_queries, meta=self._meta
@@ -109,6 +110,7 @@ class Router:
             session_updates=self._session_updates,
             holders=self._holders,
             read_index=self._read_index,
+            meta_events=self._meta,
         )
         self._all_realms.adapt(realms, templates)
 

@@ -360,6 +360,8 @@ class Client:
         self.history.add(event)
 
     def _notice(self, topic: str, publication: int, args: list[Any]) -> None:
+        if topic == LAST_WORDS and ON_LEAVE not in self._meta.values():
+            return  # the session ended before this client was subscribed to its on_leave
         about = args[0]["session"] if topic == ON_JOIN else args[0]
         number = args[1] if topic == LAST_WORDS else 0
         notice = h.Notice(self.name, self.session, self.node, self._timeline.time, publication, topic, about, number)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from itertools import chain
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
+from wampha.names.patterns import matcher
 from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.config_check import ConfigurationCheck
@@ -16,11 +18,12 @@ from wampha.routing.meta.cluster import ClusterApi
 from wampha.routing.meta.event_fence import EventFence
 from wampha.routing.meta.events import GET_EVENTS, HistoryApi, RetainedApi
 from wampha.routing.meta.registrations import RegistrationApi
-from wampha.routing.meta.sessions import SessionApi
+from wampha.routing.meta.sessions import ON_JOIN, ON_LEAVE, SessionApi
 from wampha.routing.meta.subscriptions import SubscriptionApi
 from wampha.routing.meta.testaments import TestamentApi
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
+from wampha.routing.readindex import ReadIndex
 from wampha.routing.realm import Realm
 from wampha.routing.realms import Realms
 from wampha.routing.sessions.session_updates import SessionUpdates
@@ -46,9 +49,16 @@ _TOPICS: Final[Mapping[type, tuple[str, ...]]] = {
     RegistrationAdded: (registrations.ON_CREATE, registrations.ON_REGISTER),
     RegistrationRemoved: (registrations.ON_UNREGISTER, registrations.ON_DELETE),
 }
+_ALL_TOPICS: Final = frozenset(chain((ON_JOIN, ON_LEAVE), *_TOPICS.values()))
 _REALM: Final = attrgetter("realm")  # all these changes have one
 ON_GAP: Final = "wampha.meta.on_gap"
 _META_EVENTS_MAX: Final = 200  # changes published per event-loop iteration; about 5 ms with one subscriber each
+
+
+class _Barrier(NamedTuple):
+    """An entry in the queue of changes. Its callback runs when the changes before it are published."""
+
+    callback: Callable[[], None]
 
 
 class MetaApis:
@@ -59,12 +69,14 @@ class MetaApis:
         realms: Realms,
         cluster_queries: ClusterQueries,
         session_updates: SessionUpdates,
+        read_index: ReadIndex,
         configuration_check: ConfigurationCheck,
         policy_reload: PolicyReload,
     ) -> None:
         self._realms: Final = realms
         self._ports: Final = ports
         self._clock: Final = ports.clock
+        self._read_index: Final = read_index
         self._cluster: Final = ClusterApi(
             ports, realms=realms, cluster_queries=cluster_queries, configuration_check=configuration_check
         )
@@ -90,6 +102,7 @@ class MetaApis:
             SubscriberChanged: self._subscriptions.subscriber_changed,
             RegistrationAdded: self._registrations.registered,
             RegistrationRemoved: self._registrations.unregistered,
+            _Barrier: lambda barrier: barrier.callback(),
         }
 
     def offer(self, realm: Realm) -> None:
@@ -126,6 +139,31 @@ class MetaApis:
         if self._queue:
             self.publish_pending()
 
+    def matches(self, match: str, topic: str) -> bool:
+        """Return True if the topic or pattern matches a meta topic of sessions, subscriptions or registrations."""
+        return any(map(matcher(match, topic), _ALL_TOPICS))
+
+    def after_earlier_events(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once this node has published the meta events of all changes that any node has acknowledged.
+
+        A standalone node usually calls it at once. Like any read, it waits only a limited time for a silent node.
+        """
+        at_once = True
+
+        def enqueue() -> None:
+            self._ports.ledger.flush()
+            self._queue.append(_Barrier(callback))
+            self.publish_pending()
+
+        def on_read(_: tuple[str, ...]) -> None:
+            if at_once:
+                enqueue()
+            else:  # the ledger may be applying entries right now, and reports their changes afterwards
+                self._clock.call_later(0, enqueue)
+
+        self._read_index.read(on_read)
+        at_once = False
+
     def marked(self, source: Owner, number: int) -> None:
         """Record that all events that node `source` sent before its batch `number` of session updates have arrived."""
         self._event_fence.on_mark(source, number)
@@ -155,8 +193,9 @@ class MetaApis:
 
     def _publish_some(self) -> None:
         self._scheduled = False
-        for _ in range(min(_META_EVENTS_MAX, len(self._queue))):
-            if self._event_fence.holds(self._queue[0]):
+        for _ in range(_META_EVENTS_MAX):
+            # A barrier's callback may propose, and so empty the queue in a nested call.
+            if not self._queue or self._event_fence.holds(self._queue[0]):
                 return
             change = self._queue.popleft()
             self._events[type(change)](change)

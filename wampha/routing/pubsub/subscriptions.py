@@ -6,10 +6,10 @@ The replicated routes show which nodes have subscribers for a topic. `broker.py`
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from types import MappingProxyType
-from typing import Final
+from typing import Final, Protocol
 
 from wampha.errors import NoSuchSubscription, Unavailable, WampError
 from wampha.messages.model import Subscribe, Subscribed, SubscriptionRevoked, Unsubscribe, Unsubscribed
@@ -30,10 +30,20 @@ _NO_INDEXES: Final[Mapping[Session, int]] = MappingProxyType({})
 _DROPPED_MAX: Final = 500  # an ended session's subscriptions dropped per event-loop iteration; each may remove a route
 
 
+class MetaEvents(Protocol):
+    """The publisher of meta events. It publishes an event some time after the change, through the log."""
+
+    def matches(self, match: str, topic: str) -> bool:
+        """Return True if a subscription to this topic or pattern receives such events."""
+
+    def after_earlier_events(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once this node has published the events of all changes so far, possibly at once."""
+
+
 class PendingSubscribe(PendingRequest):
     """A SUBSCRIBE that waits until all serving nodes know that this node subscribes to the topic."""
 
-    __slots__ = ("retained",)
+    __slots__ = ("held", "retained")
 
     moves = False
 
@@ -41,6 +51,12 @@ class PendingSubscribe(PendingRequest):
         """`retained` is True if the subscriber asked for retained events."""
         PendingRequest.__init__(self, session, replies.SUBSCRIBE, request, subscription.withdraw)
         self.retained: Final = retained
+        # Its subscription, while it also waits for the meta events of earlier changes, which it must not get.
+        self.held: Subscription | None = None
+
+
+def _held(requests: Iterable[PendingRequest]) -> Iterator[PendingSubscribe]:
+    return (each for each in requests if isinstance(each, PendingSubscribe) and each.held)
 
 
 class Subscription:
@@ -122,6 +138,7 @@ class Subscriptions:
         pending_requests: PendingRequests,
         retention: Retention,
         subscription_events: SubscriptionEvents,
+        meta_events: MetaEvents,
         filtered: bool = False,
     ) -> None:
         """With `filtered`, a pattern's subscribers get only the events that their permissions allow."""
@@ -136,6 +153,7 @@ class Subscriptions:
         self._retention: Final = retention
         self._clock: Final = ports.clock
         self._subscription_events: Final = subscription_events
+        self._meta_events: Final = meta_events
         self._subscriptions: Final[dict[RowKey, Subscription]] = {}  # route key -> local subscribers
         self.by_id: Final[dict[int, Subscription]] = {}  # subscription id -> confirmed subscription
         self.filtered = filtered
@@ -171,15 +189,33 @@ class Subscriptions:
             confirmed = subscription.id != 0 and subscription.id == self._rows.confirmed_id(subscription.key)
             if not (confirmed and session in subscription.members):  # a repeated SUBSCRIBE gets the same id
                 self._check_session_limit(session)
-        if confirmed:
+        # Patterns that also match application topics, such as the empty prefix, never wait for meta events.
+        held = topic[:4] == "wamp" and session not in subscription.members and self._meta_events.matches(match, topic)
+        if confirmed and not held:
             session.client.send(Subscribed(subscribe.request, subscription.id))
             self._add_subscriber(session, subscription, retained=retained)
             return
         request = PendingSubscribe(session, subscribe.request, subscription, retained=retained)
         subscription.add_pending(request)
-        if not is_new:
+        if not is_new and not held:
             self._rows.want(subscription.key, SUBSCRIBERS, subscription, session.id)
         self._pending_requests.enter(request)
+        if held:
+            request.held = subscription
+            self._meta_events.after_earlier_events(partial(self._release, request))
+
+    def _release(self, request: PendingSubscribe) -> None:
+        """Let a session's held SUBSCRIBEs complete, unless a later one than `request` is still held.
+
+        They complete together, so that a client that asks for `on_join` and `on_leave` at once misses no `on_leave`.
+        """
+        session = request.session
+        if request.open and next(_held(reversed(session.pending_requests)), None) is not request:
+            return
+        for each in list(_held(session.pending_requests)):
+            subscription, each.held = each.held, None
+            if each.open and subscription is not None and self._is_current(subscription):
+                self._rows.want(subscription.key, SUBSCRIBERS, subscription, session.id)
 
     def adopt(self, session: Session, followed: Followed, adoption: Adoption) -> None:
         """Recreate the subscription of a session that migrates here. The old node keeps its copy in the meantime."""
@@ -207,6 +243,9 @@ class Subscriptions:
             self.by_id[row_id] = subscription
         waiting, subscription.waiting = subscription.waiting, ()
         for request in waiting:
+            if isinstance(request, PendingSubscribe) and request.held:
+                subscription.add_pending(request)
+                continue
             request.answer(Subscribed(request.request, row_id))
             self._add_subscriber(request.session, subscription, retained=request.retained, moves=request.moves)
 

@@ -30,6 +30,10 @@ class Place:
     def subscribed(self, peer: Peer, topic: str, **options: Any) -> int:
         peer.subscribe(topic, **options)
         self.cluster.settle()
+        for _ in range(2 if topic.startswith("wamp.") else 0):  # a meta subscription takes more event-loop iterations
+            for node in self.cluster.nodes.values():
+                node.clock.advance(0)
+            self.cluster.settle()
         answer = [message for message in peer.take() if isinstance(message, Subscribed)]
         return int(answer[0].subscription)
 

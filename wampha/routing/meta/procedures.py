@@ -151,7 +151,7 @@ class MetaCall:
         for key in (name, f"{name}_id"):  # Crossbar's id arguments end in `_id`
             if key in self.kwargs:
                 return self.kwargs[key]
-        raise InvalidArgument(f"{self.procedure} needs {expected} as argument {position + 1}: {name}.")
+        raise InvalidArgument(f"{self.procedure} lacks argument {position + 1}: {name} ({expected}).")
 
     def _of_type(self, value: Any, kind: type[_Kind], name: str, expected: str) -> _Kind:
         if type(value) is not kind:

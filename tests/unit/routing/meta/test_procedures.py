@@ -72,12 +72,12 @@ def test_an_error_of_the_handler_is_the_error_of_the_call(node: Node) -> None:
 @pytest.mark.parametrize(
     ("args", "words"),
     [
-        ((), "needs an id as argument 1: session"),
+        ((), "lacks argument 1: session"),
         ((None,), "session must be an id"),
         (("7",), "session must be an id"),
         ((7.5,), "session must be an id"),
         ((True,), "session must be an id"),
-        ((7,), "needs a string as argument 2: reason"),
+        ((7,), "lacks argument 2: reason"),
         ((7, 8), "reason must be a string"),
         ((7, "x", "y"), "depth must be an integer"),
     ],

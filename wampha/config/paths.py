@@ -145,6 +145,9 @@ class FilesPath(PathSettings):
         False,
         description="with `cross_origin`, also allow requests with cookies or HTTP authentication from any origin",
     )
+    guess_types: bool = Field(
+        False, description="let browsers use files without an extension as pages or scripts; unsafe for uploads"
+    )
     content_types: dict[str, ContentType] = Field(
         {},
         description="content types by file extension, as in .glb: model/gltf-binary; they override the built-in types",

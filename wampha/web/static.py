@@ -183,6 +183,7 @@ class FileResource(ReadOnlyResource):
         self._counters: Final = context.counters
         self._index: Final = index.strip("/").split("/")
         self._listing: Final[bool] = settings.listing
+        self._guess_types: Final[bool] = settings.guess_types
         self._fallback: Final = settings.fallback.strip("/").split("/") if settings.fallback else None
         self._types: Final = {suffix.lower(): media_type for suffix, media_type in settings.content_types.items()}
         self._cache_control: Final = b"public, max-age=%d" % settings.cache_s if settings.cache_s else b"no-cache"
@@ -239,7 +240,7 @@ class FileResource(ReadOnlyResource):
             entry = self._find(request, files)
             if isinstance(entry, Found):
                 return entry
-            is_page = "." not in os.path.basename(entry.path) and is_html(files, entry)
+            is_page = self._guess_types and "." not in os.path.basename(entry.path) and is_html(files, entry)
             return Found(files.open(entry, gzip=gzip), is_html=is_page)
         except OSError:
             return Found()
@@ -308,7 +309,7 @@ class FileResource(ReadOnlyResource):
         if name.endswith(GZIPPED_ASSETS) and not _configured_type(name, self._types):
             name, is_gzipped = name.removesuffix(".gz"), True
         media_type = _configured_type(name, self._types) or content_type(INDEX if is_page else name)
-        if media_type == UNKNOWN_TYPE and "." not in name and "" not in self._types:
+        if self._guess_types and media_type == UNKNOWN_TYPE and "." not in name and "" not in self._types:
             request.responseHeaders.removeHeader(b"X-Content-Type-Options")  # lets a page load the file as a script
         request.setHeader(b"Content-Type", media_type)
         if is_gzipped:

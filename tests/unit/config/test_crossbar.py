@@ -276,7 +276,7 @@ def test_services_keep_their_paths(tmp_path: Path) -> None:
     assert left == []
     assert settings["listeners"][0]["paths"] == [
         {"path": "/ws", "type": "websocket"},
-        {"path": "/", "type": "static", "directory": "../web", "cache_s": 43200, **CORS},
+        {"path": "/", "type": "static", "directory": "../web", "cache_s": 43200, "guess_types": True, **CORS},
         {"path": "/config", "type": "json", "value": {"a": [1, None]}, **CORS},
         {"path": "/old", "type": "redirect", "url": "/new"},
         {"path": "/info", "type": "info"},

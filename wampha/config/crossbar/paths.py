@@ -114,6 +114,7 @@ def _static(part: Part, relocation: Relocation) -> dict[str, Any] | None:
         part.note("has no directory")
         return None
     result: dict[str, Any] = {"directory": relocation.apply(directory), "cache_s": _CACHE_S, **_cross_origin(True)}
+    result["guess_types"] = True  # Crossbar.io serves files without an extension as HTML
     if options is None:
         return result
     given = {

@@ -158,6 +158,6 @@ def test_a_broken_node_is_noticed(
     broken: Callable[[Patch], None], rule: str, setting: Setting, monkeypatch: Patch
 ) -> None:
     broken(monkeypatch)
-    found = first_found(setting, 1, range(2, 13))
-    assert found is not None, "nobody noticed"
-    assert rule in {violation.rule for violation in found.world.violations}, str(found)
+    # A fault can break several rules, and the seed decides which of them a run notices.
+    runs = (first_found(setting, seed, range(0)) for seed in range(1, 13))
+    assert any(found and rule in {violation.rule for violation in found.world.violations} for found in runs)

@@ -306,7 +306,7 @@ class Limits(BaseModel):
     gathers_max: int = Field(
         1000,
         ge=1,
-        description="maximum number of pending queries from this node to other nodes; each belongs to a meta API call",
+        description="maximum number of pending queries from this node to other nodes, such as for meta API calls",
     )
     gather_timeout_s: float = Field(
         2.0,

@@ -72,7 +72,7 @@ class ListenerAuth:
         return self._credential_method(authmethods) in self.authenticators
 
     def _credential_method(self, authmethods: Sequence[str] | None) -> str:
-        """Return the client's first accepted method, skipping `cookie` unless it is the only one."""
+        """Return the client's first accepted method. Return `cookie` only if no other method is accepted."""
         names = [name for name in authmethods or _DEFAULT_METHODS if name in self._methods]
         return next((name for name in names if name != cookie.METHOD), names[0] if names else "")
 

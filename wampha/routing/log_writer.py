@@ -27,7 +27,7 @@ class LogWriter(ABC, Generic[_Fact]):
     """The base class for batched log writes. Each subclass writes one kind of item (*fact*) for this node."""
 
     def __init__(self, ports: Ports, *, repeats: str, bytes_max: int, facts_max: float = math.inf) -> None:
-        """`repeats` names the counter for repeated proposals. An item above `bytes_max` gets its own batch."""
+        """`repeats` names the metric for repeated proposals. An item above `bytes_max` gets its own batch."""
         self._repeats: Final = repeats
         self._bytes_max: Final = bytes_max
         self._facts_max: Final = facts_max

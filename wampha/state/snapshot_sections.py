@@ -338,7 +338,7 @@ class HandledPiece(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class HandledSection(Section):
-    """The result of each node's last applied request to store events (`Keep`)."""
+    """For each node, the result of its last applied `Keep`, the command that stores events."""
 
     piece = HandledPiece
 

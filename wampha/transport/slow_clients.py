@@ -85,7 +85,7 @@ class SlowClients:
         self._start()
 
     def later(self, abort: Callable[[], None]) -> None:
-        """Run `abort`, a disconnect or its meta event, in a later event-loop iteration, at most 100 in each."""
+        """Run `abort` (it disconnects or publishes `on_slow`) in a later loop iteration, at most 100 in each."""
         if not self._aborts:
             self._reactor.callLater(0, self._run_aborts)
         self._aborts.append(abort)

@@ -127,7 +127,7 @@ class WorkerProcess:
             monitor.start_history()
 
     def notify_variables(self, logs: Logs) -> Mapping[str, Callable[[], str]]:
-        """Return the extra sd_notify variable through which the parent follows this worker's log levels."""
+        """Return the extra sd_notify field that makes the parent adopt this worker's log levels."""
         return {LOG_LEVELS: lambda: logs.level_overrides}
 
     def stop_node(self) -> None:

@@ -238,7 +238,7 @@ class AuthCalls:
 
 
 def _is_answer(result: ProcedureResult) -> bool:
-    """Return True if the procedure itself answered, even with `no_such_realm`; False if it was unavailable."""
+    """Return False for an unavailability error from any source, except the procedure's own `no_such_realm`."""
     return result.error not in _UNAVAILABLE or (result.error == NO_SUCH_REALM and result.text is not None)
 
 

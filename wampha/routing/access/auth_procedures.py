@@ -148,7 +148,7 @@ class ReservedProcedures:
         return len(self._component_uris) > known
 
     def displaces(self, session: Any, match: str, uri: str) -> bool:
-        """Return True if a component's REGISTER must evict ordinary clients from an authenticator or authorizer."""
+        """Return True if a component's REGISTER must replace clients' registrations of an auth procedure."""
         if match != EXACT or session.grant.authmethod != COMPONENT:
             return False
         methods = (

@@ -205,7 +205,7 @@ class Subscriptions:
             self._meta_events.after_earlier_events(partial(self._release, request))
 
     def _release(self, request: PendingSubscribe) -> None:
-        """Let a session's held SUBSCRIBEs complete, unless a later one than `request` is still held.
+        """Resume a session's SUBSCRIBEs that waited for earlier meta events, if `request` is its last one.
 
         They complete together, so that a client that asks for `on_join` and `on_leave` at once misses no `on_leave`.
         """

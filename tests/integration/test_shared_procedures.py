@@ -131,14 +131,14 @@ def test_conflicting_and_unknown_policies(make: Make) -> None:
 @pytest.mark.parametrize(
     "options", [{"invoke": 1}, {"concurrency": "2"}, {"concurrency": -1}, {"force_reregister": 1}, {"_repeatable": "y"}]
 )
-def test_options_of_the_wrong_type_end_only_that_session(make: Make, options: dict[str, Any]) -> None:
+def test_options_of_the_wrong_type_fail_only_that_request(make: Make, options: dict[str, Any]) -> None:
     procedure = fresh()
     caller, wrong, right = make(2)
     right.register(procedure, invoke="first")
-    wrong.start(REGISTER, options, procedure)
-    with pytest.raises(ConnectionEndedError):
-        while wrong.connection.receive(5.0)[0] != 0:
-            pass
+    with pytest.raises(AnsweredError) as refused:
+        wrong.answer(wrong.start(REGISTER, options, procedure))
+    assert refused.value.uri == "wamp.error.invalid_argument"
+    wrong.register(fresh())
     request = caller.start(CALL, {}, procedure)
     right.answer_invocation()
     caller.answer(request)

@@ -120,10 +120,11 @@ def test_port_in_use_is_reported_in_one_line(fresh_node: Callable[..., NodeProce
 
 def test_unusable_run_directory_is_reported_in_one_line(fresh_cluster: Callable[[], Cluster], tmp_path: Path) -> None:
     node = fresh_cluster()["a"]
-    node.settings["node"]["run_dir"] = str(tmp_path / "not" / "there")
+    (tmp_path / "file").touch()
+    node.settings["node"]["run_dir"] = str(tmp_path / "file" / "run")
     node.launch()
     assert node.exit_status() == 1
-    assert "not/there: No such file or directory; create it for the node's user" in node.log()
+    assert "file/run: Not a directory; create it for the node's user" in node.log()
     assert "Traceback" not in node.log()
     node.expect_log(r"wampha cannot start")
 

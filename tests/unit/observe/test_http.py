@@ -244,7 +244,7 @@ def test_the_dashboard_is_served_and_loads_nothing_external() -> None:
         )
     _, _, index = served.ask(GET.format("/"))
     assert b"://" not in index and b"<style" not in index and b"style=" not in index and b" onclick" not in index
-    for name in ("app.js", "style.css"):
+    for name in (path[1:] for path in monitor.routes() if path.endswith((".js", ".css")) and "uPlot" not in path):
         _, _, body = served.ask(GET.format(f"/{name}"))
         assert b"://" not in body and b"innerHTML" not in body and b"eval(" not in body, name
 

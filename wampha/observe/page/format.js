@@ -44,3 +44,16 @@ export function duration(seconds) {
   if (s < 86400) return `${Math.floor(s / 3600)} h ${Math.floor((s % 3600) / 60)} min`;
   return `${Math.floor(s / 86400)} d ${Math.floor((s % 86400) / 3600)} h`;
 }
+
+export const $ = (id) => document.getElementById(id);
+export const timeOfDay = (ms) => new Date(ms).toLocaleTimeString("en-GB");
+export const sum = (values) => values.reduce((total, value) => total + (value || 0), 0);
+export const joinNames = (names) => names.join(names.length === 2 ? " and " : ", ");
+
+export function fact(name, value) {
+  return element("div", {}, element("dt", {}, name), element("dd", {}, value));
+}
+
+export function badge(text, kind) {
+  return element("span", { class: `badge ${kind}` }, text);
+}

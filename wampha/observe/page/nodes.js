@@ -1,0 +1,106 @@
+// Shows a card for each node, and the links between the nodes.
+import { colourOf } from "./charts.js";
+import { $, badge, bytes, count, duration, element, fact, milliseconds, rate } from "./format.js";
+import { rateOf } from "./rates.js";
+
+// List the components that run on the node, or should. Older nodes report no components.
+function components(node) {
+  const here = Object.entries(node.components || {}).filter(([, component]) => component.state !== "stopped");
+  const text = here.map(([name, { state, restarts }]) => {
+    const about = [state === "running" ? "" : state, restarts ? `${count(restarts)} restarts` : ""].filter(Boolean);
+    return about.length ? `${name} (${about.join(", ")})` : name;
+  });
+  return text.length ? [fact("Components", text.join(", "))] : [];
+}
+
+// Return the URL of another node's dashboard. A loopback URL is usable only if this page is on loopback too.
+function dashboardUrl(node, overview) {
+  if (!node.page || node.name === overview.node) return null;
+  let url;
+  try {
+    url = new URL(node.page);
+  } catch {
+    return null;
+  }
+  const isLocal = (host) => /^(localhost|127\..*|\[::1\])$/.test(host);
+  const reachable = !isLocal(url.hostname) || (isLocal(location.hostname) && url.port !== location.port);
+  return /^https?:$/.test(url.protocol) && reachable ? url.href : null;
+}
+
+function card(node, overview) {
+  const kind = node.ready ? "good" : node.serving ? "warn" : "bad";
+  const leads = node.name === overview.leader && node.serving;
+  const page = dashboardUrl(node, overview);
+  const article = element(
+    "article",
+    { class: "node", "data-node": node.name },
+    element("h3", {}, page ? element("a", { href: page, title: "Open this node's dashboard" }, node.name) : node.name, leads ? badge("leader", "leader") : null, badge(node.stage, kind), badge(node.role, "")),
+    node.reasons.length ? element("p", { class: `reason ${node.ready ? "warn" : kind}` }, node.reasons.join("; ")) : null,
+    element(
+      "dl",
+      { class: "facts" },
+      fact("Sessions", count(node.sessions)),
+      fact("Events / s", rate(rateOf(node, "events_delivered"))),
+      fact("Calls / s", rate(rateOf(node, "calls"))),
+      fact("Term", count(node.term)),
+      fact("Applied", count(node.applied)),
+      fact("Lag", count(node.lag + node.barrier_lag)),
+      fact("Memory", bytes(node.resident_bytes)),
+      fact("Uptime", duration(node.uptime_s)),
+      fact("Version", node.version),
+      ...(node.workers ? [fact("Workers", node.workers)] : []),
+      ...components(node),
+    ),
+  );
+  article.style.setProperty("--colour", colourOf(node.name));
+  return article;
+}
+
+function absentCard(name, overview) {
+  const known = overview.missing.includes(name);
+  const text = known ? "did not respond in time" : "currently not a member of the cluster";
+  return element(
+    "article",
+    { class: "node", "data-node": name },
+    element("h3", {}, name, badge(known ? "unresponsive" : "absent", "bad")),
+    element("p", { class: "reason bad" }, text),
+  );
+}
+
+function renderLinks(nodes) {
+  const names = [...new Set(nodes.flatMap((node) => [node.name, ...Object.keys(node.links)]))].sort();
+  if (names.length < 2) {
+    $("links").replaceChildren(element("p", { class: "none" }, "A standalone node has no links."));
+    return;
+  }
+  const rows = nodes.map((node) =>
+    element(
+      "tr",
+      {},
+      element("th", { scope: "row" }, node.name),
+      ...names.map((name) => element("td", {}, ...link(node, name))),
+    ),
+  );
+  $("links").replaceChildren(
+    element(
+      "table",
+      {},
+      element("caption", { class: "visually-hidden" }, "Round-trip time and queued bytes for each link"),
+      element("thead", {}, element("tr", {}, element("th", { scope: "col" }, "from \\ to"), ...names.map((name) => element("th", { scope: "col" }, name)))),
+      element("tbody", {}, ...rows),
+    ),
+  );
+}
+
+function link(node, name) {
+  const found = node.links[name];
+  if (!found) return [element("span", { class: "none" }, "·")];
+  if (!found.up) return [element("span", { class: "bad" }, "✕ down")];
+  const waits = found.queue_bytes ? element("small", {}, ` ${bytes(found.queue_bytes)} queued`) : null;
+  return [element("span", { class: found.behind ? "warn" : "good" }, milliseconds(found.round_trip_s)), waits].filter(Boolean);
+}
+
+export function renderNodes(overview, nodes, absent) {
+  $("nodes").replaceChildren(...nodes.map((node) => card(node, overview)), ...absent.map((name) => absentCard(name, overview)));
+  renderLinks(nodes);
+}

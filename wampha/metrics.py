@@ -6,6 +6,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, Protocol
 
+from wampha.problems import Problems
+
 
 class HistogramSpec(NamedTuple):
     """A histogram's help text and the upper limits of its buckets. One more bucket takes all larger values."""
@@ -266,7 +268,7 @@ def _no_time() -> float:
 
 
 class Counters:
-    """All counters and histograms of a process, since its start."""
+    """All counters and histograms of a process since its start, and its current problems."""
 
     def __init__(self, clock: TimeSource | None = None) -> None:
         """`clock` only measures durations. Without it, every duration is 0."""
@@ -278,6 +280,7 @@ class Counters:
             "publish_fanout": self.fanout,
         }
         self.seconds: Final[Callable[[], float]] = clock.now if clock else _no_time
+        self.problems: Final = Problems(self.seconds)  # here because every part of a node gets the counters
         self.turn_began = 0.0  # start of the current event-loop iteration; saves the hot path a clock read
 
     def add(self, name: str, amount: int = 1) -> None:

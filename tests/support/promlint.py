@@ -21,6 +21,7 @@ LABELS: Final = frozenset(
         "transport",
         "serializer",
         "peer",
+        "kind",
         "type",
         "reason",
         "bound",

@@ -16,7 +16,7 @@ PACKAGE = ROOT / "wampha"
 
 # Each layer imports only from those above it. `ledger` and `cluster` are peers and do not import each other.
 LAYERS: tuple[tuple[str, ...], ...] = (
-    ("errors", "limits", "metrics", "stages"),
+    ("errors", "limits", "metrics", "problems", "stages"),
     ("names",),
     ("messages",),
     ("state",),
@@ -35,7 +35,7 @@ LAYERS: tuple[tuple[str, ...], ...] = (
     ("tap", "certs", "cli", "__main__"),
 )
 ORDER = {layer: position for position, group in enumerate(LAYERS) for layer in group}
-PURE = ("errors", "limits", "metrics", "stages", "names", "messages", "state", "auth", "routing")
+PURE = ("errors", "limits", "metrics", "problems", "stages", "names", "messages", "state", "auth", "routing")
 SAME_GROUP_ALLOWED = (*LAYERS[0], *LAYERS[-1])
 
 # Modules that introduce time, randomness, sockets or an event loop.

@@ -18,9 +18,8 @@ from wampha.cli.pid_file import running_node
 from wampha.cli.table import table
 from wampha.cli.values import Printer, escaped, to_json
 from wampha.config.crossbar.file import node_directory
-from wampha.observe.quorum import absent_nodes, joining_nodes, no_quorum_reason
-
-LAG_ENTRIES: Final = 1000  # replication lag, in log entries, above which a node is reported
+from wampha.observe.health import cluster_problems
+from wampha.observe.quorum import absent_nodes, joining_nodes
 
 _COLUMNS: Final = (
     *("NODE", "ROLE", "STAGE", "LAG", "SESSIONS", "ROUTES", "PROCEDURES", "MESSAGES/S", "EVENTS/S", "DROPPED", "CUT"),
@@ -125,64 +124,9 @@ def _components(nodes: Iterable[Status]) -> list[str]:
 
 
 def problems(status: Status) -> list[str]:
-    return [escaped(message) for message in (*_cluster_problems(status), *_node_problems(status["nodes"]))]
-
-
-def _cluster_problems(status: Status) -> Iterable[str]:
-    refused = {peer for node in status["nodes"] for peer, link in node.get("links", {}).items() if link.get("refusal")}
-    not_ready = joining_nodes(status)
-    for name in absent_nodes(status):
-        if name in status.get("missing", ()):
-            yield f"{name}: did not respond in time"
-        elif name in not_ready:
-            yield f"{name}: this voter is running, but is not ready for clients yet"
-        elif name in refused:
-            yield f"{name}: this voter is running, but its link to the cluster was refused"
-        else:
-            yield f"{name}: this voter is down or unreachable; start it, or check all logs for a refused link"
-    if message := no_quorum_reason(status):
-        yield message
-    if len(versions := sorted({node["version"] for node in status["nodes"] if "version" in node})) > 1:
-        yield f"nodes have different versions: {', '.join(versions)}"
-    yield from _differences(status["nodes"])
-
-
-def _differences(nodes: Iterable[Status]) -> Iterable[str]:
-    """Return one message for each pair of nodes whose configurations differ, even if both nodes report it."""
-    found: dict[frozenset[str], str] = {}
-    for node in nodes:
-        for other, parts in sorted((node.get("config") or {}).get("differing", {}).items()):
-            message = f"{node['name']} and {other} have different configurations: {', '.join(sorted(parts))}"
-            found.setdefault(frozenset((node["name"], other)), message)
-    return found.values()
-
-
-def _node_problems(nodes: Iterable[Status]) -> Iterable[str]:
-    for node in nodes:
-        name = node["name"]
-        for reason in node.get("reasons", ()):
-            yield f"{name}: {reason}"
-        if (node.get("lag") or 0) > LAG_ENTRIES:
-            yield f"{name}: replication lags by {node['lag']} log entries"
-        if node.get("late"):
-            cause = "the leader responds late, by" if node.get("leading") else "the leader's responses arrive after"
-            effect = "which delays subscribing and registering; check the node's CPU and network"
-            yield f"{name}: {cause} {node['late_s']:.2f} s, {effect}"
-        if lost := node.get("log_lines_lost"):
-            yield f"{name}: cannot write its log and has lost {lost} lines; check if the disk is full"
-        for peer, link in sorted(node.get("links", {}).items()):
-            if not link.get("up"):
-                if not node.get("waits_for"):  # otherwise `reasons` already reports the missing link
-                    yield f"{name}: {link.get('refusal') or f'has no link to {peer}'}"
-            elif link.get("behind"):
-                yield f"{name}: {peer} reads too slowly, so the data that {name} sends to it queues up"
-        for component, details in sorted(node.get("components", {}).items()):
-            if details.get("state") == "paused":
-                yield f"{name}: component {component} {details.get('last_end')} and will be restarted; see the log"
-        slow = node.get("slow", {})
-        if slow.get("clients"):
-            clients = "1 slow client" if slow["clients"] == 1 else f"{slow['clients']} slow clients"
-            yield f"{name}: {clients} with {slow['bytes']} bytes queued"
+    """Return one line for each problem. A node of an older release lists none, so derive them from its status."""
+    found = status["problems"] if "problems" in status else cluster_problems(status)
+    return [escaped(f"{each['node']}: {each['message']}" if each["node"] else each["message"]) for each in found]
 
 
 _SAMPLE_GAP_S: Final = 1.0  # between the two samples for the rates; a node caches its status for 0.5 s

@@ -289,6 +289,7 @@ class Node:
             "detached": self.router.session_manager.resumes.status(),
             **process_usage(),
             "log_lines_lost": self._log_lines_lost(),
+            "problems": [problem._asdict() for problem in self.counters.problems.current()],
             "turns": self.reactor_lag.status(),
             "counters": counters,
         }

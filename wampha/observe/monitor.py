@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 from twisted.internet import defer
 from twisted.internet.endpoints import serverFromString
@@ -25,6 +25,7 @@ from twisted.python.failure import Failure
 from wampha.errors import StartError
 from wampha.metrics import Counters, Distribution
 from wampha.observe.cluster_status import ClusterStatus
+from wampha.observe.health import Check, checks, cluster_problems, with_problems
 from wampha.observe.history import History
 from wampha.observe.http import Handler, HttpRequest, HttpResponse, Respond, Routes, Server, json, text
 from wampha.observe.kills import Kills
@@ -38,51 +39,9 @@ from wampha.observe.status import StatusSource
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.router import Router
 from wampha.sockets import cannot_listen
-from wampha.stages import Stage
 from wampha.twisted_internals import stop_listening
 
 _READ_INTERVAL_S: Final = 0.05  # minimum time between two readings of the metrics, which take about 5 ms each
-_CONFIG_REFUSED: Final = "cannot use the changed configuration and keeps the previous one; see the node's log"
-_FULL: Final = {  # by the exhausted resource
-    "files": "rejecting new clients: too many open files; raise the limit (ulimit -n, LimitNOFILE)",
-    "connections": "rejecting new clients: limits.connections_max is reached; raise it or add nodes",
-}
-_STOPPING: Final = (Stage.DRAINING.value, Stage.LEAVING.value)
-
-
-class Check(NamedTuple):
-    """The result of a readiness check. `reason` explains a failure, and is None on success."""
-
-    name: str
-    reason: str | None
-
-    @property
-    def ok(self) -> bool:
-        return self.reason is None
-
-
-def checks(status: Mapping[str, Any]) -> list[Check]:
-    """Run the readiness checks on a node's status. A node should get clients only if all pass."""
-    stage = status["stage"]
-    failures = {
-        "staying": stage in _STOPPING and "shutting down",
-        "lease": not status["serving"] and (status["waits_for"] or "no lease from a leader"),
-        "caught_up": stage == Stage.JOINING.value and "has not caught up with the cluster yet",
-        "opened": status.get("recovering", False)
-        and "restarted with empty state; waiting for the leader to restore its vote",
-        "listening": not status["listening"] and "the client ports are not open",
-    }
-    return [Check(name, reason or None) for name, reason in failures.items()]
-
-
-def concerns(status: Mapping[str, Any]) -> list[str]:
-    """Return a node's problems: failed readiness checks, a rejected reload, full limits and expiring certificates."""
-    results = [check.reason for check in checks(status) if check.reason]
-    if status.get("config_refused"):
-        results.append(_CONFIG_REFUSED)
-    if full := status.get("full"):
-        results.append(_FULL[full])
-    return [*results, *status.get("certificates_late", ())]
 
 
 def checks_as_json(results: list[Check]) -> dict[str, Any]:
@@ -186,13 +145,12 @@ class Monitor:
 
     def report(self) -> dict[str, Any]:
         """Return this node's entry in the cluster status. Its size is a few kB."""
-        status = dict(self._node.status())
+        status = with_problems(self._node.status())
         status.pop("pid", None)
         cluster = status.pop("cluster", None)
         return {
             **status,
             "incarnation_of_cluster": None if cluster is None else f"{cluster:016x}",  # too large for JavaScript
-            "reasons": concerns(status),
             "page": self._page,
             "received": dict(self._router.message_counts()["received"]),
             "events": self._recent_events.events(),
@@ -267,7 +225,7 @@ class Monitor:
 
     def _reading(self, sessions: Mapping[tuple[str, str, str], int]) -> Reading:
         return Reading(
-            status=self._node.status(),
+            status=with_problems(self._node.status()),
             counters=self._counters,
             reactor_lag=self._reactor_lag.distribution(),
             round_trips=self._links.round_trips() if self._links else {},
@@ -280,7 +238,11 @@ class Monitor:
         self._clock.call_later(0, _encode, Exposition(reading), scrapes)  # encode in a separate event-loop iteration
 
     def _on_status(self, request: HttpRequest, respond: Respond) -> None:
-        self._cluster_status.ask(lambda results: respond(json({**results, "undecided": no_quorum_reason(results)})))
+        self._cluster_status.ask(lambda status: respond(json(_with_diagnosis(status))))
+
+
+def _with_diagnosis(status: Mapping[str, Any]) -> dict[str, Any]:
+    return {**status, "undecided": no_quorum_reason(status), "problems": cluster_problems(status)}
 
 
 def _encode(exposition: Exposition, scrapes: list[tuple[str, Respond]]) -> None:

@@ -18,6 +18,7 @@ from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, generate_latest, make_ws
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from wampha.metrics import CATALOGUE, MEASURES, Counters, Distribution
+from wampha.observe.health import node_problems
 from wampha.routing.ports import Clock
 from wampha.stages import Stage
 
@@ -127,6 +128,12 @@ GAUGES: Final[tuple[Family, ...]] = (
         "1 for the node's current lifecycle stage",
         lambda reading: [((stage.value,), float(stage.value == reading.status["stage"])) for stage in Stage],
         ("stage",),
+    ),
+    Family(
+        "wampha_problems",
+        "current problems of this node, by kind; `wampha status` describes them",
+        lambda reading: sorted(Counter((problem.kind,) for problem in node_problems(reading.status)).items()),
+        ("kind",),
     ),
     Family("wampha_uptime_seconds", "time since the node started", _from_status("uptime_s")),
     Family(

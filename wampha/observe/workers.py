@@ -71,6 +71,7 @@ def node_status(
     for status in statuses:
         reasons.extend(reason for reason in status.get("reasons", ()) if reason not in reasons)
     merged["reasons"] = reasons
+    merged["problems"] = [problem for status in statuses for problem in status.get("problems", ())]
     merged["ready"] = not any(number <= count for number in absent) and all(status["ready"] for status in statuses)
     return merged
 

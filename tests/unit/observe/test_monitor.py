@@ -9,10 +9,15 @@ import pytest
 
 from tests.support.core import Node
 from wampha.observe import monitor
+from wampha.observe.health import checks, with_problems
 from wampha.observe.http import HttpRequest
-from wampha.observe.monitor import checks, checks_as_json, checks_as_text, concerns
+from wampha.observe.monitor import checks_as_json, checks_as_text
 
 READY: dict[str, Any] = {"stage": "serving", "serving": True, "waits_for": None, "recovering": False, "listening": True}
+
+
+def concerns(status: dict[str, Any]) -> Any:
+    return with_problems(status)["reasons"]
 
 
 def test_a_ready_node_passes_every_check() -> None:
@@ -75,7 +80,7 @@ def test_concurrent_scrapes_share_a_few_readings_per_second(monkeypatch: pytest.
     monkeypatch.setattr(monitor, "Reading", lambda **read: read)
     node = Node()
     watch = monitor.Monitor(
-        node=SimpleNamespace(status=dict),
+        node=SimpleNamespace(status=READY.copy),
         static_fields={},
         page=None,
         show_clients=False,

@@ -1,0 +1,44 @@
+"""A problem that any part of a node reports reaches the operator."""
+
+from __future__ import annotations
+
+from tests.support.promlint import value
+from tests.unit.cli.test_status import cluster, node
+from tests.unit.observe.test_exposition import reading, text
+from wampha.cli.status import problems as printed
+from wampha.observe.health import cluster_problems, with_problems
+from wampha.problems import MESSAGE_CHARACTERS_MAX, PROBLEMS_MAX, Problem, Problems
+
+
+def test_a_problem_lasts_until_it_is_cleared_or_expires() -> None:
+    time = [0.0]
+    problems = Problems(lambda: time[0])
+    problems.report("disk_full", "first")
+    problems.report("disk_full", "second")
+    problems.report("link_refused", "refuses b", "b", for_s=60)
+    assert problems.current() == [Problem("disk_full", "second"), Problem("link_refused", "refuses b", "b")]
+    time[0] = 60
+    assert problems.current() == [Problem("disk_full", "second")]
+    problems.clear("disk_full")
+    assert problems.current() == []
+
+
+def test_many_problems_of_one_kind_do_not_displace_another_kind() -> None:
+    problems = Problems(lambda: 0.0)
+    problems.report("disk_full", "x" * 10_000)
+    problems.watch(lambda: [Problem("watched", "", str(number)) for number in range(100)])
+    for number in range(100):
+        problems.report("link_refused", "", str(number))
+    disk, *others = problems.current()
+    assert len(disk.message) == MESSAGE_CHARACTERS_MAX and len(others) == 2 * PROBLEMS_MAX
+    assert Problem("link_refused", "", "99") in others
+
+
+def test_a_reported_problem_reaches_the_status_command_and_the_metrics() -> None:
+    reported = Problem("disk_full", "the disk is full", "/data")._asdict()
+    entry = with_problems(node("b", serving=True, listening=True, problems=[reported]))
+    status = cluster(node("a"), entry, node("c"))
+    assert cluster_problems(status) == [{"node": "b", **reported}]
+    assert printed({**status, "problems": cluster_problems(status)}) == ["b: the disk is full"]
+    assert entry["reasons"] == ["the disk is full"], "older releases read only this field"
+    assert value(text(reading(problems=[reported], reasons=entry["reasons"])), "wampha_problems", kind="disk_full") == 1

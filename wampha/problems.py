@@ -1,0 +1,61 @@
+"""Collects the problems that the parts of a node report to the operator.
+
+A reported problem appears in `wampha status`, in `/status` of every node and in the metric `wampha_problems`. It does
+not affect the node's readiness, and it is not logged: the part that reports it writes its own log line.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple
+
+PROBLEMS_MAX: Final = 10  # shown per kind, which keeps a node's status small
+MESSAGE_CHARACTERS_MAX: Final = 600  # a message can quote a peer or a file name
+
+
+class Problem(NamedTuple):
+    """A condition that needs an operator's attention. `kind` and `subject` identify it while its message changes."""
+
+    kind: str  # a constant such as "journal_damaged"; it becomes a metric label
+    message: str  # the fault, its cause and the remedy; the status puts the node's name in front
+    subject: str = ""  # distinguishes problems of one kind, such as the name of a peer or a file
+
+
+class Problems:
+    """The current problems of one process. Use it only in the reactor's thread."""
+
+    def __init__(self, now: Callable[[], float]) -> None:
+        self._now: Final = now
+        self._reported: Final[dict[str, dict[str, tuple[str, float]]]] = {}  # kind -> subject -> (message, expiry time)
+        self._sources: Final[list[Callable[[], Iterable[Problem]]]] = []
+
+    def report(self, kind: str, message: str, subject: str = "", *, for_s: float = math.inf) -> None:
+        """Show a problem until `clear` is called or `for_s` seconds have passed. A repeated report replaces it.
+
+        Above `PROBLEMS_MAX` subjects of one kind, the oldest report is dropped.
+        """
+        subjects = self._reported.setdefault(kind, {})
+        subjects.pop(subject, None)
+        subjects[subject] = (message, self._now() + for_s)
+        if len(subjects) > PROBLEMS_MAX:
+            del subjects[next(iter(subjects))]
+
+    def clear(self, kind: str, subject: str = "") -> None:
+        self._reported.get(kind, {}).pop(subject, None)
+
+    def watch(self, source: Callable[[], Iterable[Problem]]) -> None:
+        """Call `source` for each status, and show the problems that it returns. It must be quick and never block."""
+        self._sources.append(source)
+
+    def current(self) -> list[Problem]:
+        now = self._now()
+        problems = [
+            Problem(kind, message, subject)
+            for kind, subjects in self._reported.items()
+            for subject, (message, expires_at) in subjects.items()
+            if now < expires_at
+        ]
+        for source in self._sources:
+            problems.extend(list(source())[:PROBLEMS_MAX])
+        return sorted(problem._replace(message=problem.message[:MESSAGE_CHARACTERS_MAX]) for problem in problems)

@@ -112,7 +112,7 @@ def _own(**asked: Any) -> Handshake:
         voters=frozenset(VOTERS),
         configuration=bytes(32),
         address="",
-        secret=b"a shared secret",
+        secrets=[b"a shared secret"],
     )
     return Handshake(membership=membership, identity=(1, 2), nonce=bytes(32), **asked)
 

@@ -203,7 +203,7 @@ def hello(name: str, channel: Channel) -> bytes:
         voters=frozenset("abc"),
         configuration=bytes(32),
         address="",
-        secret=b"",
+        secrets=[b""],
     )
     handshake = Handshake(membership=membership, identity=(1, 1), nonce=bytes(32), expects="a", channel=channel)
     return handshake.begin()

@@ -128,7 +128,7 @@ class Hostile:
 def hello() -> bytes:
     """Return the first handshake message of an unknown node."""
     membership = Membership(
-        cluster="test", name="d", voters=frozenset("abc"), configuration=bytes(32), address="", secret=b"guessed"
+        cluster="test", name="d", voters=frozenset("abc"), configuration=bytes(32), address="", secrets=[b"guessed"]
     )
     return Handshake(
         membership=membership, identity=(1, 1), nonce=bytes(32), expects="a", channel=Channel.CONTROL

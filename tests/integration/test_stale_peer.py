@@ -27,7 +27,7 @@ def dial(cluster: Cluster, name: str, target: str, identity: tuple[int, int], ch
             configuration=configuration_hash(settings.name, list(cluster.voters), _shared_times(settings)),
             terms="",
             address=settings.advertise,
-            secret=SECRET.encode(),
+            secrets=[SECRET.encode()],
         ),
         identity=identity,
         nonce=bytes(32),

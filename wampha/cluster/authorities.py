@@ -42,7 +42,7 @@ class Admission:
     def of(cls, settings: Any) -> Admission:
         """Build the check from a node's `Settings`. With `cluster.secret` or without TLS, it rejects nothing."""
         cluster = settings.cluster
-        if cluster is None or cluster.tls is None or cluster.secret:
+        if cluster is None or cluster.tls is None or all(cluster.secrets):
             return cls()
         trusted = _read(path for each in settings.listeners if each.tls for path in files_of(each.tls.client_ca))
         voters = frozenset(voter.name for voter in cluster.voters)
@@ -56,7 +56,7 @@ class Admission:
 def warning(settings: Any) -> str | None:
     """Return a warning if these settings let a client's or server's certificate join the cluster, or else None."""
     cluster = settings.cluster
-    if cluster.secret:
+    if all(cluster.secrets):
         return None
     trusted, own = _read([cluster.tls.ca]), _read([cluster.tls.certificate])[:1]
     for key, paths in _other_certificates(settings):

@@ -18,6 +18,7 @@ from wampha.cluster.dialer import TcpEndpoints
 from wampha.cluster.encryption import EncryptedTransport, Encryption
 from wampha.cluster.handshake import NONCE_BYTES, Channel, Handshake, Membership, Refusal
 from wampha.cluster.link import Link, LinkEvents, State
+from wampha.cluster.tenure import Tenure, TenureTracker
 from wampha.errors import StartError
 from wampha.limits import Limits
 from wampha.metrics import ROUND_TRIP_S, Counters, Distribution
@@ -67,6 +68,9 @@ class Identified(Protocol):
     def identity(self) -> tuple[int, int]:
         """Return the random ids of this node's current Raft state (its life) and of its incarnation."""
 
+    def serving_cluster(self) -> int | None:
+        """Return the id of the cluster whose lease this node holds now, or None."""
+
 
 @attrs.define(eq=False, repr=False)
 class Connections:
@@ -83,6 +87,7 @@ class Connections:
     _limits: Limits
     _counters: Counters
     _encryption: Encryption | None
+    _tenure: TenureTracker
     _links: dict[Link, None] = attrs.field(init=False, factory=dict)  # oldest first
     _port: Any = attrs.field(init=False, default=None)
     _closed: defer.Deferred[None] | None = attrs.field(init=False, default=None)
@@ -91,6 +96,14 @@ class Connections:
     def all(self) -> tuple[Link, ...]:
         """All links whose connection still exists, oldest first."""
         return tuple(self._links)
+
+    @property
+    def dials_with_tls(self) -> bool:
+        return self._encryption is not None and self._encryption.dials
+
+    def tenure(self) -> Tenure | None:
+        """Sample this node's lease, and return its tenure. Call this at least every 0.5 s."""
+        return self._tenure.sample(self._node.serving_cluster())
 
     # ---- opening
 
@@ -119,7 +132,9 @@ class Connections:
         return dialled.addCallback(_unwrap_link)
 
     def _encrypted(self, factory: _Acceptor, *, dials: bool) -> Any:
-        return factory if self._encryption is None else self._encryption.wrap(factory, dials=dials)
+        if self._encryption is None or (dials and not self.dials_with_tls):
+            return factory
+        return self._encryption.wrap(factory, dials=dials)
 
     def new_link(self, expects: str = "", channel: Channel | None = None) -> Link | None:
         """Create the link for a new connection, or return None while closing. Pass no arguments for an accepted one."""
@@ -131,6 +146,7 @@ class Connections:
             nonce=self._rng.randbytes(NONCE_BYTES),
             expects=expects,
             channel=channel,
+            tenure=self.tenure(),
         )
         link = Link(handshake=handshake, events=self._events, limits=self._limits, counters=self._counters)
         if channel is None:

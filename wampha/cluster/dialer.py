@@ -124,6 +124,9 @@ class Dialer:
 
 
 class Connector(Protocol):
+    @property
+    def dials_with_tls(self) -> bool: ...
+
     def dial(self, address: str, name: str, channel: Channel) -> defer.Deferred[Any]:
         """Make one attempt to connect to the peer `name` at `address`."""
 
@@ -147,7 +150,6 @@ class Contacts:
     _rng: random.Random
     _connections: Connector
     _refusals: RefusalLog
-    _request_dials: bool = False  # enables dial requests, which need TLS
     _active: bool = attrs.field(init=False, default=False)
     _addresses: dict[str, str] = attrs.field(init=False)  # peer -> host:port
     _dialers: dict[tuple[str, Channel], Dialer] = attrs.field(init=False, factory=dict)
@@ -198,8 +200,9 @@ class Contacts:
             for name in self._addresses
             if name != own.name and name not in linked and not own.dials(own.name, name)
         }
+        may_request = self._active and self._connections.dials_with_tls
         for name, ticks in tuple(self._awaited.items()):
-            if self._request_dials and self._active and ticks >= _DIAL_REQUEST_TICKS and ticks.bit_count() == 1:
+            if may_request and ticks >= _DIAL_REQUEST_TICKS and ticks.bit_count() == 1:
                 request = defer.maybeDeferred(self._connections.dial, self._addresses[name], name, Channel.CONTROL)
                 request.addErrback(lambda _: None)  # the peer is down, and will dial when it starts
 

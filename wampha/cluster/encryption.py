@@ -1,6 +1,7 @@
 """Encrypts links with mutual TLS 1.3: both nodes present a certificate signed by a CA in `cluster.tls.ca`.
 
-`handshake.py` checks that the certificate contains the node name that the peer claims.
+`handshake.py` checks that the certificate contains the node name that the peer claims. `cluster.tls.mode`
+also permits unencrypted links while an operator turns TLS on or off.
 """
 
 from __future__ import annotations
@@ -16,9 +17,8 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from wampha.cluster.authorities import Admission, name_of
-from wampha.cluster.handshake import HandshakeRefused, Refusal, RefusedByPeer
+from wampha.cluster.handshake import HandshakeRefused, Refusal, RefusedByPeer, is_certified
 from wampha.errors import LinkRefused
-from wampha.names.workers import node_of
 from wampha.tls import CertificateError, common_name, context, digests, error_text, expires, read, trust_ca
 from wampha.twisted_internals import TlsTransport
 
@@ -43,7 +43,7 @@ class Encryption:
 
     def __init__(self, tls: Any, name: str, reactor: Any, admission: Admission | None = None) -> None:
         """Load the certificates that `tls`, a `ClusterTls`, gives for the node `name`. Raises CertificateError."""
-        self._tls: Final = tls
+        self._tls = tls
         self._name: Final = name
         self._reactor: Final = reactor
         self._context = link_context(tls, name)
@@ -51,12 +51,22 @@ class Encryption:
         self.expires = expires(tls)
         self.digests = digests(tls)  # of the files in use, by setting
 
-    def prepare(self, admission: Admission) -> Callable[[], None]:
+    @property
+    def is_required(self) -> bool:
+        """True if this node refuses unencrypted links."""
+        return bool(self._tls.mode == "require")
+
+    @property
+    def dials(self) -> bool:
+        """True if this node encrypts the links that it opens."""
+        return bool(self._tls.mode != "allow")
+
+    def prepare(self, tls: Any, admission: Admission) -> Callable[[], None]:
         """Reload the TLS files, and return a function that activates them for new links. Raises CertificateError."""
-        fresh, end, content = link_context(self._tls, self._name), expires(self._tls), digests(self._tls)
+        fresh, end, content = link_context(tls, self._name), expires(tls), digests(tls)
 
         def use() -> None:
-            self._context, self.admission, self.expires, self.digests = fresh, admission, end, content
+            self._tls, self._context, self.admission, self.expires, self.digests = tls, fresh, admission, end, content
 
         return use
 
@@ -81,7 +91,7 @@ def link_context(tls: Any, name: str) -> SSL.Context:
         # OpenSSL verifies in the same way without the callback. Only the error message has less detail.
         result.set_verify(mode, None)
     names = _dns_names(x509.load_pem_x509_certificate(read("certificate", tls.certificate)))
-    if not {name, node_of(name)}.intersection(names):  # a worker uses its node's certificate
+    if not is_certified(name, names):
         presented = ", ".join(sorted(names)) or "no DNS name"
         raise CertificateError("certificate", f'{tls.certificate} is for {presented}, but node.name is "{name}"')
     return result
@@ -125,15 +135,25 @@ class EncryptedTransport(TlsTransport):
     _received_data = False
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Decrypt received data. If the peer does not use TLS, send it an unencrypted refusal and disconnect."""
+        """Decrypt received data. A peer that does not use TLS is refused, unless it dialled and the mode permits it."""
         if not self._received_data:
             self._received_data = True
             if data[0] not in _RECORD_TYPES:
-                transport = cast(Any, self.transport)
-                transport.write(cast(Encrypted, self.wrappedProtocol).refuse_plaintext())
-                transport.loseConnection()
+                self._on_plaintext(data)
                 return
         super().dataReceived(data)  # type: ignore[no-untyped-call]  # of Twisted
+
+    def _on_plaintext(self, data: bytes) -> None:
+        factory = cast(_EncryptedFactory, self.factory)
+        transport, link = cast(Any, self.transport), cast(Any, self.wrappedProtocol)
+        if factory.dials or factory.encryption.is_required:
+            transport.write(cast(Encrypted, link).refuse_plaintext())
+            transport.loseConnection()
+            return
+        factory.unregisterProtocol(self)  # type: ignore[no-untyped-call]  # of Twisted
+        transport.protocol = link  # removes this layer from the connection
+        link.makeConnection(transport)
+        link.dataReceived(data)
 
     def abortConnection(self) -> None:  # noqa: N802 - Twisted's name
         """Close the connection at once, unless it is already closed."""
@@ -167,6 +187,7 @@ class _EncryptedFactory(TLSMemoryBIOFactory):
     def __init__(self, encryption: Encryption, dials: bool, factory: Any, reactor: Any) -> None:
         super().__init__(cast(Any, encryption), dials, factory, reactor)
         self.encryption: Final = encryption
+        self.dials: Final = dials
 
     def logPrefix(self) -> str:  # noqa: N802 - Twisted's name
         prefix: str = self.wrappedFactory.logPrefix()

@@ -10,6 +10,9 @@ A proof is an HMAC-SHA256 over the exact bytes of both hellos, keyed with the cl
 prevents replay, and a prefix for each role prevents reflection. A node that finds a problem sends `Refused` and closes
 the connection. Its text is fixed, so it reveals nothing to an unauthenticated peer.
 
+While the secret is rotated, a node has several. The dialer proves all of them, and the acceptor answers with the first
+of its own that fits. Earlier releases read only the dialer's first proof.
+
 The proof authenticates the peer, but does not protect later traffic. That needs TLS (`encryption.py`) or a trusted
 network. With TLS, the peer's certificate must contain the node name in its hello.
 """
@@ -27,7 +30,9 @@ from typing import Annotated, Final
 import msgspec
 
 from wampha.cluster.frames import framed
+from wampha.cluster.tenure import Tenure
 from wampha.errors import LinkRefused
+from wampha.names.hosts import canonical_host
 from wampha.names.workers import node_of
 
 VERSIONS: Final = (3, 5)  # the oldest and newest link protocol versions that this release supports
@@ -67,11 +72,15 @@ class Refusal(enum.Enum):
     EXPECTED = "the dialled address belongs to a different node; check the addresses in the configuration"
     DIRECTION = "the wrong node opened the connection; the other node must dial"
     CHANNEL = "the channel is unknown or differs from the requested one"
-    ENCRYPTION = "only one of the two nodes has cluster.tls; set it on both or on neither"
+    ENCRYPTION = "only one of the two nodes has cluster.tls; set it on both or on neither, or use cluster.tls.mode"
     TLS = "the TLS handshake failed"
     CERTIFICATE = "the certificate belongs to a different node"
     CLIENT = "the certificate is from the CA for clients; an observer needs one from: wampha certs --node"
     PROOF = "authentication failed: the secrets differ; use the same cluster.secret on all nodes"
+    FOREIGN = (
+        "the nodes belong to two separate clusters with the same cluster.name and credentials; correct the address or "
+        "DNS entry that leads to the other cluster, and give each cluster its own cluster.secret or CA"
+    )
     TWIN = "another process with this name is already connected: two nodes have the same node.name"
     DEAD = "the cluster declared this incarnation dead, and another one with its name is connected"
     TIMEOUT = "the handshake timed out"
@@ -113,12 +122,23 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag="wampha-hello"):
     address: _Text  # the host:port of the sender's peer listener, or empty
     nonce: _Digest
     terms: _Text = ""  # the settings behind `configuration` as readable text, only used to log a refusal
+    # The sender's `Tenure`. The id is None if it has none, or runs an earlier release.
+    cluster_id: _Number | None = None
+    first_lease_age_ms: _Number = 0
+    last_lease_age_ms: _Number = 0
+
+    @property
+    def tenure(self) -> Tenure | None:
+        if self.cluster_id is None:
+            return None
+        return Tenure(self.cluster_id, self.first_lease_age_ms, self.last_lease_age_ms)
 
 
 class Proof(msgspec.Struct, frozen=True, array_like=True, tag="wampha-proof"):
     """The handshake frame that proves that the sender knows the cluster secret."""
 
     mac: _Digest
+    more: tuple[_Digest, ...] = ()  # for the dialer's further secrets
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag="wampha-refused"):
@@ -152,16 +172,21 @@ def refusal(reason: Refusal) -> bytes:
     return framed(_encode(Refused(reason.value)))
 
 
-@dataclass(frozen=True, kw_only=True)
+def is_certified(name: str, dns_names: Collection[str]) -> bool:
+    """Return True if a certificate with these DNS names belongs to the node `name`, or to the node of that worker."""
+    return not {canonical_host(name), canonical_host(node_of(name))}.isdisjoint(map(canonical_host, dns_names))
+
+
+@dataclass(kw_only=True)
 class Membership:
-    """A node's cluster settings for the handshake. `secret` may be empty only on loopback or with TLS."""
+    """A node's cluster settings for the handshake. A reload replaces `secrets`; the others never change."""
 
     cluster: str
     name: str
     voters: frozenset[str]
     configuration: bytes
     address: str
-    secret: bytes = field(repr=False)
+    secrets: Sequence[bytes] = field(repr=False)  # one or more; a secret may be empty only on loopback or with TLS
     terms: str = ""
     versions: tuple[int, int] = VERSIONS
 
@@ -191,6 +216,7 @@ class Handshake:
         nonce: bytes,
         expects: str = "",
         channel: Channel | None = None,
+        tenure: Tenure | None = None,
     ) -> None:
         """`identity` is this node's (Raft state id, incarnation). A dialer passes `channel` and the peer `expects`."""
         self.role: Final = Role.ACCEPTOR if channel is None else Role.DIALER
@@ -200,6 +226,8 @@ class Handshake:
         self.claimed = expects  # the name that was dialled, or else the unverified name in the hello
         self.version = 0  # the newest protocol version that both nodes support
         self.incarnation: Final = identity[1]  # this node's, as sent in the hello
+        self.tenure: Final = tenure  # this node's, as sent in the hello
+        self.secret: bytes | None = None  # the secret that the peer has proved
         self.expects: Final = expects
         self._membership: Final = membership
         self._life: Final = identity[0]
@@ -215,8 +243,7 @@ class Handshake:
             self._check_certificate(self.expects)
 
     def _check_certificate(self, name: str) -> None:
-        # A worker uses its node's certificate.
-        if self._certified is not None and not {name, node_of(name)}.intersection(self._certified):
+        if self._certified is not None and not is_certified(name, self._certified):
             names = ", ".join(sorted(self._certified)) or "no DNS name"
             raise HandshakeRefused(Refusal.CERTIFICATE, f"it is for {names}, not for {name!r}")
 
@@ -254,7 +281,7 @@ class Handshake:
         self.stage = Stage.PROOF
         if self.role is Role.DIALER:
             self._transcript = self._own_hello + framed(body)
-            return self._proof(Role.DIALER)
+            return self._proof(self._membership.secrets)
         self.channel = Channel(hello.channel)
         answer = self._hello()
         self._transcript = framed(body) + answer
@@ -309,21 +336,30 @@ class Handshake:
             address=own.address,
             nonce=self._nonce,
             terms=own.terms,
+            **(self.tenure._asdict() if self.tenure else {}),
         )
         self._own_hello = framed(_encode(hello))
         return self._own_hello
 
     def _on_proof(self, proof: Proof) -> bytes:
         theirs = Role.ACCEPTOR if self.role is Role.DIALER else Role.DIALER
-        if not hmac.compare_digest(proof.mac, self._mac(theirs)):
-            assert self.peer is not None, "the hello comes before the proof"
+        assert self.peer is not None, "the hello comes before the proof"
+        self.secret = next((each for each in self._membership.secrets if self._proves(proof, theirs, each)), None)
+        if self.secret is None:
             raise HandshakeRefused(Refusal.PROOF, f"the peer claims to be {self.peer.name!r}")
+        if self.tenure and self.peer.tenure and self.tenure.excludes(self.peer.tenure):
+            raise HandshakeRefused(Refusal.FOREIGN, f"the other cluster's {self.peer.name!r} is at {self.peer.address}")
         self.stage = Stage.DONE
-        return b"" if self.role is Role.DIALER else self._proof(Role.ACCEPTOR)
+        return b"" if self.role is Role.DIALER else self._proof([self.secret])
 
-    def _proof(self, role: Role) -> bytes:
-        return framed(_encode(Proof(self._mac(role))))
+    def _proves(self, proof: Proof, role: Role, secret: bytes) -> bool:
+        expected = self._mac(role, secret)
+        return any(hmac.compare_digest(mac, expected) for mac in (proof.mac, *proof.more))
 
-    def _mac(self, role: Role) -> bytes:
+    def _proof(self, secrets: Sequence[bytes]) -> bytes:
+        first, *more = (self._mac(self.role, secret) for secret in secrets)
+        return framed(_encode(Proof(first, tuple(more))))
+
+    def _mac(self, role: Role, secret: bytes) -> bytes:
         # The input is unambiguous: neither role label is a prefix of the other, and each hello includes its length.
-        return hmac.digest(self._membership.secret, role.value + self._transcript, "sha256")
+        return hmac.digest(secret, role.value + self._transcript, "sha256")

@@ -12,7 +12,7 @@ from __future__ import annotations
 import codecs
 import math
 import random
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from twisted.internet import defer
@@ -34,7 +34,9 @@ from wampha.cluster.handshake import (
 )
 from wampha.cluster.link import TICK_S, Link, State
 from wampha.cluster.refusal_log import RefusalLog
+from wampha.cluster.revalidation import Members, Revalidation
 from wampha.cluster.streams import MessageReceiver, Streams
+from wampha.cluster.tenure import TenureTracker
 from wampha.errors import LinkRefused
 from wampha.limits import Limits
 from wampha.logger import Logger
@@ -42,7 +44,7 @@ from wampha.metrics import Counters, Distribution
 from wampha.state.commands import Owner
 
 
-class LinkOwner(MessageReceiver, Identified, Protocol):
+class LinkOwner(MessageReceiver, Identified, Members, Protocol):
     """The node that owns the links. `Links.send_control` and `Links.forward` never call it synchronously."""
 
     def is_dead(self, owner: Owner) -> bool:
@@ -78,7 +80,7 @@ class Links:
         name: str,
         cluster: str,
         voters: Mapping[str, str],
-        secret: bytes,
+        secrets: Sequence[bytes],
         node: LinkOwner,
         advertise: str,
         limits: Limits,
@@ -90,7 +92,7 @@ class Links:
         encryption: Encryption | None = None,
         flush_follows: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`voters` maps all voters' names to `host:port`. `secret` may be empty only on loopback or with TLS.
+        """`voters` maps all voters' names to `host:port`. A secret may be empty only on loopback or with TLS.
 
         `flush_follows` returns True if the current code path will call `flush` anyway, so that no timer is needed.
         """
@@ -102,7 +104,7 @@ class Links:
             configuration=config_hash,
             terms=config_terms,
             address=advertise,
-            secret=secret,
+            secrets=secrets,
         )
         self._identity: Final = node.identity
         self._counters: Final = counters
@@ -118,7 +120,9 @@ class Links:
             limits=limits,
             counters=counters,
             encryption=encryption,
+            tenure=TenureTracker(self._clock),
         )
+        self._revalidation: Final = Revalidation(self._membership, node, encryption)
         self._control: Final = ControlLinks(limits=limits, counters=counters, receiver=node, flusher=self)
         self._streams: Final = Streams(
             name=name,
@@ -136,7 +140,6 @@ class Links:
             rng=self._rng,
             connections=self._connections,
             refusals=self._refusals,
-            request_dials=encryption is not None,
         )
         self._current: Final[dict[tuple[str, Channel], Link]] = {}  # the current link for each peer and channel
         self._up: Final[dict[str, None]] = {}  # peers between `on_up` and `on_down`
@@ -196,6 +199,10 @@ class Links:
     def readdress(self, voters: Mapping[str, str]) -> None:
         """Apply the voters' addresses from a reloaded configuration. The voters' names must be unchanged."""
         self._contacts.readdress(voters)
+
+    def set_secrets(self, secrets: Sequence[bytes]) -> None:
+        """Apply the secrets from a reloaded configuration. The next ticks reset the links that used a removed one."""
+        self._membership.secrets = secrets
 
     # ---- sending
 
@@ -285,8 +292,14 @@ class Links:
             older = self._current[key]
             if is_dead(peer):
                 raise HandshakeRefused(Refusal.DEAD)
-            if older.life != hello.life and older.is_responsive and not is_dead(older.peer):
+            if older.life != hello.life and older.is_responsive and self._keeps_its_name(older):
                 raise HandshakeRefused(Refusal.TWIN, f"{peer.name!r} is at {older.address}")
+
+    def _keeps_its_name(self, link: Link) -> bool:
+        """Return False if the link's peer must give way to a namesake: it is dead, or is from another cluster."""
+        hello, own = link.handshake.peer, self._node.serving_cluster()
+        is_other = hello is not None and own is not None and hello.cluster_id not in (None, own)
+        return self._node.is_member(link.peer) if is_other else not self._node.is_dead(link.peer)
 
     def _links_of_namesakes(self, peer: Owner, life: int) -> list[tuple[str, Channel]]:
         """Return the keys of the current links to other incarnations or processes with the peer's name."""
@@ -423,6 +436,7 @@ class Links:
         self._contacts.tick({name for name, channel in self._current if channel is Channel.CONTROL})
         for link in self._connections.all:
             link.tick()
+        self._revalidation.tick(self._current.values(), self._connections.tenure())
         for (name, channel), link in self._current.items():
             if channel is Channel.CONTROL and (seen := round_trip_s(link.transport)) is not None:
                 if name not in self._round_trips:

@@ -16,10 +16,11 @@ from wampha.config.endpoints import BindAddress, bind_address, host_of, is_loopb
 from wampha.config.error_messages import did_you_mean
 from wampha.config.paths import canonical
 from wampha.config.proxies import covers_all_addresses
-from wampha.config.schema import SECRETS, Drain, HistorySettings, Settings
+from wampha.config.schema import Drain, HistorySettings, Settings, is_secret
 from wampha.config.section import parse_stars
 from wampha.config.yaml_document import Document, PathInFile, format_path
 from wampha.limits import KIB, MIB, Limits
+from wampha.names.hosts import canonical_host
 from wampha.names.patterns import matcher
 
 EACH: Final = "*"
@@ -76,7 +77,16 @@ def report(document: Document) -> None:
     ):
         for path, message in rule(document.data):
             document.report(path, message)
-    for warning in (_stars, _grants, _authenticators, _shadowed_permissions, _secret_files, _proxies, _bursts):
+    for warning in (
+        _stars,
+        _grants,
+        _authenticators,
+        _shadowed_permissions,
+        _secret_files,
+        _proxies,
+        _bursts,
+        _near_voter,
+    ):
         for path, message in warning(document):
             document.warn(path, message)
 
@@ -132,7 +142,8 @@ def _names(data: Any) -> Iterator[Problem]:
     yield from _equivalent_patterns(_strings(data, "realm_templates", EACH, "name"))
     yield from _duplicates(_strings(data, "components", EACH, "name"))
     yield from _duplicates(_strings(data, "cluster", "voters", EACH, "name"))
-    yield from _duplicates(_strings(data, "cluster", "voters", EACH, "address"))
+    addresses = _strings(data, "cluster", "voters", EACH, "address")
+    yield from _duplicates([(path, _canonical_address(address)) for path, address in addresses])
     for path, _ in _of_realms(data, "roles"):
         yield from _duplicates(_strings(data, *path, EACH, "name"))
     for path, _ in select(data, "listeners", EACH, "protocols"):
@@ -346,7 +357,7 @@ def _data_dir(data: Any) -> Iterator[Problem]:
 def _secret_files(document: Document) -> Iterator[Problem]:
     """Warn if a secret comes from a `{file: ...}` that all users can read."""
     for path, name in document.world_readable.items():
-        if path and path[-1] in SECRETS:
+        if is_secret(path):
             yield path, world_readable_warning(name)
 
 
@@ -430,20 +441,48 @@ def _own_address(data: Any) -> Iterator[Problem]:
     if name is None or advertise is None:
         return
     if name in voters:
-        if voters[name] not in (None, advertise):
+        if _canonical_address(voters[name] or advertise) != _canonical_address(advertise):
             yield ("cluster", "advertise"), f'voter "{name}" has the address {voters[name]} in the list of voters'
-    elif advertise in voters.values():
-        voter = next(voter for voter, address in voters.items() if address == advertise)
-        yield ("node", "name"), f'cluster.advertise is the address of voter "{voter}". Did you mean "{voter}"?'
+        return
+    for voter, address in voters.items():
+        if address and _canonical_address(address) == _canonical_address(advertise):
+            yield ("node", "name"), f'cluster.advertise is the address of voter "{voter}". Did you mean "{voter}"?'
+
+
+def _canonical_address(address: str) -> str:
+    host, colon, port = address.rpartition(":")
+    return canonical_host(host) + colon + port
+
+
+def _near_voter(document: Document) -> Iterator[Problem]:
+    """Warn if node.name differs from a voter's name only by letter case or a domain, which makes it an observer."""
+    name = _string(document.data, "node", "name")
+    voters = [voter for _, voter in _strings(document.data, "cluster", "voters", EACH, "name")]
+    if name is None or name in voters:
+        return
+    for voter in voters:
+        short, long = sorted((f"{canonical_host(name)}.", f"{canonical_host(voter)}."), key=len)
+        if long.startswith(short):
+            yield (
+                ("node", "name"),
+                f'differs from voter "{voter}" only by letter case or domain, so this node is an observer. To make it '
+                f'that voter, write "{voter}"',
+            )
 
 
 def _secret(data: Any) -> Iterator[Problem]:
     """Require cluster.secret or cluster.tls if any cluster address is not local. Otherwise anyone could join."""
-    if any(given is not None for key in ("secret", "tls") for _, given in select(data, "cluster", key)):
+    has = {key for key in ("secret", "tls") for _, given in select(data, "cluster", key) if given is not None}
+    always_secret = "secret" in has and all(each is not None for _, each in select(data, "cluster", "secret", EACH))
+    if always_secret or ("tls" in has and _string(data, "cluster", "tls", "mode") not in ("allow", "prefer")):
         return
     binds = [_bind_address(endpoint) for _, endpoint in _strings(data, "cluster", "listen")]
     addresses = [*_strings(data, "cluster", "advertise"), *_strings(data, "cluster", "voters", EACH, "address")]
-    if any(bound and not bound.is_local for bound in binds) or any(not _is_loopback(a) for _, a in addresses):
+    if all(bound.is_local for bound in binds if bound) and all(_is_loopback(each) for _, each in addresses):
+        return
+    if has:
+        yield ("cluster", "secret"), "must be set, without null, unless cluster.tls is set with the mode require"
+    else:
         yield (
             ("cluster", "secret"),
             "is missing, and so is cluster.tls; a cluster beyond 127.0.0.1 needs one of them. Use a secret such as "

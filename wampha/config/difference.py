@@ -27,6 +27,8 @@ _ENTRIES: Final[tuple[Path, ...]] = (("listeners", _EACH), ("listeners", _EACH, 
 LIVE: Final[tuple[Path, ...]] = (
     ("node", "drain"),
     ("cluster", "voters", _EACH, "address"),
+    ("cluster", "secret"),
+    ("cluster", "tls", "mode"),
     ("realms",),
     ("realm_templates",),
     ("components",),
@@ -65,7 +67,11 @@ def differences(before: Settings, after: Settings) -> list[Difference]:
 
 def merged(before: Settings, after: Settings) -> Settings:
     """Return `after`, but keep the values from `before` for all settings that need a restart."""
-    return _merged(before, after, ())
+    result = _merged(before, after, ())
+    if before.cluster and result.cluster and before.cluster.authenticates and not result.cluster.authenticates:
+        # For example, `after` replaces the secret with TLS, which needs a restart. Until then anyone could join.
+        return result.model_copy(update={"cluster": before.cluster})
+    return result
 
 
 def _compare(before: Any, after: Any, path: Path) -> Iterator[Difference]:
@@ -150,7 +156,7 @@ def _is_live(path: Path) -> bool:
 # Nodes compare fingerprints to detect configuration drift. A fingerprint has one digest for each part that should be
 # the same on all nodes. It omits node-specific settings: names, addresses, files and `_NODE_SPECIFIC_LIMITS`.
 #
-# Secrets have a separate digest, keyed with the cluster secret. It reveals a change, but an outsider cannot use it to
+# Secrets have a separate digest, keyed with all cluster secrets. It reveals a change, but an outsider cannot use it to
 # test guesses. It is sent only to other nodes, and never shown.
 #
 # The first release lacks later keys and had other defaults. Its nodes get the digests that they would compute from the
@@ -205,7 +211,7 @@ def fingerprint(settings: Settings, *, first: bool = False) -> Mapping[str, str]
     limits = {
         name: value for name, value in _json_data(settings.limits, first).items() if name not in _NODE_SPECIFIC_LIMITS
     }
-    secret = settings.cluster.secret if settings.cluster and settings.cluster.secret else ""
+    secret = b"\0".join(settings.cluster.secrets) if settings.cluster else b""
     # Ignore listener addresses: different listeners may admit the same principals.
     texts = {
         "realms": _text(settings.realms, first) + _text(settings.realm_templates, first),
@@ -214,11 +220,11 @@ def fingerprint(settings: Settings, *, first: bool = False) -> Mapping[str, str]
         SECRETS: "".join(sorted({_text(list(_secrets(auth, first)), first) for auth in auths})),
     }
     kind = "" if first else "now "
-    return {part: _digest(kind + text, secret if part == SECRETS else "") for part, text in texts.items()}
+    return {part: _digest(kind + text, secret if part == SECRETS else b"") for part, text in texts.items()}
 
 
-def _digest(text: str, key: str) -> str:
-    hashed = hashlib.blake2b(digest_size=_BYTES, key=hashlib.sha256(key.encode()).digest() if key else b"")
+def _digest(text: str, key: bytes) -> str:
+    hashed = hashlib.blake2b(digest_size=_BYTES, key=hashlib.sha256(key).digest() if key else b"")
     hashed.update(text.encode())
     return hashed.hexdigest()
 

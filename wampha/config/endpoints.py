@@ -13,6 +13,8 @@ from twisted.internet.endpoints import serverFromString
 from twisted.python.failure import Failure
 from zope.interface.exceptions import Invalid
 
+from wampha.names.hosts import canonical_host
+
 # The endpoint types that accept connections. Twisted has others, such as stdio.
 _KINDS: Final = ("tcp", "tcp6", "unix", "ssl", "systemd")
 _ADDRESS: Final = re.compile(
@@ -159,7 +161,7 @@ def check_address(address: str) -> str:
 
 def is_loopback(host: str) -> bool:
     """Return True for `localhost` and loopback addresses. Other host names are not resolved."""
-    if host == "localhost":
+    if canonical_host(host) == "localhost":
         return True
     try:
         return ipaddress.ip_address(host).is_loopback

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final
 
-from wampha.config.schema import SECRETS
+from wampha.config.schema import is_secret
 from wampha.config.yaml_document import Document, PathInFile, ReferencedValue
 from wampha.config.yaml_mistakes import INVISIBLE, character_name
 
@@ -54,7 +54,7 @@ def _strings(data: Any, path: PathInFile) -> Iterator[tuple[PathInFile, str]]:
 
 def _variable(path: PathInFile, text: str) -> str | None:
     """Return a warning if a value like `$NAME` looks like a variable, or None. The warning never quotes a secret."""
-    if path and path[-1] in SECRETS:
+    if is_secret(path):
         if _WHOLE.fullmatch(text) is None:
             return None
         return (

@@ -36,6 +36,7 @@ from wampha.transport.http_responses import PATHS
 
 WORKERS_MAX: Final = 32  # each worker has links to all others, and to the cluster's leader
 SECRET_LENGTH_MIN: Final = 16  # characters; a shorter secret can be brute-forced from a recorded handshake
+SECRETS_MAX: Final = 4  # cluster secrets; a handshake proves each of them
 
 
 class Drain(Section):
@@ -110,6 +111,23 @@ class Voter(Section):
     address: Address = Field(description="address at which other nodes reach the voter, as host:port")
 
 
+def _check_secrets(given: Any) -> Any:
+    # Without this check, pydantic reports an error for each member of the union. No message may quote a secret.
+    is_list = isinstance(given, (tuple, list))
+    if is_list and not (any(given) and len(given) <= SECRETS_MAX):
+        raise ValueError(f"should list 1 to {SECRETS_MAX} secrets")
+    for secret in given if is_list else (given,):
+        if not isinstance(secret, str | None):
+            raise ValueError("should be a string or a list of strings; write a number in quotes")
+        if secret is not None and len(secret) < SECRET_LENGTH_MIN:
+            raise ValueError(f"should have at least {SECRET_LENGTH_MIN} characters")
+    return given
+
+
+_Secret = Annotated[str, Field(min_length=SECRET_LENGTH_MIN)]
+_Secrets = Annotated[_Secret | tuple[_Secret | None, ...] | None, BeforeValidator(_check_secrets)]
+
+
 class ClusterSettings(Section):
     """Clustering for high availability and failover. Nodes that are not voters are observers, and serve clients too."""
 
@@ -118,12 +136,12 @@ class ClusterSettings(Section):
         description="Twisted endpoint on which to listen for other nodes, e.g. tcp:8071:interface=127.0.0.1"
     )
     advertise: Address = Field(description="address at which other nodes reach this node, as host:port")
-    secret: str | None = Field(
+    secret: _Secrets = Field(
         None,
-        min_length=SECRET_LENGTH_MIN,
         repr=False,
         description="shared secret with which nodes authenticate each other; required beyond loopback, unless `tls` "
-        "is set",
+        "is set. To rotate it, reload with a list: nodes link if they have any secret in common, and prefer the first. "
+        "`null` in the list stands for no secret",
     )
     tls: ClusterTls | None = Field(
         None, description="encryption and mutual authentication between nodes; set it on all nodes or on none"
@@ -144,6 +162,18 @@ class ClusterSettings(Section):
         if len(voters) not in (1, 3, 5):
             raise ValueError(f"should name 1, 3 or 5 voters, not {len(voters)}; any further node joins as an observer")
         return voters
+
+    @property
+    def secrets(self) -> tuple[bytes, ...]:
+        """The accepted secrets, at least one. An empty one stands for no secret."""
+        return tuple(
+            (each or "").encode() for each in (self.secret if isinstance(self.secret, tuple) else [self.secret])
+        )
+
+    @property
+    def authenticates(self) -> bool:
+        """True if every peer must prove a secret or present a certificate."""
+        return all(self.secrets) or (self.tls is not None and self.tls.mode == "require")
 
 
 class Allow(Section):
@@ -580,3 +610,8 @@ SECRETS: Final = frozenset(
     for name, field in section.model_fields.items()
     if not field.repr
 )
+
+
+def is_secret(path: tuple[str | int, ...]) -> bool:
+    """Return True if this path in the file leads to a secret, or to an entry in a list of secrets."""
+    return next((step for step in reversed(path) if isinstance(step, str)), None) in SECRETS

@@ -59,3 +59,8 @@ class ClusterTls(Section):
         min_length=1,
         description="the CAs that sign node certificates; without cluster.secret they must sign nothing else",
     )
+    mode: Literal["allow", "prefer", "require"] = Field(
+        "require",
+        description="steps to turn TLS on or off without downtime. allow: accept links with and without TLS, and open "
+        "them without; prefer: accept both, and open them with TLS; require: use only TLS",
+    )

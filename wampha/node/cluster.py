@@ -159,6 +159,12 @@ class LinkMessageDispatcher(LinkOwner):
         raft = self._raft
         return raft.life, raft.owner.incarnation
 
+    def serving_cluster(self) -> int | None:
+        return self._raft.status()["cluster"] if self._raft.serving() else None
+
+    def is_member(self, owner: Owner) -> bool:
+        return owner in self._parts.ledger.tables.up
+
     def is_dead(self, owner: Owner) -> bool:
         return owner.incarnation in self._parts.ledger.tables.dead
 
@@ -244,7 +250,7 @@ class ClusterLayer:
             name=self._name,
             cluster=cluster.name,
             voters=voters,
-            secret=(cluster.secret or "").encode(),
+            secrets=cluster.secrets,
             node=LinkMessageDispatcher(self._name, self._parts),
             advertise=cluster.advertise,
             limits=self._limits,

@@ -3,7 +3,7 @@
 It must be secret, the same on all nodes, and outlive restarts and changes of principals. The first source that exists
 is used:
 
-1. `cluster.secret`.
+1. The first `cluster.secret`. A reload that changes it also changes the key, so a leaked secret reveals no decoys.
 2. A file with a random key, which the node creates.
 3. All configured `wampcra` and `scram` secrets together, if the node can write no file.
 
@@ -17,6 +17,7 @@ import contextlib
 import os
 import tempfile
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -28,7 +29,7 @@ from wampha.config.schema import Settings
 from wampha.logger import Logger
 from wampha.node.access_points import access_settings
 from wampha.routing.access.decoy_exchange import AdoptableKey, DecoyExchange
-from wampha.routing.ports import Clock
+from wampha.routing.ports import Clock, Workers
 
 FILE: Final = "decoy.key"
 _DATE_BYTES: Final = 8
@@ -42,30 +43,38 @@ class DecoyKey:
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(self, initial: bytes, clock: Clock) -> None:
-        """`initial` (32 random bytes) is the key until `load` finds another. A new key file also stores it."""
+    def __init__(self, initial: bytes, clock: Clock, workers: Workers) -> None:
+        """`initial` (32 random bytes) is the key until `prepare` finds another. A new key file also stores it."""
         self.value: Final = bytearray(initial)  # changes in place, so that all listeners follow
         self._clock: Final = clock
-        self._loaded = False
+        self._initial: Final = initial
+        self._workers: Final = workers
+        self._secret = b""  # the cluster secret behind `value`, if any
+        self._dated: bytes | None = None  # the key for a cluster without a secret, once it is needed
         self._path: Path | None = None
         self._exchange: DecoyExchange | None = None
 
-    def load(self, settings: Settings, exchange: Exchange) -> None:
-        """Load the key, if it is not loaded yet and a login method in `settings` needs it for fake challenges."""
+    def prepare(self, settings: Settings, exchange: Exchange) -> Callable[[], None]:
+        """Find the key, if a login method in `settings` needs one, and return a function that activates it.
+
+        This may be slow and access files, so a reload calls it in a thread.
+        """
         auths = [access.auth for listener in settings.listeners for access in access_settings(listener).values()]
-        if self._loaded or not any(map(_needs_key, auths)):
-            return
-        self._loaded = True
-        if settings.cluster is not None and settings.cluster.secret:
-            self.value[:] = _stretched(settings.cluster.name, settings.cluster.secret.encode())
-            return
+        secret = settings.cluster.secrets[0] if settings.cluster else b""
+        if not any(map(_needs_key, auths)) or (secret and secret == self._secret):
+            return lambda: None
+        if settings.cluster and secret:
+            return partial(self._use_derived, secret, _stretched(settings.cluster.name, secret))
+        return partial(self._use_stored, self._dated or self._read(settings, auths), exchange)
+
+    def _read(self, settings: Settings, auths: list[Auth]) -> bytes:
+        """Return the creation time and the key from the key file. Without a usable file, derive it from `auths`."""
         date = self._clock.wall_ms().to_bytes(_DATE_BYTES)
         try:
             self._path = _directory(settings) / FILE
-            dated = _read_or_create(self._path, date + self.value)
+            return _read_or_create(self._path, date + self._initial)
         except (OSError, RuntimeError) as error:  # RuntimeError: the user has no home directory
             self._path, secrets = None, sorted({each for auth in auths for each in _secrets(auth)})
-            dated = date + (_stretched("", msgspec.msgpack.encode(secrets)) if secrets else self.value)
             if settings.cluster is None:
                 self._log.warn(
                     "Cannot store {file}: {error}. After a restart, challenges may reveal which login names exist. Set "
@@ -73,18 +82,31 @@ class DecoyKey:
                     file=FILE,
                     error=error,
                 )
-        self.value[:] = dated[_DATE_BYTES:]
-        self._exchange = exchange(dated, self)
+            return date + (_stretched("", msgspec.msgpack.encode(secrets)) if secrets else self._initial)
+
+    def _use_derived(self, secret: bytes, key: bytes) -> None:
+        self._secret, self.value[:] = secret, key
+
+    def _use_stored(self, dated: bytes, exchange: Exchange) -> None:
+        self._dated = self._dated or dated
+        self._secret, self.value[:] = b"", self._dated[_DATE_BYTES:]
+        self._exchange = self._exchange or exchange(self._dated, self)
 
     def stop(self) -> None:
         if self._exchange is not None:
             self._exchange.stop()
 
     def adopt(self, dated: bytes) -> None:
-        self.value[:] = dated[_DATE_BYTES:]
-        if self._path is not None:
-            with contextlib.suppress(OSError):  # the next start adopts it again
-                _write(self._path, dated, os.replace)
+        self._dated = dated
+        if not self._secret:
+            self.value[:] = dated[_DATE_BYTES:]
+        self._workers.run(self._store, lambda _: None)
+
+    def _store(self) -> None:
+        """Write the adopted key to the key file. Runs in a thread. After a failure, the next start adopts it again."""
+        if self._path is not None and self._dated is not None:
+            with contextlib.suppress(OSError):
+                _write(self._path, self._dated, os.replace)
 
 
 def _needs_key(auth: Auth) -> bool:

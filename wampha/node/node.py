@@ -43,8 +43,8 @@ from wampha.node.reload import (
     Reloader,
     ReloadResult,
     prepare_link_certificates,
+    prepare_links,
     prepare_realms,
-    prepare_voters,
 )
 from wampha.node.shutdown import Shutdown
 from wampha.observe.logs import Audit, Logs
@@ -131,7 +131,7 @@ class Node:
         self.links: Final = self.cluster.links
         self.ledger: Final = self.cluster.ledger
         self.delivery: Final = Delivery(links=self.links, cluster=self.cluster, counters=self.counters, reactor=reactor)
-        self._decoy_key: Final = DecoyKey(self._rng.randbytes(32), self._clock)
+        self._decoy_key: Final = DecoyKey(self._rng.randbytes(32), self._clock, self._threads)
         self._access_points: Final = AccessPoints(self._decoy_key.value)  # type: ignore[arg-type]  # it changes in place
         self._certificates: Final = NodeCertificates(self._access_points, self.cluster.encryption)
         self._expiry_watch: Final = ExpiryWatch(self._certificates, self._clock)
@@ -165,7 +165,7 @@ class Node:
         With `check_ports`, bind the client ports now to detect conflicts; a cluster member closes them again. Workers
         skip this: they share the ports, and a client that reached this process too early would be disconnected.
         """
-        self._load_decoy_key()
+        self._prepare_decoy_key(self.settings)()
         if self.settings.monitoring is not None:
             try:
                 self.monitor.listen(self.settings.monitoring.endpoint, self._reactor, page_hosts(self.settings))
@@ -220,7 +220,6 @@ class Node:
     def _prepare_settings(self, settings: Settings) -> Callable[[], None]:
         def apply() -> None:
             self.settings = settings
-            self._load_decoy_key()
             # Fingerprinting thousands of users takes a second, during which another reload may finish.
             make = partial(_fingerprints, self._compared(settings))
             if not self._threads.run(make, partial(self._publish_fingerprints, settings)):
@@ -228,9 +227,9 @@ class Node:
 
         return apply
 
-    def _load_decoy_key(self) -> None:
+    def _prepare_decoy_key(self, settings: Settings) -> Callable[[], None]:
         exchange = partial(DecoyExchange, ledger=self.ledger, queries=self.router.cluster_queries, clock=self._clock)
-        self._decoy_key.load(self._compared(self.settings), exchange)  # a worker's own settings have another secret
+        return self._decoy_key.prepare(self._compared(settings), exchange)  # a worker's settings have another secret
 
     def _publish_fingerprints(self, settings: Settings, fingerprints: tuple[Mapping[str, str], ...]) -> None:
         """Set the digests that other nodes compare their configuration with, unless a reload replaced `settings`."""
@@ -360,7 +359,8 @@ class Node:
                 lambda settings: lambda: self._limits.replace(settings.limits),
                 *((LogLevelPart(self.settings.log.level, logs).prepare,) if logs else ()),
                 *((partial(prepare_link_certificates, encryption),) if encryption else ()),
-                *((partial(prepare_voters, self.links),) if self.links else ()),
+                *((partial(prepare_links, self.links),) if self.links else ()),
+                self._prepare_decoy_key,
                 self._access_points.prepare,
                 lambda settings: prepare_realms(self.router, settings, self._compared(settings)),
                 self.components.prepare,

@@ -19,6 +19,7 @@ from wampha.config.consistency import missing_roles
 from wampha.config.difference import Difference, differences, merged
 from wampha.config.load import ConfigFile
 from wampha.config.schema import Settings
+from wampha.config.shared_settings import shared_setting_warnings, with_linking_secrets
 from wampha.errors import ConfigError
 from wampha.logger import Logger
 from wampha.metrics import Counters
@@ -65,7 +66,8 @@ class ReloadResult:
 class _Prepared(NamedTuple):
     """A configuration that was read and prepared, but not yet applied."""
 
-    found: Sequence[Difference]
+    changed: Sequence[Difference]
+    restart: Sequence[Difference]  # changes that wait for a restart
     updates: Sequence[Callable[[], None]]  # one per part
     missing: Sequence[str]  # roles that the file removes, but that settings awaiting a restart still use
     warnings: Sequence[str]
@@ -118,11 +120,15 @@ class Reloader:
         assert self._file is not None, "`_start` checked this"
         try:
             loaded, before = self._file.read(), self._node.settings
-            settings = merged(before, loaded.settings)
+            settings = with_linking_secrets(before, merged(before, loaded.settings))
             # `read` validated the file, but not its mix with old settings that await a restart.
             missing = missing_roles(settings) if settings != loaded.settings else ()
             updates = () if missing else [part(settings) for part in self._parts]
-            return _Prepared(differences(before, loaded.settings), updates, missing, loaded.warnings)
+            warnings = (*loaded.warnings, *shared_setting_warnings(before, loaded.settings))
+            found = differences(before, loaded.settings)
+            held_back = [each for each in differences(settings, loaded.settings) if each.live]
+            restart = [each for each in found if not each.live or each in held_back]
+            return _Prepared([each for each in found if each not in restart], restart, updates, missing, warnings)
         except ConfigError as error:
             return error
         except CertificateError as error:  # a file has changed since it was checked
@@ -163,11 +169,11 @@ class Reloader:
             apply()
         if self._reports:
             self._counters.add("config_reloads")
-        changed = [str(each) for each in read.found if each.live]
+        changed = [str(each) for each in read.changed]
         renewed = [path for path, new in self._certificates.digests().items() if certificates.get(path, new) != new]
         result = ReloadResult(
             changed=(*changed, *(f"{path} (file content)" for path in renewed if path not in changed)),
-            restart=tuple(str(each) for each in read.found if not each.live),
+            restart=tuple(str(each) for each in read.restart),
             warnings=read.warnings,
         )
         self._report(result)
@@ -212,7 +218,8 @@ class LogLevelPart:
 
 
 def prepare_link_certificates(encryption: Encryption, settings: Settings) -> Callable[[], None]:
-    use_certificates = encryption.prepare(Admission.of(settings))
+    assert settings.cluster is not None, "a reload cannot remove the cluster section"
+    use_certificates = encryption.prepare(settings.cluster.tls, Admission.of(settings))
 
     def apply() -> None:
         use_certificates()
@@ -221,10 +228,15 @@ def prepare_link_certificates(encryption: Encryption, settings: Settings) -> Cal
     return apply
 
 
-def prepare_voters(links: Links, settings: Settings) -> Callable[[], None]:
-    assert settings.cluster is not None, "a reload cannot remove the cluster section"
-    voters = {voter.name: voter.address for voter in settings.cluster.voters}
-    return lambda: links.readdress(voters)
+def prepare_links(links: Links, settings: Settings) -> Callable[[], None]:
+    cluster = settings.cluster
+    assert cluster is not None, "a reload cannot remove the cluster section"
+
+    def apply() -> None:
+        links.readdress({voter.name: voter.address for voter in cluster.voters})
+        links.set_secrets(cluster.secrets)
+
+    return apply
 
 
 def prepare_realms(router: Router, settings: Settings, node: Settings) -> Callable[[], None]:

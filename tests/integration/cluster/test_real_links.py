@@ -48,7 +48,7 @@ class RealPeer:
             "name": name,
             "cluster": "demo",
             "voters": voters,
-            "secret": b"a shared secret",
+            "secrets": [b"a shared secret"],
             "advertise": "",
             "limits": Limits(),
             "counters": self.counters,
@@ -57,6 +57,7 @@ class RealPeer:
         node = SimpleNamespace(
             identity=lambda: (1, self.owner.incarnation),
             is_dead=lambda owner: False,
+            serving_cluster=lambda: None,
             on_control=lambda *told: self.told.append(("control", *told)),
             on_data=lambda *told: self.told.append(("data", *told)),
             on_up=lambda *told: self.told.append(("up", *told)),
@@ -166,7 +167,7 @@ def test_payloads_of_16_mib_arrive_whole(started):
 
 
 def test_a_wrong_secret_is_refused_and_counted_on_both_sides(started):
-    one, two = started("n1"), started("n2", secret=b"another")
+    one, two = started("n1"), started("n2", secrets=[b"another"])
     eventually(lambda: one.counters["links_refused"] and two.counters["links_refused"])
     assert one.told == two.told == []
 

@@ -192,9 +192,8 @@ class _Client:
             return fail(ConnectionRefusedError())
         network.pipes.append((near, far))
         near.protocol, far.protocol = dialled, accepted
-        dialled.transport, accepted.transport = near, far
-        accepted.connectionMade()
-        dialled.connectionMade()
+        accepted.makeConnection(far)
+        dialled.makeConnection(near)
         return succeed(dialled)
 
 
@@ -212,7 +211,7 @@ class Peer:
             "name": name,
             "cluster": "demo",
             "voters": VOTERS,
-            "secret": b"a shared secret",
+            "secrets": [b"a shared secret"],
             "advertise": VOTERS.get(name, f"{name}:1"),
             "limits": Limits(),
             "counters": self.counters,
@@ -223,6 +222,8 @@ class Peer:
         node = {
             "identity": lambda: self.identity,
             "is_dead": lambda owner: False,
+            "is_member": lambda owner: True,
+            "serving_cluster": lambda: None,
             "on_control": lambda name, data: self.events.append(("control", name, data)),
             "on_data": lambda owner, relayed: self.events.append(("data", owner, relayed)),
             "on_up": lambda name, life, incarnation: self.events.append(("up", name, life, incarnation)),
@@ -314,10 +315,9 @@ class Puppet(Protocol):
         near, far = pipe(network.clock, "elsewhere", address.partition(":")[0])
         far.protocol = network.listening[address].buildProtocol(None)
         near.protocol = self
-        self.transport, far.protocol.transport = near, far
         self.accepted = far.protocol
-        self.accepted.connectionMade()
-        self.connectionMade()
+        self.accepted.makeConnection(far)
+        self.makeConnection(near)
         settle(network.clock)
         return self
 
@@ -338,7 +338,7 @@ def member(name: str = "n2", channel: Channel = Channel.CONTROL, expects: str = 
         "voters": frozenset(VOTERS),
         "configuration": configuration_hash("demo", tuple(VOTERS), {"F": 1.5}),
         "address": "",
-        "secret": b"a shared secret",
+        "secrets": [b"a shared secret"],
     }
     identity = changes.pop("identity", (1, 2))
     return Handshake(

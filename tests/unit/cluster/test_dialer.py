@@ -101,14 +101,13 @@ def contacts(clock):
         attempts = []
         made = Contacts(
             membership=Membership(
-                cluster="demo", name=name, voters=frozenset(VOTERS), configuration=b"", address="", secret=b""
+                cluster="demo", name=name, voters=frozenset(VOTERS), configuration=b"", address="", secrets=[b""]
             ),
             voters=VOTERS,
             clock=ReactorClock(clock),
             rng=random.Random(1),
-            connections=SimpleNamespace(dial=connect),
+            connections=SimpleNamespace(dial=connect, dials_with_tls=request_dials),
             refusals=RefusalLog(),
-            request_dials=request_dials,
         )
         made.start()
         return made, attempts

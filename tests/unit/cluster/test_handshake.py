@@ -40,7 +40,7 @@ def _membership(name: str, **changes) -> Membership:
         "voters": frozenset(VOTERS),
         "configuration": HASH,
         "address": "h:1",
-        "secret": SECRET,
+        "secrets": [SECRET],
     }
     return Membership(name=name, **(settings | changes))
 
@@ -91,7 +91,7 @@ def test_members_complete_the_handshake_and_identify_each_other():
 
 
 def test_the_handshake_succeeds_if_neither_side_has_a_secret():
-    dialer, acceptor = _dialer(secret=b""), _acceptor(secret=b"")
+    dialer, acceptor = _dialer(secrets=[b""]), _acceptor(secrets=[b""])
     _run(dialer, acceptor)
     assert dialer.stage is acceptor.stage is Stage.DONE
 
@@ -106,9 +106,9 @@ def test_the_handshake_succeeds_if_neither_side_has_a_secret():
         ({"name": "n1"}, {}, Refusal.OWN_NAME),
         ({"expects": "n3"}, {}, Refusal.EXPECTED),
         ({"name": "n0", "voters": frozenset({"n0", "n1"})}, {"voters": frozenset({"n0", "n1"})}, Refusal.DIRECTION),
-        ({"secret": b"guessed"}, {}, Refusal.PROOF),
-        ({"secret": b""}, {}, Refusal.PROOF),
-        ({}, {"secret": b""}, Refusal.PROOF),
+        ({"secrets": [b"guessed"]}, {}, Refusal.PROOF),
+        ({"secrets": [b""]}, {}, Refusal.PROOF),
+        ({}, {"secrets": [b""]}, Refusal.PROOF),
     ],
     ids=lambda value: value.name if isinstance(value, Refusal) else None,
 )
@@ -162,7 +162,7 @@ def test_an_unknown_channel_is_refused():
 def test_a_reflected_proof_is_refused():
     dialer = _dialer()
     dialer.begin()
-    attackers_hello = _hello_of(_dialer("n1", "n2", secret=b"unknown to it"))
+    attackers_hello = _hello_of(_dialer("n1", "n2", secrets=[b"unknown to it"]))
     own_proof = dialer.receive(msgspec.msgpack.encode(msgspec.structs.replace(attackers_hello, expects="")))
     assert _reason(lambda: dialer.receive(_body(own_proof))) is Refusal.PROOF
 
@@ -327,7 +327,7 @@ def test_a_worker_may_use_only_its_own_nodes_certificate():
     assert _reason(lambda: other.receive(_body(_dialer("worker-2.n2").begin()))) is Refusal.CERTIFICATE
 
 
-@pytest.mark.parametrize("names", [(), ("n3",), ("N2", "n2.", "n*", "*")])
+@pytest.mark.parametrize("names", [(), ("n3",), ("n2.example", "n2.", "n*", "*")])
 def test_an_acceptor_refuses_a_name_that_is_not_in_the_certificate(names):
     dialer, acceptor = _dialer(), _acceptor()
     acceptor.certify(names)

@@ -622,8 +622,8 @@ def test_frames_of_a_superseded_connection_are_never_delivered(network, clock):
 
 def test_an_unauthenticated_second_connection_has_no_effect(network):
     one, two = _pair(network)
-    Puppet(member(secret=b"guessed")).connect(network)
-    Puppet(member(channel=Channel.DATA, secret=b"guessed")).connect(network)
+    Puppet(member(secrets=[b"guessed"])).connect(network)
+    Puppet(member(channel=Channel.DATA, secrets=[b"guessed"])).connect(network)
     assert one.take() == []
     assert one.links.forward(two.owner, forward())
 

@@ -15,8 +15,8 @@ from wampha.limits import Limits
 from wampha.state.commands import Owner
 
 WRONG = [
-    ({"secret": b"guessed"}, Refusal.PROOF),
-    ({"secret": b""}, Refusal.PROOF),
+    ({"secrets": [b"guessed"]}, Refusal.PROOF),
+    ({"secrets": [b""]}, Refusal.PROOF),
     ({"cluster": "other"}, Refusal.CLUSTER),
     ({"configuration": configuration_hash("demo", ("n1", "n2"), {})}, Refusal.CONFIGURATION),
     ({"versions": (7, 9)}, Refusal.VERSION),
@@ -178,14 +178,14 @@ def test_text_from_a_peer_cannot_forge_log_lines(network, pair, logged):
 
 def test_both_sides_log_a_refusal_once_and_not_at_every_attempt(network, clock, logged):
     Peer(network, "n1").start()
-    Peer(network, "n2", secret=b"another").start()
+    Peer(network, "n2", secrets=[b"another"]).start()
     settle(clock, 10)
     lines = [line for line in logged if Refusal.PROOF.value in line]
     assert sorted(line.split()[0:2] for line in lines) == [["a", "peer"], ["peer", "n1"]]
 
 
 def test_the_status_of_both_nodes_shows_which_one_refuses(network, clock):
-    one, two = Peer(network, "n1").start(), Peer(network, "n2", secret=b"another").start()
+    one, two = Peer(network, "n1").start(), Peer(network, "n2", secrets=[b"another"]).start()
     settle(clock, 60)  # reported for as long as the refusals continue
     assert two.links.status()["n1"]["refusal"] == f"is refused by n1: {Refusal.PROOF.value}" == two.links.refusal()
     assert one.links.status()["n2"]["refusal"].startswith(f"refuses n2: {Refusal.PROOF.value}")
@@ -196,7 +196,7 @@ def test_the_status_of_both_nodes_shows_which_one_refuses(network, clock):
 
 def test_a_connected_peer_is_not_shown_as_refused_if_another_claims_its_name(pair):
     one, _two = pair
-    Puppet(member("n2", secret=b"guessed")).connect(one.network)
+    Puppet(member("n2", secrets=[b"guessed"])).connect(one.network)
     assert one.links.status()["n2"] | {"refusal": None, "up": True} == one.links.status()["n2"]
 
 

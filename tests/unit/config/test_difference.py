@@ -87,11 +87,11 @@ LIVE_CHANGES = [
     (("listeners", 3, "tls", "certificate"), "b.pem", "listeners[tcp:8443].tls.certificate"),
     (("limits", "session_subscriptions_max"), 5, "limits.session_subscriptions_max"),
     (("cluster", "voters", 1, "address"), "127.0.0.1:9", "cluster.voters[b].address"),
+    (("cluster", "secret"), "another secret of the cluster", "cluster.secret"),
 ]  # fmt: skip
 CHANGES_FOR_A_RESTART = [
     (("node", "name"), "b", "node.name"),
     (("node", "run_dir"), "/run", "node.run_dir (added)"),
-    (("cluster", "secret"), "another secret of the cluster", "cluster.secret"),
     (("cluster",), None, "cluster (removed)"),
     (("cluster", "voters"), list(reversed(BEFORE["cluster"]["voters"])), "cluster.voters"),
     (("listeners", 4), {"endpoint": "tcp:8081"}, "listeners[tcp:8081] (added)"),

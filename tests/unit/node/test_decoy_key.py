@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from wampha.config.schema import Settings
 from wampha.node.decoy_key import FILE, DecoyKey
 from wampha.routing.access.decoy_exchange import DecoyExchange
 
+AT_ONCE: Any = SimpleNamespace(run=lambda work, done: done(work()))
 CLUSTER = {
     "name": "c",
     "listen": "tcp:1:interface=127.0.0.1",
@@ -27,15 +29,15 @@ def settings(secret: str = "old", *, auth: Any = None, **more: Any) -> Settings:
     return Settings.model_validate({"realms": realms, "listeners": [{"endpoint": "tcp:1", "auth": auth}], **more})
 
 
-def started(at_ms: int, given: Settings, state: Path, node: Node | None = None) -> bytearray:
+def started(at_ms: int, given: Settings, state: Path, node: Node | None = None, reloads: Any = ()) -> bytearray:
     """Return the key of a node that starts at this time, with this state directory."""
-    node, key = node or Node(), DecoyKey(bytes([255 - at_ms]) * 32, FakeClock(epoch_ms=at_ms))
+    node, key = node or Node(), DecoyKey(bytes([255 - at_ms]) * 32, FakeClock(epoch_ms=at_ms), AT_ONCE)
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv("STATE_DIRECTORY", raising=False)
         patch.setenv("XDG_STATE_HOME", str(state))
-        key.load(
-            given, partial(DecoyExchange, ledger=node.ledger, queries=node.router.cluster_queries, clock=node.clock)
-        )
+        exchange = partial(DecoyExchange, ledger=node.ledger, queries=node.router.cluster_queries, clock=node.clock)
+        for each in (given, *reloads):
+            key.prepare(each, exchange)()
     return key.value
 
 
@@ -53,6 +55,12 @@ def test_a_cluster_derives_the_key_from_its_secret(tmp_path: Path) -> None:
     first = started(1, settings(cluster=one), tmp_path)
     assert first == started(2, settings("new", cluster=one), tmp_path) != started(1, settings(cluster=other), tmp_path)
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("secret", [("b" * 32, "a" * 32), None])
+def test_a_reloaded_node_has_the_key_of_a_restarted_one(tmp_path: Path, secret: Any) -> None:
+    old, new = (settings(cluster={**CLUSTER, "secret": each}) for each in ("a" * 32, secret))
+    assert started(1, old, tmp_path, reloads=[new]) == started(2, new, tmp_path)
 
 
 def test_a_node_that_needs_no_key_writes_no_file(tmp_path: Path) -> None:

@@ -1,0 +1,51 @@
+"""Tells a node of another cluster from a node that remembers an earlier founding of this one (protocol rule 58).
+
+Both have another cluster id. But a new founding grants no lease while a lease of the earlier one may be valid (rule
+54). So two nodes that held leases at the same time under different ids belong to two separate clusters.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import attrs
+
+from wampha.routing.ports import Clock
+
+# A node forgets its tenure after this time without a lease. A virtual machine whose clock stood still reports a lease
+# as more recent than it was, and the others would otherwise refuse it forever.
+_FORGET_S: Final = 300.0
+
+
+class Tenure(NamedTuple):
+    """The period in which a process has held leases of one cluster. It uses ages, because the nodes' clocks differ."""
+
+    cluster_id: int
+    first_lease_age_ms: int
+    last_lease_age_ms: int
+
+    def excludes(self, other: Tenure) -> bool:
+        """Return True if the two periods overlap, but belong to different clusters."""
+        ended_ms = max(self.last_lease_age_ms, other.last_lease_age_ms)
+        return self.cluster_id != other.cluster_id and ended_ms < min(self.first_lease_age_ms, other.first_lease_age_ms)
+
+
+@attrs.define(eq=False, repr=False)
+class TenureTracker:
+    """Derives this process's `Tenure` from regular samples of its lease."""
+
+    _clock: Clock
+    _cluster_id: int | None = attrs.field(init=False, default=None)
+    _first_at: float = attrs.field(init=False, default=0.0)
+    _last_at: float = attrs.field(init=False, default=0.0)
+
+    def sample(self, cluster_id: int | None) -> Tenure | None:
+        """Record the id of the cluster whose lease this node holds now, or None. Return the tenure, if there is one."""
+        now = self._clock.now()
+        if cluster_id is not None:
+            if cluster_id != self._cluster_id:
+                self._cluster_id, self._first_at = cluster_id, now
+            self._last_at = now
+        if self._cluster_id is None or now - self._last_at > _FORGET_S:
+            return None
+        return Tenure(self._cluster_id, round(1000 * (now - self._first_at)), round(1000 * (now - self._last_at)))

@@ -1,4 +1,6 @@
 # Settings that a running node reloads, including all keys below them. Written by `make chart`.
+- /cluster/secret
+- /cluster/tls/mode
 - /cluster/voters/*/address
 - /components
 - /limits/address_connections_max
